@@ -1,7 +1,8 @@
 """Puts each test into exactly one suite, by its marks and its folder, and selects the tests of `--suite`.
 
-A test without the mark `long` is a fast test. A long test belongs to `ci` or `regression` if it has that mark, else to
-the suite that its mark `suite` names, else to the suite of its folder. So a new test needs no entry anywhere.
+The marks `ci` and `regression` put a test into the suite of that name, and imply the mark `long`. Any other long test
+belongs to the suite that its mark `suite` names, or else to the suite of its folder. The remaining tests are the fast
+ones. So a new test needs no entry anywhere.
 """
 
 from collections import Counter, defaultdict
@@ -35,11 +36,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=SELECTIONS, default="all", help="run only the tests of this suite")
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Add the implied mark before `-m` and the choice of a timeout read it."""
+    if item.get_closest_marker("ci") or item.get_closest_marker("regression"):
+        item.add_marker("long")
+
+
 def suite_of(item: pytest.Item) -> str:
     marks = {mark.name for mark in item.iter_markers()}
     if "long" not in marks:
-        if stray := marks & {"ci", "regression"}:
-            raise pytest.UsageError(f"{item.nodeid} has the mark {stray.pop()}, so it needs the mark long too")
         return "fast"
     for suite in ("ci", "regression"):
         if suite in marks:

@@ -88,7 +88,6 @@ def lint_imports(tree: Path) -> tuple[int, str]:
     return ended.returncode, ended.stdout + ended.stderr
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_empty_packages_keep_every_contract(tmp_path):
     create_empty_packages(tmp_path)

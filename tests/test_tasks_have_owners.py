@@ -48,7 +48,6 @@ def task_starters(source: str, *, may_return_tasks: bool) -> set[str]:
     return functions
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_starts_tasks_only_through_their_owner():
     starters = {}

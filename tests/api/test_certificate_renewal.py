@@ -67,7 +67,6 @@ def test_every_link_shows_the_renewed_certificate_whatever_the_kind_of_its_key(t
     assert {"new"} == links.shown()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_authority_that_was_replaced_is_trusted_no_longer(tmp_path):
     kind = named("node")
@@ -79,7 +78,6 @@ def test_an_authority_that_was_replaced_is_trusted_no_longer(tmp_path):
     assert not any(refusal(*pair) for pair in pairs)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_log_says_when_files_are_taken_and_once_why_they_are_not(tmp_path, monkeypatch):
     monkeypatch.setattr(certificate_renewal, "CHECK_S", 0.001)
@@ -102,7 +100,6 @@ async def test_the_log_says_when_files_are_taken_and_once_why_they_are_not(tmp_p
     assert "is not the key of" in log[0]["reason"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_reload_reads_everything_at_once_and_repeats_what_is_wrong(tmp_path):
     links = Links(tmp_path, named("old"))

@@ -155,7 +155,6 @@ async def ask(member, method, path, **more):
     return answer.status, text
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client(tmp_path):
     async with RealCluster(tmp_path, size=3, http=HttpSettings(connections_max=0)) as cluster:
@@ -189,7 +188,6 @@ async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without
         assert {} == dict(cluster.nodes[0].node.image.broker_configs)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_full_node_serves_changes_of_the_limits_and_of_no_other_setting(tmp_path):
     async with RealCluster(tmp_path, http=HttpSettings(connections_max=0)) as cluster:

@@ -7,7 +7,7 @@ import pytest
 
 from cli.local import formation
 
-pytestmark = [pytest.mark.long, pytest.mark.regression]
+pytestmark = pytest.mark.regression
 
 PROGRAM = """
 import errno, fcntl, os, threading

@@ -52,7 +52,6 @@ async def test_a_node_with_quick_collections_freezes_nothing(collection, monkeyp
     await check_heap_with(collection, monkeypatch, 1000, 2000, 3000)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_frozen_cycles_are_freed_when_the_heap_has_grown_and_stays_large(collection, monkeypatch):
     async def count_nothing():
@@ -100,7 +99,6 @@ async def grow_and_drop():
         task.cancel()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_grown_heap_is_collected_only_if_much_of_it_is_garbage():
     program = "import asyncio, tests.api.test_garbage_collection as test; asyncio.run(test.grow_and_drop())"

@@ -60,7 +60,6 @@ async def test_both_listeners_change_and_show_the_same_settings(tmp_path):
             assert f"did you mean '{SESSION}'" in typo.body["message"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_node_shows_the_presets_or_says_that_it_cannot(tmp_path, monkeypatch):
     async with group_cluster(tmp_path, replicas=1) as api:

@@ -63,7 +63,6 @@ async def add_http_clients(api, stack, queue, name):
     assert await (await stack.enter_async_context(stream)).content.readline()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_idle_clients_of_every_kind_keep_no_old_image(tmp_path):
     settings = ["group.initial.rebalance.delay.ms=0"]

@@ -59,7 +59,6 @@ UNUSED = (
 )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     http_port, peer_port = free_ports(2)
@@ -82,7 +81,6 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_backup_does_not_import_the_code_of_logs():
     code = "import sys, cli.copying.partition_backup, cli.copying.partition_routes; print(*sys.modules)"
@@ -106,7 +104,6 @@ def test_no_route_takes_a_request_that_is_meant_for_a_later_stage():
         ]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_first_requests_find_their_routes_also_if_they_arrive_together(tmp_path, monkeypatch):
     monkeypatch.setattr("api.http.openapi.served_documents.make_document", builds := Mock(wraps=make_document))

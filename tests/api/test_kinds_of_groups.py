@@ -94,7 +94,6 @@ def is_deleted(api):
     return "g" not in api.shard.groups and (KEY, None) in [(one.key, one.value) for one in last.records()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_over_http(api):
     async def fields(path, *names):
@@ -114,7 +113,6 @@ async def test_over_http(api):
     assert is_deleted(api)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_over_kafka(api):
     async def listed(*types):

@@ -219,7 +219,6 @@ def downloads_of(served):
     return [turn.state for queue in served.node.memory.downloads.queues for turn in queue.sending]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_replication_and_readers_of_many_partitions_make_progress_beside_slow_downloads(api):
     slow, served, _ = await written(api, LARGE)
@@ -241,7 +240,6 @@ async def test_replication_and_readers_of_many_partitions_make_progress_beside_s
         assert 5 == downloads_of(served).count(TurnState.SLOW), "no slow client was disconnected"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_health_names_the_downloads_for_which_a_retrying_reader_waits(api, monkeypatch):
     queue, served, _ = await written(api, LARGE)

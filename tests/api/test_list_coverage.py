@@ -105,7 +105,6 @@ def test_each_route_that_gives_a_list_is_known():
     assert set() == giving - known, "answer with `Links.reply` if the list grows with the cluster, and name it above"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_benchmark_has_each_list():
     assert set(LIST_RULES) <= {case.key for case in kafka_cases()}

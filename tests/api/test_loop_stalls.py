@@ -58,7 +58,6 @@ def events_of(statements):
     return [json.loads(line) for line in output.splitlines()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_stall_is_logged_with_its_task_and_stack():
     event = max(events_of("asyncio.run(watched(request(0.2)))"), key=lambda event: event["late_ms"])
@@ -67,7 +66,6 @@ def test_a_stall_is_logged_with_its_task_and_stack():
     assert event["cpu_ms"] < 100 < event["late_ms"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_code_without_python_frames_is_named_by_its_callback():
     statements = "work = in_c(); asyncio.run(watched(lambda: asyncio.get_running_loop().call_soon(work)))"
@@ -76,7 +74,6 @@ def test_code_without_python_frames_is_named_by_its_callback():
     assert event["cpu_ms"] >= 50
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_loop_that_hangs_for_good_is_logged():
     statements = """

@@ -62,7 +62,6 @@ async def test_every_change_is_logged_once_over_both_protocols(api):
     ] == changes(events)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_consumer_without_membership_neither_floods_the_log_nor_hides_an_administrator(api):
     with await connect(api) as consumer, await connect(api) as administrator, capture_logs() as events:

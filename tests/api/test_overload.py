@@ -106,7 +106,6 @@ async def test_the_bodies_of_waiting_requests_count_as_memory(api):
     assert (200, 0) == ((await asking).status, in_flight.held_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_refused_poll_does_not_move_the_position_and_a_commit_is_never_refused(api):
     await api.produce("t", 0, "a", "b")
@@ -128,7 +127,6 @@ def test_the_urgent_routes_exist():
     assert {route.name for route in STAGES[-1]()} >= URGENT_ROUTES
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_poll_builds_its_response_through_the_queue(api, monkeypatch):
     monkeypatch.setattr(answer_records, "QUEUED_FROM_BYTES", -1)
@@ -140,7 +138,6 @@ async def test_a_poll_builds_its_response_through_the_queue(api, monkeypatch):
     assert ["a" * 100_000] == await polling
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_idle_instance_expires_later_while_a_node_is_overloaded(api, monkeypatch):
     monkeypatch.setattr(instances, "OVERLOADED_PACE", -1.0)  # its idle time stands still, also on a slow machine
@@ -153,7 +150,6 @@ async def test_an_idle_instance_expires_later_while_a_node_is_overloaded(api, mo
     assert 200 == (await client("GET", "/assignments")).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_requests_of_a_kafka_connection_wait_in_their_order(api):
     topic_id, queue = node_of(api).image.topic("t").topic_id, node_of(api).work_queue
@@ -172,7 +168,6 @@ async def test_the_requests_of_a_kafka_connection_wait_in_their_order(api):
     assert list(map(str, range(30))) == await api.values()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
     async with group_cluster(tmp_path) as api:
@@ -190,7 +185,6 @@ async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
             assert 1 == (await forwarded).body["offset"], "the follower has fetched it while the queue stood still"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_end(api, monkeypatch):
     await api.produce("t", 0, "needle")
@@ -213,7 +207,6 @@ async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_e
         response.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path):
     async with group_cluster(tmp_path) as api:
@@ -230,7 +223,6 @@ async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path)
         assert 200 == (await api("GET", "/readyz")).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
     in_flight = api.cluster.members[1].http._app[CONTEXT].in_flight
@@ -243,7 +235,6 @@ async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
     in_flight.change(-held_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_last_writes_of_a_tls_producer_that_closes_at_once_are_kept(api, tmp_path):
     at, node = Listener("ANY", "127.0.0.1", 0, tls=True), node_of(api)
@@ -279,7 +270,6 @@ async def test_a_long_kafka_response_is_built_through_the_queue(api, monkeypatch
     client.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_job_whose_worker_leaves_while_its_response_waits_is_given_back(api, monkeypatch):
     await api.produce("t", 0, "job")

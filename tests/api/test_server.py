@@ -111,7 +111,6 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
 TOPICS = "/v3/clusters/-/topics"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_new_node_serves_and_keeps_what_it_acknowledged_through_kill_9(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
@@ -134,7 +133,6 @@ def test_sigterm_ends_in_good_order_with_exit_code_0(node: NodeProcess) -> None:
     assert (node.directory / "data" / ".kraft_cleanshutdown").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_unread_ready_line_stops_no_node(node: NodeProcess) -> None:
     reader, writer = os.pipe()
@@ -145,7 +143,6 @@ def test_an_unread_ready_line_stops_no_node(node: NodeProcess) -> None:
     assert 0 == node.stop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProcess) -> None:
     (port,) = free_ports(1)
@@ -168,7 +165,6 @@ def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProces
     assert 0 == node.process.wait(START_S)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_first_metadata_after_a_restart_names_a_broker_and_a_controller(node: NodeProcess) -> None:
     """An admin client that is given neither waits until its next refresh, half a minute later."""
@@ -196,7 +192,6 @@ def connected(port: int) -> socket.socket:
             time.sleep(0.002)  # sleeps: between two questions to another process
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_unformatted_directory_is_refused_with_what_to_do(node: NodeProcess) -> None:
     code, line = node.refused()
@@ -205,7 +200,6 @@ def test_an_unformatted_directory_is_refused_with_what_to_do(node: NodeProcess) 
     assert "--format" in line
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_typo_is_refused_with_the_right_name(node: NodeProcess) -> None:
     code, line = node.refused(settings=("num.partition=3",))
@@ -213,7 +207,6 @@ def test_a_typo_is_refused_with_the_right_name(node: NodeProcess) -> None:
     assert "did you mean num.partitions?" in line
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_port_in_use_is_refused_in_one_line_that_names_it(node: NodeProcess) -> None:
     with socket.create_server(("127.0.0.1", node.http_port)):
@@ -231,7 +224,6 @@ def test_a_port_in_use_is_refused_in_one_line_that_names_it(node: NodeProcess) -
     assert f"can't open the Kafka listener {kafka}" in line
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_another_nodes_directory_is_refused(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
@@ -241,7 +233,6 @@ def test_another_nodes_directory_is_refused(node: NodeProcess) -> None:
     assert "belongs to node 1" in line
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s16_a_voter_that_lost_its_journal_does_not_form_the_cluster_again(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
@@ -254,7 +245,6 @@ def test_s16_a_voter_that_lost_its_journal_does_not_form_the_cluster_again(node:
     assert (2, line) == node.refused("--format-directory"), "a second cluster under the first one's data is no way out"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_new_cluster_never_begins_on_the_records_of_another(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
@@ -267,7 +257,6 @@ def test_a_new_cluster_never_begins_on_the_records_of_another(node: NodeProcess)
     assert (2, line) == node.refused("--format-directory")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_metadata_of_another_version_is_refused_in_one_line_that_says_what_to_do(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
@@ -300,7 +289,6 @@ def written_by_another_version(metadata: Path) -> None:
     disk.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_listener_beyond_this_machine_needs_the_word_for_it(node: NodeProcess) -> None:
     beyond = (f"http.listeners=http://0.0.0.0:{node.http_port}",)
@@ -314,7 +302,6 @@ def test_a_listener_beyond_this_machine_needs_the_word_for_it(node: NodeProcess)
     assert 1 <= len(warnings)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_log_directory_of_another_cluster_is_refused_in_one_line(node: NodeProcess, tmp_path: Path) -> None:
     node.start("--format-directory").ready()
@@ -330,7 +317,6 @@ def test_a_log_directory_of_another_cluster_is_refused_in_one_line(node: NodePro
     assert "belongs to cluster" in line
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_log_directory_that_cant_be_made_names_the_key(node: NodeProcess) -> None:
     code, line = node.refused("--format-directory", settings=("log.dirs=/proc/nope",))

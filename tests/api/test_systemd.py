@@ -30,7 +30,6 @@ def wait_for(messages, text):
         assert time.monotonic() < until, text
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_reports_that_it_has_started_lives_and_stops(systemd, tmp_path):
     http, kafka, peer = free_ports(3)

@@ -54,7 +54,6 @@ def record(partition: int, text: str) -> dict[str, Any]:
 # -- HTTP ------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_any_node_takes_any_request_although_only_a_private_authority_vouches_for_the_others(
     cluster: SecureCluster,
@@ -94,7 +93,6 @@ def test_a_client_that_never_begins_its_handshake_holds_a_connection_no_longer_t
 # -- Kafka -----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_brokers_copy_from_each_other_and_clients_with_a_certificate_read_it(cluster: SecureCluster) -> None:
     one, two, _ = cluster.nodes
@@ -142,7 +140,6 @@ def kraft(*arguments: str, trusted: Path | None, stdin: str = "") -> subprocess.
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_command_line_speaks_https_and_trusts_who_ssl_cert_file_names(cluster: SecureCluster) -> None:
     cluster.create("shell", 1, through=cluster.nodes[0])
@@ -153,7 +150,6 @@ def test_the_command_line_speaks_https_and_trusts_who_ssl_cert_file_names(cluste
     assert (0, "a\nb\n") == (received.returncode, received.stdout), received.stderr
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_command_line_says_how_to_trust_a_private_authority(cluster: SecureCluster, tmp_path: Path) -> None:
     url = cluster.nodes[0].url
@@ -171,7 +167,6 @@ def test_the_command_line_says_how_to_trust_a_private_authority(cluster: SecureC
     assert "SSL_CERT_FILE" not in other_name.stderr
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_command_line_suggests_https_when_it_was_given_http(cluster: SecureCluster) -> None:
     node = cluster.nodes[0]
@@ -183,7 +178,6 @@ def test_the_command_line_suggests_https_when_it_was_given_http(cluster: SecureC
 # -- the peer link ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_whose_certificate_another_authority_signed_stays_outside_and_the_others_go_on(
     cluster: SecureCluster, tmp_path: Path
@@ -207,7 +201,6 @@ def test_a_node_whose_certificate_another_authority_signed_stays_outside_and_the
     assert 200 == two.ask("GET", f"{TOPICS}/without-two")[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_certificate_of_another_node_is_refused(cluster: SecureCluster) -> None:
     one = cluster.nodes[0]
@@ -309,7 +302,6 @@ def test_a_passphrase_is_refused_and_never_asked_for(settings: Settings, tmp_pat
     assert "without a passphrase" in settings.refusal(**{f"{link}.ssl.key": secret})
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_peer_certificate_of_another_node_is_refused_with_the_names_it_has(
     settings: Settings, authority: Authority
@@ -323,7 +315,6 @@ def test_a_peer_certificate_of_another_node_is_refused_with_the_names_it_has(
     assert "does not carry the name node-1 (its names: node-2)" in message
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_clients_need_no_certificate_where_brokers_do_not_replicate(settings: Settings) -> None:
     two = "PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9094"
@@ -358,7 +349,6 @@ def test_certificates_can_stand_in_the_configuration_itself(
     assert "PRIVATE" not in message
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_certificate_without_the_nodes_name_serves_clients_that_log_in(
     settings: Settings, authority: Authority
@@ -372,7 +362,6 @@ def test_a_certificate_without_the_nodes_name_serves_clients_that_log_in(
     assert "does not carry the name node-1" in warning
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_wrong_file_stops_the_process_with_one_line(cluster: SecureCluster, tmp_path: Path) -> None:
     spare = SecureNode(1, tmp_path, 0, cluster.authority.file)
@@ -392,7 +381,6 @@ def trusted_names(context: RenewedContext | None) -> list[str]:
     return [value for each in found for part in each["subject"] for key, value in part if key == "commonName"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_proxy_trusts_http_ssl_authorities_alone_else_those_of_the_peer_link_too(
     settings: Settings, tmp_path: Path
@@ -413,7 +401,6 @@ def test_http_ssl_authorities_without_https_give_a_warning(settings: Settings) -
     assert "http.ssl.authorities has no effect" in warnings[0]
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
     cluster: SecureCluster, tmp_path: Path

@@ -64,7 +64,6 @@ def test_what_java_refuses_and_the_stated_limits_are_refused_on_every_link(tmp_p
     assert {} == {link: said for link, said in found.items() if reason not in (said or "")}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.skipif(not shutil.which("openssl"), reason="the manual's recipe needs openssl")
 def test_the_manuals_recipe_serves_every_link_and_strict_clients(tmp_path, monkeypatch):
@@ -79,7 +78,6 @@ def test_the_manuals_recipe_serves_every_link_and_strict_clients(tmp_path, monke
     assert _handshake(node_tls(files, "http.ssl.client.auth=none")[0].listener, strict)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_lone_certificate_without_authorities_gives_a_warning(tmp_path):
     """The node trusts its own chain, but other brokers have other certificates."""
@@ -101,7 +99,6 @@ def test_a_weak_key_is_refused_as_such(tmp_path):
         node_tls(weak.write(tmp_path))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_only_one_module_makes_contexts():
     makes = re.compile(r"\b(create_default_context|_create_\w+_context|SSLContext)\(")
@@ -110,7 +107,6 @@ def test_only_one_module_makes_contexts():
     assert [PROJECT / "runtime/tls/contexts.py"] == [file for file in files if makes.search(file.read_text())]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_refused_client_gets_an_alert_and_the_log_has_each_reason_once_a_minute(tmp_path, monkeypatch):
     files = Kind([issue("node-1", ROOT, NAMES)], [ROOT]).write(tmp_path)

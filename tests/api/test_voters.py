@@ -29,7 +29,6 @@ async def has_voters(cluster: RealCluster, *voter_ids: int) -> None:
     await until(lambda: all(list(voter_ids) == node.quorum.status().voter_ids for node in cluster.running_nodes))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_voters_are_changed_by_hand_until_the_cluster_keeps_them_again(three):
     leader = three.running_nodes[0].quorum.leader_id

@@ -17,7 +17,7 @@ import pytest
 from tests.waiting import wait_until
 
 KEYS = {"AWS_ACCESS_KEY_ID": "KRAFTTESTKEYID", "AWS_SECRET_ACCESS_KEY": "made-up-secret-of-the-tests"}
-STORE_KINDS = ["folder", pytest.param("s3", marks=[pytest.mark.long, pytest.mark.ci])]
+STORE_KINDS = ["folder", pytest.param("s3", marks=pytest.mark.ci)]
 
 
 class Seaweed:

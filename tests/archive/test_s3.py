@@ -118,7 +118,6 @@ async def test_a_creation_whose_answer_is_lost_has_succeeded(bucket):
     assert [True, False] == [await store.create("file", data) for data in (b"first", b"second")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_listing_goes_on_after_a_failure_and_has_each_key_once(bucket):
     keys = [f"topics/{number:04}" for number in range(2500)]
@@ -175,7 +174,6 @@ async def test_a_missing_right_is_named_at_once(bucket):
     assert 4 == len(bucket.requests)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r4_a_panic_of_the_library_is_a_failure_of_the_store(bucket):
     # The library panics when the answer to a deletion names a key that it has not sent.

@@ -84,7 +84,6 @@ async def test_a_full_disk_leaves_no_part_of_a_file(tmp_path, monkeypatch):
     assert [] == await keys(store)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("variable", KEYS)
 async def test_wrong_keys_are_named_but_not_shown(seaweed, variable):
@@ -96,7 +95,6 @@ async def test_wrong_keys_are_named_but_not_shown(seaweed, variable):
         assert not any(key in str(raised.value) for key in wrong.values())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_missing_bucket_is_no_empty_store(seaweed):
     store = open_store(parse_store_url(seaweed.url("never-made")), KEYS)

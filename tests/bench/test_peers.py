@@ -30,7 +30,6 @@ CONFIRMED = frame(CONFIRM, b"\0" + (3).to_bytes(4, "big") + bytes(24))
 DELIVERED = frame(DELIVER, b"\0" + b"\x50\0" + (2).to_bytes(2, "big") + (7).to_bytes(4, "big") + bytes(40))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.lists(st.integers(1, 200), max_size=9))
 def test_answers_are_counted_once_wherever_the_stream_is_split(splits):

@@ -107,7 +107,6 @@ def test_with_a_wrong_clock_compaction_keeps_tombstones_and_dates_horizons_by_th
     cleaning.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majority_follows(tmp_path, monkeypatch):
     monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, Machine(clock=MovedClock())))

@@ -133,7 +133,6 @@ async def test_the_size_limit_applies_if_all_nodes_have_the_cleaner_off(tmp_path
         assert log.log_start_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applies(tmp_path, monkeypatch):
     cluster = RealCluster(tmp_path)
@@ -167,7 +166,6 @@ def test_a_copied_default_with_a_unit_is_compared_by_its_value(monkeypatch, copi
     assert [expected] == with_defaults_in_force(Mock(), [copied])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_force(tmp_path, monkeypatch, capfd):
     async def kraft(*arguments):

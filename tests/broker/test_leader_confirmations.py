@@ -164,7 +164,6 @@ async def http_statuses(cluster, member):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s23_final_answers_are_given_without_a_controller_but_not_by_a_replaced_leader(cluster, monkeypatch):
     old, client = cluster.old, await RawClient.connect(cluster.old.listener.port)
@@ -200,7 +199,6 @@ async def test_s23_final_answers_are_given_without_a_controller_but_not_by_a_rep
     assert [ErrorCode.NOT_COORDINATOR] * 3 == await outcomes_without_a_write(old)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_requests_share_a_round_and_the_quorum_confirms_when_a_replica_is_silent(cluster, monkeypatch):
     node, replica = cluster.old.node, cluster.replica

@@ -29,7 +29,6 @@ def read_to_the_end(replica: Replica) -> None:
         offset = replica.fetch_now(offset, max_bytes=1 << 20).slice.next_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s18_a_damaged_leader_repairs_its_file_and_keeps_leading(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -47,7 +46,6 @@ async def test_s18_a_damaged_leader_repairs_its_file_and_keeps_leading(tmp_path:
         assert ([b"%d" % n * 100 for n in range(10)] + [b"x"], state) == (values_of(replica), three.state(topic_id))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s11_s18_a_damaged_follower_ignores_the_answer_to_an_earlier_fetch(tmp_path: Path) -> None:
     """The answer continues the old log; appended to the truncated one it would stop the node."""
@@ -66,7 +64,6 @@ async def test_s11_s18_a_damaged_follower_ignores_the_answer_to_an_earlier_fetch
         assert [*(b"%d" % n for n in range(10)), b"x"] == values_of(replica)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("is_asked_for", [False, True])
 async def test_l1_a_replica_that_a_full_disk_refused_is_created_once_there_is_space(
@@ -118,7 +115,6 @@ async def test_l1_a_damaged_replica_is_truncated_once_there_is_space(tmp_path: P
         assert [b"a"] == values_of(replica)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s1_s18_a_leader_whose_folder_was_deleted_is_not_elected_with_an_empty_log(tmp_path: Path) -> None:
     """It returns before the other in-sync replica, and knows from its checkpoint that it had synced records."""
@@ -143,7 +139,6 @@ async def test_s1_s18_a_leader_whose_folder_was_deleted_is_not_elected_with_an_e
         await three.all_in_sync(topic_id)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that_health_names(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
@@ -168,7 +163,6 @@ async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that
         assert [b"a", b"c"] == await values(await three.leading(topic_id))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s1_s3_a_damaged_follower_does_not_rejoin_by_fetches_from_before_the_damage(tmp_path: Path) -> None:
     """Until its broker learns that it left the in-sync replicas, it neither fetches nor truncates its log."""
@@ -205,7 +199,6 @@ def idempotent(sequence: int) -> bytearray:
     return build_batch(records, producer_id=7, producer_epoch=0, base_sequence=sequence)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l1_s18_a_follower_that_finds_damage_while_it_catches_up_recovers(tmp_path: Path) -> None:
     """A damaged batch header, which it reads when the first idempotent batch makes it load the producer state."""
@@ -232,7 +225,6 @@ async def test_l1_s18_a_follower_that_finds_damage_while_it_catches_up_recovers(
         assert values_of(leader) == values_of(returned)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l1_damage_found_while_a_sync_runs_does_not_stop_other_partitions(tmp_path: Path) -> None:
     """One fetcher copies all partitions of a leader."""
@@ -262,7 +254,6 @@ async def test_l1_damage_found_while_a_sync_runs_does_not_stop_other_partitions(
         await three.all_in_sync(topic_id)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s19_l1_new_partitions_get_leaders_with_a_working_disk(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -279,7 +270,6 @@ async def test_s19_l1_new_partitions_get_leaders_with_a_working_disk(tmp_path: P
             assert 3 not in three.state(topic_id, partition).in_sync_replicas
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s19_a_broker_without_a_working_log_directory_is_fenced_until_it_restarts_with_one(
     tmp_path: Path,

@@ -35,7 +35,6 @@ def alone(tmp_path: Path) -> RealCluster:
     return RealCluster(tmp_path)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_acknowledged_records_and_topics_survive_a_restart(alone: RealCluster) -> None:
     async with alone.running() as node:
@@ -81,7 +80,6 @@ async def test_s17_a_topic_that_is_created_again_begins_empty(alone: RealCluster
         assert ErrorCode.UNKNOWN_TOPIC_ID == refused.value.code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_topic_deleted_while_its_broker_was_down_leaves_no_folder(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 3)
@@ -106,7 +104,6 @@ def held_by(node: Node, topic_id: uuid.UUID) -> list[int]:
     return [index for index, partition in enumerate(partitions) if node.broker_id in partition.replicas]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_any_node_accepts_an_admin_call_and_answers_once_it_has_applied_the_change(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 3)
@@ -135,7 +132,6 @@ async def test_a_changed_topic_setting_applies_to_open_logs(alone: RealCluster) 
         assert ErrorCode.MESSAGE_TOO_LARGE == refused.value.code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s3_a_partition_whose_directory_was_lost_has_no_leader(alone: RealCluster) -> None:
     two_disks = f"log.dirs={alone.directories.folder / 'disk-a'},{alone.directories.folder / 'disk-b'}"
@@ -163,7 +159,6 @@ async def test_an_image_that_comes_after_the_logs_are_closed_takes_no_directory_
     assert [False] == [state.is_offline for state in node.directory_states()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_reports_its_health_while_it_opens_a_damaged_log(alone: RealCluster, monkeypatch) -> None:
     async with alone.running() as node:
@@ -191,7 +186,6 @@ async def test_a_node_reports_its_health_while_it_opens_a_damaged_log(alone: Rea
         await opening.stop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s10_a_restart_after_a_disk_error_serves_the_stored_records(
     alone: RealCluster, monkeypatch: pytest.MonkeyPatch
@@ -216,7 +210,6 @@ async def test_s10_a_restart_after_a_disk_error_serves_the_stored_records(
         assert b"a" == (await values(await leader_on(await ready(node), topic_id)))[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_election(alone: RealCluster) -> None:
     async with alone.running() as node:
@@ -240,7 +233,6 @@ async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_
         assert 1 == node.counts.unclean_elections
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_cannot_send_heartbeats_for_another_broker(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 3)

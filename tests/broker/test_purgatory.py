@@ -125,7 +125,6 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(STEPS)
 def test_each_waiter_completes_once_in_any_history(steps: list[tuple[object, ...]]) -> None:

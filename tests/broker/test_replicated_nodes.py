@@ -26,7 +26,6 @@ from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_order(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
@@ -47,7 +46,6 @@ async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_or
             await until(lambda node=node: values_of(node.replica(topic_id, 0)) == found)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_below_min_insync_replicas_writes_are_refused_until_brokers_return(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
@@ -68,7 +66,6 @@ async def test_below_min_insync_replicas_writes_are_refused_until_brokers_return
         assert [b"a", b"b", b"c"] == await values(await three.leading(topic_id))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_lower_min_insync_replicas_takes_effect_at_once(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
@@ -85,7 +82,6 @@ async def test_a_lower_min_insync_replicas_takes_effect_at_once(tmp_path: Path) 
         await three.send(topic_id, b"b")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_path: Path) -> None:
     """From then on a power failure loses no acknowledged record, not even one from before the change."""
@@ -101,7 +97,6 @@ async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_
         await three.send(topic_id, b"b")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_without_its_data_copies_the_leader(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
@@ -117,7 +112,6 @@ async def test_a_broker_without_its_data_copies_the_leader(tmp_path: Path) -> No
         assert [b"%d" % n for n in range(10)] == values_of(await three.replica(wiped, topic_id))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_follower_that_lags_leaves_the_in_sync_replicas_and_rejoins(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
@@ -136,7 +130,6 @@ async def test_a_follower_that_lags_leaves_the_in_sync_replicas_and_rejoins(tmp_
         assert [b"a", b"b"] == values_of(replica)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, FOLLOWS_FOR_LONG) as three:
@@ -157,7 +150,6 @@ async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_
         await until(lambda: [b"a", b"b"] == values_of(three.nodes[isolated].replica(topic_id, 0)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_partition_that_moves_to_other_brokers_leaves_no_folder_behind(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -192,7 +184,6 @@ async def test_s12_a_broker_that_learns_of_a_move_and_its_own_fencing_at_once_st
         assert (topic_id, 0) not in reconciler.replicas
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -233,7 +224,6 @@ async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path:
             assert sorted(set(offsets)) == offsets
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_path: Path, role: str) -> None:
@@ -253,7 +243,6 @@ async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_p
             assert [b"a", b"b"] == await values(await three.leading(topic_id, partition))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replicas(tmp_path: Path) -> None:
     """Without new writes it seems to be in sync; if it were elected, the partition would have no leader."""
@@ -278,7 +267,6 @@ async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replica
         await until(poll)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s3_s19_an_elected_replica_on_a_failed_disk_is_reported_again(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -298,7 +286,6 @@ async def test_s3_s19_an_elected_replica_on_a_failed_disk_is_reported_again(tmp_
         assert failed not in three.state(topic_id).in_sync_replicas
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_write_in_flight_succeeds_when_its_leader_moves(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:

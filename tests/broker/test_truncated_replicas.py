@@ -89,7 +89,6 @@ async def test_s25_a_follower_recopies_only_if_truncated_below_its_basis(tmp_pat
         assert [b"a", b"b", b"lost"][0 if basis_end_offset == 3 else 2 :] == set_aside(tmp_path / "broker-2")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s3_s25_an_in_sync_replica_is_emptied_only_after_it_has_left_the_in_sync_replicas(tmp_path, monkeypatch):
     async with three_nodes(tmp_path, *CLEANS_SOON) as three:

@@ -10,7 +10,6 @@ from kraft_log import Client, Unavailable
 from kraft_log.celery import batches
 
 pytestmark = [
-    pytest.mark.long,
     pytest.mark.ci,
     pytest.mark.skipif(not hasattr(Producer, "batch"), reason="not applicable: batches need kombu 5.7"),
 ]

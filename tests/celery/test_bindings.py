@@ -35,7 +35,6 @@ def new_process(app, monkeypatch):
     return lambda: Bindings(application)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_kombus_pattern_counts_only_if_no_words_match(new_process, caplog, monkeypatch):
     monkeypatch.setitem(bindings.TopicExchange.wildcards, "*", r".*?[^\.]")  # as in kombu 5.3
@@ -46,7 +45,6 @@ def test_kombus_pattern_counts_only_if_no_words_match(new_process, caplog, monke
     assert "'mail.*'" in caplog.text
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_new_topic_gets_the_bindings_that_nobody_has_removed(new_process, kraft, name, monkeypatch, is_compacted):

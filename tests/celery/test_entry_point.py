@@ -21,7 +21,6 @@ Celery(broker="memory://").send_task("moved")
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_variable_alone_moves_an_application_and_other_brokers_load_no_client(app, kraft, name, monkeypatch):
     monkeypatch.setenv("CELERY_BROKER_URL", app.conf.broker_url)

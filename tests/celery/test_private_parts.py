@@ -25,7 +25,6 @@ def test_worker_that_cannot_hide_a_password_refuses_only_a_url_with_one(monkeypa
     assert "sesame" not in str(refusal.value)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_worker_names_the_missing_parts_at_its_start_and_runs_tasks(shop):
     with (shop.folder / "shop.py").open("a") as source:

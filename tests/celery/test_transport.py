@@ -24,10 +24,6 @@ from tests.waiting import wait_until
 CELERY = Queue("celery")
 
 
-def in_ci(test):
-    return pytest.mark.long(pytest.mark.ci(test))
-
-
 @pytest.fixture
 def connection(app):
     with app.connection() as connection:
@@ -65,7 +61,7 @@ def test_verdicts_finish_repeat_or_bury_a_task_and_closing_gives_it_back(app, co
     wait_until(lambda: ["buried"] == tasks_in(kraft, f"dlq.{name}"))
 
 
-@in_ci
+@pytest.mark.ci
 def test_foreign_records_become_dead_letters(app, connection, kraft, name):
     values = [None, b"\xff", "[" * 100_000, [], {"properties": 1}, {"__type__": "decimal", "__value__": "x"}]
     kraft.create_topic(f"{name}.celery")
@@ -75,7 +71,7 @@ def test_foreign_records_become_dead_letters(app, connection, kraft, name):
     wait_until(lambda: len(values) == kraft.api.get_share_group(name)["dead_count"])
 
 
-@in_ci
+@pytest.mark.ci
 def test_far_etas_become_schedules_even_with_one_id_or_without_a_time_zone(app, kraft, name):
     eta = dt.datetime.now(dt.UTC).replace(microsecond=0) + dt.timedelta(days=900)
     for each in (eta, eta.replace(tzinfo=None)):
@@ -85,14 +81,14 @@ def test_far_etas_become_schedules_even_with_one_id_or_without_a_time_zone(app, 
     assert ["near"] == tasks_in(kraft, f"{name}.celery")
 
 
-@in_ci
+@pytest.mark.ci
 def test_a_task_id_that_is_a_uuid_object_is_the_key_as_text(app, kraft, name):
     text = "6f1c1f0e-8a54-4d0b-9f57-2f4f7d3c9a10"
     app.send_task("now", task_id=uuid.UUID(text))
     assert [text.encode()] == [record.key for record in kraft.read(f"{name}.celery")]
 
 
-@in_ci
+@pytest.mark.ci
 def test_purge_takes_only_its_queues_waiting_tasks(app, connection, kraft, name, caplog):
     for queue in ("celery", "other"):
         for countdown in (None, None, None, 10**8):
@@ -108,7 +104,7 @@ def test_purge_takes_only_its_queues_waiting_tasks(app, connection, kraft, name,
     assert "has left 3 tasks" in caplog.text
 
 
-@in_ci
+@pytest.mark.ci
 def test_large_task_arrives_and_a_larger_one_raises(app, connection):
     for size, countdown in ((7 << 20, None), (20 << 20, None), (4 << 20, 3600)):
         with pytest.raises(Refused, match=r"bytes|MiB"):
@@ -117,7 +113,7 @@ def test_large_task_arrives_and_a_larger_one_raises(app, connection):
     assert 5 << 20 == len(Inbox(connection, CELERY).next().payload[0][0])
 
 
-@in_ci
+@pytest.mark.ci
 def test_bindings_route_tasks_and_what_is_ignored_warns_once(app, connection, kraft, name, caplog):
     Queue("europe", Exchange("orders", "topic"), "eu.#")(connection).declare()
     for key in ("eu.de", "us", "us"):
@@ -130,14 +126,14 @@ def test_bindings_route_tasks_and_what_is_ignored_warns_once(app, connection, kr
         Queue("a", Exchange("h", "headers"))(connection).declare()
 
 
-@in_ci
+@pytest.mark.ci
 def test_queues_that_only_look_private_keep_their_tasks(app, kraft, name):
     for queue in (Queue(str(uuid.uuid4())), Queue(f"w-{uuid.uuid4()}", Exchange("w"), auto_delete=True)):
         app.send_task("a", queue=queue)
         assert ["a"] == tasks_in(kraft, f"{name}.{queue.name}")
 
 
-@in_ci
+@pytest.mark.ci
 def test_broadcast_reaches_each_queue_from_its_declaration_on(app, connection, caplog):
     early = Inbox(connection, Broadcast("all"))
     app.send_task("first", queue=Broadcast("all"))
@@ -147,7 +143,7 @@ def test_broadcast_reaches_each_queue_from_its_declaration_on(app, connection, c
     assert "no queue is bound" not in caplog.text
 
 
-@in_ci
+@pytest.mark.ci
 @pytest.mark.parametrize("exchange", ["celeryev", "own-events"])
 def test_events_arrive_in_order(app, connection, exchange):
     app.conf.event_exchange = exchange
@@ -170,7 +166,7 @@ def test_mailbox_of_an_ended_thread_expires(app, connection, monkeypatch):
     assert {own.name, last.name} == mailboxes.keys()
 
 
-@in_ci
+@pytest.mark.ci
 def test_locks_are_renewed_after_a_cancel_and_after_basic_get(app, connection, kraft, name):
     configure(kraft, name, share_record_lock_duration_ms=2000)
     app.send_task("a")
@@ -184,7 +180,7 @@ def test_locks_are_renewed_after_a_cancel_and_after_basic_get(app, connection, k
     wait_until(lambda: 0 == kraft.api.get_share_group(name)["lag"])
 
 
-@in_ci
+@pytest.mark.ci
 def test_deleted_topic_is_recreated_by_its_consumer(app, connection, kraft, name):
     app.send_task("before")
     inbox = Inbox(connection, CELERY, no_ack=True)
@@ -216,7 +212,7 @@ def test_connection_to_a_closed_port_fails(app):
             app.connection(f"kraft://127.0.0.1:{unused.getsockname()[1]}").ensure_connection(max_retries=0)
 
 
-@in_ci
+@pytest.mark.ci
 def test_job_list_names_a_pickled_task(app, connection, kraft_cluster, name, tmp_path):
     app.send_task("shop.größe", [b"x" * 10_000], serializer="pickle")
     Inbox(connection, CELERY).next()
@@ -227,21 +223,21 @@ def test_job_list_names_a_pickled_task(app, connection, kraft_cluster, name, tmp
     ]
 
 
-@in_ci
+@pytest.mark.ci
 def test_task_for_an_undeclared_queue_that_is_named_like_an_rpc_client_is_stored(app, kraft, name):
     """A forked web server declares nothing that its parent has declared."""
     app.send_task("a", queue=(queue := str(uuid.uuid4())), declare=[])
     assert ["a"] == tasks_in(kraft, f"{name}.{queue}")
 
 
-@in_ci
+@pytest.mark.ci
 def test_queue_whose_name_resembles_the_exchange_of_events_gets_its_tasks(app, connection):
     app.send_task("a", queue="celeryevents")
     queue = Queue("celeryevents", Exchange("celeryevents"), "celeryevents")
     assert "a" == Inbox(connection, queue).next().headers["task"]
 
 
-@in_ci
+@pytest.mark.ci
 def test_worker_of_krafts_own_tasks_does_not_run_a_task_without_its_arguments(app, kraft, name):
     app.send_task("delete_orders", kwargs={"customer": 7})
     queue = tasks.Queue(name, topics=[f"{name}.celery"], client=kraft)
@@ -255,7 +251,7 @@ def test_warning_appears_after_dict_config_has_disabled_the_logger(app, caplog, 
     assert "ignores the priority" in caplog.text
 
 
-@in_ci
+@pytest.mark.ci
 def test_channel_tells_a_queues_length_as_on_redis(app, connection):
     assert 0 == connection.default_channel.client.llen("celery")
     for _ in range(3):
@@ -263,7 +259,7 @@ def test_channel_tells_a_queues_length_as_on_redis(app, connection):
     assert 3 == connection.default_channel.client.llen("celery")
 
 
-@in_ci
+@pytest.mark.ci
 @pytest.mark.parametrize(("of_node", "of_group", "expected"), [(None, None, "20"), (None, 5, "5"), (5, None, "5")])
 def test_delivery_limit_is_20_unless_the_group_or_the_node_sets_one(app, name, of_node, of_group, expected):
     with (
@@ -277,7 +273,7 @@ def test_delivery_limit_is_20_unless_the_group_or_the_node_sets_one(app, name, o
         assert expected == kraft.api.get_share_group(name)["settings"]["share.delivery.count.limit"]
 
 
-@in_ci
+@pytest.mark.ci
 def test_queue_without_a_worker_shows_its_backlog_and_its_tasks_expire_within_ten_days(app, name):
     def metric(series):
         with urllib.request.urlopen(f"http://{own.http_servers}/metrics") as response:

@@ -55,7 +55,6 @@ def test_a_cluster_that_asks_for_a_login_gets_the_applications(kraft, cluster, d
     assert 6 == kraft("client-config", "--for", "python").code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_listener_is_chosen_by_its_name(kraft, describe):
     describe(OPEN | {"is_for_replication": True}, SECURE)
@@ -65,7 +64,6 @@ def test_a_listener_is_chosen_by_its_name(kraft, describe):
     assert (3, "kraft: --listener none: the cluster has PLAINTEXT, SASL_SSL\n") == (ended.code, ended.err)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_file_with_the_password_is_private(kraft, describe, away):
     describe(SECURE)
@@ -77,7 +75,6 @@ def test_a_file_with_the_password_is_private(kraft, describe, away):
     assert 0o600 == stat.S_IMODE((away / "client.properties").stat().st_mode)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_listener_that_needs_certificates_is_named(kraft, describe):
     describe(OPEN | {"name": "SSL", "security_protocol": "SSL", "needs_certificate": True})

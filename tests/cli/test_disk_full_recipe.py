@@ -17,7 +17,7 @@ from tests.faults.harness.disks.ballast import MIB, occupy
 from tests.programs import skip_without
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.regression, pytest.mark.timeout(300)]
 
 LINE = b"x" * 9_999 + b"\n"
 RECIPE = (PROJECT / "docs/operate/disk-failures.md").read_text().partition("## Disk full\n")[2].partition("\n#")[0]

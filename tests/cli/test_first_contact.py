@@ -73,7 +73,6 @@ def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkey
     assert "./kraft-data" in text, "no line ends inside a name"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_help_imports_no_command():
     program = "import sys; from cli.main import run; run(['help']); print(*sys.modules, file=sys.stderr)"
@@ -90,7 +89,6 @@ def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, clus
     assert [] == json.loads(capfd.readouterr().out)["notices"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluster, away, fake_nodes, monkeypatch):
     folder = away / "my project"
@@ -174,7 +172,6 @@ def test_the_remedy_for_uncompiled_nodes_fits_the_installation(monkeypatch, tmp_
         assert installation.uncompiled_text().endswith(f", so {remedy} and restart the nodes.")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_up_says_in_one_line_that_the_nodes_which_it_starts_are_not_compiled(away, fake_nodes, capfd):
     uncompiled = installed("not compiled: there was no C compiler")

@@ -85,7 +85,6 @@ def test_a_group_continues_at_its_committed_offsets_and_shows_its_lag(cluster):
     assert [] == rows(cluster, "list", "--state", "stable")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_seek_refuses_a_unix_time_as_an_offset(cluster):
     make(cluster, "dated", "-p", "1")
@@ -119,7 +118,6 @@ def test_a_running_member_or_worker_reads_an_added_partition(cluster, command):
             process.terminate()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_seek_begins_a_queue_only_on_request(cluster):
     make(cluster, "mails", "-p", "1")
@@ -138,7 +136,6 @@ def test_seek_begins_a_queue_only_on_request(cluster):
     assert "did you mean" in here(cluster, "group", "config", "senders", "-c", "share.retry.delay.ms=1,2")[2]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_offsets_of_an_empty_group_change_except_in_a_dry_run(cluster):
     make(cluster, "again", "-p", "2")
@@ -165,7 +162,6 @@ def test_offsets_of_an_empty_group_change_except_in_a_dry_run(cluster):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_member_commits_printed_records_and_leaves_on_ctrl_c(cluster):
     make(cluster, "live", "-p", "2")
@@ -189,7 +185,6 @@ def test_a_member_commits_printed_records_and_leaves_on_ctrl_c(cluster):
     assert {(2, 0), (1, 0)} == {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "shared")}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
     make(cluster, "cut", "-p", "1")
@@ -206,7 +201,6 @@ def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
     assert [(2, 0)] == [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "cut-off")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(cluster):
     make(cluster, "long")
@@ -219,7 +213,6 @@ def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(
     assert b"0\n" == cluster.run("consume", "long", "-g", "cut-short", "--from-beginning", "-n", "1")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_later_commit_does_not_include_records_that_were_not_printed(cluster, monkeypatch):
     make(cluster, "since")
@@ -261,7 +254,6 @@ def test_a_member_with_a_blocked_output_keeps_its_partitions_until_it_has_printe
     assert 6000 == len(lines)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_member_that_has_printed_nothing_yet_misses_no_record(cluster):
     """The group's next reader starts where this one waited, not at a later end."""
@@ -339,7 +331,6 @@ def test_a_group_has_settings_before_it_exists(cluster):
     assert ["errors.deadletterqueue.topic.name", "dlq.later", "preset,"] in shown
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_member_over_http_reads_beside_one_of_kip_848_and_the_tools_show_both(cluster):
     def has_partitions(count):
@@ -387,7 +378,6 @@ def test_describe_marks_the_member_that_a_rebalance_waits_for(cluster):
         wait_until(lambda: {"CLIENT-ID": "AWAITED", "busy": "JOIN", "new": "-"} == marks())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cluster):
     make(cluster, "bills", "-p", "1")

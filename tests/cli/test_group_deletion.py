@@ -78,7 +78,6 @@ async def test_p4_a_group_or_a_job_that_comes_during_the_question_stays(api, del
     assert "Keeping b-queue: it has 1 unfinished job." in said
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_queue_is_deleted_only_on_request_and_without_dead_letters(api, delete):
     failed = await HttpQueue(api).create("job")
@@ -103,7 +102,6 @@ async def test_a_queue_whose_leader_gives_no_counts_stays(api, delete, monkeypat
     assert ["d-queue"] == await existing(api, "d-")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_groups_with_members_or_of_mirrored_topics_stay(api, delete):
     await api.cluster.create("copy", **{"mirror.source": "other:AAAAAAAAAAAAAAAAAAAAAQ"})

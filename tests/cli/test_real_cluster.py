@@ -35,7 +35,6 @@ def test_ten_thousand_lines_go_in_and_come_out_byte_for_byte(cluster):
     assert sorted(lines) == sorted(found.removesuffix(b"\n").split(b"\n"))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_backlog_is_printed_as_its_parts_are(cluster, kraft):
     """The whole comes as record batches, and parts of less than 10,000 records come as JSON."""
@@ -50,7 +49,6 @@ def test_a_backlog_is_printed_as_its_parts_are(cluster, kraft):
     assert (4 * 2600 - 5, "".join(parts)) == (whole.count("\n"), whole)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_keys_headers_and_compression_arrive(cluster):
     cluster.run("topic", "create", "typed", "-p", "3")
@@ -61,7 +59,6 @@ def test_keys_headers_and_compression_arrive(cluster):
     assert b"w\n" == cluster.run("consume", "typed", "-p", str(found[0]["partition_id"]), "-o", "-1")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_topic_is_copied_exactly(cluster):
     """The copy has all records, in their partitions and order."""
@@ -97,7 +94,6 @@ def test_a_topic_is_copied_exactly(cluster):
         assert original == copy
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_following_consumer_prints_records_at_once_and_ctrl_c_is_130(cluster):
     cluster.run("topic", "create", "live")
@@ -111,7 +107,6 @@ def test_a_following_consumer_prints_records_at_once_and_ctrl_c_is_130(cluster):
         assert b"" == consumer.stderr.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_reader_that_leaves_ends_the_command_without_a_message(cluster):
     cluster.run("topic", "create", "much")
@@ -125,7 +120,6 @@ def test_a_reader_that_leaves_ends_the_command_without_a_message(cluster):
         assert b"" == consumer.stderr.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_quorum_and_the_log_on_disk_are_shown(cluster):
     cluster.run("topic", "create", "kept")
@@ -140,7 +134,6 @@ def test_the_quorum_and_the_log_on_disk_are_shown(cluster):
     cluster.run("log", "dump", "nothing", expected=3)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_dump_of_a_log_does_not_command_the_terminal(cluster):
     cluster.run("topic", "create", "coloured")
@@ -156,7 +149,6 @@ def test_the_dump_of_a_log_does_not_command_the_terminal(cluster):
     assert b"payload: \\x1b[31mred\r\n" in screen
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_topic_from_creation_to_deletion(cluster):
     cluster.run("topic", "create", "short", "-p", "2", "-c", "retention.ms=1000")
@@ -184,7 +176,6 @@ def test_a_topic_from_creation_to_deletion(cluster):
     cluster.run("consume", "short", expected=3)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_kill_9_and_up_again_finds_everything(cluster):
     cluster.run("topic", "create", "safe", "-p", "3")

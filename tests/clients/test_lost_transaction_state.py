@@ -11,7 +11,7 @@ from tests.clients.observer import Observer
 from tests.clients.transactions import Setup
 from tests.faults.harness.cluster import Cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.regression, pytest.mark.timeout(400)]
 ONE_REPLICA = [f"transaction.state.log.{key}=1" for key in ("replication.factor", "num.partitions", "min.isr")]
 
 

@@ -67,7 +67,6 @@ def is_written(client: Client, topic: str, history: list[Operation], label: str)
     return send.outcome is Outcome.ACKNOWLEDGED
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_full_disk_refuses_writes_and_nothing_else(cluster: Cluster):
     """Below the reserve writes get 507, `not_written`; reads and admin calls work, and deleting frees space."""
@@ -105,7 +104,6 @@ def test_retention_frees_space_on_a_full_disk(cluster: Cluster):
         assert [] == check([*history, *finals], deleted_to=deleted_to)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
     history: list[Operation] = []
@@ -123,7 +121,6 @@ def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
         assert [] == check([*history, *end_of(client, "orders")])
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_disk_filled_by_other_processes_is_used_again_when_it_has_space(cluster: Cluster, small_disk: Path):
     """The reserve does not stop other processes: all writes fail, and still no partition goes offline for good."""

@@ -57,7 +57,6 @@ def bootstrap(cluster: Cluster) -> str:
     return cluster.kafka_servers
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_group_goes_on_when_its_coordinator_is_killed(form: Form):
     cluster = form(3, "broker.session.timeout.ms=2000", f"offsets.topic.num.partitions={OFFSETS_PARTITIONS}")

@@ -53,7 +53,6 @@ def judge(cluster: Cluster, workload: Workload) -> None:
             assert [] == check_topics(created, client.topics()), f"asked of node {node.node_id}"
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_one_node_keeps_every_acknowledged_record(form: Form, chance: random.Random):
     cluster = form(1)
@@ -71,7 +70,6 @@ def test_one_node_keeps_every_acknowledged_record(form: Form, chance: random.Ran
     judge(cluster, workload)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_three_nodes_keep_every_acknowledged_record_and_topic(form: Form, chance: random.Random):
     cluster = form(3)

@@ -31,7 +31,6 @@ def timed(work: Callable[[], object]) -> float:
     return time.monotonic() - began_s
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_topics_are_created_while_the_quorums_leader_stands_still(form: Form):
     """S16: what its successor committed is there when it comes back, and it steps down."""
@@ -102,7 +101,6 @@ def paused(form: Form) -> Iterator[Paused]:
     leader.signal(signal.SIGCONT)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_produce_to_a_paused_leader_is_answered_unknown_by_its_timeout(paused: Paused):
     """L1 and S15: the leader may have received the bytes, so the answer must not say that they were not written."""
@@ -153,7 +151,6 @@ def test_a_fetch_from_a_paused_leader_is_answered(paused: Paused):
         assert send.outcome is Outcome.ACKNOWLEDGED
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_many_requests_to_a_paused_leader_do_not_starve_others(paused: Paused):
     node = paused.node

@@ -25,7 +25,6 @@ def begin(form: Form, chance: random.Random) -> tuple[Cluster, ReplicatedWorkloa
     return cluster, made_topic(cluster, chance)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, chance: random.Random):
     cluster, workload = begin(form, chance)
@@ -45,7 +44,6 @@ def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, 
         workload.stop()
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_nodes_that_are_all_killed_at_once_recover_without_an_operator(form: Form, chance: random.Random):
     """S10: with default flush settings a replica stays eligible after an unclean stop."""

@@ -35,7 +35,6 @@ def wait_for_topics(cluster: Cluster, wanted: dict[str, str]) -> None:
         wait_until(lambda node=node: topics(node) == wanted, f"node {node.node_id} knows every topic")
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form):
     cluster = form(3)
@@ -64,7 +63,6 @@ def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form
     wait_for_topics(cluster, wanted)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_an_empty_log_wins_no_election_over_what_only_a_stopped_voter_knows(form: Form):
     """Of the majority that committed topics one voter is wiped, the other stopped: the rest must not elect a leader."""
@@ -110,7 +108,6 @@ def test_a_voter_that_lost_everything_twice_returns_twice(form: Form):
         wait_for_topics(cluster, wanted)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_the_way_back_that_the_refusal_names_can_be_typed(form: Form):
     """`kraft node -c FILE --format`: click must not take it for the --format that all commands have."""

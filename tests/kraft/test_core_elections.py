@@ -80,7 +80,6 @@ def test_the_next_leader_knows_how_long_the_last_one_was_silent():
             assert -0.05 <= silent_s - (cluster.now - died) <= 2 * heartbeat_s, f"seed {seed}"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_isolated_leader_is_followed_no_more_before_anybody_else_leads():
     for seed in range(10):
@@ -94,7 +93,6 @@ def test_an_isolated_leader_is_followed_no_more_before_anybody_else_leads():
             assert not cluster.core(old).is_followed, f"seed {seed}"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_isolated_voter_returns_without_deposing_the_leader():
     with simulated(3, seed=1) as cluster:
@@ -123,7 +121,6 @@ def test_a_voter_with_a_link_in_one_direction_does_not_cause_elections(deaf_way)
         assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_voter_without_a_link_to_the_leader_alone_does_not_churn():
     """It has a link to another voter with a leader, which must refuse its pre-vote."""

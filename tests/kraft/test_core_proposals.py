@@ -85,7 +85,6 @@ def test_a_command_that_is_too_large_is_refused_with_the_limit():
         assert [1] == answers
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_leader_without_majority_does_not_take_proposals_without_end():
     with simulated(3, seed=2) as cluster:

@@ -9,7 +9,6 @@ LONG_SEEDS = 340
 CHUNK = 20
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_schedule_loses_repeats_or_reorders_what_was_acknowledged():
     clusters = [run_seed(seed) for seed in range(FAST_SEEDS)]
@@ -34,7 +33,7 @@ def test_a_seed_is_the_same_schedule_every_time():
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(4, 7), marks=[pytest.mark.long, pytest.mark.ci]),
+        pytest.param(range(4, 7), marks=pytest.mark.ci),
         *(pytest.param(range(first, first + CHUNK), marks=pytest.mark.long) for first in range(7, 107, CHUNK)),
     ],
     ids=str,

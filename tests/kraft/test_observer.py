@@ -59,7 +59,6 @@ async def test_a_snapshot_of_many_chunks_arrives_whole(start_cluster):
     assert 1 == cluster.machines[2].restores
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_observer_keeps_up_while_voters_compact(start_cluster):
     """Even if a busy machine causes an election meanwhile, all acknowledged commands are there, in one order."""
@@ -81,7 +80,6 @@ async def test_an_observer_keeps_up_while_voters_compact(start_cluster):
         assert cluster.machines[cluster.id_of(leader)].commands == observed
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_observer_follows_the_leader_and_falls_over_to_another_voter(start_cluster):
     cluster = await start_cluster(voters=3, observers=1)
@@ -255,7 +253,6 @@ class TestLogServer:
         assert ReplyKind.FAILED == asker.answers[-1][0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_observers_of_a_cluster_that_comes_and_goes_end_up_alike(start_cluster):
     cluster = await start_cluster(voters=3, observers=2, snapshot_entries=100, retained_entries=20)

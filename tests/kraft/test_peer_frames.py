@@ -36,7 +36,6 @@ def read_all(reader: FrameReader, pieces: list[bytes]) -> list[tuple[int, bytes]
     return frames
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(payloads=st.lists(st.binary(max_size=300), max_size=8), splits=st.lists(st.integers(0, 2500), max_size=12))
 def test_frames_survive_any_split_of_the_stream(payloads, splits):

@@ -50,7 +50,6 @@ async def test_nodes_with_their_own_certificates_are_linked(tmp_path, linked):
     assert is_linked
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_bytes_that_a_slow_peer_has_not_read_are_counted_over_tls(tmp_path, linked, monkeypatch):
     """asyncio's own figure leaves out what is encrypted already."""
@@ -72,7 +71,6 @@ async def test_a_certificate_of_another_node_is_refused_by_name(tmp_path, linked
     assert "the certificate does not carry the name node-2" in reasons
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, linked):
     authority = Authority(tmp_path)

@@ -432,7 +432,6 @@ class TestRequests:
         await until(lambda: 2 in three.transport.connected_ids())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_running_out_of_descriptors_costs_a_delay_and_never_the_listener(tmp_path):
     """Stock pysyncobj unbinds its listener for good at the first EMFILE."""

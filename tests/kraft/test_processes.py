@@ -207,7 +207,6 @@ def fill(filler: Path) -> None:
     os.close(descriptor)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_full_disk_stops_its_voter_and_loses_nothing(voters, small_disk):
     """ENOSPC on one voter: it stops with the reason, the others go on; with free space it restarts and catches up."""

@@ -250,7 +250,6 @@ async def test_another_voter_takes_over_from_a_stopped_leader_and_nothing_is_los
         assert sorted(terms) == terms
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @where_a_majority_is_left
 async def test_without_a_majority_a_proposal_ends_as_unknown_and_not_later_than_its_time(cluster):

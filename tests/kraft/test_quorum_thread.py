@@ -69,7 +69,6 @@ async def test_a_metadata_fsync_of_3_s_does_not_delay_the_nodes_loop(start_clust
     assert max(delays) < 2.0, "no turn of the loop waited for the disk"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_slow_disk_costs_a_proposal_its_time_and_not_more(start_cluster, monkeypatch):
     cluster = await start_cluster(voters=1)
@@ -90,7 +89,6 @@ async def test_the_status_names_a_new_leader_without_waiting_for_its_next_refres
     await until(lambda: all(member.status().leader_id is not None for member in cluster.members.values()))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("is_busy", [False, True], ids=["asleep", "busy"])
 async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_election(start_cluster, is_busy):
@@ -214,7 +212,6 @@ async def test_a_damaged_journal_is_an_error_at_start(tmp_path):
     await broken.stop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_metadata_survives_a_restart_of_all(start_cluster, tmp_path):
     cluster = await start_cluster(voters=3)
@@ -228,7 +225,6 @@ async def test_the_metadata_survives_a_restart_of_all(start_cluster, tmp_path):
     assert 51 == await leader.propose(b"50", timeout_s=30)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_burst_of_proposals_crosses_with_few_wake_ups(start_cluster, monkeypatch):
     cluster = await start_cluster(voters=1)
@@ -241,7 +237,6 @@ async def test_a_burst_of_proposals_crosses_with_few_wake_ups(start_cluster, mon
     assert len(wake_ups) < 500
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_process_that_forgets_to_stop_ends_all_the_same(tmp_path):
     script = textwrap.dedent("""

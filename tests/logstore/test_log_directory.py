@@ -22,7 +22,6 @@ from tests.logstore.harness.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_directory_that_another_process_holds_is_refused_with_its_name(tmp_path):
     owner = Owner(PosixStorage(), str(tmp_path)).open()
@@ -208,7 +207,6 @@ def test_settings_are_read_from_topic_keys_and_shared():
     assert config is LogConfig.from_topic_configs(dict(keys), defaults)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_many_logs_share_few_descriptors(tmp_path):
     owner = Owner(PosixStorage(), str(tmp_path), open_files_max=10).open()
@@ -248,7 +246,6 @@ class UnsyncedStorage(PosixStorage):
         pass
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_thousand_partitions_take_little_memory_and_no_descriptors(tmp_path):
     """Generous limits; the figures are in scripts/bench/logstore.py."""
@@ -278,7 +275,6 @@ def test_a_thousand_partitions_take_little_memory_and_no_descriptors(tmp_path):
     owner.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_with_real_threads_and_a_real_disk_what_is_durable_is_there_after_a_restart(tmp_path):
     posted = SimpleQueue()

@@ -232,7 +232,6 @@ def check_transactions(storage, step):
     return log
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", [None, 0, 1], ids=["kill", "power failure", "other power failure"])
 def test_the_process_may_die_at_every_step(seed):

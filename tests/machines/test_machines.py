@@ -56,7 +56,6 @@ def follow(tmp_path):
     return run
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_three_machines_store_a_first_record(follow, tmp_path):
     printed = follow(
@@ -196,7 +195,6 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
     assert "each written and read once" in printed
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_host_sees_an_interpreter_below_opt_but_not_the_machines_kraft(tmp_path):
     if reason := why_not():

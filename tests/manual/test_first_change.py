@@ -9,7 +9,6 @@ import pytest
 from tests.packaging.wheels import PROJECT, run
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_the_seed_of_the_page_finds_the_planted_bug(tmp_path):
     page = (PROJECT / "CONTRIBUTING.md").read_text(encoding="utf-8")

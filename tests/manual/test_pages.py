@@ -30,7 +30,6 @@ def follow():
     return run
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @each_page
 def test_a_newcomer_can_follow_the_page(page, follow):
@@ -38,7 +37,6 @@ def test_a_newcomer_can_follow_the_page(page, follow):
     assert 0 == result.returncode, result.stderr
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.skipif(not shutil.which("ps"), reason="without /proc, Kraft needs the program ps")
 def test_the_tutorial_works_with_the_calls_of_macos(follow, monkeypatch, tmp_path):

@@ -25,7 +25,7 @@ def test_a_bar_in_the_code_of_a_table_has_no_backslash():
     ("target", "problem"),
     [
         ("gone.md", "links to gone.md"),
-        pytest.param("README.md#gone", "the generator has found", marks=[pytest.mark.long, pytest.mark.ci]),
+        pytest.param("README.md#gone", "the generator has found", marks=pytest.mark.ci),
     ],
 )
 def test_a_broken_link_fails_the_build(tmp_path, monkeypatch, target, problem):

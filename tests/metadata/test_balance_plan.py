@@ -42,7 +42,6 @@ def clusters(draw):
     return [PartitionLoad("t", at, *row) for at, row in enumerate(rows)], brokers
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(clusters())
 def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_result(cluster):
@@ -60,7 +59,6 @@ def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_
     assert plan.after == plan_balance(moved(partitions, plan), brokers).before
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(clusters())
 def test_a_second_plan_moves_nothing(cluster):

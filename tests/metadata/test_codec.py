@@ -31,7 +31,6 @@ from wire.errors import ErrorCode, RefusedError
 quick = settings(deadline=None)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @quick
 @given(values_of(Proposal))
@@ -39,7 +38,6 @@ def test_every_proposal_survives_its_bytes(proposal):
     assert proposal == codec.decode_proposal(codec.encode_proposal(proposal))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @quick
 @given(values_of(Envelope))
@@ -47,7 +45,6 @@ def test_every_request_survives_its_bytes(envelope):
     assert envelope == codec.decode_request(codec.encode_request(envelope))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @quick
 @given(values_of(AdminAnswer))
@@ -55,7 +52,6 @@ def test_every_answer_survives_its_bytes(answer):
     assert answer == codec.decode_answer(codec.encode_answer(answer))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @settings(deadline=None)
 @given(
@@ -86,7 +82,6 @@ def test_no_bytes_get_past_the_codec_as_anything_but_a_value_or_a_refusal(data):
             decode(data)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @quick
 @given(values_of(Proposal), st.integers(1, 10**6), st.integers(0, 255))

@@ -276,7 +276,6 @@ def judge(before, after):
             assert {*new.replicas} - {*old.replicas} <= {*new.adding_replicas}, "who is new has to catch up first"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("batch", range(4))
 def test_nothing_acknowledged_is_given_up_and_all_is_well_in_the_end(batch):

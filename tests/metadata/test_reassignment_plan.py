@@ -109,7 +109,6 @@ def clusters(draw):
     return partitions
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(clusters(), st.lists(st.integers(1, 9), min_size=3, max_size=6, unique=True))
 def test_any_cluster_is_spread_evenly_over_any_brokers(partitions, brokers):
@@ -127,7 +126,6 @@ def test_any_cluster_is_spread_evenly_over_any_brokers(partitions, brokers):
     assert [] == [move for move in spread_over(again, brokers, locations=APART) if move.copied]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(clusters(), st.lists(st.integers(1, 9), min_size=3, max_size=6, unique=True), st.data())
 def test_any_cluster_is_spread_over_all_racks_and_machines(partitions, brokers, data):
@@ -140,7 +138,6 @@ def test_any_cluster_is_spread_over_all_racks_and_machines(partitions, brokers, 
         assert (min(factor, there.racks), min(factor, there.machines)) == spread_of(replicas, locations)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(clusters(), st.sets(st.integers(1, 6), min_size=1, max_size=3))
 def test_any_broker_can_leave_where_enough_are_left(partitions, leaving):

@@ -69,7 +69,6 @@ def test_both_distributions_have_the_version_of_the_release_a_readme_the_licence
     assert "Typing :: Typed" in metadata.core.classifiers
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_the_wheel_fits_everywhere_and_has_the_package_alone_also_from_the_source_archive(checkout, wheel, tmp_path):
     def files(wheel):

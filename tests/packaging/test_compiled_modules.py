@@ -58,7 +58,6 @@ def start(packages: Path, *arguments: str, wanted: str | None = None) -> str:
     ).stdout.strip()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_runs_all_compiled_modules(packages):
     assert "machine code; machine code; compiled" == start(packages)

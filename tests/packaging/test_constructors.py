@@ -14,7 +14,6 @@ def parameters_of(function):
     return [(one.name, one.kind, one.default) for one in inspect.signature(function).parameters.values()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_each_written_constructor_takes_and_stores_what_the_generated_one_does():
     names = set()

@@ -120,7 +120,6 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
     assert all((PROJECT / name).exists() for name in copied)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_container_prints_that_it_is_ready_and_ends_by_sigterm(tmp_path):
     kafka, http, peer = free_ports(3)

@@ -46,7 +46,6 @@ def test_an_old_python_is_named_as_the_reason(checkout, tmp_path):
     assert not (checkout / ".venv").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_python_without_venv_names_the_package_to_install(checkout, tmp_path):
     without_venv = f'case "$2" in *ensurepip*) exit 1;; *) exec "{sys.executable}" "$@";; esac'

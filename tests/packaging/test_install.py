@@ -57,7 +57,6 @@ def project_with_the_same_package_names(folder: Path) -> Path:
     return folder
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source_archive(built, tmp_path):
     checkout, wheel = built
@@ -73,7 +72,6 @@ def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source
     assert contents(wheel) == contents(build_wheel(archive, tmp_path / "from_archive"))
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")

@@ -41,7 +41,6 @@ def test_a_script_in_git_bash_names_wsl():
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_fixture_on_windows_names_wsl_without_a_traceback(tmp_path):
     on_windows = "import types, kraft_log.testing as t; t.sys = types.SimpleNamespace(platform='win32')"
@@ -69,7 +68,6 @@ def test_the_plugin_works_with_the_pytest_of_debian_12(tmp_path):
     assert "2 passed" in run(*command, cwd=tmp_path, PYTHONPATH=str(old), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_node_and_the_command_beside_pip_system_certs_do_not_trust_the_authorities_of_the_system(tmp_path):
     public_root = issue("public", None, AUTHORITY)

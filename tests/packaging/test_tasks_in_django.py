@@ -52,7 +52,7 @@ with transaction.atomic():
     blocking(False)
 """
 
-pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.regression, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")

@@ -120,7 +120,6 @@ def test_records_leave_when_their_retention_is_over(kraft_cluster):
     assert 1 == write(node, topic)[1]["offset"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.kraft(nodes=3)
 def test_due_schedules_are_written_when_the_time_has_moved(kraft_cluster):
@@ -138,7 +137,6 @@ async def connect(kraft_cluster):
     return await RawClient.connect(int(kraft_cluster.nodes[0].kafka.partition(":")[2]))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_kafka_api_can_fail(kraft_cluster):
     kraft_cluster.create_topic(NAME)
@@ -196,7 +194,6 @@ def test_what_cannot_be_done_is_refused_with_what_can(kraft_cluster, order, erro
         order(kraft_cluster)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_cluster_that_cannot_start_says_why():
     why = r"num.partition \(--set\): no such setting; did you mean num.partitions"
@@ -215,7 +212,6 @@ def test_pausing_a_node_that_has_crashed_says_so_and_it_is_mended():
         assert 200 == write(kraft.nodes[0], kraft.create_topic())[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_another_language_gives_orders_as_lines():
     lines = ['{"do": "kill"}', "kill 1", '{"do": "dance"}', '{"do": "kill", "node": 1}', '{"id": 7, "do": "mend"}']

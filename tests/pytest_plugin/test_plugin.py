@@ -85,7 +85,6 @@ def test_each_worker_has_a_cluster_of_its_own(project):
     assert (project / "a").read_text() != (project / "b").read_text()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_nothing_is_left_when_pytest_is_killed(project):
     (project / "test_long.py").write_text(
@@ -139,7 +138,6 @@ def test_nothing_is_left_of_a_paused_node_whose_holder_is_killed(project, monkey
             os.kill(int(pid), signal.SIGKILL)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_a_node_that_crashes_costs_one_test_and_an_ended_cluster_none_of_the_others(project):
     (project / "test_crash.py").write_text(

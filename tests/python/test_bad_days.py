@@ -100,7 +100,6 @@ def test_a_send_that_gets_no_thread_is_not_written_later(kraft_client, topic, mo
     assert ["a"] == values(kraft_client.read(topic))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_forked_child_leaves_a_batch_to_its_parent(kraft_client, kraft_cluster, topic):
     kraft_client.send(topic, "a")
@@ -108,7 +107,6 @@ def test_a_forked_child_leaves_a_batch_to_its_parent(kraft_client, kraft_cluster
     assert ["a", "ab"] == values(kraft_client.read(topic))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_async_client_forgets_event_loops_that_are_closed():
     kraft = AsyncClient("127.0.0.1:1")
@@ -225,7 +223,6 @@ def test_an_exception_that_has_no_text_still_fails_its_job(kraft, topic):
     assert ["TextlessError"] == [row["reason"] for row in kraft.api.list_share_group_dead_letters(topic)["letters"]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_consumer_that_gets_no_more_threads_still_commits_and_leaves(kraft_client, topic, monkeypatch):
     def refuse(runtime, work):

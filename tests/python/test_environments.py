@@ -53,7 +53,6 @@ def output_of(program, *arguments, cwd=None):
     return ended.stdout.splitlines()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @needs_gevent
 @pytest.mark.parametrize(
@@ -64,7 +63,6 @@ def test_gevent_may_patch_the_standard_library_at_any_time(kraft_cluster, topic,
 
 
 @needs_gevent
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_client_with_tls_that_was_created_before_gevents_patch_lets_other_greenlets_run(tmp_path):
     cluster = SecureCluster(tmp_path)

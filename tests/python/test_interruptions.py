@@ -56,7 +56,6 @@ def test_parent_and_child_both_use_a_client_after_a_fork(kraft_client, kraft_clu
     assert sorted(expected) == sorted(values(kraft_client.read(topic)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, RuntimeError, TimeoutError])
 def test_exception_of_a_signal_handler_ends_a_waiting_send(kraft_client, kraft_cluster, topic, kind, request):
@@ -140,7 +139,6 @@ gevent.joinall([gevent.spawn(hold, name) for name in "ab"])
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.skipif(not importlib.util.find_spec("gevent"), reason="gevent has no wheel for this Python")
 def test_the_mutex_of_python_3_14_excludes_greenlets_without_blocking_their_thread():
@@ -148,7 +146,7 @@ def test_the_mutex_of_python_3_14_excludes_greenlets_without_blocking_their_thre
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited", "ignore::pytest.PytestUnraisableExceptionWarning")
-@pytest.mark.parametrize("is_first", [False, pytest.param(True, marks=[pytest.mark.long, pytest.mark.ci])])
+@pytest.mark.parametrize("is_first", [False, pytest.param(True, marks=pytest.mark.ci)])
 def test_the_client_works_after_a_signal_handler_has_raised_anywhere_in_a_send(
     kraft_client, kraft_cluster, topic, is_first
 ):
@@ -210,7 +208,6 @@ farewell = Farewell()
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_send_at_exit_raises_and_the_client_ends_in_silence(kraft_cluster, topic):
     command = [sys.executable, "-c", AT_EXIT, kraft_cluster.http_servers, topic]
@@ -218,7 +215,6 @@ def test_a_send_at_exit_raises_and_the_client_ends_in_silence(kraft_cluster, top
     assert ("Python is exiting", "") == (ended.stdout[:17], ended.stderr)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_sends_keep_their_order_and_a_cancelled_one_is_written_once_or_never(kraft_cluster, topic):
     async with AsyncClient(kraft_cluster.http_servers) as kraft:

@@ -45,7 +45,6 @@ def test_both_clients_have_the_same_methods_with_the_same_arguments():
     assert all(getattr(kraft_log, name).__name__ == name for name in kraft_log.__all__)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_blocking_client_imports_nothing_slow():
     program = "import sys; from kraft_log import Client; Client('a').api; print(*sys.modules)"
@@ -53,7 +52,6 @@ def test_the_blocking_client_imports_nothing_slow():
     assert not {"aiohttp", "asyncio", "pydantic", "kraft_log.api_types"}.intersection(modules)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_package_can_be_read_without_aiohttp():
     program = (

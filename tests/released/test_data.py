@@ -245,7 +245,6 @@ def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started, n
     assert_transactions_are_whole(started(number))
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("number", [*FORMATS[1:-1], LAST_FORMAT_IN_CI])
 def test_users_acls_and_quotas_are_there(started, number):
@@ -283,7 +282,6 @@ def assert_the_queue_goes_on(released: Released) -> None:
     assert queue["dead"] == letters.splitlines()
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("number", [*FORMATS[2:-1], LAST_FORMAT_IN_CI])
 def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
@@ -306,7 +304,6 @@ def assert_schedules_are_whole(released: Released) -> None:
             assert {name for name in stored if stored[name] != today[name]} <= {"metadata", "cluster_id"}
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("number", [*FORMATS[4:-1], LAST_FORMAT_IN_CI])
 def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
@@ -316,7 +313,6 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     assert redone["records"] == len(released.kraft("consume", redone["topic"], "--from-beginning").splitlines())
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("number", [*FORMATS[5:-1], LAST_FORMAT_IN_CI])
 def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, number):
@@ -366,7 +362,6 @@ def test_a_deduplication_id_and_the_last_run_of_a_schedule_are_there(started, nu
             assert fields["last_run"] <= client.get(path).json()["last_run"]  # it has run again if a year has passed
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("number", [*FORMATS[8:-1], LAST_FORMAT_IN_CI])
 def test_snoozed_tasks_run_and_a_declaration_keeps_the_setting_of_an_operator(started, number, tmp_path, monkeypatch):
@@ -383,7 +378,6 @@ def test_snoozed_tasks_run_and_a_declaration_keeps_the_setting_of_an_operator(st
     assert tasks["set_by_an_operator"] == configs["share.retry.delays.ms"]
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("number", [*FORMATS[9:-1], LAST_FORMAT_IN_CI])
 def test_celery_runs_the_tasks_that_were_waiting_and_keeps_the_scheduled_one(started, number, tmp_path):

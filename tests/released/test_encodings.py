@@ -13,7 +13,6 @@ from broker.calls.messages import BrokerCall
 from tests.released.encodings import check, encodings_of
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_products_structs_are_encoded_as_recorded():
     """It runs in a process of its own, because it imports every module."""

@@ -82,7 +82,6 @@ def test_every_setting_is_known(surface):
     assert set() == set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_metric_is_served(tmp_path):
     async with RealCluster(tmp_path, settings=["node.memory.bytes=8GiB"], http=HttpSettings()) as cluster:

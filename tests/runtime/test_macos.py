@@ -30,7 +30,6 @@ def on_macos(*arguments, cwd=PROJECT, **variables):
     return ended.stdout
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_process_knows_its_limits_its_addresses_and_other_processes():
     program = """
@@ -71,7 +70,6 @@ def test_only_a_file_system_without_the_full_sync_gets_the_weaker_one(monkeypatc
     assert [7] * falls_back == weaker
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
     """`os.fsync` alone is not durable on macOS, and the imitation can't change `sys.platform`."""
@@ -83,7 +81,6 @@ def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
     assert {"kraft_bundle/launcher.py", "runtime/system/__init__.py", "runtime/system/syncs.py"} == found
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_another_project_uses_the_fixtures(tmp_path):
     shutil.copy(PROJECT / "tests/pytest_plugin/application_tests.py", tmp_path / "test_application.py")

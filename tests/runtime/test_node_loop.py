@@ -127,7 +127,6 @@ async def test_a_lone_connection_does_not_wait(port):
         await until(lambda: port.served)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_probe_does_not_wait_behind_a_storm_from_its_own_address(port):
     for _ in range(300):
@@ -150,7 +149,6 @@ async def test_a_storm_beyond_the_limit_loses_its_own_oldest_connections_with_a_
     assert 0 < port.queue.refusals_count == [client.recv(10) for client in storm].count(b"429")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells that a client has closed")
 async def test_in_a_storm_clients_that_have_gone_are_not_served(port):

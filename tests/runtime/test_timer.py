@@ -38,7 +38,6 @@ def self_setting_callbacks(source):
     return {name for name in calls if any(name in timers.get(one, ()) for one in reached_from(name, set()))}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_repeats_callbacks_only_with_a_timer():
     found = {}

@@ -51,7 +51,6 @@ async def echo_through_tls(pem_file, seed):
     return buffers
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_connections_share_one_buffer_in_each_thread_and_get_their_own_bytes(tmp_path):
     pem_file = tmp_path / "node.pem"
@@ -64,7 +63,6 @@ def test_connections_share_one_buffer_in_each_thread_and_get_their_own_bytes(tmp
     assert [1, 1, 2] == [len(set(map(id, buffers))) for buffers in (here, there.result(), here + there.result())]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_openssl_buffers_never_hold_more_than_about_one_record(tmp_path, monkeypatch):
     sizes, bios, new_bio = [], [], ssl.MemoryBIO

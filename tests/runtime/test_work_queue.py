@@ -65,7 +65,6 @@ async def test_work_waits_only_from_a_long_iteration_until_the_queue_is_empty(co
     assert not core.queue.must_wait()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_iteration_starts_only_a_few_milliseconds_of_work(core):
     for _ in range(1000):
@@ -85,7 +84,6 @@ async def test_the_allowance_shrinks_while_work_causes_long_iterations(core):
     assert 1 <= len(core.done) - before <= 4
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("shares", "ratio"), [(1.0, 10), (URGENT_SHARES, 80)])
 async def test_kinds_get_cpu_time_by_their_shares_and_not_by_their_requests(core, shares, ratio):
@@ -148,7 +146,6 @@ async def test_a_client_that_closes_at_once_keeps_its_request(core):
     assert [WRITES] == core.labels()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_few_requests_of_a_kind_are_half_done_at_a_time(core):
     steps, half_done = Counter(), []
@@ -171,7 +168,6 @@ async def test_a_flood_of_new_requests_does_not_starve_a_paused_one(core):
     await core.run()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_endless_requests_make_way_for_new_ones(core):
     endless = [asyncio.create_task(core.request(READS, 10**9, 0.0001)) for _ in range(20)]

@@ -33,7 +33,6 @@ def named(site):
     return [one.text for one in site.node.health().findings if one.condition is Condition.SCHEDULES_AHEAD]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_d2_schedule_whose_last_run_is_in_the_future_is_named_and_starts_again(site, kraft):
     first = await declare(site)

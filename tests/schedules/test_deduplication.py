@@ -42,7 +42,6 @@ async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
     assert ["first", "third"] == await site.delivered()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("step", [(Deliveries, "_serve"), (Target, "answer")], ids=["before a delivery", "during it"])
 async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succeed_without_it(site, monkeypatch, step):
@@ -226,7 +225,6 @@ async def test_d6_restored_pending_schedule_keeps_its_deduplication_id(source, t
     assert await is_duplicate(restored)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_d6_simultaneous_calls_at_three_nodes_store_one_job_also_for_the_next_coordinator(tmp_path):
     async with scheduling_site(tmp_path, 3, ("default.replication.factor=3",)) as site:

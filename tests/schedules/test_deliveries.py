@@ -22,7 +22,6 @@ def due_ms(receipt):
     return round(dt.datetime.fromisoformat(receipt["due"]).timestamp() * 1000)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_record_is_written_at_its_time_with_its_key_and_headers(site):
     await site.create("keyed", partitions=5)
@@ -42,7 +41,6 @@ async def test_a_cluster_without_schedules_has_no_topic_for_them(site):
     assert ["t"] == list(site.node.image.topic_ids)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeated_cancel_spares_even_the_first_schedule_of_a_cluster(site):
     assert not await site.cancel("a", by={"Idempotency-Key": "1"})
@@ -51,7 +49,6 @@ async def test_a_repeated_cancel_spares_even_the_first_schedule_of_a_cluster(sit
     assert 1 == len(await site.pending())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_id_replaces_and_a_cancel_says_whether_it_came_in_time(site):
     assert not (await site.schedule("first", id="a/b ü", delay_s=HOUR_S))["is_replacement"]
@@ -64,7 +61,6 @@ async def test_an_id_replaces_and_a_cancel_says_whether_it_came_in_time(site):
     assert ["last", "second"] == await site.delivered()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeated_request_changes_nothing_and_gets_its_first_answer(site):
     store, cancel = {"Idempotency-Key": "1"}, {"Idempotency-Key": "2"}
@@ -80,7 +76,6 @@ async def test_a_repeated_request_changes_nothing_and_gets_its_first_answer(site
     assert 2 == len(await site.delivered(left=1))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_receipts_expire_and_leave_nothing_behind(site):
     await site.schedule(delay_s=0)
@@ -89,7 +84,6 @@ async def test_receipts_expire_and_leave_nothing_behind(site):
     await until(lambda: not any(one.timetables for one in site.cores()))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeating_schedule_keeps_its_time_and_counts_what_an_outage_misses(site):
     first = await site.schedule("old", id="r", every_s=HOUR_S)
@@ -104,7 +98,6 @@ async def test_a_repeating_schedule_keeps_its_time_and_counts_what_an_outage_mis
     assert due_ms(await site.schedule(id="r", every_s=2 * HOUR_S)) > due_ms(again)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_many_records_are_listed_in_pages_and_written_once(site):
     await site.configure(max_message_bytes="5000")
@@ -148,7 +141,6 @@ async def test_a_full_coordinator_refuses_new_schedules_but_not_replacements(sit
     assert (await site.schedule(id="a", delay_s=HOUR_S))["is_replacement"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_record_that_is_refused_at_its_time_stays_and_holds_up_no_other(site):
     await site.schedule("keyless", id="keyless", delay_s=HOUR_S)
@@ -169,7 +161,6 @@ async def test_a_record_that_is_refused_at_its_time_stays_and_holds_up_no_other(
     await until(lambda: not site.node.health().reasons)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_schema_is_checked_when_the_record_is_scheduled_and_when_it_is_due(site):
     await site.schedule("plain", id="plain", delay_s=HOUR_S)
@@ -243,7 +234,6 @@ async def _all_have_obstacles(site):
     return all(one.stall or not (one.held or one.due(2**47, 1)) for one in timetables)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_read_only_topic_waits_and_holds_up_no_other_topic(site):
     await site.create("copy", mirror_source="other:x")
@@ -255,7 +245,6 @@ async def test_a_read_only_topic_waits_and_holds_up_no_other_topic(site):
     assert ["waits"] == await site.delivered("copy")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_schedules_of_a_deleted_topic_go_and_its_successor_gets_none(site):
     await site.schedule("old", delay_s=HOUR_S)
@@ -297,7 +286,6 @@ async def test_each_delivery_needs_the_right_of_its_owner(tmp_path, monkeypatch)
         assert ["secret"] == await site.delivered()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_schedules_outlive_compaction_and_a_restart(tmp_path, monkeypatch):
     monkeypatch.setattr(host, "CONFIGS", host.CONFIGS | {"segment.bytes": 1024, "min.cleanable.dirty.ratio": 0})
@@ -316,7 +304,6 @@ async def test_schedules_outlive_compaction_and_a_restart(tmp_path, monkeypatch)
         assert sorted(f"{at}.{min(at, 7)}" for at in range(40)) == await site.delivered()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_deliveries_go_on_when_a_node_stops_and_a_leaderless_partition_holds_up_no_other(tmp_path):
     async with scheduling_site(tmp_path, 3, ("default.replication.factor=3",)) as site:

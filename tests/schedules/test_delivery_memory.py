@@ -12,7 +12,7 @@ from tests.schedules.sites import HOUR_S, eventually
 from tests.waiting import until
 from wire.errors import ErrorCode
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 MAIL = "x" * 50_000
 TOPICS = [f"mails-{number}" for number in range(6)]
 

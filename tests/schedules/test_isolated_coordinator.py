@@ -19,7 +19,6 @@ async def coordinator_with_a_schedule(site):
     return shard
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_deliveries_go_on_without_a_request_after_isolation_that_has_changed_no_leader(site, monkeypatch):
     monkeypatch.setattr(host, "RESTART_S", 0.01)

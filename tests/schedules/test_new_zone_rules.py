@@ -152,7 +152,6 @@ async def test_each_time_fires_once_after_a_failover_to_other_rules(
         assert [time for time in fired if time <= hours] == await story.fired_until(hours + 0.25)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_successor_with_other_rules_finishes_a_delivery_and_keeps_its_next_local_time(story, install):
     await story.declare()
@@ -171,7 +170,6 @@ async def stored_local_times(site):
     return [one.due_local for part in parts for page in part.pages for one in unpack_schedules(page.packed)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_local_time_is_stored_only_with_metadata_version_8(story, install, monkeypatch):
     with monkeypatch.context() as earlier:

@@ -18,7 +18,6 @@ from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.schedules.sites import HOUR_S, SchedulingSite, text
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_take_over_warns_of_the_schedules_of_topics_that_the_cluster_has(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "lost", folder) as lost:
@@ -60,7 +59,6 @@ async def values_in(folder):
     return {one.schedule_id: one.value.decode() for one in found}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_checkpoint_reads_and_uploads_only_the_schedules_near_a_change(stored, folder, monkeypatch):
     await stored.checkpoint()
@@ -81,7 +79,6 @@ async def test_a_checkpoint_reads_and_uploads_only_the_schedules_near_a_change(s
     assert 1 <= len(before.keys() - files_in(folder / "schedules").keys()) <= 3
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_d5_a_schedule_that_changes_while_it_is_read_stays_in_the_checkpoint(stored, folder, monkeypatch):
     export = ScheduleClient.export
@@ -98,7 +95,6 @@ async def test_d5_a_schedule_that_changes_while_it_is_read_stays_in_the_checkpoi
         assert dict.fromkeys(map(str, range(120)), "second") == await values_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folder, kraft, target, monkeypatch):
     await stored.checkpoint()
@@ -115,7 +111,6 @@ async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folde
     assert 120 == len(await SchedulingSite(target.cluster).pending())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored, folder, monkeypatch):
     monkeypatch.setattr(stretches, "STRETCH_SCHEDULES_MAX", 1_000)
@@ -128,7 +123,6 @@ async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored
     assert 120 == len(await values_in(folder))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_schedules_move_into_files_only_with_metadata_version_8(stored, folder, monkeypatch):
     with monkeypatch.context() as earlier:

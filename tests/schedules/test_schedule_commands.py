@@ -7,7 +7,6 @@ import pytest
 from tests.schedules.sites import HOUR_S
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft):
     assert "No schedules yet" in (await kraft(site, "schedule", "list")).err
@@ -44,7 +43,6 @@ async def test_a_time_that_is_missing_or_unclear_is_a_usage_error(kraft, options
     assert words in (await kraft(None, "schedule", "create", "t", "v", *options, code=2)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(site, kraft, tmp_path, monkeypatch):
     monkeypatch.setattr("cli.records.producing.later_producer.SCHEDULES_MAX", 2)
@@ -61,7 +59,6 @@ async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(
     assert "v" == (await site.records())[-1]["headers"]["h"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_produce_warns_once_that_the_records_of_a_key_have_no_order(site, kraft, tmp_path):
     (tmp_path / "a").write_text("1")
@@ -71,7 +68,6 @@ async def test_produce_warns_once_that_the_records_of_a_key_have_no_order(site, 
         )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cron_line_shows_its_next_three_times_and_its_warning(site, kraft):
     made = await kraft(site, "schedule", "create", "t", "v", "--id", "c", "--cron", "*/90 * * * *")
@@ -80,7 +76,6 @@ async def test_a_cron_line_shows_its_next_three_times_and_its_warning(site, kraf
     assert "--every 5400s" in made.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(site, kraft, monkeypatch):
     monkeypatch.setattr("api.http.schedules.owners.PARTS_MAX", 2)

@@ -28,7 +28,6 @@ async def facts(site, name="t"):
     return [(row["id"], row["due"], row["cron"], row["size_bytes"]) for row in await site.pending(name)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_brings_the_pending_schedules_with_their_times(old, new, kraft, folder, monkeypatch):
     monkeypatch.setattr(views, "EXPORT_BYTES", 1)
@@ -45,7 +44,6 @@ async def test_a_restore_brings_the_pending_schedules_with_their_times(old, new,
     assert ["delivered", "replaced"] == await new.delivered()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_record_that_becomes_due_during_a_backup_is_not_lost(old, new, kraft, folder, monkeypatch):
     with_schedules = backup_run.with_schedules
@@ -62,7 +60,6 @@ async def test_a_record_that_becomes_due_during_a_backup_is_not_lost(old, new, k
     assert ["meanwhile"] == await new.delivered(left=1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_backup_that_cannot_read_the_schedules_has_the_records_and_the_earlier_schedules(
     old, new, kraft, folder, monkeypatch
@@ -79,7 +76,6 @@ async def test_a_backup_that_cannot_read_the_schedules_has_the_records_and_the_e
     assert (["later"], await facts(old)) == (await new.delivered(left=2), await facts(new))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_topic_under_another_name_gets_its_schedules_only_on_request(old, new, kraft, folder):
     await old.create("other")
@@ -96,7 +92,6 @@ async def test_a_page_that_is_no_list_of_schedules_is_refused(old):
         await old.http("POST", "/topics/t/schedules:restore", data=body, status=400)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_take_over_brings_the_schedules_of_the_last_checkpoint_that_could_read_them(
     tmp_path, folder, kraft, monkeypatch

@@ -10,7 +10,6 @@ from broker.schedules.records import digest_of
 from broker.schedules.timetable import OBSTACLES_MAX, PROBE_RECORDS, Cause, Entry, Timetable
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_timetable_agrees_with_a_dict(monkeypatch):
     monkeypatch.setattr(sorted_rows, "CHUNK_ROWS_MAX", 4)
@@ -76,7 +75,6 @@ def retry(timetable, now_ms, is_accepted=lambda _: False):
     return tried
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("count", [40, 1_000])
 def test_refused_schedules_cost_the_same_however_many_they_are_and_each_is_retried(count):
@@ -108,7 +106,6 @@ def test_retries_leave_room_for_a_schedule_that_has_just_become_due():
     assert fresh == timetable.due(200, 20)[19]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_schedule_takes_about_sixty_bytes():
     entries = [Entry(digest_of(str(number)), number * 7919 % 10_007, number) for number in range(3_000)]

@@ -348,7 +348,6 @@ def label_of(kind):
     return kind if isinstance(kind, str) else kind.get("name", kind["type"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_json_that_was_read_is_written_with_the_same_branch_and_names_it_only_if_it_must():
     rng = random.Random(1)

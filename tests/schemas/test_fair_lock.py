@@ -92,7 +92,6 @@ async def until(condition):
             await asyncio.sleep(0.005)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_coordinator_knows_the_clients_of_all_nodes_and_drops_the_work_of_those_that_leave(api, name):
     await api.register(name, ORDER)

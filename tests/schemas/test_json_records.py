@@ -62,7 +62,6 @@ async def test_json_is_written_read_and_searched_by_the_latest_schema(api, name,
         assert (count, [expected][:count]) == (len(values), values[:1]), search
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_each_way_to_name_a_schema_makes_the_bytes_of_a_serializer(api, name):
     schema_id = await topic_with(api, name, ORDER)
@@ -113,7 +112,6 @@ async def test_a_payload_larger_than_its_json_is_still_split_into_batches(api, n
     assert [] == (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body["failures"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_v2_writes_and_reads_the_json_of_avro(api, name):
     await api.ready(name, 1)
@@ -130,7 +128,6 @@ async def test_v2_writes_and_reads_the_json_of_avro(api, name):
     assert expected == await api.ok("GET", f"/consumers/{name}/instances/a/records?timeout=20000")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_worker_of_a_queue_gets_its_job_decoded(api, name):
     schema_id = await topic_with(api, name, ORDER)
@@ -247,7 +244,6 @@ async def test_a_topic_that_validates_names_each_record_without_its_schema(api, 
     assert 0 == (await produce(api, name, foreign)).error_code, "the node asks again before it refuses"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_header_that_names_a_schema_counts_instead_of_the_first_bytes(api, name):
     good, foreign = prefix_of(await topic_with(api, name, ORDER, **VALIDATES)), prefix_of(2**30)

@@ -80,7 +80,6 @@ async def look_up(api, subject, text, kind="AVRO", query="", **more):
     return answer.body.get("version") or answer.body["error_code"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @on_shared_nodes
 async def test_a_print_finds_the_version_and_registers_no_other(api, name):
@@ -93,7 +92,6 @@ async def test_a_print_finds_the_version_and_registers_no_other(api, name):
     assert [40403, 1] == [await look_up(api, name, printed, query=query) for query in ("", "?deleted=true")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @on_shared_nodes
 async def test_clients_that_search_at_once_share_the_work_on_the_versions(api, name, monkeypatch):
@@ -110,7 +108,6 @@ async def test_clients_that_search_at_once_share_the_work_on_the_versions(api, n
     assert sum(isinstance(job, Normalise) for job in jobs) <= versions_count + 3 * clients_count
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @on_shared_nodes
 async def test_c1_spellings_that_have_ids_of_their_own_keep_them(api, name):

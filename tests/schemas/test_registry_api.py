@@ -93,7 +93,6 @@ async def test_of_registrations_that_exclude_each_other_one_succeeds(api, name):
     assert [200, 409, 409, 409] == sorted(answer.status for answer in answers)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_deletion_is_soft_first_and_never_frees_an_id(api, name):
     """C1."""
@@ -130,7 +129,6 @@ async def test_a_referenced_version_cannot_be_deleted(api, name):
     assert 42206 == await api.code("DELETE", f"/subjects/{name}?permanent=true")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_modes_allow_only_their_changes(api, name):
     first = await api.register(name, ORDER)

@@ -29,7 +29,6 @@ from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_topic_of_a_user_keeps_the_name_and_the_log_outlives_a_restart_and_damage(tmp_path):
     async with registry_cluster(tmp_path) as api:
@@ -52,7 +51,6 @@ async def test_a_topic_of_a_user_keeps_the_name_and_the_log_outlives_a_restart_a
         assert "__schemas" not in started.node.image.topic_ids
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_known_ids_are_served_while_the_coordinator_moves_and_the_next_one_goes_on(tmp_path):
     async with registry_cluster(tmp_path, 3) as api:
@@ -68,7 +66,6 @@ async def test_known_ids_are_served_while_the_coordinator_moves_and_the_next_one
         assert [1, 2] == await api.ok("GET", "/subjects/s/versions", node=other)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_write_that_outlives_its_request_counts_for_the_next_one(tmp_path, monkeypatch):
     async with registry_cluster(tmp_path) as api:
@@ -113,7 +110,6 @@ async def test_s15_a_refusal_does_not_hide_that_an_earlier_attempt_may_have_writ
         await SchemaClient(send, Mock(), Mock(leader_changes=Alarm(), is_controller_unreachable=False)).ask(call)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_c1_ids_that_only_the_lost_nodes_had_are_not_given_again(tmp_path):
     async def register(node, text):
@@ -196,7 +192,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_that_meets_no_schema_imports_no_library_for_them_and_starts_no_worker(tmp_path, request):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path)]

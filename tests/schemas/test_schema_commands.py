@@ -32,7 +32,6 @@ def save(path, schema):
     return path
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
     first, second, bad = (
@@ -57,7 +56,6 @@ async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
     await kraft(source, "schema", "get", "--id", "1", code=3)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, source, tmp_path, monkeypatch):
     await source.register("t-value", record(("id", "long"), ("zip", "string"), ("total", ["null", "double"])))
@@ -75,7 +73,6 @@ async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, sourc
     assert ["key,value,headers,id,zip,total", "1,,,1,01234,1.5", '2,,,2,"",'] == rows
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraft, source, tmp_path, monkeypatch):
     save(tmp_path / "shop/money.proto", proto("message Money { double amount = 1; }"))
@@ -105,7 +102,6 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     ]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(kraft, source, tmp_path):
     for count, folder in enumerate(("confluent", "google/type")):
@@ -123,7 +119,6 @@ async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(k
     assert 422 == (await source.try_register("c", indirect, "PROTOBUF", references=built_in)).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_check_and_register_agree_when_imported_files_change_too(kraft, source, tmp_path):
     async def both(common, fields, *, code):
@@ -145,7 +140,6 @@ async def test_check_and_register_agree_when_imported_files_change_too(kraft, so
     await both(state + address, "State state = 1; Address to = 2; int32 count = 3;", code=1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_c1_an_import_copies_what_it_can_and_names_the_rest_whose_ids_it_skips(kraft, target):
     odd = {"schemaType": "PROTOBUF", "schema": proto("message A { int32 a = 1 [(private) = true]; }")}
@@ -195,7 +189,6 @@ async def fill(api):
     return await api.ok("GET", "/schemas?deleted=true")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source, target, monkeypatch):
     monkeypatch.setattr("schemas.copies.PART_ENTRIES", 1)
@@ -212,7 +205,6 @@ async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source
     assert "c" not in await target.ok("GET", "/subjects")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_differ(kraft, source, target):
     for subject in "stu":
@@ -237,7 +229,6 @@ async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_d
     assert "" == (await kraft(target, *arguments)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, source, target, tmp_path, monkeypatch):
     monkeypatch.setattr("broker.schemas.coordinator.PART_BYTES", 1)
@@ -252,7 +243,6 @@ async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, 
     assert (exports[0].retired, exports[0].settings) == (exports[1].retired, exports[1].settings)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("options", [(("--topics", "a"), ()), ((), ("--topics", "a"))], ids=["backup", "restore"])
 async def test_some_topics_come_with_their_schemas_only(kraft, source, target, tmp_path, options):
@@ -264,7 +254,6 @@ async def test_some_topics_come_with_their_schemas_only(kraft, source, target, t
     assert 5 + SKIPPED_IDS == await target.register("own", "int"), "records may name any id of the source (C1)"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("options", [(), ("--topics", "b"), ("--prefix", "old-")], ids=["all", "none", "prefix"])
 async def test_c1_no_restore_frees_an_id_that_came_after_the_backup(kraft, source, target, tmp_path, options):
@@ -282,7 +271,6 @@ async def test_c1_no_restore_frees_an_id_that_came_after_the_backup(kraft, sourc
         assert later + 1 == await source.register("own", "string")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_that_would_give_an_id_another_meaning_changes_nothing(kraft, source, target, tmp_path):
     await source.register("a-value", "int")

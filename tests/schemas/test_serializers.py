@@ -13,7 +13,6 @@ from wire.record_batch import iterate_batches
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.long,
     pytest.mark.ci,
     pytest.mark.filterwarnings("ignore::DeprecationWarning"),
 ]

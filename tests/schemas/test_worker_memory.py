@@ -18,7 +18,6 @@ def test_three_workers_get_half_of_the_nodes_memory(node_mib, expected_mib):
     assert expected_mib == worker_memory.worker_memory_bytes(node_mib * MIB) // MIB
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_smallest_worker_serves_all_formats_and_refuses_what_does_not_fit():
     worker = WorkerProcess("conversion", Tasks(on_bug=pytest.fail), worker_memory.worker_memory_bytes(256 * MIB))

@@ -10,7 +10,6 @@ from tests.simulation.budget.counter import PROJECT, Calls
 from tests.simulation.budget.recording import RECORDED, RECORDED_PYTHON, RISE_PERCENT_MAX, excesses, from_table
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_request_exceeds_its_budget_of_calls():
     # A process of its own has none of the caches, patches and imports that other tests leave behind.

@@ -29,7 +29,6 @@ async def test_a_full_leader_hands_over_to_the_replica_with_space_and_leads_agai
     assert "disk" not in one.reasons(one.third)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_the_leader_stays_if_all_disks_are_full_and_a_full_replica_succeeds_it(one: Partition):
@@ -46,7 +45,6 @@ async def test_the_leader_stays_if_all_disks_are_full_and_a_full_replica_succeed
     assert 30 == one.replica(one.state.leader).fetch_now(0, max_bytes=1 << 20).slice.next_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_leadership(one: Partition):
@@ -64,7 +62,6 @@ async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_lea
     await one.led_by(one.third)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_not_fit(one: Partition):
@@ -87,7 +84,6 @@ async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_no
     one.cluster.fail_power(one.third)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_leader_without_inodes_hands_over_and_health_says_what_is_lacking(one: Partition):

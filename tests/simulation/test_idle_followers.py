@@ -102,7 +102,6 @@ def test_an_idle_follower_asks_every_five_seconds_once_no_older_node_can_lead(cl
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_write_is_committed_at_once_and_followers_learn_that_as_soon_as_busy_ones(cluster):
     async def story(idle: Idle) -> None:
@@ -113,7 +112,6 @@ def test_a_write_is_committed_at_once_and_followers_learn_that_as_soon_as_busy_o
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_high_watermark_that_moves_late_wakes_an_idle_follower(cluster):
     async def story(idle: Idle) -> None:
@@ -140,7 +138,6 @@ def test_a_deletion_of_records_does_not_wait_for_idle_followers(cluster):
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_log_start_that_moves_without_an_event_arrives_with_the_next_full_read(cluster):
     """Retention moves it so."""
@@ -153,7 +150,6 @@ def test_a_log_start_that_moves_without_an_event_arrives_with_the_next_full_read
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s7_an_idle_follower_never_looks_silent(cluster):
     """Otherwise a leader refuses writes while the controller is away."""
@@ -170,7 +166,6 @@ def test_s7_an_idle_follower_never_looks_silent(cluster):
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s7_a_leader_that_does_not_know_its_successor_is_left_as_soon_as_by_a_busy_follower(cluster):
     async def story(idle: Idle) -> None:
@@ -182,7 +177,6 @@ def test_s7_a_leader_that_does_not_know_its_successor_is_left_as_soon_as_by_a_bu
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_new_partition_ends_the_wait_and_that_is_no_death(cluster):
     async def story(idle: Idle) -> None:
@@ -199,7 +193,6 @@ def test_a_new_partition_ends_the_wait_and_that_is_no_death(cluster):
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_follower_that_is_killed_in_its_wait_leaves_the_in_sync_replicas_in_time(cluster):
     async def story(idle: Idle) -> None:
@@ -209,7 +202,6 @@ def test_a_follower_that_is_killed_in_its_wait_leaves_the_in_sync_replicas_in_ti
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_gets_a_new_log_start(cluster):
     """A throttle makes a partition wait so long."""
@@ -229,7 +221,6 @@ def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_gets_a_new_
     play(cluster, story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_partition_at_rest_is_not_read_and_its_followers_stay_caught_up(cluster):
     async def story(idle: Idle) -> None:

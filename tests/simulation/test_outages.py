@@ -41,7 +41,6 @@ def allow_losses(partition: Partition) -> None:
     partition.cluster.watch.of(partition.key).committed.clear()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_the_best_running_log_leads_although_its_node_was_the_first_to_return(partition):
@@ -59,7 +58,6 @@ async def test_the_best_running_log_leads_although_its_node_was_the_first_to_ret
     assert not any(one.crash for one in cluster.watch.image.brokers.values())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_records_that_a_doubtful_leader_lacks_are_reported_if_it_was_elected_alone(partition):
@@ -102,7 +100,6 @@ async def test_the_last_replica_leads_again_after_an_error_of_all_disks(partitio
     assert (30, ()) == (partition.replica(last).log.log_end_offset, partition.cluster.watch.image.losses)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_snapshot_with_a_current_proof_and_valid_crcs_does_not_lead(partition):
@@ -127,7 +124,6 @@ async def fail_other_disks(partition: Partition, last: int) -> None:
     await cluster.until(lambda: partition.state.in_sync_replicas == (last,), "one in sync", 5)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_copy_from_before_the_last_start_does_not_lead_although_it_reaches_the_synced_end(partition):
@@ -162,7 +158,6 @@ async def fail_a_read(partition: Partition, *, is_damaged: bool) -> None:
     await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_the_last_replica_leads_again_after_a_failed_read_and_a_restart(partition):
@@ -178,7 +173,6 @@ async def test_the_last_replica_leads_again_after_a_failed_read_and_a_restart(pa
     assert (30, ()) == (partition.replica(last).log.log_end_offset, cluster.watch.image.losses)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(partition):
@@ -193,7 +187,6 @@ async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(p
     cluster.ask(partition.first, ElectLeadersRequest(election="UNCLEAN", leader=None))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_truncated(partition):
@@ -212,7 +205,6 @@ async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_truncat
     assert (30, None) == (partition.replica(last).log.log_end_offset, partition.replica(last).log.damaged_from)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario
 async def test_a_replica_with_a_hole_is_copied_again_and_costs_no_log_loss_if_it_has_other_replicas(partition):

@@ -110,7 +110,6 @@ def test_a_leader_whose_port_is_blocked_hands_over_once_within_ten_seconds(rejec
     play(story, minimum=minimum)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_port_that_fails_again_and_again_moves_its_leaderships_once_and_they_return_after_a_rest():
     async def story(one: Story) -> None:
@@ -129,7 +128,6 @@ def test_a_port_that_fails_again_and_again_moves_its_leaderships_once_and_they_r
     play(story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_restarts_do_not_bring_a_blocked_leader_back():
     async def story(one: Story) -> None:
@@ -149,7 +147,6 @@ def test_restarts_do_not_bring_a_blocked_leader_back():
     play(story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("rejects", [True, False])
 def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_keep_theirs(rejects):
@@ -170,7 +167,6 @@ def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_kee
     play(story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_one_of_two_nodes_with_a_blocked_link_gives_up_its_leaderships():
     async def story(one: Story) -> None:
@@ -205,7 +201,6 @@ def test_short_faults_and_stalls_move_no_leader(fault):
     play(story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_leader_that_is_too_busy_to_answer_probes_in_time_keeps_its_partitions():
     async def story(one: Story) -> None:
@@ -244,7 +239,6 @@ def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_lin
     play(story, minimum=minimum)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
     async def story(one: Story) -> None:
@@ -260,7 +254,6 @@ def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
     play(story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_probes_drown(monkeypatch):
     async def drown(*_, **__) -> None:
@@ -291,7 +284,6 @@ def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_pro
     play(story)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("is_fenced", [True, False])
 def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_it(is_fenced):

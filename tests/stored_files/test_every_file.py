@@ -292,7 +292,6 @@ async def test_s16_a_running_node_repairs_its_metadata_files_and_health_names_th
         assert ["t"] == site.topic_names
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("how", DAMAGES)
 async def test_a_segment_is_repaired_from_another_replica_with_a_notice(tmp_path, how):

@@ -89,7 +89,6 @@ async def test_a_node_starts_again_once_its_unreadable_place_is_deleted_as_advis
         assert "" == await start(site)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s22_older_metadata_is_recovered_and_its_retention_is_corrected_before_it_acts(tmp_path, kraft):
     checks = ("log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=15")
@@ -144,7 +143,6 @@ async def test_s22_older_metadata_is_recovered_and_its_retention_is_corrected_be
         assert [4, 5] == sorted(offset for offset, _ in await acquire(site, timeout=60_000))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s22_a_restart_does_not_end_the_pause_of_a_tiered_topics_retention(tmp_path, monkeypatch):
     paused = "log.retention.check.interval.ms=9000000000000"

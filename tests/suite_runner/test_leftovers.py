@@ -12,7 +12,7 @@ from tests.faults.harness.cluster import Cluster
 from tests.suite_runner.small_project import SmallProject
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 
 START_DAEMON = """
     import pathlib, subprocess, time

@@ -7,7 +7,7 @@ import pytest
 from tests import results
 from tests.suite_runner.small_project import SmallProject
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 
 TESTS = """
     import os, pathlib, signal

@@ -16,7 +16,6 @@ MARKED = """
     def test_fast(): pass
     @pytest.mark.long
     def test_long(): pass
-    @pytest.mark.long
     @pytest.mark.ci
     def test_ci(): pass
     @pytest.mark.long
@@ -30,7 +29,6 @@ def sizes_in(output: str) -> Counter[str]:
     return Counter({suite: int(size) for suite, size in re.findall(r"(?m)^suite (\w+): (\d+) tests$", output)})
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_each_test_of_the_project_is_in_one_suite_and_no_suite_is_empty():
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q"]
@@ -50,7 +48,6 @@ def test_each_suite_runs_every_night_and_is_described():
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_marks_and_folders_choose_the_suite_and_a_wrong_mark_is_refused(tmp_path):
     project = SmallProject(tmp_path, "tests.suites")
@@ -59,11 +56,11 @@ def test_marks_and_folders_choose_the_suite_and_a_wrong_mark_is_refused(tmp_path
     frequent = Counter(fast=2, ci=2, regression=2)
     assert frequent + Counter(mutants=2, faults=1, features=1) == sizes_in(project.run("--collect-only")[1])
     assert frequent == sizes_in(project.run("--collect-only", "--suite=long")[1])
+    assert Counter(fast=2) == sizes_in(project.run("--collect-only", "-m", "not long")[1]), "ci implies long"
     project.write("tests/faults/test_one.py", MARKED.replace("mutants", "mistyped"))
     assert "names the suite mistyped" in project.run()[1]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_strict_mode_fails_the_skips_that_an_installation_would_avoid(tmp_path):
     project = SmallProject(tmp_path, "tests.strict")
@@ -83,7 +80,6 @@ def test_strict_mode_fails_the_skips_that_an_installation_would_avoid(tmp_path):
     assert "needs the program no-such-program" in output
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_series_is_checked_over_all_its_seeds_also_after_a_resume(tmp_path):
     project = SmallProject(tmp_path, "tests.results", "tests.simulation.harness.series", "xdist.plugin")

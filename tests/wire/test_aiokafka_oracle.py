@@ -35,7 +35,6 @@ def read_by_us(batch):
     return [(record.key, record.value, list(record.headers), record.timestamp_ms) for record in view.records()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(RECORDS)
 def test_an_uncompressed_batch_has_the_same_bytes(records):
@@ -58,7 +57,6 @@ def test_each_reads_what_the_other_wrote(compression, records):
     assert records == read_by_us(build_batch(records, compression=compression))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_more_records_than_two_varint_bytes_can_count():
     records = [(None, b"%d" % number, [], 1_700_000_000_000 + number // 3) for number in range(20_000)]
@@ -66,7 +64,6 @@ def test_more_records_than_two_varint_bytes_can_count():
     assert records == read_by_us(build_batch(records, compression=Compression.ZSTD))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_fields_of_several_mebibytes():
     big = bytes(range(256)) * 20_000

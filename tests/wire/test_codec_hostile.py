@@ -80,7 +80,6 @@ def test_a_frame_that_ends_early_is_refused_at_every_byte(api, cls, seed):
         assert [] == [size for size in range(len(data)) if is_decoded(cls, data[:size], version)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @NAMED_MESSAGES
 @given(seed=SEEDS)
@@ -144,7 +143,6 @@ def smallest(kind):
     return {"Text": "", "Fixed": 100}[type(kind).__name__]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @NAMED_MESSAGES
 def test_a_frame_full_of_empty_elements_takes_a_small_multiple_of_itself(api, cls):
@@ -177,7 +175,6 @@ def test_more_elements_than_any_request_has_are_refused():
         decode(DescribeGroupsRequest, data, 5)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_bound_on_elements_is_on_all_arrays_together():
     half = CreatePartitionsTopic("t", 1, [CreatePartitionsAssignment()] * (ELEMENTS_MAX // 2))

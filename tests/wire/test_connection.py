@@ -42,7 +42,6 @@ def joined(buffers):
     return b"".join(buffers)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(seed=st.integers(0, (1 << 64) - 1))
 @settings(max_examples=10, deadline=None)

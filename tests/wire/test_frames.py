@@ -30,7 +30,6 @@ def put(frames: Frames, data: bytes, *, at_once: int = MIB) -> list[memoryview]:
     return found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(seed=st.integers(0, (1 << 64) - 1))
 @settings(max_examples=40, deadline=None)
@@ -87,7 +86,6 @@ def test_what_is_small_keeps_no_large_buffer():
         assert 50 == frames.pending_bytes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_lengths_that_are_only_announced_take_no_memory():
     """Also not where every client in turn finds a buffer that another one has filled: only a few are ever kept."""

@@ -72,7 +72,6 @@ def hurt(seed: int) -> None:
         records(bad)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(seed=SEEDS)
 @settings(max_examples=150, deadline=None)
@@ -81,7 +80,6 @@ def test_mutated_conversations_are_read_or_refused(seed):
     hurt(seed)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(data=st.binary(max_size=400))
 @settings(max_examples=200, deadline=None)

@@ -57,7 +57,6 @@ def test_whatever_a_producer_builds_is_taken(records, codec):
     assert "" == checks(view(build_batch(records, compression=codec)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(records=RECORDS, data=st.data())
 def test_a_broken_record_is_refused_where_a_reader_fails(records, data):

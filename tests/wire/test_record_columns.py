@@ -54,7 +54,6 @@ def test_records_of_text_without_headers_are_parsed_as_columns(seed):
     assert plain_columns(batch) == as_lists(parse_columns(batch))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_content_is_taken_for_a_record():
     """Values hold encoded records and parts of them; some records have what only the other parser reads."""

@@ -22,7 +22,6 @@ HEADERS = st.lists(st.tuples(st.text(max_size=3), BYTES), max_size=2)
 RECORDS = st.lists(st.tuples(BYTES, BYTES, HEADERS, st.integers(-(2**40), 2**40)), min_size=1, max_size=90)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(records=RECORDS, seed=st.randoms(use_true_random=False), horizon_ms=st.one_of(st.none(), st.integers(0, 2**45)))
 def test_the_records_that_stay_are_as_they_were(records, seed, horizon_ms):

@@ -28,7 +28,6 @@ def test_usual_records_have_an_answer(records, times, of_keys):
     assert parsed_prefixes(data, count, of_keys=of_keys) == prefixes_of(data, count, 5, of_keys=of_keys, header=b"id")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_changed_byte_gets_a_wrong_answer():
     records = [(b"key", b"v" * 70, (), 0), (None, None, (), 100), (b"k" * 64, b"abc", (), 9000)]

@@ -182,7 +182,6 @@ def fuzz(seed: int, rounds: int, *, seconds_max: float = 60.0) -> set[str]:
     return outcomes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_mutated_batches_are_read_or_refused():
     outcomes = fuzz(SEED, 3_000)
@@ -203,7 +202,6 @@ def one_field_at_a_time(data: bytes, count: int):
     return records
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_parsing_in_line_accepts_and_reads_exactly_what_parsing_by_field_does():
     """No shortcut may misread a record, nor refuse one that is unusual but right."""
@@ -245,7 +243,6 @@ def test_mutated_batches_are_read_or_refused_for_longer():
     fuzz(random.SystemRandom().randrange(2**32), 100_000)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_small_batch_that_claims_to_be_many_records_costs_nothing():
     batch = build_batch([(None, b"", (), 1)] * 100_000, compression=Compression.ZSTD)

@@ -34,7 +34,6 @@ async def test_a_drained_listener_takes_no_more_and_finishes_what_it_has(api, cl
         await asyncio.open_connection("127.0.0.1", port)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still_checked(cluster, monkeypatch):
     listener, loop, checked, errors = cluster.listeners[0], asyncio.get_running_loop(), [], []

@@ -22,7 +22,6 @@ async def real(tmp_path):
         yield Api(cluster)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_any_node_takes_any_request(real):
     api = real
@@ -82,7 +81,6 @@ async def test_an_acknowledged_record_counts_for_the_next_request(real, monkeypa
         assert 1 == len((await api.fetch("t", 0, f"offset={sent.body['offset']}", node=node)).body["records"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_any_node_trims_a_topic_in_all_of_its_replicas(real):
     api, cluster = real, real.cluster
@@ -106,7 +104,6 @@ async def test_any_node_trims_a_topic_in_all_of_its_replicas(real):
     assert 404 == (await api("POST", path.replace("/0/", "/7/") + ":trim", json={"before_offset": 1})).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_leader_that_stops_fails_no_request_and_its_successor_knows_what_it_had(real):
     """No answer but success for plain writes through all nodes; S13 across the change of the leader."""

@@ -30,7 +30,6 @@ UNKNOWN_ID = uuid4()
 # -- Produce and Fetch in every version ------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_version_of_produce_and_fetch_does_the_same(cluster, client):
     topic = await cluster.create("t")
@@ -396,7 +395,6 @@ async def test_each_listener_returns_its_own_endpoints(cluster):
 # -- more than one broker --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_does_not_lead_says_who_does_and_where(three):
     """KIP-951."""
@@ -420,7 +418,6 @@ async def _both(client, key, request, only):
     return answer, only(answer)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_old_epoch_is_fenced_and_offline_replicas_are_listed(three):
     """S7, after a broker has handed over and stopped."""

@@ -74,7 +74,6 @@ async def test_a_client_is_who_its_certificate_says(listen, authority, options, 
         assert expected == await principal(listener, client_tls(authority, name))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_required_certificate_must_be_of_the_listeners_authority(listen, authority, tmp_path):
     unknown = client_tls(authority)
@@ -101,7 +100,6 @@ async def test_a_client_that_no_rule_maps_is_closed_before_it_does_anything(list
     assert 0 == fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id))).high_watermark
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_where_clients_log_in_no_rule_needs_to_map_their_certificate(listen, authority, cluster):
     """As in Kafka, where a login names the principal."""

@@ -178,7 +178,6 @@ async def test_before_the_upgrade_a_transactional_producer_ends_at_once_with_adv
     await producer.stop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_offsets_for_times_and_both_ends(cluster: RealCluster):
     await cluster.create("t", 2)

@@ -94,7 +94,6 @@ class TestDeadlines:
     def settings(self):
         return KafkaSettings(frame_deadline_s=1.5, idle_s=2.0)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_frame_that_trickles_in_is_disconnected(self, cluster, client):
         """One byte now and then holds a connection no longer than any other unfinished frame."""
@@ -124,7 +123,6 @@ class TestDeadlines:
         assert incoming.is_overdue(now_s, 30)
         requests.change(-(2**40))
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_an_idle_connection_is_closed_and_one_that_waits_is_not(self, cluster, client):
         topic = await cluster.create("t")
@@ -171,7 +169,6 @@ async def test_a_stopping_listener_answers_waiting_clients_and_closes(cluster, c
     idle.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_connection_that_goes_away_leaves_nothing_behind(three: RealCluster):
     """Long polls and writes that wait for their followers end with their connection."""
@@ -203,7 +200,6 @@ async def test_before_the_broker_is_registered_a_connection_waits(tmp_path):
         early.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_request_brings_a_batch_for_each_of_many_partitions(cluster, client):
     """As franz-go sends what it has for a broker: 32 MB at once."""
@@ -218,7 +214,6 @@ async def test_one_request_brings_a_batch_for_each_of_many_partitions(cluster, c
     await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_large_batch_is_written_as_it_came(cluster, client):
     topic = await cluster.create("t", max_message_bytes=str(8 << 20))

@@ -138,7 +138,6 @@ async def test_an_incomplete_batch_after_a_whole_one_is_ignored(cluster, client,
     assert [b"v", b"v"] == values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id))))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_mutated_requests_never_break_the_node(cluster):
     """Random damage to real requests: an answer or a closed connection, and the memory is given back."""

@@ -42,7 +42,6 @@ async def named(client: RawClient, topic: str) -> list[tuple[int, int]]:
     return [(one.error_code, one.leader_id) for answer in (metadata, described) for one in answer.topics[0].partitions]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s7_writes_are_refused_and_metadata_names_the_broker_that_leads_next(
     three: RealCluster, monkeypatch: pytest.MonkeyPatch
@@ -77,7 +76,6 @@ async def test_without_a_controller_leaders_whose_followers_fetch_go_on(three: R
     assert [(0, leader.node.broker_id)] * 2 == await named(client, "t")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_groups_look_for_their_next_coordinator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     settings = ["offsets.topic.replication.factor=3", "offsets.topic.num.partitions=1", "replica.lag.time.max.ms=60000"]

@@ -83,7 +83,6 @@ class Heartbeats:
         one.node._link.ask = counted
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_clients_are_refused_only_when_every_node_names_the_successor_and_still_lists_the_broker(three):
     stopping = coordinator(three)
@@ -126,7 +125,6 @@ async def test_clients_are_refused_only_when_every_node_names_the_successor_and_
     await until(lambda: all(one.image.brokers[stopping.node.broker_id].fenced for one in three.running_nodes))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_whole_cluster_stops_without_a_grace_time(three):
     for one in three.nodes:
@@ -135,7 +133,6 @@ async def test_a_whole_cluster_stops_without_a_grace_time(three):
     assert not any(one.context.client_pause.is_on for one in three.nodes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_producer_of_librdkafka_that_stalls_after_its_group_has_moved_is_disconnected_once(three, monkeypatch):
     monkeypatch.setattr(stalled_producers, "STALLED_S", 0.001)

@@ -85,7 +85,6 @@ async def test_a_certificate_speaks_for_its_own_broker_only(cluster, authority, 
     assert 0 == (await client.ask(ApiKey.FETCH, fetch(topic.topic_id))).error_code, "it may read as anybody may"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_has_logged_in_needs_no_name_in_its_certificate(cluster, authority, listener):
     node, topic = cluster.nodes[0].node, await cluster.create("t")
@@ -98,7 +97,6 @@ async def test_a_broker_that_has_logged_in_needs_no_name_in_its_certificate(clus
     await asyncio.sleep(0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_follower_copies_only_from_the_broker_that_it_means(authority, listener):
     at = Endpoint("127.0.0.1", listener.port)

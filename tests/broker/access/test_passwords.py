@@ -96,7 +96,6 @@ async def test_a_remembered_password_ends_with_its_credential(passwords, users):
     assert not await passwords.check("alice", "secret", address="10.0.0.1")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_address_cannot_keep_out_others(passwords):
     guesses = [

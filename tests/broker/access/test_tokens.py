@@ -127,7 +127,6 @@ async def test_a_clock_that_differs_a_little_does_no_harm(tokens):
     assert 5000 == (await tokens.verify(signed(exp=NOW_S - 25, nbf=NOW_S + 25))).lifetime_ms
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_token_does_not_choose_how_it_is_checked(tokens):
     unsigned = f"{encoded({'alg': 'none', 'kid': 'a'})}.{encoded(CLAIMS)}."

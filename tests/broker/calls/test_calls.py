@@ -41,7 +41,6 @@ async def cluster(tmp_path):
         yield made
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_call_that_waits_delays_no_other_and_doubt_is_no_refusal(cluster):
     calls = cluster.members[1].node.calls
@@ -72,7 +71,6 @@ async def test_neither_a_client_nor_a_call_that_was_overtaken_gets_through(clust
     await earlier_connection.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cut(cluster, monkeypatch):
     nodes = cluster.running_nodes

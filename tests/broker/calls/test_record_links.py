@@ -116,7 +116,6 @@ async def test_a_call_that_cannot_be_encoded_leaves_nothing_on_the_link(pair):
     assert [bytes, NoLinkError, bytes] == list(map(type, answers))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_call_that_a_broker_does_not_read_holds_back_the_next_which_is_never_sent(pair):
     await pair.call(b"first")
@@ -131,7 +130,6 @@ async def test_a_call_that_a_broker_does_not_read_holds_back_the_next_which_is_n
     assert [b"first", LARGE[:10], b"patient"] == pair.begun
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_replies_that_are_not_read_count_as_held_bytes_until_they_are_gone(pair):
     await pair.call(b"first")

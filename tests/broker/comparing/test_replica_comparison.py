@@ -23,7 +23,6 @@ async def compare(node, topic_id) -> Comparison:
     return found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_replicas_that_are_written_and_compacted_meanwhile_never_differ(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *CLEANS_SOON, *LONG_TIMEOUTS) as three:

@@ -106,7 +106,6 @@ def test_units_mean_the_same_in_every_source(tmp_path):
             load(tmp_path, value)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_every_key_of_kafka_is_known_and_its_default_is_taken(tmp_path):
     for name in kafka_settings.NAMES:

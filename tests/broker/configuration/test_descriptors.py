@@ -36,7 +36,6 @@ def test_descriptors_that_connections_do_not_need_are_left_for_files():
     assert (100, 1000) == (config.max_connections, config.log_max_open_files)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_soft_limit_is_raised_to_the_hard_one():
     """In another process, since a lowered hard limit cannot be raised again."""

@@ -129,7 +129,6 @@ def test_a_choice_that_cannot_hold_is_reported(files, setting, reason):
     assert reason in unmet
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_every_suite_of_a_node_can_be_named(files):
     kinds = ("AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256", "AES_128_CBC_SHA256")
@@ -138,7 +137,6 @@ def test_every_suite_of_a_node_can_be_named(files):
     assert {one["name"] for one in server_context().get_ciphers()} == {one["name"] for one in listener.get_ciphers()}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_older_brokers_can_replicate_until_the_upgrade(files):
     tls, _ = node_tls(files, "listener.name.ssl.ssl.enabled.protocols=TLSv1.2")

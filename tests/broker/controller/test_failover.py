@@ -50,7 +50,6 @@ def break_link(node, peer_id):
     node.quorum._to_member.call(lambda: transport_of(node).connection_of(peer_id).close())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_clients_that_ask_at_the_death_of_the_controller_get_its_successors(three, monkeypatch):
     dead_id = three.running_nodes[0].quorum.leader_id
@@ -80,7 +79,6 @@ async def test_clients_that_ask_at_the_death_of_the_controller_get_its_successor
     assert {1, 2, 3} == {broker.node_id for broker in metadata.brokers}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_after_one_false_sign_no_node_believes_the_next(three, monkeypatch):
     controller = three.members[three.running_nodes[0].quorum.leader_id].node

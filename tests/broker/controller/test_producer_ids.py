@@ -41,7 +41,6 @@ class Quorum:
         return ProducerIds(self.node)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_concurrent_callers_share_one_request_and_get_an_id_each():
     quorum = Quorum()
@@ -171,7 +170,6 @@ async def test_an_id_without_an_epoch_is_refused(producer):
     assert ErrorCode.INVALID_REQUEST == refusal.value.code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_real_node_gives_no_id_twice_and_knows_its_producers_after_a_restart(tmp_path):
     """A batch that is sent again after the restart is stored once."""

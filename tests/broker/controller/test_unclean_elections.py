@@ -165,7 +165,6 @@ async def test_l2_an_automatic_election_waits_for_the_best_log(tmp_path: Path, m
         assert VALUES == await values(await three.leading(topic_id))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l2_an_empty_log_is_served_rather_than_none_if_all_topics_allow_that(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 1, ())

@@ -7,7 +7,6 @@ from hypothesis import strategies as st
 from broker.disks.burst_pace import GAP_S_MAX, GRACE_S, RESTED_S, BurstPace
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.lists(st.floats(0, 2), max_size=200), st.integers(0, 10_000))
 def test_l1_steps_keep_their_order_and_none_waits_for_long(gaps_s, steps_count):

@@ -49,7 +49,6 @@ async def test_a_hole_moves_commits_back_and_its_end_is_set_aside_and_reported(t
         assert not node.health().reasons
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_hole_stays_damage_until_a_start_has_space_for_the_end(tmp_path: Path, monkeypatch):
     cluster = RealCluster(tmp_path, 1, GROUPS)
@@ -65,7 +64,6 @@ async def test_a_hole_stays_damage_until_a_start_has_space_for_the_end(tmp_path:
         assert 2 == await starting_offset(node, "readers")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_c1_the_ids_of_schemas_after_a_hole_are_not_given_again(tmp_path: Path):
     async def register(node, number):

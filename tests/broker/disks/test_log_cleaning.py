@@ -36,7 +36,6 @@ async def records(replica):
     return found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_compacts_a_log_and_reads_it_after_a_restart(tmp_path: Path):
     cluster = RealCluster(tmp_path)
@@ -77,7 +76,6 @@ async def test_compaction_does_not_wait_for_a_checkpoint(tmp_path: Path, flush_m
             assert last_dirty_offset <= point.segment_base_offset <= point.offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_lower_backoff_ends_the_pause_that_has_begun(tmp_path: Path):
     async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
@@ -97,7 +95,6 @@ async def test_a_record_without_a_key_is_refused_and_nothing_is_written(tmp_path
         assert 0 == await put(replica, b"", b"an empty key is one")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_log_that_cannot_be_parsed_does_not_stop_the_cleaning_of_others(tmp_path: Path):
     async with RealCluster(tmp_path).running(1, *SOON) as node:
@@ -127,7 +124,6 @@ def _mend_crc(batch):
     batch[17:21] = crc32c(memoryview(batch)[21:]).to_bytes(4, "big")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_stop_during_a_cleaning_loses_no_record(tmp_path: Path):
     cluster = RealCluster(tmp_path)
@@ -146,7 +142,6 @@ async def test_a_stop_during_a_cleaning_loses_no_record(tmp_path: Path):
         await until(lambda: not list(Path(replica.log.folder).glob("*.cleaned")))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_round_searches_and_checkpoints_the_logs_once_however_many_it_cleans(tmp_path: Path, monkeypatch):
     async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
@@ -176,7 +171,6 @@ async def test_a_node_removes_the_due_tombstones_of_a_quiet_log(tmp_path: Path):
         assert [(1, b"kept", b"1")] == await records(replica)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cleaning_at_a_very_low_rate_continues_when_the_rate_is_raised(tmp_path: Path, monkeypatch):
     configs = {"cleanup_policy": "compact", "segment_bytes": "100000", "min_cleanable_dirty_ratio": "0"}

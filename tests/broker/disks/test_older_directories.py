@@ -43,7 +43,6 @@ async def with_older(alone: RealCluster, folder: str):
     return topic_id
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path: Path) -> None:
     alone = RealCluster(tmp_path, 1)
@@ -73,7 +72,6 @@ async def test_s21_no_retention_applies_to_a_topic_that_the_metadata_does_not_ha
         assert (-1, -1) == (config.retention_ms, config.retention_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(tmp_path: Path) -> None:
     alone = RealCluster(tmp_path, 1)
@@ -116,7 +114,6 @@ async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
         assert written == values_of(replica)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lacks(tmp_path: Path, monkeypatch) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -152,7 +149,6 @@ def forge_last_batch(segment: Path, value: bytes) -> None:
     segment.write_bytes(content[: -len(forged)] + forged)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s6_s22_followers_compare_by_content_with_an_uncleanly_elected_log_of_another_history(
     tmp_path: Path, monkeypatch

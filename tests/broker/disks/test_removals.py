@@ -95,7 +95,6 @@ def test_a_reader_keeps_the_whole_file_and_delays_no_removal(segment):
         assert SIZE_BYTES == len(reader.read())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_pauses_get_shorter_while_a_large_deletion_lasts(monkeypatch):
     now_s, remover, freed_bytes = 0.0, Removals(Disk()), 0

@@ -13,7 +13,6 @@ from tests.clusters import RealCluster
 from tests.waiting import until
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_removed_broker_joins_again_and_sets_its_records_aside(tmp_path):
     async with RealCluster(tmp_path, 3) as cluster:

@@ -32,7 +32,6 @@ async def restarted(folder):
         yield await leader_on(await ready(node), topic_id)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="the cold cache needs /proc to find a file's name")
 async def test_a_miss_of_the_page_cache_does_not_restart_the_search(tmp_path, monkeypatch):

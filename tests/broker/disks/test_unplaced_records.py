@@ -57,7 +57,6 @@ async def test_a_folder_that_is_taken_away_after_a_power_failure_is_not_complete
     assert [site.folder.name] == [path.name for path in site.first.glob("set-aside/*-redo/*")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_moved_folder_that_has_all_records_is_no_loss(tmp_path):
     site = Crashed(tmp_path)

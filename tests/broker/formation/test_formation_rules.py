@@ -139,7 +139,6 @@ def next_states(state):
         yield written(state, present, leader)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_interleaving_replaces_a_cluster_that_has_data():
     start = State(tuple(fresh(number, 0) for number in (1, 2, 3)), (None, None, None))

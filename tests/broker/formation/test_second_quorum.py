@@ -68,7 +68,6 @@ def test_a_node_that_looks_for_another_node_at_this_address_claims_nothing(claim
     assert expected == member_claim(hello(2, listed), own=hello(1, None))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_v14_a_second_quorum_stops_serving_and_its_records_are_set_aside(tmp_path: Path):
     async with three_nodes(tmp_path) as three:

@@ -91,7 +91,6 @@ def test_the_later_generation_owns_a_partition_that_two_members_claim():
     assert {"a": partitions("t1"), "b": partitions("t0")} == assign_sticky({"a": old, "b": new}, {"t": 2})
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_large_group_is_divided_evenly():
     members = {f"m{n:03}": Subscription(("t",), (TopicPartition("t", n),), 1) for n in range(300)}

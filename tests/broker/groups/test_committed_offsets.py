@@ -250,7 +250,6 @@ def test_a_deleted_topic_changes_only_groups_with_offsets_of_it():
     assert not group.core.offsets.forget_deleted(1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_deleting_many_offsets_while_many_are_committed_takes_linear_time():
     """With 5,000 of each it takes seconds if each deletion searches all commits in doubt."""

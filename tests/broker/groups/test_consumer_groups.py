@@ -191,7 +191,6 @@ def test_a_static_member_that_is_away_holds_up_no_other(group):
     assert "t2 t3" == Consumer(group, "b").step()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_assignment_follows_subscriptions_and_topics(group, a):
     assert ("", "u0 u1") == (a.step(subscribed_topic_names=["u", "v"]), a.step(""))
@@ -278,7 +277,6 @@ def test_a_write_that_is_refused_changes_nothing(group, a, b):
     assert GroupState.EMPTY is group.current.state, "a removal that was refused is tried again"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("refuses_repairs", [False, True])
 def test_any_beginning_of_the_log_makes_a_group_that_settles(group, a, b, refuses_repairs):

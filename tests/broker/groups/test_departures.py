@@ -66,7 +66,6 @@ def test_a_repeated_leave_writes_the_departure_that_the_log_has_refused():
     assert ["a"] == names(group.successor())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_each_of_a_thousand_leaves_writes_a_few_bytes():
     group = Conversation(members_max=1000)

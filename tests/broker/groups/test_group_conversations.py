@@ -252,7 +252,6 @@ def test_a_new_member_id_delays_a_rebalance_until_it_joins_or_expires():
     assert ErrorCode.UNKNOWN_MEMBER_ID is group.code(group.join(b.member_id, version=4))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_group_refuses_members_above_members_max():
     group = Conversation(members_max=2)

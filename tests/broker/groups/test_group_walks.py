@@ -26,7 +26,6 @@ def test_many_random_walks_keep_the_rules():
         walk(seed)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_walks_commit_offsets_and_generations():
     walks = [walk(seed) for seed in range(10)]

@@ -48,7 +48,6 @@ async def test_g4_a_restored_folder_moves_commits_and_a_restart_does_not(tmp_pat
             )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_g4_a_lost_redo_log_moves_commits(tmp_path: Path):
     cluster, on_disk = RealCluster(tmp_path, 1, (*GROUPS, "log.redo.bytes=65536")), tmp_path / "on-disk"

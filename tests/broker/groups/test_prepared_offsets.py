@@ -55,7 +55,6 @@ def test_an_offset_that_was_prepared_for_an_earlier_topic_of_the_name_is_encoded
     assert written(commit, None)[1] == dict(group.core.offsets.committed("g"))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_large_commit_is_encoded_before_it_is_applied_and_appears_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr("broker.steps.STEP_S", 0)

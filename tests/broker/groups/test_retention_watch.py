@@ -28,7 +28,6 @@ def counts(node):
     return {group: lost for group, _, lost in node.coordinators.overtaken_groups.expired_counts()}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp_path, monkeypatch):
     async with group_cluster(tmp_path) as api:

@@ -15,7 +15,6 @@ from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_lead(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
@@ -43,7 +42,6 @@ async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_l
             await until(lambda node=node: node.health().healthy)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handover(tmp_path: Path) -> None:
     async def refuse(_request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
@@ -60,7 +58,6 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
         assert leader == three.state(topic_id).leader
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resignation(tmp_path: Path) -> None:
     """A node that hands over thousands of partitions resigns in slices of a few milliseconds."""

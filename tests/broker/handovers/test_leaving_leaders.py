@@ -19,7 +19,6 @@ async def move_off_the_leader(three, topic_id) -> None:
     await three.nodes[1].admin(ReassignPartitionsRequest(assignments=(target,)), timeout_s=30)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_writes_are_answered_or_refused_while_the_leader_leaves(tmp_path):
     async def write() -> None:

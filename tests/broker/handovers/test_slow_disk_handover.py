@@ -190,7 +190,6 @@ class HangingStorage(PosixStorage):
             self.is_mended.wait(60)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_controller_with_one_hanging_directory_gives_up_everything_and_returns_without_writes(
     tmp_path, monkeypatch

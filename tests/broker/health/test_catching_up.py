@@ -68,7 +68,6 @@ def test_only_its_own_fence_makes_a_broker_catch_up_again(fenced):
     assert (fenced == 1) == bool(broker.reasons(image(BEHIND)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restarted_node_is_ready_before_it_has_caught_up(tmp_path, monkeypatch):
     async def status(path: str) -> int:

@@ -48,7 +48,6 @@ async def test_h4_every_broker_in_service_must_be_in_the_summary(tmp_path):
     ]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_store(tmp_path, kraft, monkeypatch):
     async with tiered_site(tmp_path / "site", tmp_path / "store") as site:
@@ -74,7 +73,6 @@ async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_s
             assert not health["healthy"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_h4_a_store_that_fails_after_a_recovery_is_named_and_not_awaited_for_ever(tmp_path, monkeypatch):
     async def refuse(_):
@@ -93,7 +91,6 @@ async def test_h4_a_store_that_fails_after_a_recovery_is_named_and_not_awaited_f
         await until(lambda: not site.reasons() and not site.node.reporter.pending_reasons())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_h4_an_orphaned_transaction_is_not_forgotten_by_a_restart(tmp_path, monkeypatch):
     async with running_site(tmp_path / "site", settings=["transaction.state.log.num.partitions=1"]) as site:

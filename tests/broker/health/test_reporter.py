@@ -46,7 +46,6 @@ async def test_a_report_has_only_what_the_metadata_version_allows_and_the_own_vi
             assert (disks, [finding]) == (view.full_disks, view.findings)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_finding_of_one_node_reaches_the_answer_and_the_metric_of_all_and_goes_away(tmp_path):
     notices = [Finding(Condition.JOBS_DROPPED, f"{number}" * 5000) for number in range(9)]

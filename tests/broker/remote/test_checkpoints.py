@@ -20,7 +20,6 @@ def kinds_in(folder):
     return sorted(name.rpartition(".")[2] if "." in name else "checkpoint" for name in files_in(folder))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_checkpoint_now_needs_a_tiered_topic(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "site", folder, settings=["log.remote.storage.enable=false"]) as site:
@@ -39,7 +38,6 @@ async def test_a_checkpoint_now_needs_a_tiered_topic(tmp_path, folder, kraft):
         assert not folder.exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the_groups_back(
     site, folder, kraft, monkeypatch
@@ -65,7 +63,6 @@ async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the
     assert (7, 2) == await end_and_offset(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r3_a_writer_that_was_overtaken_leaves_its_successors_token_alone(site, kraft, monkeypatch):
     await site.create()
@@ -95,7 +92,6 @@ async def end_and_offset(folder):
     return checkpoint.topics[0].partitions[0].end_offset, checkpoint.groups["g"][0].offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_being_restored(site, folder, kraft):
     await site.create()
@@ -114,7 +110,6 @@ async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_be
     assert "t-0 lacks up to 3" in (await kraft(site, "restore", folder, "--topics", "t", "--prefix", "x")).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_request(tmp_path, folder, monkeypatch):
     settings = ["remote.checkpoint.interval.ms=100", "log.retention.check.interval.ms=100"]
@@ -135,7 +130,6 @@ async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_req
         assert [] == [key for verb, key in keys if verb != "list" and key.startswith("topics/")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r3_the_sweep_deletes_what_the_last_two_checkpoints_do_not_name(site, folder, kraft):
     await site.create(**TIERED)
@@ -159,7 +153,6 @@ async def test_r3_the_sweep_deletes_what_the_last_two_checkpoints_do_not_name(si
     assert ["checkpoint"] * 2 == kinds_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_damaged(site, folder):
     await site.create(**TIERED)
@@ -176,7 +169,6 @@ async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_dam
     assert {} == files_in(folder / "topics")  # no checkpoint has the deleted topic any more
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_checkpoints(tmp_path, folder):
     async with tiered_site(tmp_path / "site", folder, settings=["remote.checkpoint.interval.ms=100"]) as site:
@@ -195,7 +187,6 @@ async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_check
         assert list(range(30, 35)) == [record["offset"] for record in (await site.read())[2]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tmp_path, folder, kraft):
     settings = ["log.cleaner.backoff.ms=10", "log.flush.offset.checkpoint.interval.ms=100"]
@@ -216,7 +207,6 @@ async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tm
             assert (await site.read())[2][-4:] == (await other.read())[2][-4:]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_fresh_copy_has_the_records_for_which_the_cleaner_removed_others_meanwhile(site, monkeypatch):
     await site.create(cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
@@ -264,7 +254,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cluster_without_a_tiered_topic_imports_nothing_for_it(tmp_path, request):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path)]

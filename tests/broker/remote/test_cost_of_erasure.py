@@ -63,7 +63,6 @@ class Week:
         await until(lambda: all(led.upload is None for led in site.node.remote.service.leaders.partitions.values()))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.timeout(240)
 async def test_a_week_copies_only_what_it_must_erase(tmp_path, folder, kraft, monkeypatch, move_time):

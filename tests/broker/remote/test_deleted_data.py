@@ -123,7 +123,6 @@ def leave_tail(site, topic_id, mark):
     (tail / f"{0:020}.log").write_text(mark)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.timeout(240)
 async def test_no_file_has_deleted_data_after_two_days(tmp_path, folder, backup, kraft, monkeypatch, move_time):
@@ -218,7 +217,6 @@ async def test_a_backup_rewrites_only_its_first_object_and_once_a_day(site, back
     assert (await site.read())[2] == (await site.read("back-t"))[2]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_damaged_first_object_stops_neither_backups_nor_uploads(site, folder, backup, kraft):
     await site.create()
@@ -235,7 +233,6 @@ async def test_a_damaged_first_object_stops_neither_backups_nor_uploads(site, fo
     assert 4 == site.uploaded().end_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_records_that_only_the_store_has_are_rewritten_once_a_day(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
@@ -265,7 +262,6 @@ async def test_records_that_only_the_store_has_are_rewritten_once_a_day(tmp_path
         assert before == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder, backup, kraft, move_time, monkeypatch):
     async def objects():
@@ -308,7 +304,6 @@ async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder,
         assert set() < manifests == set(backup.rglob("*.manifest")), "no renewal after an interruption"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_last_tombstone_with_a_new_delete_horizon_is_no_other_history(tmp_path, backup, kraft, move_time):
     async with tiered_site(tmp_path / "site", tmp_path / "store", settings=OFTEN) as site:
@@ -322,7 +317,6 @@ async def test_a_last_tombstone_with_a_new_delete_horizon_is_no_other_history(tm
         assert [2] == numbers_in(backup)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_internal_topics_follow_a_shorter_default_and_load_when_wholly_compacted(tmp_path, folder, move_time):
     settings = (*OFTEN, f"log.cleaner.max.compaction.lag.ms={HOUR_MS}")
@@ -346,7 +340,6 @@ async def test_internal_topics_follow_a_shorter_default_and_load_when_wholly_com
         await site.commit("group", 1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_guides_recipe_erases_a_key_in_all_its_partitions(tmp_path, folder, move_time):
     guide = (Path(__file__).parents[3] / "docs/guides/deleting-data.md").read_text()
@@ -371,7 +364,6 @@ async def test_the_guides_recipe_erases_a_key_in_all_its_partitions(tmp_path, fo
         assert {"kept-address"} == marks_in(tmp_path / "site").keys()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restarted_leader_renews_a_copy_whose_log_was_cleaned_before(tmp_path, folder, move_time, monkeypatch):
     monkeypatch.setattr("archive.manifests.LARGE_COPY_BYTES", 500)
@@ -391,7 +383,6 @@ async def test_a_restarted_leader_renews_a_copy_whose_log_was_cleaned_before(tmp
         await until_gone(folder, site.checkpoint)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_renewed_backup_reuses_only_intact_and_equal_objects(tmp_path, folder, backup, kraft, move_time):
     async def renew():
@@ -420,7 +411,6 @@ async def test_a_renewed_backup_reuses_only_intact_and_equal_objects(tmp_path, f
         assert await site.read() == await site.read("back-t")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("refused_append", [None, 2])
 async def test_restored_records_expire_on_time(tmp_path, folder, backup, kraft, move_time, monkeypatch, refused_append):
@@ -449,7 +439,6 @@ async def test_restored_records_expire_on_time(tmp_path, folder, backup, kraft, 
         assert 7 == (await site.read("back-t"))[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_schedules_leave_remote_storage_after_the_last_tiered_topic(site, folder):
     await site.create()
@@ -465,7 +454,6 @@ async def test_schedules_leave_remote_storage_after_the_last_tiered_topic(site, 
     assert {} == marks_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_consume_warns_only_if_the_offset_that_it_was_given_is_deleted(site, kraft):
     await site.create()

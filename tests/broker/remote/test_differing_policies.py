@@ -9,7 +9,6 @@ from tests.broker.remote.sites import tiered_site
 from tests.waiting import until
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("is_uploaded", [True, False])
 async def test_the_store_keeps_the_keys_and_the_topic_can_still_be_compacted(

@@ -71,7 +71,6 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
     assert ([2, 3, 4] if in_store == "commit" else [3, 4]) == [record["offset"] for record in (await site.read())[2]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(
     ("in_store", "on_disks"),

@@ -120,7 +120,6 @@ async def test_r2_a_log_that_goes_on_from_the_store_keeps_its_later_records(site
     assert served == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site, tmp_path, kraft):
     await site.create(segment_bytes="3000")
@@ -197,7 +196,6 @@ async def test_r4_readers_wait_for_records_that_older_metadata_has_forgotten(sit
     assert served == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_h3_health_advises_no_trim_of_records_that_a_take_over_brings_back(site):
     await site.create(**TIERED)
@@ -227,7 +225,6 @@ async def test_a_recovered_topic_that_was_only_trimmed_begins_at_its_log(site, h
     await until(lambda: site.replica().earliest_offset == 7 and not site.reasons())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_health_names_the_take_over_for_a_forgotten_topic(site, kraft):
     await site.create(remote_storage_enable="false")

@@ -84,7 +84,6 @@ async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_uploaded_again(s
     assert written == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r1_a_large_object_with_a_bad_sector_is_uploaded_again_and_the_disk_is_freed_in_steps(
     site, folder, monkeypatch
@@ -106,7 +105,6 @@ async def test_r1_a_large_object_with_a_bad_sector_is_uploaded_again_and_the_dis
     assert written == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r1_the_rest_of_a_damaged_object_stays_on_the_disk_until_the_file_is_back(site, folder):
     await site.create(**KEPT, remote_log_copy_disable="true")
@@ -126,7 +124,6 @@ async def test_r1_the_rest_of_a_damaged_object_stays_on_the_disk_until_the_file_
     assert written == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_health_names_the_remedy_for_a_damaged_newest_checkpoint(site, folder, kraft):
     """Records have left the disk of which only the damaged checkpoint knows, or no checkpoint at all."""
@@ -180,7 +177,6 @@ async def test_a_sweep_has_lost_files_uploaded_again_from_the_disk(site, target,
     assert written[2] == (await target.read())[2]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_controller_has_other_leaders_store_their_files_again(tmp_path, folder):
     async with tiered_site(tmp_path / "site", folder, 3) as site:
@@ -195,7 +191,6 @@ async def test_the_controller_has_other_leaders_store_their_files_again(tmp_path
         assert before == files_in(folder / "topics")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, folder):
     written = await fill(site)
@@ -213,7 +208,6 @@ async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, 
     assert written == await site.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_object_that_a_reader_finds_truncated_is_in_health_and_checkpoints(site, folder, kraft):
     """The sweep does not notice such an object, because it compares only names."""
@@ -229,7 +223,6 @@ async def test_an_object_that_a_reader_finds_truncated_is_in_health_and_checkpoi
     assert written[2][8:] == (await site.read())[2]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_advised_trim(site, folder, kraft):
     await site.create(**KEPT, remote_log_copy_disable="true")
@@ -249,7 +242,6 @@ async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_a
     await until(lambda: not site.reasons())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("kind", "how"), [("manifest", "missing"), ("manifest", "cut"), ("page", "missing")])
 async def test_r4_a_lost_list_leaves_intact_objects_readable(site, target, folder, kraft, kind, how):
@@ -322,7 +314,6 @@ def test_r2_a_chain_takes_the_newest_copy_and_does_not_guess_between_histories()
     assert ["fresh end"] == names(*fresh, candidate("other history", 0, 10, 1, 3))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_slow_store_frees_the_disk_later_and_delays_no_trim(site, kraft, monkeypatch):
     written = await fill(site, 40)
@@ -345,7 +336,6 @@ async def test_a_slow_store_frees_the_disk_later_and_delays_no_trim(site, kraft,
     assert written[2][3:] == (await site.read())[2]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_health_says_why_a_disk_is_not_freed(site, monkeypatch):
     await fill(site, 20)

@@ -69,7 +69,6 @@ def let_a_day_pass(site):
     listings |= {key: listing._replace(next_s=listing.next_s - 86_400) for key, listing in listings.items()}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("large")
 async def test_r3_a_large_partition_loses_exactly_its_dropped_files_without_a_listing(site, folder, requests):
@@ -114,7 +113,6 @@ async def test_an_idle_partition_is_listed_within_a_day_and_a_deleted_topic_at_o
     assert set() == present_files(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("large")
 async def test_one_sweep_catches_up_with_any_number_of_checkpoints(site, folder, monkeypatch):
@@ -128,7 +126,6 @@ async def test_one_sweep_catches_up_with_any_number_of_checkpoints(site, folder,
     assert await needed_files(folder) == present_files(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("large")
 async def test_r3_a_checkpoint_stays_until_the_files_of_a_former_owner_that_it_names_are_deleted(
@@ -158,7 +155,6 @@ async def test_r3_a_checkpoint_stays_until_the_files_of_a_former_owner_that_it_n
         assert await needed_files(folder) == present_files(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_tiny_objects_are_downloaded_together_and_each_with_one_request(site, folder, kraft, monkeypatch):
     monkeypatch.setattr("archive.manifests.PAGE_ENTRIES", 12)

@@ -19,7 +19,6 @@ async def drain(site, count):
     return offsets
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_jobs_retries_and_dead_letters_come_from_the_store(site):
     await site.create(**TIERED)
@@ -50,7 +49,6 @@ async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
     assert [1] == await drain(site, 1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_queue_goes_on_after_a_take_over(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "lost", folder) as lost:

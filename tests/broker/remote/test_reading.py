@@ -37,7 +37,6 @@ async def write_history(site):
     await site.fill(30)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_readers_get_the_same_records_from_the_store_as_from_the_disk(tmp_path, store_url):
     async with tiered_site(tmp_path / "site", store_url) as site:
@@ -60,7 +59,6 @@ async def test_readers_get_the_same_records_from_the_store_as_from_the_disk(tmp_
         assert [22, 23] == [record["offset"] for record in limited["records"]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     await site.create(**TIERED)
@@ -96,7 +94,6 @@ async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     assert 'kafka_topic_partition_oldest_offset{topic="t",partition="0"} 0' in metrics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, monkeypatch):
     await site.create(**TIERED)
@@ -117,7 +114,6 @@ async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, 
     assert 3 == site.replica().earliest_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_trim_and_retention_move_the_start_in_the_store(site):
     await site.create(**TIERED)
@@ -174,7 +170,6 @@ async def test_r4_a_failing_store_is_a_retriable_error_while_writes_and_local_re
     assert 41 == len((await site.read())[2])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_download_outlives_the_fetches_that_wait_for_it(site, monkeypatch):
     topic = await site.create(**TIERED)
@@ -219,7 +214,6 @@ async def test_h2_uploads_that_neither_end_nor_fail_make_the_cluster_not_well(si
     await until(lambda: not is_reported())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_more_partitions_than_the_cache_holds_all_served(tmp_path, folder, monkeypatch):
     monkeypatch.setattr(chunks, "UNREAD_BYTES", 3 * chunks.OVERHEAD_BYTES)
@@ -246,7 +240,6 @@ async def test_more_partitions_than_the_cache_holds_all_served(tmp_path, folder,
             assert sum(map(len, cache._by_source.values())) <= 5
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraft, tmp_path):
     await site.create(**TIERED)
@@ -264,7 +257,6 @@ async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraf
     assert await site.read() == await site.read("xt")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
     async with tiered_site(tmp_path / "site", (tmp_path / "store").as_uri()) as site:
@@ -276,7 +268,6 @@ async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
         files.check_and_drop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_readers_that_need_a_turn_for_each_batch_get_the_same_records(tmp_path, store_url, monkeypatch):
     async def read_committed():
@@ -301,7 +292,6 @@ async def test_readers_that_need_a_turn_for_each_batch_get_the_same_records(tmp_
         assert (b"", len(whole.data)) == (withheld.data, withheld.withheld_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q10_finished_jobs_leave_the_store_and_waiting_jobs_are_still_read_from_it(site):
     await site.create(**TIERED, retention_queue="q")

@@ -16,7 +16,6 @@ from tests.waiting import until
 from wire.record_batch import build_batch
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s13_a_new_replica_copies_the_local_tail_and_knows_the_producers_before_it(tmp_path, folder):
     async with tiered_site(tmp_path / "site", folder, 3, LONG_TIMEOUTS) as site:
@@ -102,7 +101,6 @@ async def test_s21_records_that_a_log_loss_gave_up_are_set_aside_although_their_
         assert 4 == len(set_aside(data)), "a log that has only fallen behind is not set aside"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r1_no_disk_is_freed_while_a_replicas_broker_has_another_folder(tmp_path, folder):
     async with tiered_site(tmp_path / "site", folder, 3, LONG_TIMEOUTS) as site:

@@ -30,7 +30,6 @@ async def history(site):
     return await site.read(), await site.read("table"), await site.offsets()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path, store_url, kraft):
     async with tiered_site(tmp_path / "lost", store_url) as lost:
@@ -58,7 +57,6 @@ async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path
         assert "owns" in (await kraft(site, "restore", store_url, "--take-over", "-y", code=4)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "lost", folder) as lost:
@@ -100,7 +98,6 @@ async def test_a_take_over_that_is_interrupted_goes_on(tmp_path, folder, kraft, 
         assert before == (await site.read(), await site.read("table"), await site.offsets())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "lost", folder) as lost:
@@ -120,7 +117,6 @@ async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft)
         assert ["t", "table"] == site.topic_names
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_rehearsal_with_the_url_of_production_changes_nothing_in_the_store(site, tmp_path, folder, kraft):
     before = await history(site)
@@ -165,7 +161,6 @@ async def test_a_copy_from_a_live_store_outlasts_its_checkpoint(site, tmp_path, 
         assert way == "dry run" or await site.read() == await rehearsal.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more(site, tmp_path, folder, kraft):
     await history(site)
@@ -218,7 +213,6 @@ async def test_an_applications_topic_is_not_taken_for_the_copy_of_a_compacted_on
         assert "table exists already" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(site, tmp_path, folder, kraft):
     directory, saved = site.cluster.directories[1], tmp_path / "saved"
@@ -242,7 +236,6 @@ async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(sit
     assert (2, "-1") == (len((await site.read("table"))[2]), site.node.image.topic("t").configs["retention.ms"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, folder, kraft):
     for name in ("int", "string"):
@@ -257,7 +250,6 @@ async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, fold
         assert '"int"' in (await kraft(site, "schema", "get", "--id", "2")).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_c1_a_checkpoint_without_the_last_schemas_does_not_free_their_ids(tmp_path, folder, kraft, monkeypatch):
     async def fail():

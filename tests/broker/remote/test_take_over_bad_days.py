@@ -100,7 +100,6 @@ async def test_a_cluster_gets_its_store_back_after_a_rehearsal(site, tmp_path, f
     assert await contents(site, NAMES[:2]) == await contents(site, ["again-t", "again-table"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s21_a_take_over_refuses_to_drop_records_that_have_left_the_disks(site, tmp_path, folder, kraft):
     await fill_topics(site)
@@ -152,7 +151,6 @@ async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, 
         assert before[1] == await site.read("repaired-table-damaged" if has_intact_earlier_copy else "repaired-table")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_damage(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "lost", folder) as lost:

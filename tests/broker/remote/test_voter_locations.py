@@ -31,7 +31,6 @@ def owners(site):
     return [node.broker_id for node in site.cluster.running_nodes if node.remote.service.ownership.is_owner]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r6_a_copy_serves_but_leaves_the_store_alone_until_it_is_confirmed(site, folder, kraft):
     for name in ("t", "gone"):
@@ -57,7 +56,6 @@ async def test_r6_a_copy_serves_but_leaves_the_store_alone_until_it_is_confirmed
     assert "needed no confirmation" in (await kraft(site, "cluster", "confirm")).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r6_a_copy_does_not_claim_an_empty_store_either(site, folder):
     await site.create()
@@ -70,7 +68,6 @@ async def test_r6_a_copy_does_not_claim_an_empty_store_either(site, folder):
     assert {} == files_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r6_one_running_voter_in_its_place_vouches_for_the_others(tmp_path, folder):
     async with tiered_site(tmp_path / "site", folder, 3) as site:

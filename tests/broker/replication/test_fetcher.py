@@ -44,7 +44,6 @@ from wire.messages.fetch import FetchRequest, FetchResponse
 LONG_POLL: Final[dict[str, Any]] = {"max_wait_ms": 60_000, "reconnect_ms": 60_000}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s2_acks_all_is_answered_when_every_in_sync_replica_has_synced_the_record(tmp_path: Path) -> None:
     async with brokers(tmp_path) as (one, two, three):
@@ -61,7 +60,6 @@ async def test_s2_acks_all_is_answered_when_every_in_sync_replica_has_synced_the
         await until(lambda: all(follower.high_watermark == 3 for follower in followers))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_request_fetches_many_partitions(tmp_path: Path) -> None:
     async with brokers(tmp_path, 2) as (one, two):
@@ -189,7 +187,6 @@ async def test_l6_a_write_does_not_wait_at_a_former_leader_that_does_not_reach_t
             await asyncio.wait_for(writing, 20)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s8_the_leader_asks_to_add_a_replica_that_has_caught_up(tmp_path: Path) -> None:
     async with brokers(tmp_path, 2) as (one, two):
@@ -227,7 +224,6 @@ async def test_a_wiped_follower_starts_at_the_leaders_log_start(tmp_path: Path) 
         assert [b"7", b"8", b"9"] == values_of(follower)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_follower_copies_records_while_its_new_starts_are_stored(tmp_path: Path, monkeypatch) -> None:
     async with brokers(tmp_path, 2, max_wait_ms=20) as (one, two):
@@ -371,7 +367,6 @@ async def test_s7_a_follower_of_another_leader_epoch_gets_no_records(tmp_path: P
         await until(lambda: follower.log.log_end_offset == 1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_throttled_replica_keeps_its_rate_and_delays_no_other(tmp_path: Path) -> None:
     async with brokers(tmp_path, 2, partition_max_bytes=1024) as (one, two):
@@ -390,7 +385,6 @@ async def test_a_throttled_replica_keeps_its_rate_and_delays_no_other(tmp_path: 
         assert asyncio.get_running_loop().time() - began_s > 1.0, "30 KB at 20 KB/s"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_throttled_replica_fetches_small_amounts(tmp_path: Path) -> None:
     """A fetch of 1 MiB would be followed by a pause of many seconds."""
@@ -512,7 +506,6 @@ async def test_l1_a_follower_with_space_again_continues_without_an_answer_for_it
         await writing
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s19_a_replica_that_cannot_be_read_does_not_stop_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

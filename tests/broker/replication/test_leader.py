@@ -111,7 +111,6 @@ def test_a_long_poll_does_not_lengthen_the_wait_for_a_joiner() -> None:
     assert two.on_synced(11, now_ms=5_000 + JOINER_AWAITED_MS)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 50)), max_size=40))
 def test_s2_the_high_watermark_is_the_minimum_and_never_falls(reports: list[tuple[int, int]]) -> None:

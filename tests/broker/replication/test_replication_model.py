@@ -57,7 +57,6 @@ def explore(seeds: range) -> None:
     assert elections > len(seeds)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_invariants_hold_under_faults() -> None:
     explore(range(FIRST_SEED, FIRST_SEED + FAST_SEEDS))
@@ -96,7 +95,6 @@ def test_a_well_hidden_bug_is_found(mutant: Mutant) -> None:
     find(mutant)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_run_depends_on_its_seed_only() -> None:
     assert run(7) == run(7)

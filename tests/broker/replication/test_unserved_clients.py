@@ -45,7 +45,6 @@ def short_minute(monkeypatch):
     monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_node_names_a_partition_whose_disk_never_ends_a_sync(tmp_path, monkeypatch, short_minute):
     async with RealCluster(tmp_path, size=3, settings=["broker.heartbeat.interval.ms=50"]) as cluster:
@@ -64,7 +63,6 @@ async def test_every_node_names_a_partition_whose_disk_never_ends_a_sync(tmp_pat
         await until(lambda: all(member.node.health().healthy for member in cluster.nodes))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_groups_whose_topic_cannot_be_created_make_the_cluster_not_well(tmp_path, short_minute):
     async with RealCluster(tmp_path, settings=["offsets.topic.replication.factor=3"]) as cluster:

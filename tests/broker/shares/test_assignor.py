@@ -17,7 +17,6 @@ def placed(draw, names, leaders):
     return placement
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_every_partition_has_a_subscriber_and_every_member_has_work():
     draw = random.Random(random.getrandbits(32))
@@ -37,7 +36,6 @@ def test_every_partition_has_a_subscriber_and_every_member_has_work():
             assert {index for own in placement.get(name, {}).values() for index in own} == indexes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_members_have_as_few_leaders_as_possible_and_stay_when_another_joins():
     draw = random.Random(random.getrandbits(32))

@@ -254,7 +254,6 @@ def test_q5_dead_letters_of_one_key_become_one_range_in_any_order_of_retries():
     assert [(0, 1), (1, 20)] == [(run.first, run.end) for run in walk.core._runs]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(
     st.lists(st.tuples(st.none() | st.binary(max_size=70) | st.just(b"k" * 9_000), st.integers(0, 2**50)), min_size=1)

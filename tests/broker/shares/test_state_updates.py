@@ -292,7 +292,6 @@ def write_quickly(walk):
     walk.next_write.on_saved(state.sequence)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("count", [150, 1_500])
 def test_a_job_stores_a_few_hundred_bytes_however_many_are_delayed(count):

@@ -310,7 +310,6 @@ def step(driven, draw):
             driven.replicate(draw.randint(1, 3))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_in_any_order_each_call_is_answered_once_no_decision_changes_and_the_transaction_ends():
     states = Counter()

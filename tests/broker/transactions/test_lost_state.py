@@ -60,7 +60,6 @@ async def test_t4_a_log_loss_fences_only_the_producers_of_earlier_leader_epochs(
     await assert_is_fenced(writer)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("with_recovery", [False, True])
 async def test_t4_new_producers_commit_after_an_older_log_is_put_back(site, state_folder, tmp_path, with_recovery):
@@ -84,7 +83,6 @@ async def test_t4_new_producers_commit_after_an_older_log_is_put_back(site, stat
     await latest.add()  # the same loss does not fence a producer that has started after it
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("state_folder")
 async def test_t4_new_producers_commit_after_a_take_over_has_brought_back_later_epochs(site, tmp_path, kraft):

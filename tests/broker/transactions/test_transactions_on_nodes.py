@@ -38,7 +38,6 @@ async def writer(tmp_path):
         yield await Writer(cluster, await cluster.create("t")).start()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_transaction_on_three_leaders_outlives_its_coordinator(tmp_path):
     async with RealCluster(tmp_path, 3, [*SETTINGS, "default.replication.factor=3"]) as cluster:
@@ -53,7 +52,6 @@ async def test_a_transaction_on_three_leaders_outlives_its_coordinator(tmp_path)
         assert [[b"committed"]] * 3 == [writer.visible(partition) for partition in range(3)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_offsets_are_pending_until_the_marker_also_after_a_restart(writer):
     await writer.commit_offset(3)
@@ -69,7 +67,6 @@ async def test_offsets_are_pending_until_the_marker_also_after_a_restart(writer)
     assert (5, False) == await writer.offset()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_new_topic_of_the_same_name_gets_no_marker_and_no_offset(writer):
     await writer.send(b"a")
@@ -137,7 +134,6 @@ async def test_a_coordinator_that_may_be_replaced_fences_no_producer(writer, mon
         await writer.node.transactions.add_partitions(of_later_epoch)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer):
     await writer.send(b"a")
@@ -149,7 +145,6 @@ async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer
     assert [] == writer.visible()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_timeout_needs_no_request_after_the_shard_has_ended(monkeypatch, tmp_path):
     monkeypatch.setattr("broker.transactions.host.RESTART_INTERVAL_S", 0.01)

@@ -55,7 +55,6 @@ async def kraft(tmp_path, monkeypatch, capfd):
             yield Cluster(cluster.nodes[0], capfd)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_consumers_rights_from_grant_to_revoke(kraft):
     granted = ["bob may read topic orders.", "bob may read group billing."]
@@ -71,7 +70,6 @@ async def test_a_consumers_rights_from_grant_to_revoke(kraft):
     assert 2 == len(await kraft.says("acl", "list")), "heading and group"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_what_denies_is_named(kraft):
     await kraft.says("acl", "grant", "*", "read,write", "orders-*")
@@ -82,7 +80,6 @@ async def test_what_denies_is_named(kraft):
     assert (1, "since dave may not write topic orders-eu from 10.0.0.9\n") == (ended.code, ended.out.split(", ")[1])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_revoke_says_what_remains(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
@@ -91,7 +88,6 @@ async def test_revoke_says_what_remains(kraft):
     assert "alice may still write topic orders, since every user may write topic orders.\n" == ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_all_rights_of_a_user_go_at_once_after_a_question(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
@@ -103,7 +99,6 @@ async def test_all_rights_of_a_user_go_at_once_after_a_question(kraft):
     assert [] == await kraft.says("acl", "list", "alice")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_revoking_all_on_a_topic_takes_every_operation(kraft):
     await kraft.says("acl", "grant", "alice", "write,read", "orders", "news")
@@ -129,7 +124,6 @@ async def test_words_without_a_meaning_are_refused(kraft, words, reason):
     assert [] == await kraft.says("acl", "list")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_from_open_to_closed(kraft):
     """Under `report` an operator sees what is missing, and cannot switch off their own access."""
@@ -150,7 +144,6 @@ async def test_from_open_to_closed(kraft):
     assert AccessControl.OFF is authorizer.control
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
     """The expected text is that of Kafka 4.3.1."""
@@ -211,7 +204,6 @@ async def test_kafka_acls_finds_its_cluster_in_the_environment(kraft, monkeypatc
     assert "zed" in (await kraft("acl", "list")).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_name_with_colons_means_that_user(kraft):
     await kraft.says("acl", "grant", "*", "write", "orders")
@@ -224,7 +216,6 @@ async def test_a_name_with_colons_means_that_user(kraft):
     assert "counts as the name of one user" in (await kraft("acl", "grant", "user:bob", "write", "orders")).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_stored_acl_without_a_type_gives_no_right_and_is_named_until_it_is_revoked(kraft):
     stored = [new_acl(ACCOUNT, "write", Resource("TOPIC", name), host="*", denies=False) for name in "ab"]

@@ -33,7 +33,6 @@ def kraft(node, capfd):
     return call
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_quotas_are_set_listed_and_deleted(node, kraft):
     assert (0, "Changed the quota of user alice.\n", "") == await kraft("set", "alice", "--write", "10MB/s")

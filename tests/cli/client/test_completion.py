@@ -64,7 +64,6 @@ def test_commands_are_completed_without_importing_them(offered, monkeypatch):
     assert "cli.log" not in sys.modules
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_shell_requests_completions_through_the_environment(offered, cluster):
     environment = os.environ | {

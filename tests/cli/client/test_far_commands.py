@@ -60,7 +60,6 @@ def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):
     assert 0 == kraft("consume", "a", "-o", "@-1h").code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_backlogs_that_are_fetched_side_by_side_are_printed_once_and_in_order(kraft, cluster, monkeypatch):
     monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())

@@ -60,7 +60,6 @@ def test_the_client_warns_of_a_flaw_that_the_command_refuses(kraft, cluster, wri
     assert caplog.messages[0].partition(";")[0] in kraft("topic", "list").err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_workers_function_gets_the_path_and_the_token_file(away, monkeypatch):
     Path("token").write_text("secret")

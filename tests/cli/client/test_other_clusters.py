@@ -86,7 +86,6 @@ async def topics_of(client):
     return [row["topic_name"] for row in (await asyncio.to_thread(client.api.list_topics))["data"]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_n1_a_node_does_nothing_for_a_request_that_names_another_cluster(twins):
     far, near, _ = twins
@@ -104,7 +103,6 @@ async def test_n1_a_node_does_nothing_for_a_request_that_names_another_cluster(t
     assert ["near-jobs"] == near.topic_names
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_breaks(twins, client):
     far, _, tunnel = twins
@@ -119,7 +117,6 @@ async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_bre
         assert ["far-jobs"] == await topics_of(client) == await topics_of(made_from_servers)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twin(twins, client):
     far, _, tunnel = twins
@@ -133,7 +130,6 @@ async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twi
         await session.runtime.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address(twins, monkeypatch, caplog):
     far, near, tunnel = twins
@@ -152,7 +148,6 @@ async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address
     assert 1 == caplog.text.count("now leads to another cluster with the same id")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_command_follows_its_own_address_and_says_so_unless_it_must_not(twins, client, capfd):
     _, near, tunnel = twins
@@ -171,7 +166,6 @@ async def test_the_doctor_does_not_examine_a_twin_and_says_so(client):
     assert any("node 1 was not checked" in str(one) and "formed separately" in str(one) for one in findings)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_top_shows_no_numbers_of_a_twin_and_begins_again_when_it_follows(twins):
     _, near, tunnel = twins

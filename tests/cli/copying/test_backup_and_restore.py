@@ -56,7 +56,6 @@ async def test_r5_each_checkpoint_returns_what_a_reader_of_committed_records_had
     assert "is intact" in (await kraft(None, "restore", store_url, "--dry-run")).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_group_goes_on_at_its_next_record_and_is_never_ahead_of_the_records(
     kraft, source, target, store_url
@@ -102,7 +101,6 @@ async def test_a_further_backup_copies_only_what_is_new(kraft, source, store_url
     assert (3, size_bytes // 2, size_bytes * 3 // 2) == await back_up()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_deleted_topic_returns_from_an_earlier_backup_with_its_offsets(kraft, source, store_url):
     for name in ("orders", "orders-2"):
@@ -122,7 +120,6 @@ async def test_a_deleted_topic_returns_from_an_earlier_backup_with_its_offsets(k
     assert {"retention.ms": "-1"} == source.node.image.topic("orders").configs
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_users_rights_quotas_and_settings_return_and_access_control_comes_before_any_record(
     kraft, source, target, folder, tmp_path
@@ -162,7 +159,6 @@ async def test_users_rights_quotas_and_settings_return_and_access_control_comes_
     assert 3 == len(page["records"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_backup_of_some_topics_needs_only_rights_on_them_and_names_one_that_is_missing(
     kraft, source, folder, tmp_path
@@ -186,7 +182,6 @@ async def test_a_backup_of_some_topics_needs_only_rights_on_them_and_names_one_t
     assert (["mine"], 0, 0) == (facts["topics"], facts["groups_count"], facts["users_count"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_changes_no_existing_topic_and_no_default_of_other_topics(kraft, source, target, folder):
     await source.http("PUT", "/broker-configs/log.retention.ms", json={"value": str(DAY_MS)})
@@ -208,7 +203,6 @@ async def test_a_restore_changes_no_existing_topic_and_no_default_of_other_topic
     assert {"retention.ms": str(DAY_MS)} == target.node.image.topic("t").configs
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_records_that_retention_would_delete_need_a_decision(kraft, source, folder):
     await source.create("t")
@@ -223,7 +217,6 @@ async def test_records_that_retention_would_delete_need_a_decision(kraft, source
     assert {"retention.ms": str(30 * DAY_MS)} == source.node.image.topic("bt").configs
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_group_with_members_is_named_before_any_change(kraft, source, folder):
     for name in ("t", "other"):

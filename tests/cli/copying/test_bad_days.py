@@ -23,7 +23,6 @@ async def new_bytes(kraft, site, folder):
     return json.loads((await kraft(site, "backup", folder, "--format", "json")).out)["new_bytes"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_backup_that_was_interrupted_restores_nothing_and_goes_on(
     kraft, source, folder, small_objects, monkeypatch
@@ -40,7 +39,6 @@ async def test_a_backup_that_was_interrupted_restores_nothing_and_goes_on(
     assert not (folder / "unfinished").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_full_store_ends_a_backup_and_keeps_the_earlier_one(kraft, source, folder, small_objects, monkeypatch):
     await source.create("t")
@@ -81,7 +79,6 @@ async def test_r5_a_restore_that_was_interrupted_is_read_only_and_goes_on(
     await kraft(source, "restore", folder, code=4)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(kraft, source, folder, small_objects):
     await source.create("t")
@@ -122,7 +119,6 @@ async def test_a_backup_does_not_build_on_files_that_are_gone_or_truncated(kraft
     await kraft(None, "restore", folder, "--dry-run")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, source, folder, monkeypatch):
     await source.create("t")
@@ -146,7 +142,6 @@ async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, s
     assert "has format 3" in (await kraft(None, "restore", folder, "--list")).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r2_a_log_with_another_history_in_the_same_leader_epoch_is_copied_afresh(kraft, tmp_path, folder):
     """After a whole cluster was put back from a copy of its directories, it uses its leader epochs again."""
@@ -168,7 +163,6 @@ async def test_r2_a_log_with_another_history_in_the_same_leader_epoch_is_copied_
             await cluster.members[1].stop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r2_a_key_stays_deleted_although_its_tombstone_went_between_two_backups(kraft, tmp_path, folder):
     async with running_site(tmp_path / "site", settings=["log.cleaner.backoff.ms=15"]) as site:
@@ -187,7 +181,6 @@ async def test_r2_a_key_stays_deleted_although_its_tombstone_went_between_two_ba
         assert {1} == {0, 1, 2} & {record["offset"] for record in (await site.read("xt"))[2]}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_topic_that_is_deleted_during_a_backup_is_left_out(kraft, source, folder, monkeypatch):
     for name in ("gone", "t"):
@@ -242,7 +235,6 @@ async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeyp
     assert "needs metadata version 4" in (await source.http("POST", "/topics", json=creation, status=400))["message"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
     for arguments, code, message in [

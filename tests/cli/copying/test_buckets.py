@@ -28,7 +28,6 @@ def archive(bucket, least_bytes):
     bucket.archived = {key for key, data in bucket.files.items() if "/topics/" in key and len(data) >= least_bytes}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("least_bytes", "copied_again"), [(LARGE_BYTES, {"1"}), (0, {"0", "1"})])
 async def test_archived_files_fail_the_check_until_a_backup_has_copied_them_again(
@@ -49,7 +48,6 @@ async def test_archived_files_fail_the_check_until_a_backup_has_copied_them_agai
     await kraft(None, "restore", bucket.url, "--dry-run")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_sample_finds_files_that_were_archived_for_lack_of_readers(kraft, bucket, backed_up, monkeypatch):
     await kraft(None, "backup", bucket.url, "--check-age", "1h")
@@ -59,7 +57,6 @@ async def test_a_sample_finds_files_that_were_archived_for_lack_of_readers(kraft
     await kraft(None, "backup", bucket.url, "--check-age", "1h", code=1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r8_an_archived_copy_stays_if_the_log_has_lost_its_records(kraft, source, bucket, backed_up):
     key = f"all/{checkpoint_key(2)}"
@@ -85,7 +82,6 @@ async def test_conditional_writes_are_tested_before_the_upload(kraft, source, bu
     await kraft(None, "restore", bucket.url, "--dry-run")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_backup_verifies_the_objects_in_a_bucket_only_on_request(kraft, source, bucket, backed_up):
     key = max(key for key in bucket.files if key.endswith(".batches"))

@@ -28,7 +28,6 @@ async def offsets_of(site):
     return {key[:2]: offset for key, (offset, _, _) in (await site.offsets()).items()}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_backup_waits_for_the_transactions_that_were_open_and_not_for_later_ones(
     kraft, source, target, folder, monkeypatch
@@ -48,7 +47,6 @@ async def test_r5_a_backup_waits_for_the_transactions_that_were_open_and_not_for
     assert (4, {("g", "t"): 4}) == (len((await target.read())[2]), await offsets_of(target))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_transaction_that_outlasts_the_wait_is_named_and_no_group_passes_its_results(
     kraft, source, target, folder
@@ -149,7 +147,6 @@ async def test_a_half_restored_topic_is_recorded_and_its_restore_goes_on_after_a
     assert expected == await target.read("xt")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_mirror_is_backed_up_as_far_as_it_is_and_a_restore_says_so(kraft, source, folder):
     await source.create("t", mirror_source="another cluster")
@@ -157,7 +154,6 @@ async def test_a_mirror_is_backed_up_as_far_as_it_is_and_a_restore_says_so(kraft
     assert "were mirrors" in (await kraft(source, "restore", folder, "--prefix", "x")).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_names_topics_that_only_earlier_checkpoints_have_and_its_advice_works(kraft, source, folder):
     for name in ("orders.us", "orders.eu", "orders.all", "other"):
@@ -180,7 +176,6 @@ async def test_a_restore_names_topics_that_only_earlier_checkpoints_have_and_its
     assert ["-", r"only orders\.eu", "gone: orders.all, orders.us, other; new: orders.all"] == notes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_earlier_checkpoint_that_cannot_be_read_stops_no_restore(kraft, source, folder):
     await source.create("t")
@@ -194,7 +189,6 @@ async def test_an_earlier_checkpoint_that_cannot_be_read_stops_no_restore(kraft,
     assert await source.read() == await source.read("xt")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_backup_continues_its_copies_after_many_backups_of_other_topics(kraft, source, folder):
     for name in ("t", "other"):

@@ -24,7 +24,6 @@ async def offsets(site):
     return start, end, [record["offset"] for record in found]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_batches_keep_offsets_and_times_whatever_the_topic_says_and_a_repeat_writes_nothing(source):
     await source.create(
@@ -44,7 +43,6 @@ async def test_r5_batches_keep_offsets_and_times_whatever_the_topic_says_and_a_r
         await source.start_again()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_only_the_copy_writes_until_the_setting_is_deleted_and_never_afterwards(source):
     await source.create("t", mirror_source="x")
@@ -115,7 +113,6 @@ async def test_any_node_takes_a_batch_above_the_limit_of_bodies_and_followers_ta
         assert len(await site.http("GET", "/topics/t/partitions/0/batches", node=follower.broker_id)) > 20 << 20
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_other_work_runs_between_the_appends_of_batches_that_span_months(source):
     await source.create("t", mirror_source="x", flush_messages="1000000", retention_ms="-1")

@@ -69,7 +69,6 @@ async def test_r7_a_backup_writes_damaged_objects_again_for_earlier_checkpoints_
     assert intact.items() <= files_in(folder / "topics").items()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_month_of_backups_reads_each_object_once_and_skips_none_for_runs_without_the_check(
     kraft, source, folder, small_objects, move_time, monkeypatch
@@ -86,7 +85,6 @@ async def test_a_month_of_backups_reads_each_object_once_and_skips_none_for_runs
     assert sorted(path.name for path in folder.rglob("*.batches")) == sorted(verified)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_a_backup_that_could_not_ask_the_cluster_leaves_the_damage_to_the_next_one(
     kraft, source, folder, move_time, monkeypatch
@@ -108,7 +106,6 @@ async def refuse(*_):
     raise UnsettledError("its leader does not respond")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("start_offset", [3, 15])
 async def test_r7_a_backup_fails_and_deletes_nothing_if_the_records_of_a_damaged_object_are_gone(
@@ -128,7 +125,6 @@ async def test_r7_a_backup_fails_and_deletes_nothing_if_the_records_of_a_damaged
     assert ([3], False) == (numbers_in(folder), path.exists())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_names_no_earlier_checkpoint_that_has_the_same_damage(kraft, source, folder):
     for name in "ab":

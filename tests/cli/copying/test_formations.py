@@ -88,7 +88,6 @@ async def test_r8_after_a_whole_restore_the_named_command_lets_the_backups_go_on
     await kraft(source, *monitoring, code=4)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_into_the_cluster_itself_needs_no_take_over(kraft, source, folder):
     await source.create("t")
@@ -99,7 +98,6 @@ async def test_a_restore_into_the_cluster_itself_needs_no_take_over(kraft, sourc
     assert [2] == numbers_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directories_are_put_back(
     kraft, source, folder, tmp_path
@@ -150,7 +148,6 @@ async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_ba
     assert lost == await source.read("xt")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("field", ["last_crc", "end_offset"])
 async def test_r8_a_missing_file_does_not_hide_that_the_log_has_lost_other_records(kraft, source, folder, field):
@@ -171,7 +168,6 @@ async def test_r8_a_missing_file_does_not_hide_that_the_log_has_lost_other_recor
     assert [2, 3] == numbers_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkpoint(kraft, source, folder, tmp_path):
     await source.create("t")
@@ -188,7 +184,6 @@ async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkp
     await check_all(kraft, folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder):
     await source.create("t")
@@ -200,7 +195,6 @@ async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder)
     assert [1, 2] == numbers_in(folder)  # checkpoint 1 may have topics that the older metadata lacks
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r8_a_grown_cluster_is_the_same_cluster_at_its_new_node_too(kraft, source, folder):
     await source.create("t")
@@ -243,7 +237,6 @@ async def test_r8_a_cluster_that_has_lost_its_majority_goes_on_with_its_backups(
         assert late == await site.read("late")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_backup_of_an_older_release_goes_on_after_recoveries(kraft, source, folder):
     await source.create("t")

@@ -31,7 +31,6 @@ async def commit_as_kafka_client(site, group_id, partitions_count):
     assert {0} == {partition.error_code for partition in answer.topics[0].partitions}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_name_of_a_group_is_restored_and_mirrored(kraft, source, target, folder, tmp_path, monkeypatch):
     monkeypatch.setattr("cli.mirroring.fetcher.ROUND_S", 0.01)

@@ -31,7 +31,6 @@ async def nightly(kraft, source, folder, tmp_path):
     return run
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r9_a_hidden_topic_stops_the_backup_in_the_same_way_whether_or_not_it_exists(
     kraft, source, folder, nightly
@@ -55,7 +54,6 @@ async def test_r9_a_topic_or_group_counts_as_deleted_if_the_cluster_says_so(sour
     assert [2] == numbers_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r9_a_hidden_group_stops_the_backup_unless_the_user_sees_all_groups(kraft, source, nightly):
     await kraft(source, "acl", "revoke", "team", "describe", "-g", "billing", "-y")
@@ -68,7 +66,6 @@ async def test_r9_a_hidden_group_stops_the_backup_unless_the_user_sees_all_group
     await nightly()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_topic_can_be_left_out_on_purpose(kraft, source, folder, nightly):
     await kraft(source, "acl", "revoke", "team", RIGHTS, "shop-payments", "-y")
@@ -80,7 +77,6 @@ async def test_a_topic_can_be_left_out_on_purpose(kraft, source, folder, nightly
     assert [2, 4] == numbers_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_checkpoint_of_a_user_with_more_rights_stops_nothing(kraft, source, nightly, folder):
     await source.create("shop-secrets")

@@ -44,7 +44,6 @@ async def test_the_right_to_create_is_enough_to_make_sure_that_a_topic_exists(kr
     await as_team("topic", "create", "orders", code=4)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_refused_write_names_the_right_to_write_and_the_topic(kraft, source, as_team, team):
     for name, right in [("missing", None), ("t", None), ("t", "read")]:
@@ -60,7 +59,6 @@ async def test_a_refused_write_names_the_right_to_write_and_the_topic(kraft, sou
     assert 0 == (await asyncio.to_thread(team.send, "t", "a")).offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, source, as_team):
     await source.fill(1)
@@ -74,7 +72,6 @@ async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, so
     assert hidden == await as_team("group", "retry", "senders", "--dry-run")  # it reveals nothing
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_with_hidden_replicas_does_not_count_as_empty(source, as_team):
     acl = {"resource_type": "CLUSTER", "resource_name": "kafka-cluster", "pattern_type": "LITERAL", "host": "*"}

@@ -64,7 +64,6 @@ async def paused(monkeypatch, owner, method, site, *arguments):
         await command
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_restores(
     kraft, source, store_url, small_objects
@@ -84,7 +83,6 @@ async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_resto
         assert seen[number - 1] == await source.read(f"{number}t")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_topics_that_go(kraft, source, folder):
     for name in ("t", "gone"):
@@ -113,7 +111,6 @@ async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_to
     assert (folder / "topics/notes.txt").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_only_complete_checkpoints_of_the_same_topics_count_and_a_pattern_deletes_only_its_own(
     kraft, source, folder
@@ -133,7 +130,6 @@ async def test_only_complete_checkpoints_of_the_same_topics_count_and_a_pattern_
     assert [6, 7] == numbers_in(folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_check_of_the_age_counts_only_complete_checkpoints_of_the_same_topics(kraft, source, folder):
     await source.create("t")
@@ -170,7 +166,6 @@ async def test_r7_a_deletion_that_is_refused_or_interrupted_is_reported_and_the_
     assert ["", ".batches", ".manifest"] == sorted(path.suffix for path in files_in(folder))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_nothing_is_deleted_beside_an_unreadable_checkpoint_or_in_a_clusters_store(kraft, source, folder):
     await source.create("t")
@@ -196,7 +191,6 @@ async def test_r7_a_new_checkpoint_that_has_lost_a_file_replaces_no_older_one(kr
     assert (1, [1, 2]) == (command.result(), numbers_in(folder))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_freed(
     kraft, source, folder, monkeypatch
@@ -210,7 +204,6 @@ async def test_r7_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_
     await check_all(kraft, folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_checkpoint(
     kraft, source, folder, monkeypatch
@@ -228,7 +221,6 @@ async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_che
     await check_all(kraft, folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_since(
     kraft, source, folder, monkeypatch
@@ -258,7 +250,6 @@ async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_
     await check_all(kraft, folder)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r7_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
     kraft, source, target, folder, monkeypatch, capfd

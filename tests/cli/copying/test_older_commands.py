@@ -21,7 +21,6 @@ async def test_r7_a_command_that_is_older_than_the_cluster_says_so_and_deletes_n
     assert "Checkpoint 1 is complete" in (await kraft(None, "backup", folder, "--check-age", "1h")).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_check_objects_to_a_release_that_has_left_out_state_without_noticing(kraft, source, folder):
     await source.create("t")

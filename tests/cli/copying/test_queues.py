@@ -15,7 +15,6 @@ from tests.cli.copying.queues import Q, acknowledge, acquire
 from tests.cli.copying.sites import records
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, folder):
     await source.create("t")
@@ -37,7 +36,6 @@ async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, f
     assert 1 == len((await target.read("dlq.q"))[2])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraft, folder):
     await source.create("t")
@@ -52,7 +50,6 @@ async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraf
     assert [(4, 1)] == list(await acquire(target, timeout=30_000))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_of_some_topics_prints_the_settings_that_it_leaves_out(source, target, kraft, folder):
     await source.create("t")
@@ -70,7 +67,6 @@ async def test_a_restore_of_some_topics_prints_the_settings_that_it_leaves_out(s
     assert "group config" not in (await kraft(target, "restore", folder, "--topics", "t", "--prefix", "old-")).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restore_says_that_a_backup_of_some_topics_has_no_settings_of_queues(source, target, kraft, folder):
     await source.create("t")
@@ -80,7 +76,6 @@ async def test_a_restore_says_that_a_backup_of_some_topics_has_no_settings_of_qu
     assert "check these with kraft group config: q" in (await kraft(target, "restore", folder)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_queue_is_never_ahead_of_the_copy_of_its_records(source, target, kraft, folder, monkeypatch):
     await source.create("t")
@@ -119,7 +114,6 @@ async def finish_jobs_and_lose_topic(site, kraft, folder):
     await acquire(site, topics=["other"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, folder, monkeypatch):
     await finish_jobs_and_lose_topic(source, kraft, folder)
@@ -139,7 +133,6 @@ async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, fold
     assert [(4, 1), (5, 1)] == list(await acquire(source))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeat_sets_no_offset_in_another_topic_of_the_same_name(source, kraft, folder, monkeypatch):
     await finish_jobs_and_lose_topic(source, kraft, folder)
@@ -150,7 +143,6 @@ async def test_a_repeat_sets_no_offset_in_another_topic_of_the_same_name(source,
     assert (0, 1) in await acquire(source)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeat_asks_before_it_moves_a_group_forward(source, target, kraft, folder):
     await source.create("t")
@@ -167,7 +159,6 @@ async def test_a_repeat_asks_before_it_moves_a_group_forward(source, target, kra
     await kraft(source, "restore", folder, "-y", code=4)  # the original topic was never restored
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("command", ["restore", "mirror"])
 async def test_a_copied_queue_still_follows_its_declarations(source, target, kraft, folder, command):

@@ -69,7 +69,6 @@ async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_
         assert 8 == (await preview(site, "/topics/table", cleanup_policy="default"))[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_preview_asks_all_leaders_and_says_which_it_could_not_ask(tmp_path):
     async with running_site(tmp_path / "site", size=3) as site:
@@ -223,7 +222,6 @@ def extreme_value(config, end):
     return str(end(max(0, config.minimum), config.maximum))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("end", [min, max])
 async def test_s33_no_value_of_any_setting_costs_an_internal_topic_its_state(tmp_path, kraft, end):

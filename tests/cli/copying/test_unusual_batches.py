@@ -26,7 +26,6 @@ def far_compressed(offset, size_bytes):
     return at(offset, bytes(size_bytes), compression=Compression.ZSTD)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_stored_batch_may_have_any_ratio_and_a_producer_keeps_its_cap():
     batch = RecordBatch(far_compressed(0, 9 * KIB * KIB), 0)
@@ -46,7 +45,6 @@ def test_holes_of_compaction_are_well_formed_and_offsets_that_fall_are_not():
     assert "do not end where" in malformed_reason(RecordBatch(with_payload(whole, plain, 2), 0))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_malformed_records_are_refused_and_a_batch_that_is_too_large_is_named(kraft, source, small_limits):
     await source.create("t", mirror_source="x")
@@ -62,7 +60,6 @@ async def test_malformed_records_are_refused_and_a_batch_that_is_too_large_is_na
     assert 1 == (await source.http("GET", "/share-groups/g"))["dropped_count"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_r5_a_restore_names_malformed_batches_and_goes_on(kraft, source, target, tmp_path):
     await write_malformed_between(source)

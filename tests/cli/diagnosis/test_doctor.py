@@ -66,7 +66,6 @@ def test_another_process_on_a_port_is_named(kraft, node_file):
         assert f"(pid {os.getpid()})" in problem
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_files_that_the_service_can_not_write_are_found(kraft, node_file, away):
@@ -82,7 +81,6 @@ def test_the_file_system_of_a_directory_is_known():
     assert "" == disks.file_system_of(0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_certificates_without_the_right_names_or_time_are_found(kraft, node_file, away, monkeypatch):
     authority = Authority.create("test")

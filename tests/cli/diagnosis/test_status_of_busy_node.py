@@ -10,7 +10,6 @@ import pytest
 from cli.local import readiness
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("fake_nodes")
 def test_status_waits_for_a_node_that_needs_over_a_second(kraft, monkeypatch):

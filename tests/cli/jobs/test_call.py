@@ -64,7 +64,6 @@ def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
     assert (first, "application") == (second, first.split()[0])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequences_of_records(
     work, kraft_client, topic

@@ -72,7 +72,6 @@ def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
     assert is_running(neighbour.run.pid)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
@@ -96,7 +95,6 @@ def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, del
     assert ("KRAFT_DELAY_S" in caplog.text) == bool(warning)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_reason_is_the_beginning_of_a_line_that_is_too_long():
     """Shortening at the front could split a password, whose rest would then not be masked."""

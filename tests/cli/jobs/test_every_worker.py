@@ -83,7 +83,6 @@ async def test_a_job_names_its_own_delay(nodes, worker, log):
     assert ["begin later 1", "begin fine 1", "done fine 1"] == log()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds(fast=["Client"])
 async def test_a_job_starts_only_when_its_lock_would_survive_a_new_leader(nodes, worker, log, monkeypatch):
@@ -126,7 +125,6 @@ async def interrupt(process, log):
     await ended(process, 130)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds("command", "call", "async-call", "AsyncClient", fast=["command", "call"])
 async def test_a_deployment_does_not_use_up_even_the_last_delivery(nodes, worker, log):
@@ -159,7 +157,6 @@ async def test_a_stop_timeout_lets_a_job_finish_that_ends_in_time(nodes, worker,
     assert ["begin hold 1", "done hold 1"] == log()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds("command", "call", "async-call", "AsyncClient", fast=["AsyncClient"])
 async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(nodes, worker, log, monkeypatch):
@@ -189,7 +186,6 @@ async def test_a_job_past_its_time_limit_fails_and_never_runs_beside_its_retry(n
         assert {0: "it ran longer than the time limit of 1 s"} == await reasons(queue, 1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds(fast=["command"])
 async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(nodes, worker, log, monkeypatch):
@@ -207,7 +203,6 @@ async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(no
         await until(lambda: "done fine 1" in log())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds(fast=["command", "Client"])
 async def test_a_job_that_keeps_failing_holds_up_no_job_beside_a_long_one(nodes, worker, log):
@@ -218,7 +213,6 @@ async def test_a_job_that_keeps_failing_holds_up_no_job_beside_a_long_one(nodes,
         await until(lambda: "done fine 1" in log())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds(fast=["AsyncClient"])
 async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, worker, log, go):
@@ -234,7 +228,6 @@ async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, work
     assert ["done hold 1", "begin last 2", "done last 2"] == log()[-3:]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @for_kinds("call", "Client", fast=["Client"])
 async def test_a_late_return_can_be_accepted(nodes, worker, log, go):

@@ -119,7 +119,6 @@ async def test_no_process_outlives_a_killed_command(nodes, worker, noted):
         await until(lambda: not any(map(is_running, noted("pids") + noted("children"))))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_crashed_process_is_replaced_after_growing_pauses_and_its_job_ends_as_a_letter(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("crash", "fine", share_delivery_count_limit=2, share_retry_delays_ms=0)
@@ -205,7 +204,6 @@ async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_fo
     assert [2, 3] == sorted(map(noted("pids").count, noted("exits")))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_after_a_coroutine(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("a", "async", "b", "async", share_delivery_count_limit=1)
@@ -215,7 +213,6 @@ async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_af
     assert (["a", "b"], 2, 1) == (noted("done"), len(noted("loops")), len(set(noted("loops"))))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_children_of_a_job_end_at_sigterm(nodes, worker, noted):
     async with worker(await HttpQueue(nodes).create("a"), "forks", drain=True) as process:
@@ -249,7 +246,6 @@ async def test_a_blocking_function_under_gevent_sees_no_event_loop(nodes, worker
         await ended(process)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_async_function_behind_a_plain_decorator_runs_on_one_loop_and_is_cancelled(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("hang", "fine", share_delivery_count_limit=1)
@@ -258,7 +254,6 @@ async def test_an_async_function_behind_a_plain_decorator_runs_on_one_loop_and_i
     assert ([0], 2, 1) == ([*await reasons(queue, 1)], len(noted("loops")), len(set(noted("loops"))))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_generator_behind_a_decorator_is_an_error_and_no_job_is_accepted(nodes, worker):
     queue = await HttpQueue(nodes).create("a", "b")

@@ -133,7 +133,6 @@ def test_sigterm_ends_a_worker_that_waits_to_declare(start, kraft_cluster):
             is_over.set()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_queue_of_only_async_tasks_gives_each_task_its_own_job(start, kraft_client, kraft_topic):
     source = """
@@ -150,7 +149,6 @@ async def meet(offset: int):
     assert "rejected: the record is not a call" in log
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_worker_of_one_topic_redelivers_after_a_crash_and_a_time_limit_without_retries(
     start, kraft_client, kraft_cluster, kraft_topic

@@ -51,7 +51,6 @@ async def test_a_command_gets_the_whole_record(nodes, tmp_path):
     assert [{"name": "h", "value": "1"}] == json.loads(headers)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_command_at_its_time_limit_ends_with_its_children_and_fails_even_with_exit_code_0(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_delivery_count_limit=1)
@@ -62,7 +61,6 @@ async def test_a_command_at_its_time_limit_ends_with_its_children_and_fails_even
     assert ["job"] == await nodes.values(f"dlq.{queue.name}")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_command_that_gets_sigterm_together_with_its_worker_keeps_its_delivery(nodes, tmp_path):
     """That is how systemd stops a service by default."""
@@ -75,7 +73,6 @@ async def test_a_command_that_gets_sigterm_together_with_its_worker_keeps_its_de
     assert [("job", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_killed_worker_takes_all_processes_along_and_the_job_comes_again(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_record_lock_duration_ms=1000)
@@ -86,7 +83,6 @@ async def test_a_killed_worker_takes_all_processes_along_and_the_job_comes_again
     assert [("job", 2)] == deliveries(await queue.acquire(timeout=60_000))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_retry_delays_ms="0")
@@ -99,7 +95,6 @@ async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(
     assert ["cleaned", "again"] == lines(tmp_path / "log")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_again(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("a")
@@ -118,7 +113,6 @@ async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_ag
     assert [("a", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_two_signals_within_a_moment_let_the_job_finish(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job")
@@ -132,7 +126,6 @@ async def test_two_signals_within_a_moment_let_the_job_finish(nodes, tmp_path):
     assert ["job"] == lines(tmp_path / "done")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_no_request_waits_for_an_advertised_address_that_does_not_answer(nodes):
     client = HttpClient([Server("http", "127.0.0.1", nodes.cluster.nodes[0].http.port)])
@@ -167,7 +160,6 @@ def closed_pipe():
     os.close(writing)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_job_that_fails_at_a_closed_output_is_given_back_and_stops_the_worker(nodes, tmp_path, closed_pipe):
     queue = await HttpQueue(nodes).create("silent", "loud", "next", share_delivery_count_limit=1)

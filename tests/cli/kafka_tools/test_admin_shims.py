@@ -79,7 +79,6 @@ async def test_settings_of_a_topic(node, run):
     assert len(await run("kafka-configs --describe --topic t --all")) > 10
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_each_mechanism_of_a_user_is_added_and_deleted_by_itself(node, run):
     added = "SCRAM-SHA-256=[iterations=8192,password=one],SCRAM-SHA-512=[password=two]"

@@ -93,7 +93,6 @@ def test_a_split_node_without_its_own_directory_finds_its_metadata(away):
         assert expected == load_config(file, {}, ())[0].log_directories
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_cluster_that_070_has_split_keeps_both_folders(kraft, away):
     with tarfile.open(SPLIT_BY_070) as archive:
@@ -154,7 +153,6 @@ def test_a_node_ends_only_if_its_folder_is_missing_for_five_seconds(tmp_path, mo
     assert ends == bool(exits)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_nodes_whose_folders_are_deleted_or_replaced_end_and_write_nothing(tmp_path):
     project, data = Cluster(tmp_path), tmp_path / "kraft-data"

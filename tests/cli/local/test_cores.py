@@ -7,7 +7,6 @@ import pytest
 from runtime.system.limits import usable_cores
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("fake_nodes")
 def test_auto_starts_a_node_a_core_with_one_replica_each(kraft, away, monkeypatch):

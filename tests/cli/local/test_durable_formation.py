@@ -44,7 +44,7 @@ def test_s1_every_file_and_every_name_is_fsynced(kraft, away, monkeypatch, argum
         assert path.is_dir() or status.st_size == synced.get(status.st_ino), path
 
 
-@pytest.mark.parametrize("options", [(), pytest.param(SECURE, marks=[pytest.mark.long, pytest.mark.ci])])
+@pytest.mark.parametrize("options", [(), pytest.param(SECURE, marks=pytest.mark.ci)])
 def test_a_first_start_that_ends_at_any_fsync_can_be_repeated(kraft, away, monkeypatch, options):
     states = []
     monkeypatch.setattr(

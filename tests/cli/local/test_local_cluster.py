@@ -56,7 +56,6 @@ def test_three_nodes_are_created_started_stopped_and_purged(kraft, away):
     assert not (away / "kraft-data").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_whose_pid_file_cannot_be_written_is_not_left_running(kraft, monkeypatch):
     up(kraft)
@@ -72,7 +71,6 @@ def test_a_node_whose_pid_file_cannot_be_written_is_not_left_running(kraft, monk
     assert [None] == [node_process.process_identity(pid) for pid in started]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_existing_cluster_keeps_its_ports(kraft):
     before = up(kraft, "-n", "3")
@@ -85,7 +83,6 @@ def test_an_existing_cluster_keeps_its_ports(kraft):
     assert 0 == kraft("up", "-n", "3").code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_cluster_without_a_kafka_listener_gets_one(kraft, away):
     found = up(kraft, "-n", "2")
@@ -102,7 +99,6 @@ def test_a_cluster_without_a_kafka_listener_gets_one(kraft, away):
         ]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_folder_is_the_same_cluster_by_any_path(kraft, away):
     (away / "beside").mkdir()
@@ -118,7 +114,6 @@ def test_a_folder_is_the_same_cluster_by_any_path(kraft, away):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_settings_are_written_as_plain_numbers(kraft, away):
     up(kraft, "--set", "log.retention.ms=7d", "--set", "log.segment.bytes=64MiB")
@@ -126,7 +121,6 @@ def test_settings_are_written_as_plain_numbers(kraft, away):
     assert {"log.retention.ms=604800000", "log.segment.bytes=67108864"} <= {*lines}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_one_node_is_stopped_and_started(kraft):
     before = up(kraft, "-n", "3")
@@ -163,7 +157,6 @@ def test_added_nodes_have_the_settings_of_the_others_and_do_not_vote(kraft, away
     assert "kraft partition move TOPIC --to 1,2,3,4,5,6" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_that_can_not_be_added_leaves_no_trace(kraft, away):
     up(kraft, "-n", "2")
@@ -178,7 +171,6 @@ def test_a_node_that_can_not_be_added_leaves_no_trace(kraft, away):
     assert "has data" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_nodes_are_added_and_removed_with_the_login_of_the_operator(kraft, monkeypatch):
     up(kraft, "--set", "broker.rack=closed")
@@ -189,7 +181,6 @@ def test_nodes_are_added_and_removed_with_the_login_of_the_operator(kraft, monke
         assert 0 == ended.code, ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_nodes_are_added_only_to_an_existing_cluster(kraft):
     assert 3 == kraft("up", "--add", "1").code
@@ -228,7 +219,6 @@ def test_default_replication_is_safe_and_writable_and_grows_from_one_node(kraft,
         assert "log.dir.shared.percent=10\n" in file.read_text()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_replication_settings_override_the_defaults(kraft, away):
     up(kraft, "-n", "3", "--set", "default.replication.factor=1")
@@ -249,7 +239,6 @@ def test_a_wrong_setting_starts_nothing_and_leaves_no_files(kraft, away):
     assert not (away / "kraft-data").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_setting_that_could_not_take_effect_is_refused_by_name(kraft, away, monkeypatch):
     monkeypatch.setenv("KAFKA_NUM_PARTITIONS", "5")
@@ -287,13 +276,11 @@ def test_a_port_in_use_is_reported_with_the_process_that_uses_it(kraft, away, mo
         assert not (away / "kraft-data").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_any_port_takes_other_ports_when_another_process_is_faster(kraft):
     assert 2 == len(up(kraft, "-n", "2", "--set", "broker.rack=late@2")["nodes"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(
     ("mode", "part"),
@@ -314,7 +301,6 @@ def test_the_cause_is_also_found_in_a_rotated_log(away):
     assert "the disk is full" == exit_cause(node, log_offset=1 << 24, return_code=1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_that_ends_later_does_not_stop_the_others(kraft, away):
     up(kraft, "-n", "3")
@@ -326,7 +312,6 @@ def test_a_node_that_ends_later_does_not_stop_the_others(kraft, away):
     assert [True, False, False] == [node_process.running_pid(node) is None for node in cluster.nodes]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_nodes_that_never_get_ready_are_reported_with_their_reasons(kraft):
     for timeout_s in ("0.5", "2", "8", "30"):
@@ -337,7 +322,6 @@ def test_nodes_that_never_get_ready_are_reported_with_their_reasons(kraft):
     assert "node 1 waits: the metadata is not caught up" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_that_does_not_stop_is_killed_and_reported(kraft):
     found = up(kraft, "--set", "broker.rack=stubborn")
@@ -348,7 +332,6 @@ def test_a_node_that_does_not_stop_is_killed_and_reported(kraft):
     assert node_process.process_identity(pids(found)[0]) is None
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_pid_that_another_process_has_now_is_never_signalled(kraft, away):
     up(kraft)
@@ -367,7 +350,6 @@ def test_a_pid_that_another_process_has_now_is_never_signalled(kraft, away):
         other.communicate(b"\n")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_up_prints_the_listener_that_the_file_has_now(kraft, away):
     old = up(kraft)["nodes"][0]["kafka"]
@@ -379,7 +361,6 @@ def test_up_prints_the_listener_that_the_file_has_now(kraft, away):
     assert old not in ended.out + ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_status_lists_the_nodes_and_ends_with_5_if_one_is_down(kraft):
     found = up(kraft, "-n", "2")
@@ -407,7 +388,6 @@ def answering(monkeypatch, cluster):
     return cluster.replication
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_status_starts_with_the_verdict(kraft, answering):
     up(kraft, "-n", "3")
@@ -422,7 +402,6 @@ def test_status_starts_with_the_verdict(kraft, answering):
     assert all(len(line) <= 80 for line in lines)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     up(kraft, "-n", "3")
@@ -446,7 +425,6 @@ def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     assert [True, True, True, False] == [node["is_local"] for node in document["nodes"]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_status_lists_the_nodes_of_a_cluster_that_does_not_answer(kraft, cluster, answering):
     up(kraft)
@@ -459,7 +437,6 @@ def test_status_lists_the_nodes_of_a_cluster_that_does_not_answer(kraft, cluster
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_added_node_is_drained_and_removed(kraft, away, answering):
     up(kraft, "-n", "3")
@@ -480,7 +457,6 @@ def test_an_added_node_is_drained_and_removed(kraft, away, answering):
     assert [1, 2, 3] == [node.node_id for node in read_cluster(away / "kraft-data").nodes]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
     up(kraft, "-n", "3")
@@ -491,7 +467,6 @@ def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
     assert 2 == kraft("down", "--remove").code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_purge_deletes_only_a_cluster_and_only_after_a_confirmation(kraft, away):
     (away / "other").mkdir()
@@ -510,7 +485,6 @@ def test_purge_deletes_only_a_cluster_and_only_after_a_confirmation(kraft, away)
     assert (away / "other" / "thesis.txt").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_fresh_replaces_a_cluster_unless_its_nodes_run(kraft):
     before = up(kraft)
@@ -527,7 +501,6 @@ def test_two_commands_at_once_do_not_start_a_node_twice(kraft, away):
     assert "another kraft up" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_interrupted_formation_is_repeated(kraft, away):
     up(kraft, "-n", "2")
@@ -540,7 +513,6 @@ def test_an_interrupted_formation_is_repeated(kraft, away):
     assert read_meta_properties(away / "kraft-data" / "node-2") is not None
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     ended = kraft("up", "-n", "2", "--any-port", "--set", "num.partitions=3", "--set", "broker.rack=dies@2")
@@ -563,7 +535,6 @@ def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     assert "keeps its ports" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_voter_that_lost_its_folder_is_not_formatted_silently(kraft, away):
     up(kraft, "-n", "3")
@@ -577,7 +548,6 @@ def test_a_voter_that_lost_its_folder_is_not_formatted_silently(kraft, away):
     assert not (folder / "meta.properties").exists()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_damaged_cluster_file_is_reported(kraft, away):
     up(kraft)
@@ -589,7 +559,6 @@ def test_a_damaged_cluster_file_is_reported(kraft, away):
     file.write_text(whole)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_commands_find_the_local_cluster(kraft):
     found = up(kraft, "-n", "2")

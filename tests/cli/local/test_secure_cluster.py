@@ -34,13 +34,11 @@ def cluster(tmp_path_factory):
     found.run("down", "--timeout", "20")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_first_users_exist_beside_the_administrator(cluster):
     assert {b"admin", b"first"} <= set(cluster.run("user", "list", "-q").split())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     cluster.run("topic", "create", "pay", "-p", "3", "-c", "min.insync.replicas=3")
@@ -50,7 +48,6 @@ def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     assert (True, ["ready"] * 3) == (status["healthy"], [node["state"] for node in status["nodes"]])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_commands_of_the_manual_let_a_team_run_a_queue_under_its_prefix(cluster):
     page = (PROJECT / "docs/operate/access-control.md").read_text()
@@ -67,7 +64,6 @@ def test_the_commands_of_the_manual_let_a_team_run_a_queue_under_its_prefix(clus
     team.run("topic", "create", "other", expected=ExitCode.DENIED)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_client_without_a_login_learns_and_changes_nothing(cluster):
     cluster.run("topic", "create", "hidden")
@@ -87,7 +83,6 @@ def test_a_client_without_a_login_learns_and_changes_nothing(cluster):
         confluent_kafka.Producer(settings | quiet).list_topics(timeout=2)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_each_output_of_client_config_connects_its_client(cluster):
     skip_without("curl")
@@ -109,7 +104,6 @@ def test_each_output_of_client_config_connects_its_client(cluster):
     assert b"clients" in listed.split()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_keys_and_the_password_are_private_and_printed_nowhere(cluster):
     folder = cluster.folder / "kraft-data"
@@ -128,7 +122,6 @@ def test_keys_and_the_password_are_private_and_printed_nowhere(cluster):
         assert secret not in cluster.run(*command, "--format", "json")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_new_password_of_the_administrator_is_kept_for_the_next_command(cluster):
     before = cluster.password

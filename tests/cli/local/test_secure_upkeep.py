@@ -110,7 +110,6 @@ def test_a_lost_password_of_the_administrator_is_replaced_at_the_next_start(away
     assert all(is_password(one, mechanism, password) for mechanism, one in request.credentials.items())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_nodes_with_a_certificate_of_their_operator_are_started_and_found(kraft, away, fake_nodes, monkeypatch):
     assert 0 == kraft("up", "--any-port").code

@@ -126,7 +126,6 @@ def test_settings_of_an_existing_cluster_and_foreign_folders_stay(kraft, away):
     assert 4 == kraft("init", "--nodes", "kafka1", "-o", "other").code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_systemd_knows_every_line_of_the_unit(kraft, away):
     if shutil.which("systemd-analyze") is None:

@@ -42,7 +42,6 @@ def closed_port():
         yield held.getsockname()[1]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it_is(mirror, source, target):
     for name in ("again", "deleted", "existing", "t"):
@@ -107,7 +106,6 @@ async def test_m1_a_source_that_was_truncated_stops_its_partition(
     assert "nothing was promoted" in (await promote("t", code=1)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("kept", [2, 5])
 async def test_m1_a_truncation_is_noticed_although_compaction_has_removed_the_last_copied_batch(
@@ -136,7 +134,6 @@ async def test_m1_a_truncation_is_noticed_although_compaction_has_removed_the_la
         assert copied == await target.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     mirror, kraft, source, target, monkeypatch, closed_port
@@ -151,7 +148,6 @@ async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     assert all(any(subject in line for line in lines) for subject in ("t-0, t-1", "the groups")), "\n".join(lines)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
     security = {"CLIENTS": ListenerSecurity(mechanisms=(SaslMechanism.SCRAM_SHA_512, SaslMechanism.PLAIN))}
@@ -244,7 +240,6 @@ def write_stores(folder, authority):
     }
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -289,7 +284,6 @@ async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_
         await listener.stop()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m1_malformed_batches_are_named_and_left_out_and_the_next_run_goes_on_behind_them(mirror, source, target):
     await write_malformed_between(source)

@@ -57,7 +57,6 @@ async def test_m1_a_single_run_of_the_mirror_has_every_key(mirror, target, repla
     await assert_has_every_key(target)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("object_bytes", [1, 1 << 20])
 async def test_r5_a_backup_has_every_key(kraft, source, target, replace_key, tmp_path, monkeypatch, object_bytes):

@@ -25,7 +25,6 @@ async def offset_of(site, kind, group):
     return (await site.node.shares.coordinator.inspect(group))[0].start_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("kind", ["consumer", "share"])
 async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
@@ -59,7 +58,6 @@ async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
     assert ([2, 8, 3, 7], 1) == (await offsets_here(), said.count("kraft: group "))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m4_a_queue_whose_workers_have_come_here_keeps_its_unfinished_jobs(mirror, source, target):
     await source.create("t")
@@ -73,7 +71,6 @@ async def test_m4_a_queue_whose_workers_have_come_here_keeps_its_unfinished_jobs
     assert 6 == await offset_of(target, "share", "q")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mirror, source, target, monkeypatch):
     read_all, readings = groups.GroupCopier._read_all, []
@@ -92,7 +89,6 @@ async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mir
     assert ("", 2) == ((await mirror("-q")).err, len(readings))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m4_a_cluster_that_does_not_mark_its_own_offsets_says_so(mirror, source, target, monkeypatch):
     monkeypatch.setattr(target_module, "read_version", lambda _: {"version": 4})
@@ -103,7 +99,6 @@ async def test_m4_a_cluster_that_does_not_mark_its_own_offsets_says_so(mirror, s
     assert 2 == await offset_of(target, "consumer", "g")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offset(mirror, source, target, monkeypatch):
     describe_topic = describe_share_group_offsets._topic

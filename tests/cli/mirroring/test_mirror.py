@@ -85,7 +85,6 @@ async def test_m1_m3_committed_records_keep_their_offsets_and_lose_their_produce
     assert 13 == (await target.offsets())["g", "t", 0][0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_are_named(mirror, source, target):
     await source.http("PUT", "/broker-configs/log.retention.ms", json={"value": str(30 * DAY_MS)})
@@ -108,7 +107,6 @@ async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_
     assert await source.read(partition=2) == await target.read(partition=2)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_patterns_match_whole_names_and_a_mirror_shows_as_one(mirror, kraft, source, target):
     for name in ("t", "t2"):
@@ -126,7 +124,6 @@ async def test_patterns_match_whole_names_and_a_mirror_shows_as_one(mirror, kraf
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m4_offsets_move_only_forward_to_the_end_of_the_copy_and_not_under_members(mirror, source, target):
     await source.create("t")
@@ -146,7 +143,6 @@ async def test_m4_offsets_move_only_forward_to_the_end_of_the_copy_and_not_under
     assert {"ahead": 10, "rewound": 8, "moved": 9, "running": 3} == found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m4_a_share_group_gets_its_start_offsets_and_never_goes_back(mirror, source, target):
     async def move(site, offset):
@@ -181,7 +177,6 @@ async def test_m4_of_commits_that_go_only_forward_and_overlap_the_highest_stays(
     assert ([], 9) == (await commit(9), (await source.offsets())["g", "t", 0][0])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_start_follows_and_a_loss_to_retention_is_named(mirror, source, target):
     async def trim(offset):
@@ -203,7 +198,6 @@ async def test_the_start_follows_and_a_loss_to_retention_is_named(mirror, source
     assert "deleted" not in (await mirror()).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_records_of_a_remote_tier_come_although_the_source_cancels_a_read_after_the_fetchs_wait(
     mirror, source, target, monkeypatch
@@ -232,7 +226,6 @@ async def test_records_of_a_remote_tier_come_although_the_source_cancels_a_read_
         assert ([50, 100], {200}) == (waits_ms[:2], set(waits_ms[2:]))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_acls_are_added_and_their_users_named(mirror, source, target):
     acls = {
@@ -253,7 +246,6 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
     assert "apply after `kraft acl enforce on`" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_rights_that_the_manual_names_are_enough_here(mirror, promote, source, target, tmp_path):
     names = "CREATE", "READ", "WRITE", "ALTER", "ALTER_CONFIGS", "DELETE"
@@ -311,7 +303,6 @@ async def test_schemas_are_followed_with_their_ids_and_a_conflict_keeps_a_topic_
     await target.http("POST", "/topics/t/records", json=RECORD, status=409)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_schema_that_is_left_out_fails_the_copy_and_keeps_a_topic_from_promotion(
     mirror, promote, source, target
@@ -334,7 +325,6 @@ async def test_a_schema_that_is_left_out_fails_the_copy_and_keeps_a_topic_from_p
     await promote("t")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
     mirror, promote, kraft, source, target, monkeypatch
@@ -374,7 +364,6 @@ async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
     assert "t-0 ends at offset 5, at the source at 9" in (await promote("t", code=4)).err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_lost_source_is_promoted_by_force_and_a_restore_never(mirror, promote, kraft, source, target):
     await source.create("t")

@@ -80,7 +80,6 @@ def test_m5_only_a_share_group_gets_the_brokers_defaults_and_what_it_cannot_get_
     assert ({START: "by_duration:P1D"}, list(refused)) == (other.values, other.left_out)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differences_are_named(kraft, target, tmp_path):
     async def mirror():
@@ -124,7 +123,6 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         assert "confluent.value.schema.validation" not in target.node.image.topic("t").configs
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_m5_settings_that_the_user_may_not_give_a_group_are_named_also_with_quiet(
     mirror, source, target, tmp_path
@@ -161,7 +159,6 @@ async def test_a_mirror_gets_the_protection_of_its_source_only_when_it_is_promot
     assert ["true", None] == [target.node.image.topic(one).configs.get("deletion.protection") for one in ("t", "plain")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q10_a_mirror_copies_retention_queue_which_deletes_only_after_the_promotion(
     mirror, promote, source, target

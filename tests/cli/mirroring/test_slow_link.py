@@ -10,7 +10,7 @@ from kraft_log.core.requests.requester import Requester
 from tests.cli.copying.sites import records
 from tests.slow_network.slow_proxy import SlowProxy
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 
 SIZE_BYTES = 400_000
 TIMEOUT_S = 2

@@ -29,7 +29,6 @@ def states(site):
     return site.node.image.topic("t").partitions
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_measured_load_is_evened_out_and_the_json_is_a_plan(site, kraft, monkeypatch, tmp_path):
     sample = partition_balance._sample

@@ -341,7 +341,6 @@ def test_brokers_are_listed_with_their_replicas(kraft, replication):
     assert 4 == len(json.loads(kraft("broker", "list", "--format", "json").out))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_broker_is_drained_stopped_and_removed(kraft, replication):
     replication.place("a", (4, 1), (1, 4), (2, 3))

@@ -110,7 +110,6 @@ def test_without_options_new_records_are_printed(kraft, cluster):
     assert ["new"] == kraft("consume", "a", "-n", "1").out.split()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_timeout_without_records_ends_with_5(kraft, cluster):
     fill(cluster)
@@ -263,7 +262,6 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
     assert "offset 3 does not exist yet; retrying" in ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, cluster, monkeypatch):
     monkeypatch.setattr("cli.records.consuming.consumer.AHEAD_TIMEOUT_S", 0.1)

@@ -69,7 +69,6 @@ def test_an_export_that_ends_has_the_columns_of_all_its_records(kraft, cluster):
         assert {("Müller\nKöln", "", ""), ("", "1", "")} == {(row["name"], row["late"], row["value"]) for row in rows}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_whole_table_keeps_its_rows_out_of_memory():
     table = CsvTable(exact_cells=False, is_for_terminal=False, is_whole=True, has_byte_order_mark=False)

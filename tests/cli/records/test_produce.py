@@ -66,7 +66,6 @@ def test_acks_are_passed_on(kraft, cluster):
     assert cluster.requests[-1][1].endswith("/records?acks=1")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_failure_reports_the_acknowledged_records_and_where_to_resume(kraft, cluster):
     cluster.add_topic("a", 1)
@@ -112,7 +111,6 @@ def test_without_a_producer_id_a_batch_is_not_sent_again_after_a_broken_connecti
     assert 1 == sum(method == "POST" for method, _ in cluster.requests)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_lost_answer_loses_and_duplicates_no_record(kraft, cluster):
     cluster.add_topic("a", 1)
@@ -221,7 +219,6 @@ def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
     assert 1 == len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target})
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_batch_that_is_too_large_is_halved_and_a_record_is_refused(kraft, cluster):
     cluster.add_topic("a", 1)
@@ -266,7 +263,6 @@ def test_lines_of_a_slow_writer_are_sent_at_once():
     os.close(reader)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_line_without_an_end_is_refused_before_it_fills_the_memory():
     reader, writer = os.pipe()

@@ -23,7 +23,6 @@ def document(**fields) -> bytes:
     return json.dumps(fields).encode()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.lists(st.tuples(CONTENT, CONTENT, HEADERS, TIMES, st.integers(0, 99)), min_size=1, max_size=5))
 def test_a_printed_record_is_parsed_to_the_same_record(records):

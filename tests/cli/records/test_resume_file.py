@@ -85,7 +85,6 @@ def test_the_printed_command_resumes_exactly_after_repeated_failures(load, parti
     assert list(range(COUNT)) == load.stored()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_grown_runs_with_several_batches_for_a_partition_resume_exactly(load, monkeypatch, partitions):
@@ -98,7 +97,6 @@ def test_grown_runs_with_several_batches_for_a_partition_resume_exactly(load, mo
     assert list(range(COUNT)) == load.stored()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_printed_command_keeps_an_option_whose_value_is_two_dashes(load):
     load.begin("written", "lost", options=("-k", "--"))
@@ -107,14 +105,12 @@ def test_the_printed_command_keeps_an_option_whose_value_is_two_dashes(load):
     assert [f"-- {line}" for line in LINES.decode().splitlines()] == printed.splitlines()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_resume_that_uses_up_its_file_and_writes_nothing_says_how_to_go_on(load):
     load.begin("lost", "refused")
     assert "(--resume-at 1)" in load.resume().err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_search_does_not_trust_a_leader_that_is_not_confirmed(load, monkeypatch):
     async def send_unconfirmed(requester, attempt):
@@ -138,7 +134,6 @@ def test_the_search_waits_until_the_batch_is_committed(load):
     assert list(range(COUNT)) == load.stored()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_search_passes_over_other_producers_and_their_transactions(load, kraft_client):
     load.begin("lost")
@@ -183,7 +178,6 @@ def test_a_changed_input_is_refused_without_advice_to_skip_it_unchecked(load, fa
     assert list(range(COUNT + 1)) == load.stored()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_file_of_release_0_9_still_checks_its_input_and_resumes(load):
     load.begin("fine", "written")

@@ -36,7 +36,6 @@ def until_failure(found):
     return taken
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_runs_and_failures_are_those_of_reading_line_by_line(tmp_path, monkeypatch):
     chance = random.Random(1)
@@ -66,7 +65,6 @@ def some_records(chance):
     return [ConsumedRecord("t", 3, *one) for one in fields], ConsumedRecords("t", 3, *zip(*fields, strict=True))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_documents_are_those_of_single_records():
     chance = random.Random(2)
@@ -148,7 +146,6 @@ def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
     assert 1 == ended.err.count("offsets 400 to 499 are damaged on its disk, continuing at 500")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, monkeypatch):
     monkeypatch.setattr("cli.consume.UNREADABLE_PAUSE_S", 0)
@@ -165,7 +162,6 @@ def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, mon
     assert "kraft: a partition 1: no leader at the moment; retrying\n" == ended.err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_read_of_a_backlog_outlasts_the_failures_of_a_proxy(kraft, backlog):
     left = [(502, None)] * 6

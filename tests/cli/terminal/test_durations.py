@@ -31,7 +31,6 @@ def sounds_like_a_duration(option):
     return not option.is_flag and DURATION_WORDS.search(words) is not None
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_every_option_for_a_duration_has_the_type_duration():
     found = {name: option for name, option in options_of(root) if sounds_like_a_duration(option)}

@@ -41,7 +41,6 @@ def test_a_command_that_changes_something_finishes_without_a_reader(without_read
     assert "kraft: topic a exists already\n" == capfd.readouterr().err
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_command_that_only_prints_ends_with_its_reader(without_reader, cluster, capfd):
     cluster.add_topic("a", 1)
@@ -59,7 +58,6 @@ def test_describing_many_topics_ends_when_the_reader_leaves(without_reader, clus
     assert 1 <= sum(target.endswith("/configs") for _, target in cluster.requests) <= 16  # those that began together
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_consumer_that_waits_notices_that_its_reader_has_left(away, cluster, monkeypatch):
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", cluster.address)
@@ -93,7 +91,6 @@ def test_an_output_closed_at_the_start_does_no_harm(away, cluster, closed):
     assert {"a", "b"} == set(cluster.topics)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_writes_to_a_non_blocking_pipe_wait(away, cluster):
     for number in range(3_000):

@@ -47,7 +47,6 @@ def _read(descriptor):
     return b""
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     """They appear with escapes; templates colour what they want, and a pipe gets the bytes."""
@@ -61,7 +60,6 @@ def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     assert f"{record}\n" == kraft(*arguments).out
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_consumer_says_that_it_waits_for_new_records(terminal, cluster, kraft):
     cluster.add_topic("a", 1)
@@ -91,7 +89,6 @@ def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(enc
     assert b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\u202e\u2066\n".encode() == ended.stdout
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     for name in "ab":
@@ -112,7 +109,6 @@ def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     assert {} == cluster.topics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     cluster.add_topic("a", 1)
@@ -132,7 +128,6 @@ def test_a_script_is_not_asked(terminal, cluster, on_terminal):
     assert {} == cluster.topics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_kafkas_command_names_never_ask(terminal, cluster):
     cluster.add_topic("a", 1)
@@ -141,7 +136,6 @@ def test_kafkas_command_names_never_ask(terminal, cluster):
     assert {} == cluster.topics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_progress_is_shown_where_a_person_is_typing(terminal, cluster):
     """The second line is typed when a progress line would be due."""
@@ -154,7 +148,6 @@ def test_no_progress_is_shown_where_a_person_is_typing(terminal, cluster):
     assert "Wrote 3 records" in screen
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_tables_fit_the_terminal_and_are_whole_without_one(terminal, kraft, cluster):
     topic = "payments.events.v1"

@@ -67,7 +67,6 @@ def watched(cluster, away):
     return cluster
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_top_shows_names_as_text_and_takes_keys(watched):
     with Display(watched, "top", "--interval", "0.5", NO_COLOR="1") as display:
@@ -91,7 +90,6 @@ def test_a_signal_gives_the_terminal_back(watched, number, code):
         assert code == display.end()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_watched_report_is_refreshed_until_its_end(watched):
     with Display(watched, "status", "--watch", "0.5") as display:

@@ -21,7 +21,7 @@ from tests.faults.operator.manual import quoted, recipe, recipes
 from tests.logstore.harness.owner import copied
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.regression, pytest.mark.timeout(400)]
 
 
 def day(name: str) -> list[str]:

@@ -76,7 +76,6 @@ def p3_a_lost_answer_counts_as_received(patch):
     patch.setattr(Instance, "_received", last_sent, raising=False)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(
     ("bug", "fault", "violation"),

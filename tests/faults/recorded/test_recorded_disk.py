@@ -10,7 +10,7 @@ import pytest
 
 from tests.programs import skip_without
 
-pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.regression, pytest.mark.timeout(600)]
 
 
 def run_round(*options: str) -> subprocess.CompletedProcess[str]:

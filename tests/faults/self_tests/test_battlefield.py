@@ -76,7 +76,6 @@ def test_a_network_partition_also_separates_the_voters(field: Battlefield, chanc
     wait_until(lambda: field.cluster.quorum_leader(among=other_ids) is not leader, "the others elect a leader")
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", KINDS)

@@ -23,7 +23,6 @@ def run(*arguments: str, timeout_s: float = 60) -> subprocess.CompletedProcess[s
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_every_kind_is_listed_with_what_it_does():
     listed = run("--list").stdout.splitlines()
@@ -35,7 +34,6 @@ def test_the_page_names_every_kind():
     assert [] == [name for name in SUMMARIES if f"`{name}`" not in page]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_kind_that_does_not_exist_is_refused_with_those_that_do():
     refused = run("--only", "kill,flood")

@@ -48,7 +48,6 @@ def test_one_file_of_the_topic_changes_and_comes_back(node: Path, kind: str, see
     assert ["node-1"] == [path.name for path in node.parent.iterdir()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_identity_and_other_topics_are_never_touched(node: Path):
     for seed in range(40):

@@ -123,7 +123,6 @@ def test_a_write_that_has_ended_stays_and_one_in_flight_keeps_any_of_its_blocks(
     assert any(len(set(content[-PAGE_BYTES::SECTOR_BYTES])) == 2 for content in found), "a block may be torn too"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_failed_write_may_be_lost_after_a_restart_but_takes_no_later_write_with_it(node: Path):
     calls = FailingCalls(node)
@@ -146,7 +145,6 @@ by_kernel(b"u" * {PAGE_BYTES}, 3 * {PAGE_BYTES}, False)
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_holes_appear_in_any_unsynced_page_but_in_a_spared_segment_only_where_the_redo_log_has_it(node: Path):
     calls = FailingCalls(node)

@@ -145,7 +145,6 @@ def packets(test: Callable[..., None]) -> Callable[..., None] | None:
     return pytest.mark.parametrize("wire", ["namespaces"], indirect=True)(test) if "namespaces" in SITES else None
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
     wire.network.block_port([(HERE, THERE)], "listeners", rejects=False)
@@ -158,7 +157,6 @@ def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
     assert b"b" == wire.receive()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_bytes_arrive_over_a_link_without_faults(wire: Wire):
     wire.say(b"hello")
@@ -177,7 +175,6 @@ def test_a_blocked_direction_is_silent_and_delivers_the_held_bytes_when_healed(w
     assert b"during" == wire.receive()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_blocked_links_between_other_nodes_do_not_affect_a_connection(wire: Wire):
     wire.network.block([(HERE, ELSEWHERE), (ELSEWHERE, THERE), (THERE, ELSEWHERE)])
@@ -185,7 +182,6 @@ def test_blocked_links_between_other_nodes_do_not_affect_a_connection(wire: Wire
     assert b"hello" == wire.receive()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_reset_ends_the_connections_of_the_link(wire: Wire):
     wire.say(b"before")
@@ -221,7 +217,6 @@ def test_a_rejecting_node_refuses_connections_to_its_peer_port_until_it_is_heale
         assert 0 == error_number()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_connection_survives_a_reset_of_the_other_direction(wire: Wire):
     """A connection belongs to who opened it."""
@@ -230,7 +225,6 @@ def test_a_connection_survives_a_reset_of_the_other_direction(wire: Wire):
     assert b"still" == wire.receive()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_slow_link_is_slow_until_it_is_whole(wire: Wire):
     text = bytes(16384)
@@ -246,7 +240,6 @@ def test_a_slow_link_is_slow_until_it_is_whole(wire: Wire):
     assert b"quick" == wire.receive()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_link_carries_so_many_bytes_a_second(wire: Wire):
     text = bytes(20_000)
@@ -257,7 +250,6 @@ def test_a_link_carries_so_many_bytes_a_second(wire: Wire):
     assert time.monotonic() - began_s > 0.3
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_packets_that_are_lost_come_when_they_are_sent_again(wire: Wire):
     wire.network.lose(1.0)
@@ -267,7 +259,6 @@ def test_packets_that_are_lost_come_when_they_are_sent_again(wire: Wire):
     assert b"lost" == wire.receive()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_faults_come_together_and_go_together(wire: Wire):
     wire.network.slow(0.05)

@@ -53,7 +53,6 @@ print(result(os.pwrite, file, b"12345678", 0), result(os.fdatasync, file))
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_errors_hit_the_directory_that_was_named_and_no_other(node: Path):
     calls = FailingCalls(node)
@@ -204,7 +203,6 @@ print(queue.take_results(waits=True)[0][1] if is_begun else "refused")
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s19_the_syncs_that_the_kernel_runs_are_seen_and_can_fail_too(node: Path):
     calls, body = FailingCalls(node), KERNEL_SYNC.format(path=sys.path)

@@ -84,7 +84,6 @@ def read_up_to(consumer: Consumer, partition: int, last: str) -> list[str]:
     return values
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.regression
 def test_a_user_commits_what_is_allowed_while_each_node_is_killed_once(cluster: SecureCluster):

@@ -229,7 +229,7 @@ def test_markers_cause_one_full_cleaning_when_the_last_of_them_is_due():
     assert 1 == sum(batch.is_control for batch in read_batches(table.log)), "the producer's last"
 
 
-@pytest.mark.parametrize("is_power_failure", [True, pytest.param(False, marks=[pytest.mark.long, pytest.mark.ci])])
+@pytest.mark.parametrize("is_power_failure", [True, pytest.param(False, marks=pytest.mark.ci)])
 def test_a_crash_at_any_step_brings_no_deleted_key_and_no_aborted_record_back(is_power_failure):
     for left in count():
         table = with_transactions()

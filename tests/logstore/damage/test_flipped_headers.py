@@ -21,7 +21,6 @@ def test_s18_a_sample_of_flipped_bits_changes_no_result(kind, start):
             check(subject, operation, flip)
 
 
-@pytest.mark.long
 @pytest.mark.regression
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_s18_a_flipped_bit_in_any_field_changes_no_result(kind, start, operation):

@@ -278,7 +278,7 @@ def test_s13_a_producer_continues_after_its_last_batch_was_given_up_also_on_a_ne
     assert [3, 3] == [idempotent.send(log, idempotent.idempotent(3)).base_offset for log in (damaged.log, fresh)]
 
 
-@pytest.mark.parametrize("gives_up", [False, pytest.param(True, marks=[pytest.mark.long, pytest.mark.ci])])
+@pytest.mark.parametrize("gives_up", [False, pytest.param(True, marks=pytest.mark.ci)])
 def test_a_power_failure_at_any_step_loses_nothing_and_the_work_can_be_repeated(gives_up):
     for changes in range(1_000):
         damaged, is_done = Damaged(twelve), False

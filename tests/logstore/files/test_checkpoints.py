@@ -33,7 +33,6 @@ def test_no_flipped_bit_and_no_missing_end_goes_unnoticed():
                 parse_checkpoint(bytes(flipped))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("name", ["recovery-point", "log-start", "replication"])
 def test_s18_a_bit_flipped_in_a_checkpoint_truncates_and_hides_nothing(name):
@@ -49,7 +48,6 @@ def test_s18_a_bit_flipped_in_a_checkpoint_truncates_and_hides_nothing(name):
         assert 12 == append(log, [b"another"], epoch=9).base_offset, position
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s5_a_bit_flipped_in_the_leader_epochs_changes_no_history():
     def made():

@@ -275,7 +275,6 @@ def test_s28_a_crash_at_any_step_brings_no_deleted_record_back(how):
         assert (None, []) == (log.damaged_from, storage.paths(".deleted"))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s28_a_crash_at_any_step_brings_no_aborted_record_back():
     def transactions():
@@ -298,7 +297,6 @@ def test_s28_a_crash_at_any_step_brings_no_aborted_record_back():
         assert expected == [(offset, value) for offset, _, value in read_committed(log)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_crash_leaves_no_gap_if_a_full_disk_has_refused_the_new_start():
     def expire(owner, _):
@@ -312,7 +310,6 @@ def test_a_crash_leaves_no_gap_if_a_full_disk_has_refused_the_new_start():
     assert set(range(START + 1)) == starts
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_s28_a_crash_at_any_step_of_the_recovery_is_harmless_too():
     def interrupted():

@@ -40,7 +40,6 @@ def readable(log):
     return found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_log_torn_at_any_byte_keeps_every_whole_batch_and_takes_appends():
     """The torn tail of a crash at each possible byte, nothing of it acknowledged."""
@@ -57,7 +56,6 @@ def test_a_log_torn_at_any_byte_keeps_every_whole_batch_and_takes_appends():
         assert kept == append(log, [b"next"], epoch=9).base_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_log_truncated_below_its_recovery_point_is_damaged_whatever_the_byte():
     """S18: synced records are missing, and an append would hide that."""

@@ -34,7 +34,6 @@ def test_a_batch_is_checked_once_for_all_its_readers(owner, monkeypatch):
     assert (1, 1) == (len(found), len(checked))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_shared_read_returns_what_a_read_of_the_file_returns():
     """S12, T1: whatever the readers' limits and upper offsets are, and across truncations and compactions."""

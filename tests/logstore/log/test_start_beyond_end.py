@@ -28,7 +28,6 @@ def trimmed(config):
     return storage, owner, log
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_lost_tail_undoes_no_deletion_even_if_the_write_of_the_start_is_interrupted():
     for changes in range(35):

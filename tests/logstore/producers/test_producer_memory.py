@@ -268,7 +268,6 @@ def fill(state, count, *, batches=1):
             state.learn(producer_id, 0, ProducedBatch(sequence, sequence, 0, 0, 0), now_ms=0, is_young=True)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_shrinking_and_forgetting_happen_in_small_steps_and_free_the_memory_that_is_counted():
     directory = Directory(100)
@@ -291,7 +290,6 @@ def test_shrinking_and_forgetting_happen_in_small_steps_and_free_the_memory_that
     assert steps >= 3 * 8000 // (2 * producer_expiry.STEP_ENTRIES)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_few_new_batches_do_not_cost_a_snapshot_of_a_large_state():
     directory = Directory(10**6)

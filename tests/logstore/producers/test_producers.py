@@ -283,7 +283,6 @@ SENT = [(7, 0), (8, 0), (7, 1), (7, 2), (8, 1)]
 """(producer id, sequence)"""
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_log_torn_at_any_byte_by_a_kill_knows_just_what_is_left(storage, log):
     """A partial batch was not written: the producer can send it again."""
@@ -328,7 +327,6 @@ def test_a_snapshot_that_finds_no_space_is_written_later(operation, log, storage
     assert [4] == snapshots(storage)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_snapshot_is_made_at_each_segment_and_after_many_batches(storage):
     owner = Owner(storage).open()

@@ -248,7 +248,6 @@ def test_a_lookup_does_not_grow_with_the_backlog(others_commit):
     assert 1 == len({path for _, path in calls(2)})
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_long_transaction_is_found_behind_pages_of_other_aborts():
     partition = Partition()

@@ -291,7 +291,6 @@ MUTANTS = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_model_finds_the_mutant(name, monkeypatch):

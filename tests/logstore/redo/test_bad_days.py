@@ -74,7 +74,6 @@ def test_without_space_for_the_entries_the_ring_stays_and_the_message_says_so():
     assert [ALL[1:]] == kept(storage)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_full_disk_does_not_prevent_the_replay_even_if_that_is_interrupted():
     for changes in range(40):

@@ -24,7 +24,6 @@ def run_histories(seeds):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_history_loses_a_record_or_brings_one_back():
     run_histories(range(20, 40))

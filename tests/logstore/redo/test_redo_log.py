@@ -44,7 +44,6 @@ def syncs(storage, suffix):
 # ---- writes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_one_write_makes_a_round_over_a_hundred_logs_durable():
     storage, owner, logs = using_the_ring(100, size_bytes=4 * MIB)
@@ -72,7 +71,6 @@ def test_a_large_append_is_not_written_twice_and_a_busy_log_returns_to_the_ring(
     assert (2, 3) == (log.synced_end_offset, log.durable_end_offset)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_full_ring_drops_nothing_and_is_used_again():
     storage, owner, logs = using_the_ring()
@@ -84,7 +82,6 @@ def test_a_full_ring_drops_nothing_and_is_used_again():
     assert 201 == len(values(owner_with_ring(storage).open()))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_segments_are_synced_at_a_pace_and_an_idle_ring_is_then_left_alone():
     storage, owner, logs = using_the_ring(100, size_bytes=4 * MIB)
@@ -164,7 +161,6 @@ def test_the_deletion_of_logs_waits_for_no_sync():
     assert {"rename"} == {call for call, _ in storage.calls}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_deleted_folder_that_a_power_failure_brings_back_is_whole():
     storage, owner, (log, other, _) = using_the_ring()
@@ -178,7 +174,6 @@ def test_a_deleted_folder_that_a_power_failure_brings_back_is_whole():
     assert (TOPIC_ID, 0) not in owner.directory.logs or [b"first", b"second"] == values(owner)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_start_syncs_the_deletion_of_a_killed_node_before_it_empties_the_ring():
     for changes in range(20):
@@ -413,7 +408,6 @@ def test_a_record_that_holds_frames_of_the_ring_is_only_a_record():
     assert expected == values(owner_with_ring(storage).open(LogConfig()))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @settings(max_examples=50, deadline=None)
 @given(

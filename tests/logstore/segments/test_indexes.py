@@ -44,7 +44,6 @@ def check_everything(storage):
     return log
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_intact_index_finds_every_record(stored):
     storage, paths = stored
@@ -52,7 +51,6 @@ def test_an_intact_index_finds_every_record(stored):
     check_everything(storage)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_without_any_index_file_everything_is_found_and_the_files_come_back(stored):
     storage, paths = stored
@@ -183,7 +181,6 @@ def test_entries_name_the_last_offset_of_a_batch_as_kafkas_tools_expect(way):
     assert all(batch.last_offset == base_offset + relative for batch, base_offset, relative in found)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_files_whose_entries_name_the_first_offset_are_read_as_they_are():
     """Files of earlier versions; they are not rebuilt."""

@@ -89,7 +89,6 @@ def expected_on_any(acls, principal, host, operation, *, is_open):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_check_follows_kafkas_rules():
     for acls, who, is_open in questions():
@@ -106,7 +105,6 @@ def test_a_check_follows_kafkas_rules():
                 assert right == (decision.acl.entry.permission is Permission.ALLOW)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_any_resource_of_a_type_follows_kafkas_rules():
     for acls, who, is_open in questions():
@@ -121,7 +119,6 @@ def test_a_prefix_of_one_star_is_no_wildcard():
     assert not AclRules(AclSet(acls)).allows_on_any("User:alice", "10.0.0.1", Operation.WRITE, ResourceType.TOPIC)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_changed_acls_are_those_of_a_new_set():
     chance = random.Random(SEED)

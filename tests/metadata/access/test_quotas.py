@@ -54,7 +54,6 @@ def test_with_a_limit_close_to_nothing_a_client_waits(kind):
 amounts = st.lists(st.tuples(st.integers(0, 3000), st.floats(0, 10_000)), min_size=1, max_size=60)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.floats(1, 1e9), st.floats(0.001, 1), st.integers(2, 12), st.integers(0, 100))
 def test_a_client_that_sends_whenever_it_may_is_kept_at_its_limit(limit, part, windows, pause_ms):

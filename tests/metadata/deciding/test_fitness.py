@@ -89,7 +89,6 @@ def test_a_coordinator_without_a_reserve_goes_to_a_full_broker_that_is_known_to_
     assert (3, Impairment.FULL_DISK) == fitness.handover(partition(), 2, full_disk=own, is_coordinated=True)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_mix_of_impairments_brings_a_partition_back_to_a_leader_that_has_given_it_up():
     moves_count = 0
@@ -139,7 +138,6 @@ class Reporting(World):
         return self.image.topic("t").partitions[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_an_eligible_replica_replaces_only_an_unreached_leader_which_returns_after_its_rest():
     world = Reporting()

@@ -435,7 +435,6 @@ def test_health_has_a_notice_if_one_rack_has_a_majority_of_several_voters(voters
     assert [] == list(voter_rack_notices(Kept(3).image, voters)), "nodes without racks"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placement_stays():
     world = in_zones()

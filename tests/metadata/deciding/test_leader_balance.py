@@ -52,7 +52,6 @@ def test_a_replica_that_is_not_in_sync_gets_no_leadership_back():
     assert [2, 2, 3, 1, 2, 3, 1, 2, 3, 1] == world.leaders("t")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_balanced_cluster_proposes_nothing_for_ever():
     world = restarted()

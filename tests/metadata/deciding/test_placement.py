@@ -32,7 +32,6 @@ def test_replicas_lie_as_in_kafkas_own_example():
     ] == placed  # fmt: skip
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.data())
 def test_leaders_are_spread_evenly_and_replicas_never_share_a_broker(data):
@@ -74,7 +73,6 @@ def test_racks_take_turns_as_in_kafkas_own_example():
     ] == placed  # fmt: skip
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(located_brokers(), st.data())
 def test_the_replicas_of_a_partition_are_on_as_many_racks_then_machines_as_there_are(locations, data):
@@ -96,7 +94,6 @@ def test_the_replicas_of_a_partition_are_on_as_many_racks_then_machines_as_there
     assert max(leaders.values()) - min(leaders[broker] for broker in brokers) <= 1
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.integers(1, 4), st.integers(1, 4), st.data())
 def test_machines_with_as_many_brokers_each_share_the_replicas_evenly(machines, brokers_each, data):
@@ -113,7 +110,6 @@ def test_machines_with_as_many_brokers_each_share_the_replicas_evenly(machines, 
     assert 1 == len({held[broker] for broker in locations})
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.data())
 def test_nodes_that_all_share_one_machine_are_placed_as_if_each_had_its_own(data):
@@ -128,7 +124,6 @@ def test_nodes_that_all_share_one_machine_are_placed_as_if_each_had_its_own(data
     assert spread(brokers, locations=apart(brokers), **facts) == spread(brokers, locations=together, **facts)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(located_brokers(), st.data())
 def test_absent_brokers_get_replicas_only_if_the_others_are_too_few(locations, data):

@@ -43,7 +43,6 @@ def test_a_dead_leader_of_two_thousand_partitions_is_replaced_in_one_tick():
     assert {(2, 3)} == {tuple(sorted(state.in_sync_replicas)) for state in states}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_thousand_topics_are_created_one_by_one():
     began_s = time.process_time()

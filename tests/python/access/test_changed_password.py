@@ -18,10 +18,6 @@ from tests.waiting import wait_until
 OLD, NEW = "the-old-password", "the-new-password"
 
 
-def in_ci(test):
-    return pytest.mark.long(pytest.mark.ci(test))
-
-
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     cluster = SecureCluster(tmp_path_factory.mktemp("secure"))
@@ -61,7 +57,7 @@ def user(cluster, tmp_path, monkeypatch):
         yield user
 
 
-@in_ci
+@pytest.mark.ci
 def test_client_keeps_its_password_until_the_cluster_refuses_it(connect, user):
     kraft = connect(**user.access)
     user.file.write_text(NEW)
@@ -76,7 +72,7 @@ def test_client_keeps_its_password_until_the_cluster_refuses_it(connect, user):
     assert 2 == len(values(user.admin.read(user.name)))
 
 
-@in_ci
+@pytest.mark.ci
 def test_wrong_password_at_a_workers_start_fails_at_once(connect, user, caplog):
     user.file.write_text("a typing error")
     with pytest.raises(Refused, match="password"):
@@ -84,7 +80,7 @@ def test_wrong_password_at_a_workers_start_fails_at_once(connect, user, caplog):
     assert "waits" not in caplog.text
 
 
-@in_ci
+@pytest.mark.ci
 def test_worker_keeps_its_verdict_until_the_file_has_the_new_password(user, caplog):
     user.admin.send(user.name, "a")
     with Client(**user.access) as kraft, ThreadPoolExecutor() as threads:
@@ -96,7 +92,7 @@ def test_worker_keeps_its_verdict_until_the_file_has_the_new_password(user, capl
     assert "lost its lock" not in caplog.text
 
 
-@in_ci
+@pytest.mark.ci
 def test_dead_letter_hides_a_password_that_only_the_file_has_yet(user):
     def log_in(_):
         user.file.write_text(NEW)
@@ -111,7 +107,7 @@ def test_dead_letter_hides_a_password_that_only_the_file_has_yet(user):
     assert NEW not in str(letter.headers)
 
 
-@in_ci
+@pytest.mark.ci
 def test_worker_ends_if_the_file_never_gets_the_new_password(user, monkeypatch):
     monkeypatch.setattr(refusal_wait, "PASSWORD_WAIT_S", 0.5)
     user.admin.send(user.name, "a")
@@ -119,7 +115,7 @@ def test_worker_ends_if_the_file_never_gets_the_new_password(user, monkeypatch):
         kraft.work(user.name, lambda _: user.change_in_cluster(), group=user.name)
 
 
-@in_ci
+@pytest.mark.ci
 def test_command_that_follows_a_topic_outlasts_the_change(cluster, user, request):
     user.admin.send(user.name, "before")
     command = cluster.open("consume", user.name, "--from-beginning", "--follow")
@@ -131,7 +127,6 @@ def test_command_that_follows_a_topic_outlasts_the_change(cluster, user, request
     assert b"after" in command.stdout.readline()
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_kraft_work_ends_a_job_before_its_lock_expires_and_then_continues(cluster, user, request):
     """Q7: the job must not run beside its retry."""

@@ -103,7 +103,6 @@ def mutated_files(draw):
     return "\n".join(lines)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @settings(max_examples=50, deadline=None, suppress_health_check=[*HealthCheck])
 @given(text=mutated_files(), page=st.sampled_from([name for name in PAGES if name != "gateway"]))

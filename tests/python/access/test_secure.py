@@ -57,7 +57,6 @@ def as_user(connect, admin, cluster, request):
     return name, lambda **more: connect(address, **{"user": name, "password": PASSWORD, "ca_file": authority} | more)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_user_needs_only_the_rights_of_a_kafka_client(as_user):
     name, connect = as_user
@@ -118,7 +117,6 @@ def test_a_client_above_its_quota_is_slowed_down_and_loses_nothing(as_user, admi
     assert 8 == len(list(admin.read(name)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_client_in_a_called_function_has_the_login_of_its_command(cluster, monkeypatch):
     monkeypatch.chdir(cluster.folder)
@@ -151,7 +149,6 @@ def test_a_declaration_needs_alter_configs_only_to_change_a_setting(admin, as_us
     assert "1/h" == admin.api.get_share_group(name)["settings"]["share.rate.limit"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_tasks_need_only_write_to_enqueue_and_only_read_to_run(cluster, monkeypatch):
     monkeypatch.chdir(cluster.folder)

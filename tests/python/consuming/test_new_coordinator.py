@@ -56,7 +56,6 @@ async def test_no_record_comes_twice_although_the_coordinator_changes_at_each(ap
     assert [] == (await client.api.list_consumers("g"))["data"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_stopped_consumer_commits_although_the_successor_loads_for_long(api, client, monkeypatch):
     monkeypatch.setattr("kraft_log.core.consuming.member.LEAVE_S", 2.0)

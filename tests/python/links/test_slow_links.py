@@ -74,7 +74,6 @@ def test_an_upload_outlasts_the_limit_of_its_attempt(connect, link, topic):
     assert link.passed_bytes < 1.2 * len(VALUE)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("short_attempts")
 def test_a_download_outlasts_the_timeout_also_if_it_was_asked_ahead(connect, link, kraft_client, topic, monkeypatch):
@@ -86,7 +85,6 @@ def test_a_download_outlasts_the_timeout_also_if_it_was_asked_ahead(connect, lin
     assert link.passed_bytes < 2.2 * len(VALUE)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_timeout_ends_a_moving_write_and_the_error_names_the_rate(connect, link, topic):
     kraft = connect(link.servers, timeout_s=3)
@@ -97,7 +95,6 @@ def test_the_timeout_ends_a_moving_write_and_the_error_names_the_rate(connect, l
     assert pytest.approx(link.passed_bytes / 1000, abs=60) == sent_kb
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("short_attempts")
 def test_a_transfer_that_stalls_halfway_is_retried(connect, link, topic):
@@ -109,7 +106,6 @@ def test_a_transfer_that_stalls_halfway_is_retried(connect, link, topic):
     assert math.inf == link.stalls_at_bytes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_run_that_has_grown_survives_a_link_that_slows_down(connect, link, topic, monkeypatch):
     monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
@@ -132,7 +128,6 @@ def assert_upload_stops(link):
     assert link.passed_bytes < min(passed_bytes + 50_000, len(VALUE))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_write_that_has_timed_out_sends_nothing_more(connect, link, topic):
     kraft = connect(link.servers, timeout_s=2)
@@ -142,7 +137,6 @@ def test_a_write_that_has_timed_out_sends_nothing_more(connect, link, topic):
     assert_upload_stops(link)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cancelled_send_many_stops_and_the_client_stays_usable(link, topic):
     link.bytes_per_s = 30_000
@@ -154,7 +148,6 @@ async def test_a_cancelled_send_many_stops_and_the_client_stays_usable(link, top
     await asyncio.to_thread(assert_upload_stops, link)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_ctrl_c_stops_the_upload_of_send_many(link, topic, request):
     def interrupt():
@@ -170,7 +163,6 @@ def test_ctrl_c_stops_the_upload_of_send_many(link, topic, request):
     assert_upload_stops(link)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_send_times_out_while_a_grown_run_is_still_moving(connect, link, topic, monkeypatch):
     monkeypatch.setattr("kraft_log.core.producing.producer.REQUEST_BYTES_MAX", 10_000)

@@ -77,7 +77,6 @@ def test_a_refused_question_for_the_cluster_holds_up_no_request_to_a_learned_add
     assert ["clusters", topic, topic] == [route.rpartition("/")[2] for route in overloaded.requests]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_client_does_not_leave_its_cluster_for_another_while_it_is_overloaded(kraft_cluster, overloaded):
     with Client([kraft_cluster.http_url, overloaded.address]) as kraft:

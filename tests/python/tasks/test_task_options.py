@@ -138,7 +138,6 @@ def test_a_job_goes_to_the_topic_of_its_task_or_its_call(topic, slow):
     assert "u" == Queue("q", topics=["a"], urgent_topic="u").task(topic="a")(idle).using(urgent=True).topic
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_periodic_task_moves_with_its_topic_and_has_a_key_in_an_ordered_queue(kraft_client, topic, slow):
     def declare(home, order):
@@ -156,7 +155,6 @@ def test_a_periodic_task_moves_with_its_topic_and_has_a_key_in_an_ordered_queue(
     assert [["task:yearly"], []] == declare(None, "key")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("delay_s", [0, 3600])
 def test_a_removed_urgent_topic_warns_until_its_jobs_are_done(kraft_client, topic, slow, caplog, delay_s):
@@ -244,7 +242,6 @@ def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_
     assert "kraft-loop" not in [thread.name for thread in threading.enumerate()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_work_outlasts_an_outage_beyond_its_clients_timeout(kraft_cluster, kraft_client, topic, caplog):
     stop, seen = threading.Event(), []

@@ -154,7 +154,6 @@ def test_an_existing_topic_warns_only_of_settings_that_differ(kraft_client, name
     assert warning.endswith(f"kraft topic config {name} -c retention.ms=5000")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("size", "options"), [(5_000_000, {}), (3_000_000, {"deduplication_id": "a"})])
 def test_the_error_for_a_large_job_names_the_one_command_that_lets_it_run(name, kraft_client, size, options):

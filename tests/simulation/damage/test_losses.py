@@ -13,7 +13,7 @@ from tests.simulation.damage.course import fast_scrub
 from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside
 from wire.errors import ErrorCode, RefusedError
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 
 REST = VALUES[:7] + VALUES[8:]
 BACKUP = "/simulated/backup"

@@ -9,7 +9,7 @@ from logstore.files.checkpoints import HIGH_WATERMARK_FILE, RECOVERY_POINT_FILE
 from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside, truncate
 from wire.errors import ErrorCode, RefusedError
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 
 NEWER = [f"newer-{number}" for number in range(8)]
 """Their offsets are 30 to 37."""

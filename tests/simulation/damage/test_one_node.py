@@ -12,10 +12,6 @@ from broker.disks.log_directories import LogDirectories
 from tests.simulation.damage.orders import VALUES, scenario
 
 
-def in_ci(test):
-    return pytest.mark.long(pytest.mark.ci(test))
-
-
 def isolate(cluster, node_id: int) -> None:
     for source, target in permutations(cluster.node_ids, 2):
         if node_id in (source, target):
@@ -45,7 +41,7 @@ async def assert_all_leaders_serve(orders, values: list[str]) -> None:
         assert values == await orders.read()
 
 
-@in_ci
+@pytest.mark.ci
 @pytest.mark.parametrize("settings", ["retention.ms=20000", "cleanup.policy=compact -c min.compaction.lag.ms=20000"])
 def test_s21_a_node_without_the_controller_applies_no_setting_that_was_taken_back_since(settings):
     @scenario()
@@ -90,7 +86,7 @@ def test_s21_a_node_deletes_nothing_by_the_settings_with_which_it_starts(setting
     run()
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_s19_a_full_disk_is_freed_after_a_start_and_without_a_controller(orders):
     cluster = orders.cluster
@@ -107,7 +103,7 @@ async def test_s19_a_full_disk_is_freed_after_a_start_and_without_a_controller(o
     await orders.until(lambda: start_offset < start_of(orders, 1), "retention without a controller")
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_s19_a_disk_without_inodes_is_freed_without_a_controller(orders):
     with without_deletions():
@@ -118,7 +114,7 @@ async def test_s19_a_disk_without_inodes_is_freed_without_a_controller(orders):
         await orders.until(lambda: 0 < start_of(orders, 1), "retention without a controller")
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_s18_a_replica_without_its_first_segment_is_copied_again(orders):
     await orders.checkpoint()
@@ -140,7 +136,7 @@ async def test_s18_a_leader_whose_active_segment_is_removed_hands_over_and_is_co
     await assert_all_leaders_serve(orders, [*VALUES, "unnoticed"])
 
 
-@in_ci
+@pytest.mark.ci
 @scenario(1)
 async def test_a_sole_replica_without_its_oldest_files_names_the_command_that_accepts_that(orders):
     for _ in range(2):
@@ -153,7 +149,7 @@ async def test_a_sole_replica_without_its_oldest_files_names_the_command_that_ac
     assert 5 < len(read) < 15
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_s18_a_search_by_time_waits_for_the_repair(orders):
     await orders.cluster.run_for(1.0)

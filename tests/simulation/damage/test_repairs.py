@@ -15,10 +15,6 @@ from tests.simulation.harness.series import few, many
 COMPACTED = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.01"
 
 
-def in_ci(test):
-    return pytest.mark.long(pytest.mark.ci(test))
-
-
 @scenario()
 async def test_s18_overlapping_gaps_in_all_replicas_are_repaired_without_an_election(orders):
     intact, state = orders.content(1), orders.state
@@ -33,7 +29,7 @@ async def test_s18_overlapping_gaps_in_all_replicas_are_repaired_without_an_elec
     await orders.is_healthy_soon()
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_readers_wait_for_the_node_with_the_last_copy_while_writes_continue(orders):
     orders.cluster.kill(3)
@@ -51,7 +47,7 @@ async def test_readers_wait_for_the_node_with_the_last_copy_while_writes_continu
     await orders.is_healthy_soon()
 
 
-@in_ci
+@pytest.mark.ci
 @scenario(4)
 async def test_a_move_keeps_a_running_replica_while_one_that_stays_has_a_gap(orders):
     for file in orders.files(3):
@@ -68,7 +64,7 @@ async def test_a_move_keeps_a_running_replica_while_one_that_stays_has_a_gap(ord
     assert VALUES == await orders.read()
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_a_disk_with_three_repairs_hands_its_leaderships_over_for_good(orders):
     orders.damage(1, 2, 12, 22)
@@ -80,7 +76,7 @@ async def test_a_disk_with_three_repairs_hands_its_leaderships_over_for_good(ord
     assert (state, 3) == (orders.state, len(state.in_sync_replicas))
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_a_disk_that_does_not_keep_a_repair_stops_leading(orders):
     orders.damage(1, 2)
@@ -90,7 +86,7 @@ async def test_a_disk_that_does_not_keep_a_repair_stops_leading(orders):
     assert "has not kept a repair" in await orders.shows("disk_failing", 2)
 
 
-@in_ci
+@pytest.mark.ci
 @scenario(options=COMPACTED)
 async def test_a_leader_whose_batch_the_others_have_compacted_hands_over_and_is_copied(orders):
     orders.replica(1).log.compaction.stopped_by = "the test"
@@ -103,7 +99,7 @@ async def test_a_leader_whose_batch_the_others_have_compacted_hands_over_and_is_
     await orders.run("log verify orders --replicas")
 
 
-@in_ci
+@pytest.mark.ci
 @fast_scrub()
 @scenario(options="-c min.insync.replicas=1")
 async def test_s18_replicas_whose_segments_have_lost_different_parts_repair_each_other(orders):
@@ -119,7 +115,7 @@ async def test_s18_replicas_whose_segments_have_lost_different_parts_repair_each
     assert not {"records_lost", "records_set_aside"} & orders.findings(1).keys()
 
 
-@in_ci
+@pytest.mark.ci
 @scenario(options="-c min.insync.replicas=1")
 async def test_a_stopped_replica_repairs_its_leader_before_it_is_emptied(orders):
     await orders.run("partition move orders:0 -r 2 --to 1,2")
@@ -131,7 +127,7 @@ async def test_a_stopped_replica_repairs_its_leader_before_it_is_emptied(orders)
     assert intact == orders.content(1) == orders.content(2)
 
 
-@in_ci
+@pytest.mark.ci
 @fast_scrub(10**9)
 @scenario(settings=("log.scrub.max.bytes.per.second=0",))
 async def test_the_scrub_continues_after_restarts_and_repairs_what_nobody_reads(orders):
@@ -153,7 +149,7 @@ async def test_the_scrub_continues_after_restarts_and_repairs_what_nobody_reads(
     assert 3 < orders.cluster.nodes()[3].repairs.scrubber.age_s("data") < 10
 
 
-@in_ci
+@pytest.mark.ci
 @fast_scrub()
 @scenario(1)
 async def test_a_single_node_repairs_its_disk_from_the_page_cache_and_only_reports_a_read_error(orders):
@@ -167,7 +163,7 @@ async def test_a_single_node_repairs_its_disk_from_the_page_cache_and_only_repor
     await orders.write("later")
 
 
-@in_ci
+@pytest.mark.ci
 @fast_scrub()
 @scenario()
 async def test_a_replica_that_the_scrub_cannot_read_is_copied(orders):
@@ -178,7 +174,7 @@ async def test_a_replica_that_the_scrub_cannot_read_is_copied(orders):
     assert orders.content(1) == orders.content(2)
 
 
-@in_ci
+@pytest.mark.ci
 @fast_scrub(10**9)
 @patch("broker.repair.scrubber.OVERDUE_S", 5)
 @scenario(1)
@@ -189,7 +185,7 @@ async def test_health_names_a_scrub_that_is_overdue_unless_it_is_turned_off(orde
     assert "scrub_overdue" not in orders.findings(1)
 
 
-@in_ci
+@pytest.mark.ci
 @fast_scrub()
 @scenario(1)
 async def test_the_scrub_pauses_while_the_disk_is_slow(orders):
@@ -202,7 +198,7 @@ async def test_the_scrub_pauses_while_the_disk_is_slow(orders):
     await orders.shows("batch_lost")
 
 
-@in_ci
+@pytest.mark.ci
 @patch("broker.repair.repairs.METADATA_V12", 99)
 @scenario()
 async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
@@ -213,7 +209,7 @@ async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
     await orders.is_healthy_soon()
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their_source(orders):
     intact = orders.content(1)
@@ -230,7 +226,7 @@ async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their
     assert [intact] * 3 == [orders.content(one) for one in (1, 2, 3)]
 
 
-@in_ci
+@pytest.mark.ci
 @scenario()
 async def test_d2_a_schedule_that_is_damaged_during_its_delivery_is_written_once(orders):
     settle, batches_ms = Deliveries._settle, []
@@ -252,7 +248,7 @@ async def test_d2_a_schedule_that_is_damaged_during_its_delivery_is_written_once
     assert [*VALUES, "tick"] == await orders.read()
 
 
-@in_ci
+@pytest.mark.ci
 def test_s4_a_batch_of_another_epoch_repairs_nothing():
     checked(0, DIVERGED_DONOR)
 

@@ -41,7 +41,6 @@ async def test_move_uses_most_of_a_thin_link_and_hardly_delays_writes(far, round
     await far.cluster.until(lambda: far.has_moved("archive"), "the move done", 3)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("round_trip_s", "load"), [(0.6, 0.3), (0.1, 0.8)], ids=["long link", "nearly full link"])
 @story
@@ -55,7 +54,6 @@ async def test_l1_follower_that_keeps_up_joins_beside_replicas_in_sync(far, roun
     await asyncio.gather(*writes, far.cluster.until(lambda: far.has_moved("clicks"), "joined under load", 15))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @story
 async def test_move_that_can_never_catch_up_does_not_stop_other_writes(far):
@@ -150,7 +148,6 @@ async def lag_metric(far):
     return {line.split("{")[1].split("}")[0]: float(line.split()[-1]) for line in family._pieces}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @story
 async def test_far_idle_or_frozen_follower_is_not_called_slow(far):

@@ -21,7 +21,7 @@ from tests.simulation.harness.faults.partial_partitions import BlockedLinks
 from tests.simulation.harness.machines.process import http_port_of
 from wire.errors import ErrorCode, RefusedError
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = pytest.mark.ci
 story = partial(far_nodes.story, make=WholeCluster)
 
 

@@ -45,8 +45,8 @@ def few(
     occur: Iterable[str] = (),
 ) -> list[Any]:
     """Like `many`, for `scripts/test --long`. The first `fast` seeds are fast tests, and CI runs the next `ci` too."""
-    marks = [[]] * fast + [[pytest.mark.long, pytest.mark.ci]] * ci
-    marks += [[pytest.mark.long, pytest.mark.regression]] * (len(seeds) - len(marks))
+    marks = [[]] * fast + [[pytest.mark.ci]] * ci
+    marks += [[pytest.mark.regression]] * (len(seeds) - len(marks))
     return _parameters(seeds, marks, means, medians, occur)
 
 

@@ -82,10 +82,8 @@ def drop_packets(cluster, node_id):
 @pytest.mark.parametrize(
     ("lose", "is_used"),
     [
-        pytest.param(drop_packets, True, id="cut off", marks=[pytest.mark.long, pytest.mark.ci]),
-        pytest.param(
-            drop_packets, False, id="cut off before any internal topic", marks=[pytest.mark.long, pytest.mark.ci]
-        ),
+        pytest.param(drop_packets, True, id="cut off", marks=pytest.mark.ci),
+        pytest.param(drop_packets, False, id="cut off before any internal topic", marks=pytest.mark.ci),
         pytest.param(WholeCluster.kill, True, id="the others are dead", marks=pytest.mark.long),
     ],
 )

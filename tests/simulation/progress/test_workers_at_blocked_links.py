@@ -83,7 +83,6 @@ async def block_link_to_coordinator(cluster, *, rejects):
     await cluster.until(lambda: cluster.nodes()[VICTIM_ID].has_blocked_links, "the victim is found at fault", 15)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("holds_a_job", [False, True], ids=["it acquires", "it acknowledges"])
 def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
@@ -104,7 +103,6 @@ def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
     simulate(scenario, replicas=(VICTIM_ID, COORDINATOR_ID, OTHER_ID))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
     async def scenario(cluster, worker):
@@ -115,7 +113,6 @@ def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
     simulate(scenario, replicas=(VICTIM_ID,))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_a_node_with_a_blocked_link_waits_for_a_slow_leader_that_it_reaches(monkeypatch):
     await_jobs = ShareLeader.await_jobs

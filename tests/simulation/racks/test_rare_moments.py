@@ -12,7 +12,6 @@ from wire.record_batch import build_batch, iterate_batches
 END = len(WRITTEN)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("has_session", [False, True])
 @scenario()
@@ -42,7 +41,6 @@ async def test_a_follower_whose_fsync_hangs_sends_its_consumers_to_the_leader(zo
     assert NEAR in zones.state.in_sync_replicas
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("damaged", [NEAR, LEADER])
 @scenario()

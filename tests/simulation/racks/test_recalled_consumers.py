@@ -54,7 +54,6 @@ async def lock_jobs(zones):
     return [job["receipt"] for job in jobs["records"]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario("offsets.topic.num.partitions=1", make=WholeInRacks)
 async def test_a_queue_keeps_its_locks_when_a_follower_without_consumers_dies(zones):
@@ -66,7 +65,6 @@ async def test_a_queue_keeps_its_locks_when_a_follower_without_consumers_dies(zo
     assert 0 == epoch
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario("offsets.topic.num.partitions=1", make=WholeInRacks)
 async def test_q3_a_queue_keeps_its_locks_in_a_recall_and_the_next_leader_knows_the_jobs_of_the_new_epoch(zones):
@@ -83,7 +81,6 @@ async def test_q3_a_queue_keeps_its_locks_in_a_recall_and_the_next_leader_knows_
     assert (FAR, [END + 1]) == (zones.state.leader, [job["offset"] for job in again["records"]])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_the_epoch_ends_once_and_writes_transactions_and_other_consumers_continue(zones):
@@ -112,7 +109,6 @@ async def test_the_epoch_ends_once_and_writes_transactions_and_other_consumers_c
     assert 1 == await lose(zones, NEAR), "it has got no consumer since"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(nodes_count=5)
 async def test_the_epoch_ends_only_when_enough_replicas_are_in_sync_to_know_the_high_watermark(zones):
@@ -124,7 +120,6 @@ async def test_the_epoch_ends_only_when_enough_replicas_are_in_sync_to_know_the_
     assert 1 == zones.state.leader_epoch
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("off_s", "epoch"), [(0, 1), (65, 0)])
 @scenario()
@@ -137,7 +132,6 @@ async def test_the_leader_forgets_the_consumers_a_minute_after_follower_reads_ar
     assert epoch == await lose(zones, NEAR)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_an_internal_topic_keeps_its_epoch(zones, monkeypatch):

@@ -42,7 +42,6 @@ def set_follower_reads(value):
 # ---- the leader's choice
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_the_leader_names_the_follower_in_the_consumers_rack_and_serves_all_others(zones):
@@ -53,7 +52,6 @@ async def test_the_leader_names_the_follower_in_the_consumers_rack_and_serves_al
     assert "OFFSET_OUT_OF_RANGE" == await zones.fetch(LEADER, END + 1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @both_kinds_of_clients
 @scenario()
@@ -67,7 +65,6 @@ async def test_a_consumer_that_comes_back_is_served_and_is_sent_away_again_after
     assert [] == await consumer.fetch(LEADER, END)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario("replica.lag.time.max.ms=1000")
 async def test_a_follower_that_is_out_of_sync_is_not_named_and_does_not_serve(zones):
@@ -96,7 +93,6 @@ async def test_a_follower_that_is_dead_or_fenced_is_not_named(zones, ends):
     assert WRITTEN == await zones.fetch(LEADER, 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("event", ["election", "restart"])
 @scenario()
@@ -118,7 +114,6 @@ async def test_a_follower_is_named_only_once_it_serves(zones, event):
 # ---- what a follower serves
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(nodes_count=4)
 async def test_a_follower_serves_only_its_own_rack_and_every_other_node_names_the_leader(zones):
@@ -144,7 +139,6 @@ async def test_s31_a_follower_serves_nothing_beyond_its_high_watermark(zones, ha
     assert [b"uncommitted"] == await asyncio.wait_for(waiting, 0.5 + PROMPT_S), "KAFKA-14334"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones):
@@ -154,7 +148,6 @@ async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones
     assert [[], LEADER, LEADER] == [await zones.fetch(NEAR, offset) for offset in (END + 1, END + 2, -1)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
@@ -176,7 +169,6 @@ async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
     assert END == (await Consumer(zones).data(FAR, END + 1, last_fetched_epoch=now - 1)).diverging_epoch.end_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("lost", ["all", "leader's port", "controller"])
 @scenario()
@@ -192,7 +184,6 @@ async def test_l6_a_follower_that_loses_contact_redirects_its_waiting_consumers(
     assert LEADER == await zones.fetch(NEAR, 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_a_waiting_consumer_follows_the_leadership(zones):
@@ -218,7 +209,6 @@ async def requests_per_write(zones, pause_s, consumer=None):
     return (zones.replication_requests() - before) / 3
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_only_a_follower_with_consumers_gets_each_high_watermark_at_once(zones):
@@ -239,7 +229,6 @@ class WithoutSessions(InRacks):
         self.loop.call_later(0.5, lambda: setattr(self.processes[node_id].kafka.sessions, "_slots", 0))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(make=WithoutSessions)
 async def test_a_follower_without_a_fetch_session_gets_high_watermarks_at_once_and_does_not_spin(zones):
@@ -250,7 +239,6 @@ async def test_a_follower_without_a_fetch_session_gets_high_watermarks_at_once_a
 # ---- turning it on and off
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_disabling_follower_reads_brings_consumers_back_to_the_leader_without_an_error(zones):
@@ -270,7 +258,6 @@ def _older_cluster(monkeypatch):
     monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V8 - 1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("_older_cluster")
 @scenario()

@@ -49,7 +49,6 @@ async def end_transaction(zones, producer_id, *, commits):
     await zones.at(LEADER, lambda: zones.replica(LEADER).append_marker(Marker(producer_id, 0, commits, 0)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_t1_a_follower_holds_back_open_transactions_and_hides_aborted_ones(zones):
@@ -71,7 +70,6 @@ async def test_t1_a_follower_holds_back_open_transactions_and_hides_aborted_ones
     assert {NEAR} == {*consumer.served_by}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_a_follower_with_records_that_the_next_leader_lacks_never_serves_them(zones):
@@ -85,7 +83,6 @@ async def test_a_follower_with_records_that_the_next_leader_lacks_never_serves_t
     await consumer.gets([*WRITTEN, b"kept"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario("min.insync.replicas=1", nodes_count=5)
 async def test_after_an_unclean_election_a_follower_serves_only_the_new_history(zones):
@@ -112,7 +109,6 @@ async def test_after_an_unclean_election_a_follower_serves_only_the_new_history(
     assert [b"new"] == await first_records(zones, NEAR, END)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(nodes_count=4)
 async def test_consumers_follow_a_reassignment_out_of_one_rack_and_into_another(zones):
@@ -129,7 +125,6 @@ async def test_consumers_follow_a_reassignment_out_of_one_rack_and_into_another(
     assert ([NEAR] * 3 + [LEADER], [LEADER] * 3 + [SPARE]) == (leaving.served_by, arriving.served_by)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_trimmed_records_are_gone_at_the_follower_and_only_the_leader_says_so(zones):
@@ -138,7 +133,6 @@ async def test_trimmed_records_are_gone_at_the_follower_and_only_the_leader_says
     assert (WRITTEN[2:], NEAR) == (await zones.fetch(NEAR, 2), await zones.fetch(LEADER, 2))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario("log.cleaner.backoff.ms=500", cleanup_policy="compact", min_cleanable_dirty_ratio="0")
 async def test_a_consumer_passes_the_holes_of_a_compacted_follower(zones):
@@ -150,7 +144,6 @@ async def test_a_consumer_passes_the_holes_of_a_compacted_follower(zones):
     assert (b"newest", {NEAR}) == (consumer.seen[0], {*consumer.served_by})
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_s18_a_changed_byte_on_the_follower_reaches_no_consumer_and_is_repaired(zones):
@@ -166,7 +159,6 @@ async def test_s18_a_changed_byte_on_the_follower_reaches_no_consumer_and_is_rep
     assert WRITTEN == await zones.fetch(NEAR, 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("fault", ["failed", "full"])
 @scenario()
@@ -191,7 +183,6 @@ async def test_a_consumer_that_loses_its_permission_is_refused_at_every_node(zon
     assert ["TOPIC_AUTHORIZATION_FAILED"] * 4 == outcomes
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario()
 async def test_a_quota_applies_at_the_follower_that_serves(zones):
@@ -205,7 +196,6 @@ async def test_a_quota_applies_at_the_follower_that_serves(zones):
     assert await zones.fetch(LEADER, END, rack=""), "each node counts for itself"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(f"remote.storage.url={STORE}", "log.segment.bytes=1024", make=WholeInRacks, local_retention_bytes="2000")
 async def test_r4_the_leader_serves_what_is_only_in_the_store_and_the_follower_the_rest(zones):
@@ -224,7 +214,6 @@ async def test_r4_the_leader_serves_what_is_only_in_the_store_and_the_follower_t
     assert (start, LEADER) == (zones.replica(NEAR).log.log_start_offset, await zones.fetch(NEAR, start))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(make=WholeInRacks)
 async def test_after_a_recovery_a_returning_follower_serves_only_the_recovered_history(zones):
@@ -249,7 +238,6 @@ async def test_after_a_recovery_a_returning_follower_serves_only_the_recovered_h
     assert [b"new"] == await first_records(zones, NEAR, END)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @scenario(make=WholeInRacks)
 async def test_the_metric_and_the_balance_count_reads_at_the_node_that_serves_them(zones):

@@ -140,7 +140,6 @@ async def test_a_user_who_switches_access_control_on_can_switch_it_off_again(cli
     assert 400 == (await client("PUT", path, {"control": "perhaps"}))[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_node_shows_the_refusals_of_all(tmp_path):
     async with clients(tmp_path, 3) as (first, second, third):

@@ -28,7 +28,6 @@ CLOSED_ROUTES = [route for route in routes() if not route.is_open]
 WRITES = [route for route in routes() if route.is_write]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_foreign_page_changes_nothing(api):
     """Each header alone is enough: old browsers send no `Sec-Fetch-Site`, and a GET has no `Origin`."""
@@ -40,7 +39,6 @@ async def test_a_foreign_page_changes_nothing(api):
             assert 403 == (await api("HEAD", path, headers=FOREIGN)).status, name_of(route)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api):
     """To the browser it is the node's own page: the origin is the same, and only `Host` shows the name."""
@@ -49,7 +47,6 @@ async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api)
         assert is_refused(await api(route.method, path_of(route), headers=headers)), name_of(route)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
     """These routes say nothing about the cluster."""
@@ -62,7 +59,6 @@ async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
         assert (302 if path == "/docs" else 200) == answer.status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_clients_without_a_browser_are_let_in(api):
     for route in routes():

@@ -53,7 +53,6 @@ async def write_elsewhere(api, user="alice", **options):
     return await api("POST", path, json={"value": None}, headers=login(user), **options)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_request_has_the_clients_rights_at_the_other_node_too(closed, sent):
     assert 200 == (await write_elsewhere(closed)).status
@@ -115,7 +114,6 @@ async def test_a_signature_fits_one_request_only(closed, sent, monkeypatch, chan
     assert (400, NODE_ONLY) == (answer.status, answer.body["error_code"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restart_of_the_receiver_makes_old_signatures_worthless(closed, sent, monkeypatch):
     assert 200 == (await write_elsewhere(closed)).status

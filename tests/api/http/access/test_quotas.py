@@ -103,7 +103,6 @@ async def test_each_client_id_has_its_own_share(api, clock):
     assert 200 == (await write(api, 1)).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_forwarded_write_counts_once(two_nodes, clock):
     """At the node that got it from the client."""

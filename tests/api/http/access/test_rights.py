@@ -222,7 +222,6 @@ async def test_an_anonymous_client_finds_what_everybody_may_see(world, route):
     assert all(shown_by(need) in str(answer.body) for need in route.needs), answer
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @every_route
 @pytest.mark.parametrize("user", ["alice", "unknown"])
@@ -275,7 +274,7 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatc
 
 @pytest.mark.parametrize(
     "route",
-    [pytest.param(one, marks=() if len(one.needs) > 1 else (pytest.mark.long, pytest.mark.ci)) for one in routes()],
+    [pytest.param(one, marks=() if len(one.needs) > 1 else pytest.mark.ci) for one in routes()],
     ids=name_of,
 )
 async def test_each_right_that_is_denied_is_missed(world, route):
@@ -298,7 +297,6 @@ async def test_a_right_on_the_cluster_may_stand_for_one_on_the_resource(world, r
             assert not is_without(await world.ask(route, ALICE), need)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @every_route
 async def test_a_super_user_may_do_everything(world, route):

@@ -113,7 +113,6 @@ async def test_each_entry_is_where_the_answer_says_also_in_a_repeat_after_the_to
     assert (first.body["successes"], True) == (again.body["successes"], again.body["duplicate"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_refusal_refuses_all_before_anything_is_written(api, out):
     strict = await new_topic(api, 3, cleanup_policy="compact", max_message_bytes="200")
@@ -151,7 +150,6 @@ async def test_a_failure_in_the_middle_aborts_what_was_written(api, out, after):
     assert [[], []] == await values(api, out)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("waits_for_older")
 async def test_batches_side_by_side_can_be_read_after_their_answers_and_use_few_producers(api, out):
@@ -165,7 +163,6 @@ async def test_batches_side_by_side_can_be_read_after_their_answers_and_use_few_
     assert 2 * AT_ONCE > sum(name.startswith("__http.node.1.") for name in names)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("waits_for_older")
 async def test_the_answer_waits_for_an_older_transaction_but_not_for_a_long_one(api, out, monkeypatch):
@@ -253,7 +250,6 @@ async def send_and_disconnect(api, after, step, body):
     await is_cut.wait()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_writer_whose_connection_breaks_after_the_commit_repeats_through_any_node(api, out, after):
     await send_and_disconnect(api, after, "EndTransaction", {"entries": both(out), "writer": out, "sequence": 7})
@@ -266,7 +262,6 @@ async def test_a_writer_whose_connection_breaks_after_the_commit_repeats_through
     assert [["x"]] * 2 == await values(api, out)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_move_whose_connection_breaks_after_the_commit_is_not_made_again(api, source, out, after):
     path, offsets = await api.instance(source), consumed(source, 0, 1)
@@ -303,7 +298,6 @@ async def test_a_lost_answer_between_brokers_writes_nothing_twice(api, source, a
     assert (sent, {(source, 0): 3}) == (await api.values(small), await api.committed(source))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_repeat_fences_the_attempt_that_it_overtakes_and_a_late_copy_fences_nothing(api, out, after):
     async def repeat(_):
@@ -316,7 +310,6 @@ async def test_a_repeat_fences_the_attempt_that_it_overtakes_and_a_late_copy_fen
     assert [["x", "y"]] * 2 == await values(api, out)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_writer_notices_a_commit_between_its_check_and_its_start(api, out, after):
     await api.atomic(*both(out), writer=out, sequence=1)
@@ -325,7 +318,6 @@ async def test_a_writer_notices_a_commit_between_its_check_and_its_start(api, ou
     assert [["x", "y"]] * 2 == await values(api, out)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_transaction_that_its_coordinator_aborts_is_followed_by_another(api, out, after):
     async def abort(call):
@@ -338,7 +330,6 @@ async def test_a_transaction_that_its_coordinator_aborts_is_followed_by_another(
     assert (["x", "y"], 8) == (await api.values(out), log_of(api, out).log_end_offset)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, after, monkeypatch):
     async def expire(_):
@@ -359,7 +350,6 @@ async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, afte
 # -- offsets ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_of_many_batches_for_the_same_records_one_is_written(api, source, out):
     await api.instance(source)
@@ -368,7 +358,6 @@ async def test_of_many_batches_for_the_same_records_one_is_written(api, source, 
     assert [["x"]] * 2 == await values(api, out)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_range_may_skip_markers_and_aborted_or_deleted_records_but_no_others(api, source):
     await api.abort(source, "aborted")
@@ -385,7 +374,6 @@ async def test_a_range_may_skip_markers_and_aborted_or_deleted_records_but_no_ot
     assert 200 == (await api.atomic(offsets=consumed(source, 5, 6))).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_only_the_owner_of_a_partition_commits_it_and_not_beside_automatic_commits(api, source):
     await api.instance(source, "auto", settings={"auto.commit.enable": True})
@@ -398,7 +386,6 @@ async def test_only_the_owner_of_a_partition_commits_it_and_not_beside_automatic
     assert (409, 40904, "not_written") == refusal(await api.atomic(offsets=consumed(source, 1, 2, "b")))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_batch_waits_for_a_pending_offset(api, source):
     await api.instance(source)

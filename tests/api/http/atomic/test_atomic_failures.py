@@ -22,7 +22,6 @@ def is_aborting():
     return any(task.get_name() == "abort atomic batch" for task in asyncio.all_tasks())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_restart_aborts_what_the_node_left_and_keeps_receipts(tmp_path):
     async with transaction_cluster(tmp_path, size=1) as api:

@@ -347,7 +347,6 @@ async def test_the_metadata_version_rises_and_never_falls(api, cluster):
 USERS = "/v3/clusters/-/users"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_user_is_created_listed_and_deleted_and_no_answer_has_a_password(api, cluster):
     await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})

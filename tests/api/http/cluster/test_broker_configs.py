@@ -18,7 +18,6 @@ async def api(tmp_path):
         yield made
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_settings_are_shown_set_and_deleted(api):
     async def shown(path, node=1):
@@ -65,7 +64,6 @@ async def test_settings_are_shown_set_and_deleted(api):
     assert 404 == (await api("GET", f"{TWO}/no.such.setting")).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_no_secret_is_shown(api):
     for path in (TWO, f"{C}/brokers/-/configs"):
@@ -74,7 +72,6 @@ async def test_no_secret_is_shown(api):
         assert "hush" not in str(settings)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_is_away_is_named(api):
     await api.cluster.nodes[1].stop()

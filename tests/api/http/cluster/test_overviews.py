@@ -38,7 +38,6 @@ async def test_any_node_answers_for_any_broker(api):
             assert [12.0 if broker in LEADERS else 0.0, *[0.0] * 11] == rates
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_request_has_all_brokers(api):
     answer = await api("GET", f"{C}/brokers/-/rates?seconds=5", node=3)
@@ -61,7 +60,6 @@ async def test_topics_that_are_busy_now_are_listed(api):
     assert ("t", 2 * 60 / 20) == (topic["topic_name"], topic["records_in_per_s"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_request_that_makes_no_sense_says_why(api):
     answer = await api("GET", f"{C}/brokers/1/rates?seconds=9999")

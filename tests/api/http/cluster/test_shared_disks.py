@@ -101,7 +101,6 @@ async def test_s19_a_runaway_topic_is_refused_and_named_while_others_continue_un
     assert 200 == (await write(api, "runaway")).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s21_a_runaway_topic_is_not_shortened_by_a_limit_that_may_be_stale(api, monkeypatch):
     topic = await api.cluster.create("runaway", 1, 1)
@@ -118,7 +117,6 @@ async def test_s21_a_runaway_topic_is_not_shortened_by_a_limit_that_may_be_stale
     await until(lambda: log.log_start_offset)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_operator_lifts_the_refusal_without_a_restart(api):
     await api.ready("runaway", 1)

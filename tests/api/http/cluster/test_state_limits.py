@@ -103,7 +103,6 @@ def test_high_memory_names_the_connections_only_if_they_can_be_its_cause(count, 
     assert [is_named] == [f"{count:,} connections" in finding.text for finding in memory.findings()]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l10_new_groups_of_every_kind_are_refused_while_existing_ones_grow(tmp_path):
     async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
@@ -142,7 +141,6 @@ async def test_l10_new_groups_of_every_kind_are_refused_while_existing_ones_grow
         assert await queue.acquire(1, timeout=30_000)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l10_state_above_the_limit_loads_with_the_same_estimate_and_deletion_frees_it(tmp_path, monkeypatch):
     async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
@@ -170,7 +168,6 @@ async def test_l10_state_above_the_limit_loads_with_the_same_estimate_and_deleti
         await until(lambda: node.groups.state_use().ratio == 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l10_new_transactional_ids_and_writers_are_refused_until_old_ones_expire(tmp_path):
     async def write(**fields):
@@ -196,7 +193,6 @@ async def test_l10_new_transactional_ids_and_writers_are_refused_until_old_ones_
         await until(lambda: len(node.transactions.loaded_shards()) == 3 and node.transactions.state_use().ratio == 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_limits_begin_with_the_upgrade_which_warns_first(tmp_path, monkeypatch, capfd):
     async def schedule(count):
@@ -221,7 +217,6 @@ async def test_limits_begin_with_the_upgrade_which_warns_first(tmp_path, monkeyp
         assert "node.memory.bytes" in (await schedule(1)).body["message"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_restore_names_the_groups_that_do_not_fit_and_adds_them_with_more_memory(tmp_path, capfd):
     (tmp_path / "a").mkdir()
@@ -248,7 +243,6 @@ async def test_restore_names_the_groups_that_do_not_fit_and_adds_them_with_more_
         assert OFFSETS == await target.committed("billing")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_backup_and_restore_name_a_memory_with_which_all_groups_fit(tmp_path, capfd, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -290,7 +284,6 @@ async def test_backup_and_restore_name_a_memory_with_which_all_groups_fit(tmp_pa
         assert left_out < await group_ids()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_status_shows_the_memory_of_each_node_and_another_nodes_warning(tmp_path, capfd, monkeypatch):
     monkeypatch.setattr(node_memory, "anonymous_bytes", lambda: 90 << 20)

@@ -13,7 +13,6 @@ def article(markdown):
     return render("operate/page.md", markdown).partition("<article>\n")[2].partition("</article>")[0].strip()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_each_runbook_opens_without_a_login_and_has_its_heading(api):
     api.cluster.apply_acls("alice")

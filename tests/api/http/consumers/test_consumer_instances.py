@@ -28,7 +28,6 @@ async def one_node(tmp_path):
         yield made
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_instance_reads_commits_and_hands_over_through_any_node(api):
     await api.ready("t", 3)
@@ -52,7 +51,6 @@ async def test_an_instance_reads_commits_and_hands_over_through_any_node(api):
     assert {("t", 0): 5, ("t", 1): 5, ("t", 2): 5} == await api.committed("g"), "no body: all that was given out"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_there(api):
     await api.ready("t", 1)
@@ -63,7 +61,6 @@ async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_th
         assert list(range(first, first + 9)) == [record["offset"] for record in answer.body]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_long_poll_ends_as_soon_as_there_is_something(api):
     await api.ready("t", 2)
@@ -94,7 +91,6 @@ async def test_an_answer_that_a_forwarding_node_cannot_hold_is_in_doubt(api, mon
     assert (429, None) == (shown.status, shown.body.get("outcome"))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_no_records_are_delivered_to_a_client_that_has_disconnected(api):
     """Neither by the coordinator nor by a forwarding node: the next poll gets the records of the lost answer."""
@@ -112,7 +108,6 @@ async def test_no_records_are_delivered_to_a_client_that_has_disconnected(api):
         await client("DELETE")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_members_over_http_and_of_librdkafka_share_a_group(api):
     """Both kinds rebalance together, with each assignor; every partition has exactly one reader."""
@@ -154,7 +149,6 @@ async def test_members_over_http_and_of_librdkafka_share_a_group(api):
         await client("DELETE")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_group_whose_coordinator_stops_goes_on_at_its_committed_offsets(api):
     await api.ready("t", 2, replicas=3)

@@ -26,7 +26,6 @@ def failure(answer):
     return answer.status, answer.body["error_code"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_next_owner_begins_after_the_release_and_at_the_last_commit(api):
     first = await member(api, rebalance_timeout_ms=60_000)
@@ -46,7 +45,6 @@ async def test_the_next_owner_begins_after_the_release_and_at_the_last_commit(ap
     assert ["0:1", "0:2", "1:1", "1:2"] == sorted(await first.values(2) + await second.values(2))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_instance_that_does_not_release_in_time_is_deleted_and_cannot_commit(api):
     first = await member(api, rebalance_timeout_ms=1_000)
@@ -57,7 +55,6 @@ async def test_an_instance_that_does_not_release_in_time_is_deleted_and_cannot_c
     assert {("t", 0): 0, ("t", 1): 0} == await api.committed("g")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_latest_is_committed_before_a_record_is_delivered_and_release_goes_back_to_it(api):
     first = await member(api, rebalance_timeout_ms=60_000, auto_offset_reset="latest")

@@ -23,7 +23,6 @@ async def consumer(tmp_path, monkeypatch):
         yield client
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_consumer_starts_when_the_replicas_have_confirmed_the_coordinator(consumer, monkeypatch):
     async def refuse(_):

@@ -90,7 +90,6 @@ async def test_a_poll_that_the_client_has_given_up_does_not_delay_the_next_reque
         assert [] == (await waiting).body
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
     for query in ("", "sequence=5", f"incarnation={member.incarnation}&sequence=5&received=5"):
@@ -105,7 +104,6 @@ async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
 # ---- a new coordinator
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_instance_resumes_after_a_restart_without_a_rebalance_and_still_leads(api, member):
     assert [0, 1] == await member.offsets(2)
@@ -119,7 +117,6 @@ async def test_an_instance_resumes_after_a_restart_without_a_rebalance_and_still
     await until(lambda: instance_of(api, member).must_release)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_late_resumption_does_not_move_the_positions(api, member):
     await member.offsets(9)
@@ -135,7 +132,6 @@ async def test_a_late_resumption_does_not_move_the_positions(api, member):
     assert [0] == await member.offsets(1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_rebalance_waits_for_a_member_that_has_not_resumed_yet(api, member):
     await member.offsets(2)
@@ -148,7 +144,6 @@ async def test_a_rebalance_waits_for_a_member_that_has_not_resumed_yet(api, memb
     assert "2" == (await second.values(1))[0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_member_leaves_without_resuming_and_cannot_take_over_from_its_namesake(api, member):
     await reload_coordinator(api, "g")
@@ -162,7 +157,6 @@ async def test_a_member_leaves_without_resuming_and_cannot_take_over_from_its_na
     assert 200 == (await namesake.resume(2)).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_member_whose_session_has_ended_does_not_resume(api, monkeypatch):
     monkeypatch.setattr("broker.groups.membership.RESUME_TIMEOUT_MS", 1_000)
@@ -172,7 +166,6 @@ async def test_a_member_whose_session_has_ended_does_not_resume(api, monkeypatch
     assert GONE == failure(await member.resume())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_no_position_is_resumed_in_another_log(api, member, monkeypatch):
     await reload_coordinator(api, "g")

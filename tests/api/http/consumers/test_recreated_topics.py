@@ -25,7 +25,6 @@ async def recreate(api):
     await api.produce("t", 0, "new 0", "new 1", "new 2")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_no_request_of_the_instance_works_and_a_new_one_of_its_name_gets_every_record(api):
     old = await Client(api, nodes=(1,)).make(["t"], name="i")
@@ -54,7 +53,6 @@ async def test_a_position_from_a_seek_belongs_to_the_old_topic_too(api):
     assert GONE == (await client("GET", "/records")).body["error_code"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_instance_that_has_read_nothing_of_the_old_topic_stays(api):
     client = await Client(api, nodes=(1,)).make(["t"])

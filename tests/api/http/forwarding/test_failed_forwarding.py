@@ -30,7 +30,6 @@ def address_with_port(port, broker):
     return f"127.0.0.1:{port if broker.broker_id == 2 else broker.http.port}"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_h2_every_kind_of_failure_to_forward_is_reported_with_its_address(tmp_path, monkeypatch):
     monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)

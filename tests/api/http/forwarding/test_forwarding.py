@@ -239,7 +239,6 @@ class TestSmallBody:
     def settings(self) -> HttpSettings:
         return quick(body_bytes_max=20_000)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_what_one_node_took_the_leader_takes_too(self, led_by_two):
         """The same records are larger as batches than as lines of NDJSON."""

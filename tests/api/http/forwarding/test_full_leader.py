@@ -36,7 +36,6 @@ async def test_s19_a_write_waits_until_a_full_leader_has_handed_over_unless_all_
     assert (507, 50003, "not_written") == refusal(await write(api))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s19_an_atomic_batch_waits_until_a_full_leader_has_handed_over(api):
     assert 200 == (await api.atomic(entry("t", "first"))).status

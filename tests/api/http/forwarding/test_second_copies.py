@@ -75,7 +75,6 @@ async def test_every_write_declares_what_a_second_copy_does():
     assert [] == [route.name for route in routes() if route.is_write != (route.second_copy is not None)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_p5_a_forwarded_poll_is_sent_once(nodes):
     poll = await reader_of(nodes, name := await group_at_2(nodes))
@@ -84,7 +83,6 @@ async def test_p5_a_forwarded_poll_is_sent_once(nodes):
     assert (503, "unknown") == (answer.status, answer.body["outcome"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_p5_a_node_repeats_a_commit_but_no_shift(nodes):
     name = await group_at_2(nodes)
@@ -95,7 +93,6 @@ async def test_p5_a_node_repeats_a_commit_but_no_shift(nodes):
     assert ("unknown", {(name, 0): 5}) == (answer.body["outcome"], await nodes.committed(name))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_p5_head_takes_no_record_and_no_cache_keeps_an_answer(nodes):
     poll = await reader_of(nodes, await group_at_2(nodes))
@@ -149,7 +146,6 @@ async def test_p4_a_deletion_spares_a_new_topic_of_the_same_name(nodes, kraft, f
     assert 2 == (await nodes("GET", f"{C}/topics/{name}")).body["partitions_count"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_before_the_upgrade_a_discard_is_sent_once_and_in_the_old_form(nodes, kraft, monkeypatch):
     queue = await HttpQueue(nodes).create("job")

@@ -15,7 +15,6 @@ async def api(tmp_path):
         yield made
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_node_answers_for_every_group(api):
     """Committed through one node, read through all."""

@@ -26,7 +26,6 @@ async def api(tmp_path):
         yield made
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_reset_moves_to_its_target_and_never_beyond_a_partition(api):
     await api.produce("t", 0, *"abcdefgh")
@@ -106,7 +105,6 @@ async def test_a_name_that_is_no_utf8_is_the_text_that_kafka_reads(api):
     assert 404 == (await api("GET", f"{G}/g%25FF")).status, "that is a percent sign and two letters"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_instance_names_what_is_wrong_with_a_request(api):
     base = "/consumers/g"
@@ -144,7 +142,6 @@ async def test_an_instance_names_what_is_wrong_with_a_request(api):
     assert 400 == (await api("GET", f"{path}/records?timeout=-1")).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_assignment_ends_as_a_subscription_does(api):
     await api.produce("t", 0, *"abc")
@@ -200,7 +197,6 @@ async def test_records_come_in_every_form(api):
     assert ["no json"] == [one["value"]["data"] for one in part["records"]], "what was not shown was not passed over"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_record_of_another_form_holds_up_its_partition_only(api):
     """Its client gets what the others have, again and again the place of what needs a seek, and then all the rest."""
@@ -230,7 +226,6 @@ async def test_a_poll_waits_for_other_partitions_after_it_has_named_the_one_that
     assert [7] == [one["value"] for one in await polling]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_damaged_range_is_named_while_other_partitions_are_read(api, monkeypatch):
     """If only polls without any record reported errors, a single blocked partition would go unnoticed."""
@@ -251,7 +246,6 @@ async def test_a_damaged_range_is_named_while_other_partitions_are_read(api, mon
     assert ["a"] == await client.values(1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_latest_counts_from_the_subscription_not_from_the_first_poll(api):
     await api.produce("t", 0, "before")
@@ -266,7 +260,6 @@ async def test_latest_counts_from_the_subscription_not_from_the_first_poll(api):
     assert {"after", "in a topic that was made after it"} == set(await by_group.values(2))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_partition_whose_leader_does_not_answer_keeps_no_other_from_being_read(api, monkeypatch):
     ask = consumer_instance.offsets_at_leader
@@ -285,7 +278,6 @@ async def test_a_partition_whose_leader_does_not_answer_keeps_no_other_from_bein
     assert ["b"] == await client.values(1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_what_a_client_committed_is_not_taken_back_by_an_automatic_commit(api):
     await api.produce("t", 0, *"abc")
@@ -297,7 +289,6 @@ async def test_what_a_client_committed_is_not_taken_back_by_an_automatic_commit(
     assert 3 == (await api.committed("g"))["t", 0]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s17_nothing_is_committed_of_a_topic_that_is_gone(api):
     await api.produce("t", 0, *"abc")
@@ -334,7 +325,6 @@ async def test_a_position_starts_at_an_offset_that_was_committed_while_it_was_lo
     assert {TopicPartition("t", 0): 4, TopicPartition("t", 1): 0} == instance.positions
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_members_share_and_an_unused_one_gives_its_partitions_up(api, monkeypatch):
     first = await Client(api, nodes=(1,)).make(["t"])
@@ -359,7 +349,6 @@ async def test_members_share_and_an_unused_one_gives_its_partitions_up(api, monk
     assert (429, 42901) == (full.status, full.body["error_code"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_poll_ends_with_its_instance_and_a_second_one_waits_for_the_first(api):
     client = await Client(api, nodes=(1,)).make(["t"])
@@ -399,7 +388,6 @@ async def test_what_was_read_before_a_seek_or_a_rebalance_is_not_given_out_after
         assert left == instance.positions
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_what_was_given_out_is_committed_by_itself_once_it_is_done(api, monkeypatch):
     monkeypatch.setattr(consumer_instance, "AUTO_COMMIT_INTERVAL_S", 0.0)
@@ -414,7 +402,6 @@ async def test_what_was_given_out_is_committed_by_itself_once_it_is_done(api, mo
     assert 4 == (await api.committed("g"))["t", 0], "its client said that it is done"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_group_of_something_else_is_not_joined(api):
     """Kafka Connect's workers form a group too, which HTTP consumers cannot join."""

@@ -258,14 +258,12 @@ def test_every_alert_has_a_story_and_names_only_conditions_that_exist():
     assert CONDITIONS.keys() >= set("|".join(re.findall(r'condition[!=~]+"(.*?)"', rules)).split("|"))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("name", STORIES)
 def test_a_story_fires_its_alerts_and_no_others(tmp_path, name):
     run_promtool(tmp_path, STORIES[name], STORIES[name].checks())
 
 
-@pytest.mark.long
 @pytest.mark.regression
 def test_old_failures_of_jobs_are_not_new_when_their_coordinator_moves(tmp_path):
     """No node reports the queue around minute 63, and two nodes report it around minute 71."""
@@ -276,7 +274,6 @@ def test_old_failures_of_jobs_are_not_new_when_their_coordinator_moves(tmp_path)
     run_promtool(tmp_path, story, [{"expr": "last_over_time(ALERTS[69m])", "eval_time": "130m", "exp_samples": []}])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("gap_minutes", [30, 200])
 def test_old_failures_of_jobs_are_not_new_after_a_gap_in_the_scrapes(tmp_path, gap_minutes):
@@ -287,7 +284,6 @@ def test_old_failures_of_jobs_are_not_new_after_a_gap_in_the_scrapes(tmp_path, g
     run_promtool(tmp_path, story, [{"expr": ever, "eval_time": f"{story.minutes}m", "exp_samples": []}])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("keeps_targets", [True, False])
 def test_critical_alerts_do_not_resolve_when_the_last_node_dies(tmp_path, keeps_targets):

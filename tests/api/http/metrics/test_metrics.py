@@ -104,7 +104,6 @@ async def test_what_describes_the_cluster_comes_from_one_node(api):
         assert [1] * count == [len(by_node) for by_node in found.series(name).values()], name
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_leader_that_may_have_been_replaced_has_no_series_of_its_partitions(api, monkeypatch):
     """Otherwise there are two, for as long as it has no link to the controller."""
@@ -223,7 +222,6 @@ async def test_syncs_and_changes_of_metadata_are_timed(api):
     assert 1 == found.sum("kafka_server_raftmetrics_current_state", current_state="leader")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_deliveries_are_counted_by_their_leader_also_after_the_queue_has_reopened(api, monkeypatch):
     queue = await HttpQueue(api).create(*"abcd")

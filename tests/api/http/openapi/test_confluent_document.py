@@ -59,7 +59,6 @@ async def member_with_partitions(api):
             await asyncio.sleep(0.02)  # sleeps: only members are notified
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_answer_has_the_fields_that_the_document_requires(api):
     parts = {"cluster_id": "-", "topic_name": "t", "partition_id": "0", "broker_id": "1", "consumer_group_id": "g"}

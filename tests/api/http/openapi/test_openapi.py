@@ -24,7 +24,6 @@ def document():
     return make_document(routes(), Logins())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_document_is_valid(document):
     from openapi_spec_validator import validate  # noqa: PLC0415 - takes a second, which only this test should pay
@@ -81,7 +80,6 @@ def parts_of(schema, location):
         yield from parts_of(one, location)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_every_array_has_one_schema_for_its_items(document):
     """Generators of clients do not understand tuples."""
@@ -90,7 +88,6 @@ def test_every_array_has_one_schema_for_its_items(document):
     assert [] == [at for at, array in arrays.items() if "prefixItems" in array or array.get("items") is False]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_only_the_data_of_a_record_may_be_anything(document):
     says_something = {"type", "$ref", "anyOf", "const", "enum"}
@@ -164,7 +161,6 @@ def test_integers_say_their_width(document):
     assert ("integer", "int64") == (offset["type"], offset["format"]), "a Java client would truncate offsets to 32 bits"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_client_gets_the_document_without_a_login(api):
     answer = await api("GET", "/openapi.json")
@@ -175,7 +171,6 @@ async def test_a_client_gets_the_document_without_a_login(api):
     assert (304, b"") == (again.status, again.body)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_the_document_says_how_clients_log_in():
     document = make_document(routes(), Logins(password=True, certificate=True, are_optional=False))

@@ -116,7 +116,6 @@ def undescribed(document, route, answer):
     return next((f"{error.json_path}: {error.message}" for error in errors), None)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_example_works_and_its_answer_is_as_described(api):
     document = (await api("GET", "/openapi.json")).body
@@ -204,7 +203,6 @@ async def test_the_answers_to_made_up_requests_are_described_ones(api):
     assert not failures, "\n\n".join(failures)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_document_has_the_refusals_of_empty_writes_and_of_writes_to_a_copy(tmp_path):
     async with group_cluster(tmp_path, size=1) as api:

@@ -79,7 +79,6 @@ class TestDeadlines:
             assert await connection.is_closed()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 class TestSlowBodies:
     """A transfer that moves is not given up (P6)."""
@@ -140,7 +139,6 @@ class TestCaps:
         answer = await api("POST", BATCH, data=pieces())
         assert (413, 413) == (answer.status, answer.body["error_code"])
 
-    @pytest.mark.long
     @pytest.mark.ci
     @pytest.mark.parametrize("path", [BATCH, "/topics/t", TOPICS, RECORDS])
     async def test_a_bomb_is_refused_while_it_inflates(self, api, path, bomb):
@@ -215,7 +213,6 @@ class TestSlowReader:
     def settings(self):
         return quick(response_deadline_s=0.2, header_deadline_s=60.0)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_client_that_does_not_read_the_answer_is_disconnected(self, api, cluster):
         await api.topic()

@@ -67,7 +67,6 @@ async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encod
     assert (whole.body, "chunked") == (chunked.body, chunked.headers["Transfer-Encoding"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
     monkeypatch.setattr(batch_records, "ANSWER_WEIGHT_MAX", 100)

@@ -56,7 +56,6 @@ class TestSlowReader:
     def settings(self):
         return quick(response_deadline_s=2.0, header_deadline_s=60.0)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_client_that_reads_on_is_not_disconnected(self, api, listener, tls):
         """The deadline counts from the last byte that was taken."""
@@ -108,7 +107,6 @@ class TestFullOfAnswers:
             assert 200 == (await api("POST", RECORDS, data=b"y" * 1_000_000, headers=OCTETS)).status
         await until(lambda: not (account.answer_bytes or account.large.held_bytes))
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_client_that_takes_nothing_makes_way(self, api, cluster, monkeypatch):
         monkeypatch.setattr(sending, "PRESSED_DEADLINE_S", 0.5)

@@ -79,7 +79,6 @@ BODIES = st.one_of(
 )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(BODIES)
 def test_the_quick_look_at_records_is_exact(case):

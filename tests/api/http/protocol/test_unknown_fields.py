@@ -17,7 +17,6 @@ def listed(answer):
     return set(answer.body["message"].partition(" takes ")[2].split(", "))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_path):
     """The routes of the schema registry and of webhooks have their own rules for what they do not know."""

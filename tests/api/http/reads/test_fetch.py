@@ -262,7 +262,6 @@ async def test_what_this_route_does_not_write_is_not_acceptable(api):
         assert 200 == (await api.fetch(headers={"Accept": accept})).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_large_answers_are_compressed_for_those_who_ask(api, cluster):
     await api.topic()
@@ -333,7 +332,6 @@ class TestConsume:
         assert (422, 42207) == (failed.status, failed.body["error_code"]), "nothing at all could be given"
         assert failed.body["partition_id"] in (1, 2)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_nothing_said_means_from_now_on(self, api):
         await self.fill(api)
@@ -363,7 +361,6 @@ class TestConsume:
         answer = await asyncio.wait_for(waiting, 30)
         assert [0, 1, 0] == [len(data["records"]) for data in answer.body["partition_data_list"]]
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_bytes_have_a_bound_and_the_rest_comes_with_the_next_pull(self, api):
         await api.topic(partitions=40)

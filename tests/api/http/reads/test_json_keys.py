@@ -18,7 +18,6 @@ KEYS = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_read_of_v3_returns_a_key_that_is_not_json_as_auto_does(tmp_path):
     async with group_cluster(tmp_path, replicas=1) as api:

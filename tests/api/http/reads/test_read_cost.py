@@ -99,7 +99,6 @@ async def test_the_partitions_of_a_pull_share_its_limit(api, batches_read, max_r
     assert max_records == len(records) <= len(batches_read) <= batches_max
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_consumer_instance_reads_few_batches(api, batches_read):
     path = await api.instance("singles", subscribes=True)
@@ -144,7 +143,6 @@ async def assert_as_without_the_limit(api, monkeypatch, topic, queries):
     assert await answers() == limited
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_markers_and_aborted_records_do_not_count(api, monkeypatch, batches_read):
     await create(api, "mixed")

@@ -11,7 +11,6 @@ from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_long_polls_beyond_the_budget_share_one_wait_for_each_partition(tmp_path, monkeypatch):
     monkeypatch.setattr(many_partitions, "OWN_WAITS_MAX", 3)

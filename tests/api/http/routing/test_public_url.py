@@ -41,14 +41,12 @@ async def test_an_announced_url_passes_no_check_of_host_or_origin(api):
     assert 403 == (await api("POST", f"{C}/topics", json={}, headers=ANNOUNCED | {"Origin": "https://front"})).status
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_api_document_names_the_prefix_as_its_server(api):
     assert [{"url": "/a/b"}] == (await api("GET", "/openapi.json", headers=ANNOUNCED)).body["servers"]
     assert [{"url": "/"}] == (await api("GET", "/openapi.json")).body["servers"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_instance_has_the_public_url_whichever_node_is_asked(tmp_path):
     default_port = {"Host": "node:1", "X-Forwarded-Port": "80"}

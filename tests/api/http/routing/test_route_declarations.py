@@ -99,7 +99,6 @@ def pairs_of_one_method():
     return [pair for pair in itertools.combinations(routes(), 2) if pair[0].method == pair[1].method]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 def test_no_two_routes_are_ambiguous():
     assert is_ambiguous("/topics/-/{config}", "/topics/{topic}/rates")

@@ -15,7 +15,6 @@ from tests.waiting import until
 CLUSTER = "/v3/clusters/-"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_path: Path):
     cluster = RealCluster(tmp_path, 3, http=HttpSettings())
@@ -43,7 +42,6 @@ async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_pa
         await cluster.__aexit__()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_that_has_not_registered_does_not_say_that_a_topic_is_missing(tmp_path: Path):
     async with RealCluster(tmp_path, 3, http=HttpSettings()) as cluster:

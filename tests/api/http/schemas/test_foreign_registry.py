@@ -44,7 +44,6 @@ async def test_a_schema_comes_with_all_that_it_refers_to_and_is_asked_for_once(a
     assert [login] * 3 == [request.headers["Authorization"] for request in registry.requests]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_registry_over_https_is_trusted_by_the_authorities_of_the_system(registry, tmp_path, monkeypatch):
     registry.add(1, "int")

@@ -87,7 +87,6 @@ async def test_a_letter_has_the_last_reason_of_a_valid_lock_also_at_a_new_leader
     assert [] == stored_state(queue).reasons
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_chosen_and_then_all_letters_run_once_more_beside_a_worker(nodes, monkeypatch):
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 2)
@@ -118,7 +117,6 @@ async def test_chosen_and_then_all_letters_run_once_more_beside_a_worker(nodes, 
     assert f"dead_letters{{{labels}}} 1\n" in metrics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_writer_of_the_letters_can_neither_forge_a_job_nor_repeat_one(nodes):
     queue = await failed_queue(nodes, "failed")
@@ -138,7 +136,6 @@ async def test_a_writer_of_the_letters_can_neither_forge_a_job_nor_repeat_one(no
     assert (404, 40406) == (answer.status, answer.body["error_code"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_letter_whose_record_is_gone_or_replaced_is_kept_until_it_is_discarded(nodes):
     queue = await failed_queue(nodes, *"abc")
@@ -157,7 +154,6 @@ async def test_a_letter_whose_record_is_gone_or_replaced_is_kept_until_it_is_dis
     assert [("b", 1), ("c", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_letter_whose_record_compaction_has_removed_is_kept(nodes):
     settings = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
@@ -172,7 +168,6 @@ async def test_a_letter_whose_record_compaction_has_removed_is_kept(nodes):
     assert [("b", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_letters_of_a_deleted_topic_name_no_record_of_its_successor(nodes):
     queue = await failed_queue(nodes, "a")
@@ -184,7 +179,6 @@ async def test_the_letters_of_a_deleted_topic_name_no_record_of_its_successor(no
     assert [] == await queue.acquire()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_retry_keeps_the_limit_of_unfinished_jobs_and_ends_with_the_letters_of_its_start(nodes):
     queue = await failed_queue(nodes, *"ab", share_partition_max_record_locks=1)
@@ -197,7 +191,6 @@ async def test_a_retry_keeps_the_limit_of_unfinished_jobs_and_ends_with_the_lett
     assert [("b", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before_them(nodes, monkeypatch):
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
@@ -216,7 +209,6 @@ async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before
     assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_must_be_chosen(nodes, monkeypatch):
     with monkeypatch.context() as patch:
@@ -238,7 +230,6 @@ async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_
     assert [] == stored_state(queue).cleared_unsealed_offsets
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_dropped_job_is_in_health_also_at_a_new_leader(nodes):
     queue = await HttpQueue(nodes).create("a", errors_deadletterqueue_topic_name="")
@@ -319,7 +310,6 @@ async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_ba
         assert (1, {}, 0) == outcome(await retry(queue, 0, node=1))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_dead_letters_for_an_unavailable_topic_take_only_a_part_of_the_memory(tmp_path, monkeypatch):
     stuck, is_back = [], asyncio.Event()

@@ -88,7 +88,6 @@ async def test_a_leader_that_does_not_answer_is_named(queue, monkeypatch):
     assert [f"{queue.name}-1"] == (await listed(queue, partition=1))["unanswered"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_record_of_an_open_or_aborted_transaction_says_so(nodes):
     queue, transactions = await HttpQueue(nodes).create(), await Transactions(nodes.cluster).start()
@@ -109,7 +108,6 @@ async def test_a_letter_shows_the_beginning_of_its_value_and_when_its_job_failed
     assert abs(time.time() * 1000 - letter["failure_timestamp"]) < HOUR_MS
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
     queue = await HttpQueue(nodes).create("a")
@@ -165,7 +163,6 @@ async def test_the_commands_show_it(queue, words, expected):
     assert expected.format(queue.name) in " ".join((await process.communicate())[0].decode().split())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_dead_letter_has_the_end_of_the_traceback_of_its_last_delivery_only(nodes, monkeypatch):
     for node in nodes.cluster.running_nodes:

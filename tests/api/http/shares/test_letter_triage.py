@@ -21,7 +21,7 @@ from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
 from wire.record_batch import build_batch
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.ci]
 WAIT = {"timeout": 30_000}
 FAILURES = {
     "a0": "HTTP 503 at /0",

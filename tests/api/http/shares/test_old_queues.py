@@ -84,7 +84,6 @@ async def delayed_jobs(queue):
     return sorted((job["offset"], job["reason"]) for job in jobs)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, monkeypatch):
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
@@ -108,7 +107,6 @@ async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, 
     assert [(offset, None) for offset in range(1, 240, 2)] == await delayed_jobs(queue)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_writes(api):
     queue = await HttpQueue(api).create()
@@ -121,7 +119,6 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
     assert list(range(1, 60, 2)) == [one.first_offset for one in group.state_of(partition).ranges]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_large_states_are_written_and_loaded_in_iterations_of_their_own(api, watch_calls, monkeypatch):
     monkeypatch.setattr(state_writer, "SAVED_BYTES_AT_ONCE", 500)
@@ -167,7 +164,6 @@ async def rejected_jobs(api, count):
     return queue
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch):
     queue = await rejected_jobs(api, 20)
@@ -179,7 +175,6 @@ async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch)
     assert [1] * 20 == list(pages.values())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("limit", ["RANGES_MAX", "RANGES_BEFORE_V10_MAX"])
 async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch, limit):
@@ -197,7 +192,6 @@ async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cl
     await queue.described(dead_count=2)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_metrics_count_the_queues_that_they_leave_out(api, monkeypatch):
     monkeypatch.setattr(share_series, "SERIES_MAX", 1)
@@ -210,7 +204,6 @@ async def test_the_metrics_count_the_queues_that_they_leave_out(api, monkeypatch
     assert "kraft_share_group_topics_omitted 2" in lines
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_operator_can_read_the_updates_in_the_offsets_topic(api):
     queue = await HttpQueue(api).create()

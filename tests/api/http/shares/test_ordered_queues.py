@@ -77,7 +77,6 @@ async def test_q9_a_failing_job_blocks_only_its_key_also_under_the_next_leader(n
     assert "it waits for offset 0, which has the same key" == listed[-1]["note"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q9_a_retried_dead_letter_waits_for_its_keys_locked_job_and_then_goes_first(nodes):
     queue = await ordered(nodes, "a1", "a2", "a3", "a4", share_partition_max_record_locks=2)
@@ -92,7 +91,6 @@ async def test_q9_a_retried_dead_letter_waits_for_its_keys_locked_job_and_then_g
     assert ["a1"] == values(await queue.acquire(**WAIT))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nodes):
     queue = await HttpQueue(nodes).create()
@@ -107,7 +105,6 @@ async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nod
     assert ["a4"] == values(await queue.acquire(**WAIT))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(nodes, monkeypatch):
     queue = await ordered(nodes, *["a"] * 9_000, "b", share_partition_max_record_locks=10_000)
@@ -125,7 +122,6 @@ async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(node
         reopen(queue)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_still_reads_keys(nodes):
     queue = await HttpQueue(nodes).create(partitions=3, share_order="key")
@@ -138,7 +134,6 @@ async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_sti
     assert ["a"] == values(await queue.acquire(1))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "value", "limit"),
@@ -168,7 +163,6 @@ async def test_a_full_partition_names_its_limit_and_continues_when_that_is_lifte
     assert (await queue.described())["partitions"][0]["is_full"] is False
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(nodes, monkeypatch):
     queue = await HttpQueue(nodes).create()
@@ -182,7 +176,6 @@ async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(
     assert "upgrade" in (await send()).body["message"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("has_memory", [True, False])
 async def test_each_keys_large_batch_is_cached_within_the_memory_of_the_node(nodes, monkeypatch, has_memory):
@@ -208,7 +201,6 @@ async def test_each_keys_large_batch_is_cached_within_the_memory_of_the_node(nod
     assert [] == log.large
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, monkeypatch, kraft):
     monkeypatch.setattr(limits, "LOOK_AHEAD_MAX", 1)
@@ -238,7 +230,6 @@ async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, 
     await until(lambda: not warnings())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(nodes, kraft):
     queue = await ordered(nodes, "a1")
@@ -253,7 +244,6 @@ async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(
 # ---- urgent topics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("rate", ["", "40/s"])
 async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
@@ -270,7 +260,6 @@ async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
     assert ["urgent"] * 6 + ["bulk"] == received
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("rate", ["", "1000/s"])
 async def test_an_urgent_job_that_must_run_alone_holds_no_other_topic_back(nodes, rate):
@@ -296,7 +285,6 @@ async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
 # ---- actions on one job
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q5_run_now_ends_one_delay_and_a_second_copy_does_not_end_the_next(nodes):
     queue = await HttpQueue(nodes).create("a", "b", "c", share_retry_delays_ms=HOUR_MS)
@@ -319,7 +307,6 @@ async def test_q5_run_now_ends_one_delay_and_a_second_copy_does_not_end_the_next
     await queue.described(delayed_count=2)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_cancelled_job_frees_its_key_and_is_a_dead_letter_that_names_the_operator(nodes):
     queue = await ordered(nodes, "a1", "a2", "a3")
@@ -338,7 +325,6 @@ async def test_a_cancelled_job_frees_its_key_and_is_a_dead_letter_that_names_the
     assert [("a1", 1)] == deliveries(await queue.acquire(**WAIT))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
     queue = await HttpQueue(nodes).create("running", "done", "dead", "delayed", "new")
@@ -375,7 +361,6 @@ async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):
     assert "upgrade" in (await nodes("POST", f"{C}/share-groups/any/jobs:run-now", json={"jobs": []})).body["message"]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_commands_run_and_cancel_jobs_and_name_the_state_of_any_other_job(nodes, kraft, monkeypatch):
     queue = await HttpQueue(nodes).create("a", "b", "c", partitions=2, share_retry_delays_ms=HOUR_MS)

@@ -117,7 +117,6 @@ async def test_skipped_time_ends_locks_and_delays_that_are_due_by_then(nodes):
     assert [("a", 2), ("b", 2)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q2_markers_and_aborted_records_are_no_lost_jobs(nodes):
     queue = await HttpQueue(nodes).create()
@@ -143,7 +142,6 @@ async def test_q2_a_count_of_offsets_that_no_leader_has_seen_says_that_it_is_a_b
     assert "has lost up to 7 jobs" in await notices_of(queue)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_scattered_retries_are_locked_in_steps_and_come_in_one_answer(nodes, monkeypatch):
     monkeypatch.setattr(budget, "SPANS_MAX", 2)
@@ -157,7 +155,6 @@ async def test_scattered_retries_are_locked_in_steps_and_come_in_one_answer(node
     await queue.described(lag=0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q2_jobs_that_compaction_removes_among_transactions_lie_between_the_bounds(nodes):
     topic = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
@@ -176,7 +173,6 @@ async def test_q2_jobs_that_compaction_removes_among_transactions_lie_between_th
     assert len(jobs) <= 2
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_job_that_is_given_back_keeps_even_its_last_delivery(nodes):
     queue = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=2, share_retry_delays_ms=HOUR_MS)
@@ -202,7 +198,6 @@ async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nod
     await queue.described(acquired_count=1)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not_hide_it(nodes):
     queue = await HttpQueue(nodes).create("hangs", "next", share_record_lock_duration_ms=60_000)
@@ -219,7 +214,6 @@ async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not
     await queue.described(lag=0, longest_run_ms=None)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("has_version_7", [True, False])
 async def test_what_a_worker_says_of_its_renewals_and_failures_counts_from_version_7(nodes, monkeypatch, has_version_7):

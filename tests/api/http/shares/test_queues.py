@@ -100,7 +100,6 @@ async def test_a_waiting_worker_gets_the_job_of_a_partition_that_is_added_meanwh
     assert [("a", 1)] == deliveries(await asyncio.wait_for(waiting, 30))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(nodes):
     queue = await HttpQueue(nodes).create(share_retry_delays_ms="150", share_delivery_count_limit=3)
@@ -137,7 +136,6 @@ async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(node
     assert {"own": "1"} | {f"__dlq.errors.{name}": value for name, value in facts.items()} == headers
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_slow_job_holds_up_no_other_unless_there_is_one_lock(nodes):
     queue = await HttpQueue(nodes).create(*map(str, range(12)), share_partition_max_record_locks=3)
@@ -150,7 +148,6 @@ async def test_one_slow_job_holds_up_no_other_unless_there_is_one_lock(nodes):
     await queue.described(lag=4, delayed_count=1, waiting_count=3)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_copy_waits_for_its_topic_and_ignores_its_limits(nodes, monkeypatch):
     monkeypatch.setattr("broker.shares.letter_writer.COPY_PAUSE_S", 0.02)
@@ -185,7 +182,6 @@ async def test_only_committed_records_are_jobs_and_markers_leave_no_lag(nodes):
     await queue.described(lag=0, expired_count=0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_compacted_jobs_are_counted_and_leave_no_lag(nodes):
     settings = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
@@ -213,7 +209,6 @@ async def all_values(nodes, topic):
     return values
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     queue = await HttpQueue(nodes).create(*"abcde")
@@ -232,7 +227,6 @@ async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     assert [1] == [one["lag"] for one in (await nodes("GET", f"{C}/consumer-lags?topic={queue.name}")).body["data"]]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_reset_or_deletion_waits_for_workers_and_voids_their_receipts(nodes, monkeypatch):
     queue = await HttpQueue(nodes).create(*"abc")
@@ -259,7 +253,6 @@ async def test_a_reset_or_deletion_waits_for_workers_and_voids_their_receipts(no
     assert [40909] == await queue.acknowledge("accept", again[:1])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_bad_requests_say_what_to_do(nodes):
     queue, other = await HttpQueue(nodes).create("a"), await HttpQueue(nodes).create()
@@ -295,7 +288,6 @@ async def test_a_former_leader_gives_out_nothing_and_changes_nothing(nodes):
     assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_after_a_recovery_records_at_the_offsets_of_lost_ones_are_jobs(nodes):
     """Q2: the state is from before a recovery that has lost offsets 2 and 3, and a later leader has written them."""
@@ -327,7 +319,6 @@ async def test_a_restored_state_gets_the_epoch_of_its_log_and_counts_one_more_de
     assert [200] == await queue.acknowledge("renew", records)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nodes):
     queue, many = await HttpQueue(nodes).create(), [("", None)] * (RUN_HEADERS_MAX + 1)
@@ -336,7 +327,6 @@ async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nod
     assert [("a", 1), ("c", 1), ("e", 1)] == deliveries(await queue.acquire())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_records_own_headers_do_not_pass_for_those_of_the_broker(nodes):
     queue = await HttpQueue(nodes).create()
@@ -394,7 +384,6 @@ async def test_an_upgraded_offsets_topic_gets_small_segments(nodes):
     await until(lambda: node.image.topic("__consumer_offsets").configs["segment.bytes"] == str(2**20))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_jobs_whose_loss_an_operator_has_accepted_count_as_dropped(nodes):
     queue = await HttpQueue(nodes).create("a", "b")

@@ -55,7 +55,6 @@ async def test_q8_a_paused_queue_lets_its_jobs_finish_and_hands_out_none_until_i
     assert [("b", 2), ("c", 1)] == deliveries(await waiting)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_node_shows_a_pause(nodes):
     queue = await HttpQueue(nodes).create("a", "b", topic={"retention.ms": "7200000"})
@@ -104,7 +103,6 @@ async def test_a_pause_silences_the_alert_only_if_jobs_are_removed_by_their_age_
     await queue.configure(share_paused="false")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partition_is_served(nodes):
     queue = await HttpQueue(nodes).create(partitions=6, share_rate_limit="40/s")
@@ -121,7 +119,6 @@ async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partit
     assert {1} == {record["delivery_count"] for record in records}
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q7_with_no_permit_left_verdicts_are_stored_and_waiting_jobs_use_no_delivery(nodes):
     queue = await HttpQueue(nodes).create(partitions=3, share_rate_limit="1/h")

@@ -37,7 +37,6 @@ async def writes(api, monkeypatch):
     return found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_first_acquire_and_the_deletion_of_the_topic_take_small_steps(api, writes, monkeypatch):
     opening, real_open = [0], ShareCoordinatorDriver.open

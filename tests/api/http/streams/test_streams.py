@@ -70,7 +70,6 @@ async def test_a_stream_begins_where_it_is_asked_to(api, query, values):
     assert ({"event": "start", "id": str(3 - len(values))}, "3", "finished") == (start, end["id"], end["reason"])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_stream_resumes_exactly_where_it_was_interrupted_in_all_partitions(two_nodes):
     """At every event, at any node: no record is lost, none comes twice."""
@@ -180,7 +179,6 @@ async def test_no_second_answer_follows_in_a_stream_that_fails(api, monkeypatch)
             assert await events.response.content.read()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
     monkeypatch.setattr(stream, "SLICE_BYTES", 1)
@@ -205,7 +203,6 @@ async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
     assert len(searched) <= seen + 1 < 300
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_other_work_comes_between_while_a_search_looks_at_records_that_nearly_match(api, monkeypatch):
     await api.topic()
@@ -269,7 +266,6 @@ async def test_an_idle_stream_shows_that_it_lives(api, monkeypatch):
             assert (("heartbeat", {}), "0") == (await events.next_of_any_kind(), events.last_id)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_slow_reader_is_waited_for(api, monkeypatch):
     """What it has not read stays in the log, and is not read from there."""
@@ -293,7 +289,6 @@ async def test_a_slow_reader_is_waited_for(api, monkeypatch):
         assert 100 == len(await events.values(100))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_stopping_node_does_not_wait_for_a_client_that_reads_nothing(api):
     await api.topic()
@@ -306,7 +301,6 @@ async def test_a_stopping_node_does_not_wait_for_a_client_that_reads_nothing(api
             await api.cluster.listeners[0].drain(60)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_more_partitions_than_connections_to_their_leader(two_nodes, monkeypatch):
     """They take turns."""
@@ -337,7 +331,6 @@ async def test_a_wait_that_fails_costs_a_pause_and_no_record(api, monkeypatch):
         assert failed_s[3] - failed_s[0] >= 3 * tails.FAILED_PAUSE_S
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_streams_share_their_waits_and_leave_none_behind(two_nodes):
     api = two_nodes

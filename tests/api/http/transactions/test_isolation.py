@@ -115,7 +115,6 @@ async def test_a_marker_without_records_is_no_record(api, topic):
     assert ([], 1) == tuple(map((await api.fetch(topic)).body.get, ("records", "next_offset")))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_long_polls_sleep_through_aborted_and_open_transactions(api, topic):
     await api.abort(topic, "aborted")

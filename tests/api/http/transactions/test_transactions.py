@@ -77,7 +77,6 @@ def name_at(transactions, broker_id):
     return next(name for name in "abc" if transactions.node.transactions.coordinator_of(name).broker_id == broker_id)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_looking_creates_no_topic_and_wrong_commands_are_explained(api, kraft):
     assert "" == await kraft("transaction", "list") == await kraft("transaction", "list", "--hanging")
@@ -89,7 +88,6 @@ async def test_looking_creates_no_topic_and_wrong_commands_are_explained(api, kr
     assert not api.cluster.running_nodes[0].transactions.has_topic
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("size", [3])
 async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kraft, monkeypatch):
@@ -108,7 +106,6 @@ async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kr
     assert whole[:20] == [row["transactional_id"] for row in rows]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_any_id_is_described_and_aborted_and_stays_text(transactions, kraft):
     for name in ODD:
@@ -123,7 +120,6 @@ async def test_any_id_is_described_and_aborted_and_stays_text(transactions, kraf
     assert "CompleteCommit" in await kraft("transaction", "abort", "done", "-y", code=4)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("size", [3])
 async def test_every_node_names_the_command_that_ends_an_orphan(api, transactions, kraft, monkeypatch):
@@ -153,7 +149,6 @@ async def test_every_node_names_the_command_that_ends_an_orphan(api, transaction
     assert 0 == scraped.sum("kafka_cluster_partition_laststableoffsetlag") == scraped.sum("kraft_transactions_open")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("size", [3])
 async def test_a_node_that_is_away_is_named_and_nothing_is_aborted_in_doubt(api, transactions, kraft):
@@ -191,7 +186,6 @@ async def test_an_orphan_whose_producer_writes_meanwhile_is_left_alone(api, tran
     assert transactions.replica("t").log.has_open_transaction(*UNKNOWN_PRODUCER)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_checks_by_itself_from_the_first_transaction_on(api, monkeypatch):
     monkeypatch.setattr(hanging, "CHECK_INTERVAL_S", 0.01)
@@ -216,7 +210,6 @@ async def test_a_former_coordinator_does_not_deny_a_transaction(transactions):
     assert [0] == list(found.unanswered)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_only_a_lasting_trouble_counts_and_a_new_coordinator_starts_again(transactions, monkeypatch):
     async def after(ms):

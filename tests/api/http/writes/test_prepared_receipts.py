@@ -34,7 +34,6 @@ ENTRY = st.fixed_dictionaries(
 OUTCOME = st.tuples(st.integers(0, 1), st.integers(9, 10), st.sampled_from([-1, 77]), st.booleans())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @given(st.lists(st.tuples(ENTRY, OUTCOME), min_size=1, max_size=4), st.booleans(), st.booleans())
 def test_a_batch_has_the_records_and_receipts_of_its_single_entries(rows, is_duplicate, has_date_times):

@@ -106,7 +106,6 @@ async def test_unkeyed_records_of_a_request_stay_together_and_the_next_request_m
     assert [0, 1, 2, 0, 1, 2] == seen
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_batch_of_ten_thousand_is_written_and_answered_in_order(api):
     await api.topic()
@@ -118,7 +117,6 @@ async def test_a_batch_of_ten_thousand_is_written_and_answered_in_order(api):
     assert [f"v{i}".encode() for i in range(10_000)] == [record.value for record in api.cluster.records("t")]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_entry_too_many_an_empty_batch_and_a_double_id_are_refused_whole(api):
     await api.topic()

@@ -214,7 +214,6 @@ class TestDocumentStream:
         with pytest.raises(ApiError, match="100 bytes"):
             stream.feed(b'"' + b"x" * 100)
 
-    @pytest.mark.long
     @pytest.mark.ci
     def test_looks_at_no_byte_twice(self):
         """A document of 4 MiB in pieces of 1 KiB: a scanner that starts over with each piece would read 8 GiB."""

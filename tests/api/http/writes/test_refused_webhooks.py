@@ -22,7 +22,6 @@ from tests.waiting import until
 TOPICS = "/v3/clusters/-/topics"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_every_node_names_the_topic_and_the_reason_and_stays_well(tmp_path):
     async with RealCluster(tmp_path, 3, http=HttpSettings()) as cluster:

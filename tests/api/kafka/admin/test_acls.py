@@ -115,7 +115,6 @@ async def test_a_bad_acl_is_refused_alone(cluster, client):
     assert ErrorCode.INVALID_REQUEST == (await client.ask(ApiKey.DESCRIBE_ACLS, asked)).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_more_acls_than_one_command_holds(cluster, client):
     await begin(cluster)
@@ -134,7 +133,6 @@ async def test_without_access_control_kafkas_tools_learn_that(cluster, client):
     assert ErrorCode.SECURITY_DISABLED == result.error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_any_node_removes_what_another_has_added(three):
     """Also when it has not applied that yet."""

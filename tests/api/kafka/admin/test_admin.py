@@ -56,7 +56,6 @@ def assigned(name: str, *replicas: list[int], indexes: list[int] | None = None, 
 # -- topics in every version -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_topics_are_made_grown_and_deleted_in_every_version(cluster, client):
     node = cluster.nodes[0].node
@@ -83,7 +82,6 @@ async def test_topics_are_made_grown_and_deleted_in_every_version(cluster, clien
     assert {} == dict(node.image.topics)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_what_is_only_to_be_validated_is_not_done(cluster, client):
     await cluster.create("t")
@@ -230,7 +228,6 @@ async def test_a_batch_size_that_no_request_can_carry_is_taken_and_described_wit
         assert is_warned == ("socket.request.max.bytes is 104857600" in entry.documentation)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_default_that_is_set_for_all_brokers_holds_at_once_and_goes_again(cluster, client):
     topic = await cluster.create("t")
@@ -422,7 +419,6 @@ async def test_each_partition_of_a_deletion_gets_an_iteration_of_the_loop(cluste
     assert ["trim", "next iteration"] * 4 == events
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_records_are_deleted_up_to_an_offset_in_every_version(cluster, client):
     topic = await cluster.create("t")

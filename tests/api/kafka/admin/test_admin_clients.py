@@ -47,7 +47,6 @@ def client_at(three):
     return connect
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_librdkafka_administers_three_nodes(three: RealCluster, client_at):
     admin = AdminClient({"bootstrap.servers": three.bootstrap})
@@ -87,7 +86,6 @@ async def test_librdkafka_administers_three_nodes(three: RealCluster, client_at)
     await until(lambda: all(not one.node.image.topics for one in three.nodes))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_kafka_python_administers(cluster: RealCluster):
     def run() -> None:

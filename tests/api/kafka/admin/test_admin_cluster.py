@@ -39,7 +39,6 @@ async def test_every_node_takes_a_request_and_knows_the_topic_when_it_answers(th
         assert three.nodes[number].node.image.topic(f"t{number}") is not None
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_deleted_records_are_gone_from_every_replica_when_it_is_answered(three, clients):
     """S12: no replica in service could bring them back."""
@@ -70,7 +69,6 @@ async def outcome(client: RawClient, request, version: int = 1) -> int:
     return code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_partitions_move_and_what_cannot_move_is_refused_by_kafkas_code(three, clients):
     topic = await three.create("t", 1, 2)
@@ -98,7 +96,6 @@ async def test_partitions_move_and_what_cannot_move_is_refused_by_kafkas_code(th
     assert [] == (await client.ask(ApiKey.LIST_PARTITION_REASSIGNMENTS, named)).topics
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_leaders_are_elected_where_they_can_be(three, clients):
     topic = await three.create("t", 1, 3)

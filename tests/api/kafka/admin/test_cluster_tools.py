@@ -54,7 +54,6 @@ async def test_a_replica_does_not_move_between_directories(tmp_path, settings):
         assert [ErrorCode.LOG_DIR_NOT_FOUND] == await codes(client, lie_in(other.log_dir, "t", 0))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_replica_elsewhere_is_not_available_here(three):
     topic = await three.create("t", 1, 1)
@@ -92,7 +91,6 @@ async def test_any_broker_says_how_far_the_voters_are(three, version):
         assert min(found) > 0, "also of voters whose progress only the leader knows"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_while_the_leader_cannot_be_asked_a_broker_says_what_it_knows(three):
     """Nor can one be asked that runs an older version: it closes the connection."""
@@ -112,7 +110,6 @@ async def test_the_cluster_has_one_metadata_log(client):
     assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == partition.error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_is_gone_is_forgotten(three):
     """Only one that is stopped and holds nothing."""

@@ -42,7 +42,6 @@ async def test_a_partition_names_its_idempotent_producers(cluster, client):
     )
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_followers_know_the_producers(three):
     topic = await three.create("t", replicas=3)

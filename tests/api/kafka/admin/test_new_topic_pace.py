@@ -47,7 +47,6 @@ async def create_new(node, client):
     await until(lambda: ends(node))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_without_other_writers_makes_no_pauses(node, client):
     await create_new(node, client)
@@ -56,7 +55,6 @@ async def test_a_node_without_other_writers_makes_no_pauses(node, client):
     assert [1] * len(ALL) == ends(node)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_replicas_and_first_writes_come_one_by_one_while_others_write(node, client, writer):
     await create_new(node, client)
@@ -68,7 +66,6 @@ async def test_replicas_and_first_writes_come_one_by_one_while_others_write(node
     assert [1, 0] == ends(node)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s14_paced_writes_keep_their_order(node, client, writer, monkeypatch):
     monkeypatch.setattr("broker.disks.burst_pace.GAP_S_MAX", 0.005)

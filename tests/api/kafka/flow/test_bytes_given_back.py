@@ -37,7 +37,6 @@ def slow_disk(monkeypatch):
     is_synced.set()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_records_that_a_thread_reads_count_when_their_client_has_gone(cluster, client, monkeypatch):
     """A client that sends and goes, again and again, would else fill the node's memory."""
@@ -106,7 +105,6 @@ class TestBehindALongPoll:
     def settings(self):
         return KafkaSettings(frame_deadline_s=2.0)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_request_that_cannot_be_read_on_holds_nothing_and_is_not_late(self, cluster, client):
         """Its client is not at fault: the node reads no further before the fetches are answered."""
@@ -151,7 +149,6 @@ class TestAnyEnd:
         assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
         await until(lambda: not listener.connections)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_whatever_connections_die_in_the_midst_of_is_given_back(
         self,

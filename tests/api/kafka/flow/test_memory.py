@@ -72,7 +72,6 @@ class TestSlowReader:
             await until(lambda: not listener.connections)
             assert 0 == cluster.context.bytes_in_flight.held_bytes
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_client_that_reads_on_is_not_disconnected(self, cluster, listener, tls):
         """The deadline counts from the last byte that was taken, not from the first that was not."""
@@ -122,7 +121,6 @@ class TestFullOfAnswers:
         context.bytes_in_flight.answers.change(-MIB)
         assert 0 == context.bytes_in_flight.held_bytes
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_the_fuller_the_smaller_are_the_answers(self, cluster, client):
         topic = await filled(cluster, batches=20, bytes_each=50_000)
@@ -155,7 +153,6 @@ class TestFullOfRequests:
         assert 4 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
         await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_request_that_is_never_finished_makes_way(self, cluster, client, monkeypatch):
         monkeypatch.setattr(incoming, "PRESSED_DEADLINE_S", 0.5)
@@ -175,7 +172,6 @@ class TestPressedBySlowReaders:
     def settings(self):
         return KafkaSettings(in_flight_bytes_max=2 * MIB)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_reader_that_takes_nothing_makes_way_for_others(self, cluster, monkeypatch):
         monkeypatch.setattr(connection, "PRESSED_DEADLINE_S", 0.5)
@@ -190,7 +186,6 @@ class TestPressedBySlowReaders:
         reader = await RawClient.connect(port)
         assert 900_000 < len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=30_000))).records)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_an_unread_answer_makes_way_for_requests(self, cluster, monkeypatch):
         """Its own further requests wait behind the answers that it does not take."""
@@ -230,7 +225,6 @@ async def test_records_that_wait_for_their_acks_are_in_the_log_only(cluster, cli
     assert list(range(5)) == [produced(await client.answer()).base_offset for _ in range(5)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_large_request_counts_until_it_is_checked_and_appended(cluster, client, monkeypatch):
     topic = await cluster.create("t", max_message_bytes=str(16 * MIB))

@@ -82,7 +82,6 @@ async def test_a_producer_above_its_limit_is_answered_at_once_and_then_not_read(
     assert 2 == produced(await client.answer()).base_offset, "a change of quotas ends the wait"
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_connection_is_read_again_when_the_time_is_over(cluster, client, clock):
     topic = await cluster.create("t")
@@ -175,7 +174,6 @@ async def test_time_on_the_nodes_loop_is_limited_for_a_window_at_a_time(cluster,
     assert 900 < answer.throttle_time_ms <= 1000
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_followers_are_not_slowed_down(three):
     topic = await three.create("t", replicas=3, min_insync_replicas="3")
@@ -195,7 +193,6 @@ async def test_followers_are_not_slowed_down(three):
 # -- creating and deleting partitions --------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_client_that_has_created_its_share_of_partitions_is_refused_until_later(cluster, client, clock):
     await limit(cluster, controller_mutation_rate=1)
@@ -247,7 +244,6 @@ async def described(client, *components, strict=False, version=1):
     ]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_quotas_are_set_found_and_removed_in_every_version(cluster, client):
     ann, default, both = {"user": "ann"}, {"client-id": None}, {"user": "ann", "client-id": "app"}
@@ -274,7 +270,6 @@ async def test_quotas_are_set_found_and_removed_in_every_version(cluster, client
         assert [(both, {"producer_byte_rate": 7})] == await described(client)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_each_entity_is_refused_for_itself_and_says_why(cluster, client):
     entries = [
@@ -356,7 +351,6 @@ async def test_a_refused_connection_that_says_nothing_is_closed(cluster, clock):
     assert 10 == listener.connections
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_connects_as_often_as_it_needs(cluster, clock):
     node, listener = cluster.nodes[0].node, cluster.nodes[0].listener

@@ -52,7 +52,6 @@ async def api(tmp_path):
             yield made
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_both_listeners_show_the_group(api):
     async def fields(path, *names):
@@ -93,7 +92,6 @@ async def test_both_listeners_show_the_group(api):
     assert "ConsumerGroupCurrentMemberAssignment" in str((await api("GET", path)).body)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_offsets_of_a_transaction_are_fenced_by_the_epoch_of_their_member(api):
     async def send(version, epoch, topic_id=None):

@@ -198,7 +198,6 @@ async def test_fetch(cluster, client, version, asks_for_all):
     assert [(0, 5, "note")] + [(9, -1, "")] * (not asks_for_all) == offsets
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_group_ids_that_are_no_utf8_are_one_group_where_their_text_is_the_same(cluster, client):
     """As in Kafka, which reads U+FFFD; what was committed as metadata comes back in the same way."""
@@ -216,7 +215,6 @@ async def test_group_ids_that_are_no_utf8_are_one_group_where_their_text_is_the_
     assert (5, "g\ufffd") == (found.committed_offset, found.metadata)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_empty_group_id_has_offsets_too(cluster, client):
     """Old clients without a group commit to it; members need a name."""
@@ -366,7 +364,6 @@ async def test_a_coordinator_that_loads_accepts_heartbeats_but_no_commit(cluster
     assert ErrorCode.ILLEGAL_GENERATION == (await client.ask(ApiKey.HEARTBEAT, stale)).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_that_stops_answers_waiting_members(cluster, client):
     """A join may wait for minutes, but not beyond the end of its coordinator."""

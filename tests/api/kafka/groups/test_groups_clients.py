@@ -66,7 +66,6 @@ def take(consumer: confluent_kafka.Consumer, count: int, timeout_s: float = 60) 
     return found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_librdkafka_resumes_where_its_group_committed(cluster: RealCluster):
     await cluster.create("t", 2)
@@ -169,7 +168,6 @@ async def test_librdkafka_shares_as_members_join_leave_and_die(cluster: RealClus
     await in_thread(live)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_static_member_that_restarts_takes_its_partitions_up_again(cluster: RealCluster):
     await cluster.create("t", 4)
@@ -204,7 +202,6 @@ while True:
 """
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_member_that_is_killed_is_replaced_within_its_session_timeout(cluster: RealCluster):
     await cluster.create("t", 2)
@@ -227,7 +224,6 @@ async def test_a_member_that_is_killed_is_replaced_within_its_session_timeout(cl
         await dies.wait()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_aiokafka_commits_with_metadata_and_resumes(cluster: RealCluster):
     await cluster.create("t", 1)
@@ -253,7 +249,6 @@ async def test_aiokafka_commits_with_metadata_and_resumes(cluster: RealCluster):
     assert [f"0:{number}".encode() for number in range(10)] == found
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_kafka_python_in_a_group(cluster: RealCluster):
     await cluster.create("t", 2)
@@ -297,7 +292,6 @@ async def test_a_consumer_that_assigns_its_partitions_itself_commits_without_a_g
     await in_thread(live)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_administrator_lists_describes_and_deletes_groups(cluster: RealCluster):
     await cluster.create("t", 1)

@@ -37,7 +37,6 @@ async def leave(client: RawClient, member_id: str, instance_id: str | None = Non
     return answer.error_code or answer.members[0].error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_stopping_coordinator_passes_leaves_on(tmp_path, monkeypatch):
     monkeypatch.setattr(leaves, "PASSING_S", 60)

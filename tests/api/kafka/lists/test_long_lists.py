@@ -37,7 +37,6 @@ def produce(partitions):
     return ProduceRequest(None, -1, 30_000, [TopicProduceData("t", partition_data=data)])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("topic")
 async def test_a_long_produce_is_answered_as_one_and_keeps_its_position_among_others(client):
@@ -48,7 +47,6 @@ async def test_a_long_produce_is_answered_as_one_and_keeps_its_position_among_ot
     assert [*range(1, 3000), 0] == [one.index for one in topics[1][0].partition_responses]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.usefixtures("topic")
 async def test_a_long_fetch_has_every_partition_and_its_session_goes_on(client):
@@ -63,7 +61,6 @@ async def test_a_long_fetch_has_every_partition_and_its_session_goes_on(client):
     assert 5000 == len(again.responses[0].partitions)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_loop_runs_while_a_long_request_is_answered_and_repeats_are_answered_once(client, monkeypatch):
     monkeypatch.setattr("broker.steps.STEP_S", 0.0)
@@ -88,7 +85,6 @@ async def test_a_long_request_creates_only_some_topics_and_the_next_one_goes_on(
         assert [0] * created + [UNKNOWN] * (3 - created) == [topic.error_code for topic in answer.topics]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_many_names_are_described_in_pages(client):
     names = sorted(f"n{number}" for number in range(2500))
@@ -98,7 +94,6 @@ async def test_many_names_are_described_in_pages(client):
     assert (names, None) == ([topic.name for topic in first.topics + second.topics], second.next_cursor)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_above_the_limit_of_its_api_a_request_gets_an_error(client):
     answer = await client.ask(ApiKey.LEAVE_GROUP, LeaveGroupRequest("g", members=[MemberIdentity("m")] * 10_001))

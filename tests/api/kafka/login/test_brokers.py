@@ -146,7 +146,6 @@ class TestProof:
         with pytest.raises(ConnectionRefusedError, match="no broker of this cluster"):
             await connection.log_in(2, b"0123456789abcdef")
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_broker_logs_in_once(self, cluster, connection):
         secret = cluster.nodes[0].node.image.access.secret
@@ -179,7 +178,6 @@ class TestProof:
         assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == answer.error_code
         connection.close()
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_broker_that_comes_before_the_secret_tries_again_later(self, cluster, connection, monkeypatch):
         monkeypatch.setattr("broker.replication.leader_connection.LOGIN_RETRY_S", 0.0)
@@ -195,7 +193,6 @@ class TestProof:
         early.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_client_sees_no_mechanism_of_brokers(cluster, connect):
     assert "KRAFT-NODE" not in (await handshake(await connect(), "PLAIN")).mechanisms

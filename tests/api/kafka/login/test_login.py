@@ -60,7 +60,6 @@ async def test_wrong_password_and_unknown_user_get_the_same_answer(cluster, conn
     assert identities(cluster) == []
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_mechanism_that_is_off_is_answered_with_those_that_are_on(connect):
     client = await connect()
@@ -70,7 +69,6 @@ async def test_a_mechanism_that_is_off_is_answered_with_those_that_are_on(connec
     assert await is_closed(client)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_without_a_login_only_apiversions_is_answered(connect):
     client = await connect()
@@ -79,7 +77,6 @@ async def test_without_a_login_only_apiversions_is_answered(connect):
     assert await is_closed(client)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_client_cannot_send_requests_without_end_before_its_login(connect):
     client = await connect()
@@ -90,7 +87,6 @@ async def test_a_client_cannot_send_requests_without_end_before_its_login(connec
     assert await is_closed(client)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_large_logins_have_a_bound_in_total(cluster, connect, monkeypatch):
     monkeypatch.setattr(login_connection, "ALL_BYTES_MAX", 150_000)
@@ -106,7 +102,6 @@ async def test_large_logins_have_a_bound_in_total(cluster, connect, monkeypatch)
     await until(lambda: not cluster.context.login_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_an_unknown_version_of_apiversions_is_answered(connect):
     client = await connect()
@@ -137,7 +132,6 @@ async def test_old_clients_send_bare_tokens_after_the_handshake(connect, passwor
         assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_requests_behind_the_last_message_of_a_login_are_answered(connect):
     client = await connect()
@@ -148,7 +142,6 @@ async def test_requests_behind_the_last_message_of_a_login_are_answered(connect)
     assert [ErrorCode.NONE] * 22 == [(await client.answer()).error_code for _ in range(22)]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_requests_in_front_of_an_invalid_one_are_handled_once(cluster, connect, monkeypatch):
     """Although they came with more bytes than one read takes, before the login was complete."""
@@ -181,7 +174,6 @@ class TestSmallRequests:
     def security(self):
         return ListenerSecurity(mechanisms=(SaslMechanism.PLAIN,), failure_delay_ms=5, login_bytes_max=200)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_large_request_before_the_login_closes_the_connection(self, connect):
         client = await connect()
@@ -189,7 +181,6 @@ class TestSmallRequests:
         client.writer.write(struct.pack(">i", 201))
         assert await is_closed(client)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_the_bound_holds_for_logins_only(self, connect):
         client = await connect()
@@ -225,7 +216,6 @@ async def test_the_listener_stops_although_a_client_is_logging_in(cluster, conne
 # -- open listeners ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_listener_without_sasl_answers_as_kafka_does(cluster):
     client = await RawClient.connect(cluster.nodes[0].listener.port)
@@ -250,7 +240,6 @@ async def test_a_connection_ends_with_the_password_of_its_user(cluster, connect,
     assert ErrorCode.NONE == (await other.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_password_that_changes_during_the_login_is_refused(cluster, connect, monkeypatch):
     node = cluster.nodes[0].node
@@ -276,7 +265,6 @@ class TestSessions:
         mechanisms = (SaslMechanism.PLAIN, SaslMechanism.SCRAM_SHA_256)
         return ListenerSecurity(mechanisms=mechanisms, failure_delay_ms=5, reauthentication_ms=lifetime_ms)
 
-    @pytest.mark.long
     @pytest.mark.ci
     async def test_a_client_logs_in_again_on_the_open_connection(self, connect):
         client = await connect()
@@ -292,7 +280,6 @@ class TestSessions:
         assert ErrorCode.SASL_AUTHENTICATION_FAILED == (await log_in(client, user, password)).error_code
         assert await is_closed(client)
 
-    @pytest.mark.long
     @pytest.mark.ci
     @pytest.mark.parametrize("security", [50], indirect=True)
     async def test_an_expired_session_ends_at_its_next_request(self, cluster, connect):
@@ -309,7 +296,6 @@ class TestSessions:
         assert ErrorCode.NONE == (await punctual.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_without_an_end_of_sessions_there_is_no_second_login(connect):
     client = await connect()

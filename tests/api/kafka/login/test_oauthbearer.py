@@ -67,7 +67,6 @@ async def test_a_new_cluster_refuses_the_token_of_another_application(client):
     assert "set sasl.oauthbearer.expected.audience" in (await authenticate(client, b"\x01")).error_message
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("header", [b"n,a=alice,", b"n,,\x01traceId=1"])
 async def test_an_authorization_id_and_extensions_are_accepted(client, header):

@@ -53,7 +53,6 @@ async def describe(admin, *names):
     }
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_user_logs_in_with_the_password_that_the_client_has_salted(admin, connect):
     assert {"carol": ErrorCode.NONE} == await alter(admin, new("carol", iterations=8192))
@@ -63,7 +62,6 @@ async def test_a_user_logs_in_with_the_password_that_the_client_has_salted(admin
     assert ErrorCode.SASL_AUTHENTICATION_FAILED == wrong.error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_names_with_commas_and_equals_signs_can_log_in(admin, connect):
     names = ["a,b=c", "a b", "Grüße", "a:b"]
@@ -72,7 +70,6 @@ async def test_names_with_commas_and_equals_signs_can_log_in(admin, connect):
         assert ErrorCode.NONE == (await log_in(await connect(), name, "new", "SCRAM-SHA-512")).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_mechanism_changes_alone_and_the_last_one_takes_the_user_along(admin):
     assert {"bob": ErrorCode.NONE} == await alter(admin, new("bob", iterations=5000))
@@ -88,7 +85,6 @@ async def test_a_user_who_is_asked_for_twice_gets_an_error(admin):
     assert {"alice": ErrorCode.DUPLICATE_RESOURCE} == await describe(admin, "alice", "alice")
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_each_user_is_changed_or_refused_alone(admin):
     unacceptable = ErrorCode.UNACCEPTABLE_CREDENTIAL

@@ -100,7 +100,6 @@ async def test_a_fetch_session_reads_what_was_written_on_its_connection(cluster,
     assert [b"v"] == values(fetched(found))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_committed_offset_is_the_last_that_was_committed(cluster, client):
     await cluster.create("t")
@@ -120,7 +119,6 @@ async def test_a_committed_offset_is_the_last_that_was_committed(cluster, client
     assert -1 == found[2].groups[0].topics[0].partitions[0].committed_offset
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_metadata_and_settings_are_as_the_changes_before_left_them(cluster, client):
     create = (ApiKey.CREATE_TOPICS, CreateTopicsRequest([CreatableTopic("new", 1, 1)]))

@@ -71,7 +71,6 @@ async def test_a_follower_from_outside_the_cluster_is_refused_as_a_whole_and_not
     clients.close()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_holds_no_replica_is_refused_by_the_partition(three: RealCluster):
     topic = await three.create("t", replicas=2)
@@ -85,7 +84,6 @@ async def test_a_broker_that_holds_no_replica_is_refused_by_the_partition(three:
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == fetched(await client.ask(ApiKey.FETCH, asked)).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_follower_of_another_epoch_is_refused(led: Led):
     """S7."""
@@ -97,7 +95,6 @@ async def test_a_follower_of_another_epoch_is_refused(led: Led):
     assert before == led.states()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_without_followers_a_write_is_in_doubt_and_only_a_follower_reads_it(three: RealCluster):
     """S2, S12, S15."""
@@ -122,14 +119,12 @@ async def test_without_followers_a_write_is_in_doubt_and_only_a_follower_reads_i
     assert (code != ErrorCode.NOT_ENOUGH_REPLICAS) == ([b"v"] == values(data))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_followers_fetch_in_sessions(led: Led):
     await until(lambda: len(led.leader.context.sessions) == 2)
     assert all(session.follower for session in led.leader.context.sessions._sessions.values())
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_follower_keeps_one_session_however_many_topics_come_and_go(three: RealCluster):
     """Each one that it left behind made every append at that leader dearer, and took a consumer's slot."""
@@ -160,7 +155,6 @@ async def test_a_consumer_that_leaves_takes_its_session_along(cluster: RealClust
     await until(lambda: len(sessions) == 0)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_l1_a_write_waits_seconds_for_a_follower_whose_connection_has_ended(tmp_path: Path):
     """Not for the time that a slow one has, nor until the controller misses it."""

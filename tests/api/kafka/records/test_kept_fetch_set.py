@@ -71,7 +71,6 @@ async def test_each_response_has_the_partitions_of_its_own_request_in_their_orde
         assert before + len(indexes) == watchers(cluster)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_kept_set_gives_the_responses_of_a_new_set(cluster, client, monkeypatch):
     """The requests differ in order, offsets and limits, repeat partitions, and leave records unread."""
@@ -113,7 +112,6 @@ async def test_pipelined_fetches_each_wait_at_their_own_offset(cluster, client):
         assert [value] == values(fetched(await client.answer(timeout_s=10)))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("change", [{"isolation_level": 1}, {"rack_id": "b"}])
 async def test_another_rack_or_isolation_level_gets_a_new_set(cluster, client, change):
@@ -225,7 +223,6 @@ async def test_a_connection_that_closes_during_a_wait_leaves_nothing(cluster, cl
     assert (0, before) == (context.kept_partitions.count, watchers(cluster))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_a_former_leader_refuses_the_next_fetch_and_names_its_successor(three):
     topic = await three.create("t", 1, 3)

@@ -79,7 +79,6 @@ async def test_offsets_and_producers_show_the_open_transaction(replica, client):
     assert ActiveProducer(8, 0, -1, fenced.last_timestamp, 3, -1) == fenced
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_unverified_batches_are_refused_and_markers_are_admitted_as_other_writes(replica):
     buffer = transactional(b"unverified", 1)

@@ -239,7 +239,6 @@ async def test_a_lost_right_and_another_identity_count_at_once(cluster):
     assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == refused.error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s14_requests_keep_their_order_behind_a_deletion_and_behind_a_long_check(cluster, client, monkeypatch):
     topic = await cluster.create("t")
@@ -340,7 +339,6 @@ async def test_t1_a_series_takes_no_transactional_batch_without_a_transactional_
     assert [3, "INVALID_RECORD"] == await outcomes(client, [good, produce(topic.topic_id, records=records)])
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s15_a_disk_that_fails_in_a_series_leaves_all_of_it_in_doubt(cluster, client, monkeypatch):
     topic = await cluster.create("t")
@@ -388,7 +386,6 @@ def held_disk(monkeypatch):
     return hold
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s2_an_answer_waits_until_the_records_are_synced(cluster, client, held_disk):
     topic = await cluster.create("t")
@@ -435,7 +432,6 @@ async def test_a_large_request_that_is_in_the_log_takes_no_memory_behind_one_tha
         release.set()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_after_its_timeout_a_write_is_in_doubt_and_a_lost_connection_leaves_nothing(cluster, client, held_disk):
     topic = await cluster.create("t")
@@ -472,7 +468,6 @@ async def test_a_connection_with_many_partitions_takes_spare_destinations_and_re
     await until(lambda: context.spare_destinations == 3)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_five_requests_in_flight_are_a_full_window(cluster, client, monkeypatch):
     topic = await cluster.create("t", partitions=5)

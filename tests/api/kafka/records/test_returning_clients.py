@@ -54,7 +54,6 @@ async def test_s1_an_invited_batch_does_not_overtake_one_that_the_disk_refuses(c
     assert [b"0", b"1"] == await written(client)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_librdkafka_lives_through_the_re_creation_of_its_topic(cluster, client):
     await cluster.create("t")
@@ -75,7 +74,6 @@ async def test_librdkafka_lives_through_the_re_creation_of_its_topic(cluster, cl
     assert sent == await written(client)
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
     """librdkafka ignores metadata with a lower leader epoch than it has seen, even if the topic's id has changed."""
@@ -102,7 +100,6 @@ async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
     assert [None, None] == errors
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_s17_librdkafka_reads_a_recreated_topic_from_its_start(cluster, client):
     """The new log is longer than the consumer's position, so only the leader epoch shows that it is another log."""

@@ -74,7 +74,6 @@ async def test_a_write_is_answered_while_a_consumer_waits_for_the_disk(cluster, 
     assert 0 == disk.loop_reads
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_the_loop_reads_what_a_thread_could_not_load(client, old, disk):
     disk.keeps_pages = False

@@ -57,7 +57,6 @@ async def test_a_request_is_answered_for_the_topics_that_the_client_may_use(clus
     assert not (await root.ask(ApiKey.FETCH, fetch("secrets"), 12)).responses[0].partitions[0].records
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_only_consumers_that_may_have_lost_a_right_are_checked_again(cluster, monkeypatch):
     node, checked = cluster.nodes[0].node, []
@@ -248,7 +247,6 @@ async def test_a_user_who_may_write_to_any_topic_may_be_an_idempotent_producer(c
     assert 0 == (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_followers_copy_what_clients_may_not_read(tmp_path):
     async with RealCluster(tmp_path, size=3, settings=CLOSED) as cluster:

@@ -141,7 +141,6 @@ async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_
     ]
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_q8_a_member_gets_no_job_of_a_paused_queue_and_only_as_many_as_the_limit_allows(node):
     queue = await HttpQueue(node).create("a", "b", "c", share_paused="true", share_rate_limit="1/h", **EARLIEST)
@@ -168,7 +167,6 @@ async def test_q9_a_member_gets_one_job_of_each_key_at_a_time(node):
     assert {1: 1} == await member.fetch((0, 0, ACCEPT))
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
     earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")

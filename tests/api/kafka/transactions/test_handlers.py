@@ -159,7 +159,6 @@ async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
         assert "0 ok" == await alice.marker()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tmp_path):
     async with RealCluster(tmp_path, size=3, settings=KRAFT_SETTINGS) as cluster:
@@ -181,7 +180,6 @@ async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tm
         assert "0 NOT_LEADER_OR_FOLLOWER" == await Steps(follower, "t").marker()
 
 
-@pytest.mark.long
 @pytest.mark.ci
 async def test_markers_that_are_written_in_steps_reach_every_partition(client, monkeypatch):
     monkeypatch.setattr("broker.transactions.participant.MARKERS_AT_ONCE", 1)
