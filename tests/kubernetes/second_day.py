@@ -10,7 +10,7 @@ from tests.kubernetes.kubelet import ASSIGNED_USER, IMAGE, REGISTRY
 from tests.kubernetes.release import Release, note
 from tests.kubernetes.writers import TOPIC, Writers
 
-LAST_RELEASE = "last-release"
+OLD_RELEASE = "old-release"
 """The folder of a story into which its test has put the sources of release 0.3.0."""
 LAST_IMAGE = "kraft:0.3.0"
 
@@ -61,16 +61,16 @@ def repair_only_where_it_is_safe(plane: ControlPlane) -> None:
     release.wait(lambda: 3 == len(set(release.uids().values()) - set(stuck.values())), "the pods are replaced")
 
 
-def upgrade_from_the_last_release(plane: ControlPlane) -> None:
+def upgrade_from_an_old_release(plane: ControlPlane) -> None:
     """The chart and the nodes of 0.3.0 are upgraded while clients write, with the values that Helm has kept."""
-    release, sources = Release(plane), plane.folder / LAST_RELEASE
+    release, sources = Release(plane), plane.folder / OLD_RELEASE
     release.kubelet.images[LAST_IMAGE] = {"PYTHONPATH": str(sources / "scripts/bundle")}
 
     def versions() -> set[str]:
         return {row["version"] for row in release.get("brokers/-/versions")["data"]}
 
     release.install(f"image={LAST_IMAGE}", chart=sources / "scripts/kubernetes")
-    release.wait(lambda: {"0.3.0"} == versions(), "all nodes are of the last release")
+    release.wait(lambda: {"0.3.0"} == versions(), "all nodes are of the old release")
     release.writers = Writers(release.kubelet)
 
     def identity():
@@ -113,7 +113,7 @@ def subcharts(plane: ControlPlane) -> None:
         listed = plane.get("statefulsets", "apis/apps/v1")["items"]
         return {one["metadata"]["name"]: one["metadata"]["uid"] for one in listed}
 
-    old = parent_chart(plane.folder / "old", plane.folder / LAST_RELEASE / "scripts/kubernetes", "kraft")
+    old = parent_chart(plane.folder / "old", plane.folder / OLD_RELEASE / "scripts/kubernetes", "kraft")
     helm("install", "app", old)
     before, settings = clusters(), plane.get("configmaps/app")["data"]["server.properties"]
     new = parent_chart(plane.folder / "new", CHART, "kraft")

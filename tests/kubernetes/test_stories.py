@@ -8,12 +8,12 @@ import pytest
 
 from tests.faults.harness.upgrades import RELEASE_OF_VERSION_5, unpack
 from tests.kubernetes.control_plane import CHART, PROGRAMS
-from tests.kubernetes.second_day import LAST_RELEASE
+from tests.kubernetes.second_day import OLD_RELEASE
 from tests.machines.namespaces import OWN, why_not
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-FROM_LAST_RELEASE = ("upgrade_from_the_last_release", "subcharts")
+FROM_OLD_RELEASE = ("upgrade_from_an_old_release", "subcharts")
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ FROM_LAST_RELEASE = ("upgrade_from_the_last_release", "subcharts")
         "one_to_three_with_tls",
         "wrong_image",
         "repair_only_where_it_is_safe",
-        *FROM_LAST_RELEASE,
+        *FROM_OLD_RELEASE,
         "larger_volumes",
         "backup_uninstall_and_restore",
         "leftover_volume",
@@ -38,7 +38,7 @@ def test_story(story, tmp_path):
         pytest.skip(f"there is no {missing[0]} here: see .ci/install")
     if reason := why_not():
         pytest.skip(reason)
-    if story in FROM_LAST_RELEASE:
-        unpack(RELEASE_OF_VERSION_5, tmp_path / LAST_RELEASE)
+    if story in FROM_OLD_RELEASE:
+        unpack(RELEASE_OF_VERSION_5, tmp_path / OLD_RELEASE)
     command = [*OWN, sys.executable, "-m", "tests.kubernetes.stories", story, str(tmp_path)]
     assert 0 == subprocess.run(command, cwd=CHART.parents[1], check=False).returncode, f"the logs are in {tmp_path}"

@@ -1,6 +1,6 @@
 """The manual for machines, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
 
-`ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the last release;
+`ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the first release;
 see hosts.sh. Needs root.
 """
 
@@ -168,12 +168,12 @@ def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(fol
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
+def test_an_upgrade_from_the_first_release_fails_no_request(follow, tmp_path):
     unpack(RELEASE_OF_VERSION_1, tmp_path / "sources")
     old, new = build_wheel(tmp_path / "sources", tmp_path / "last-release"), build_wheel(PROJECT, tmp_path / "new")
     printed = follow(
         f"cp -r {old.parent} . && cp {new} .",
-        f". {HERE / 'last_release.sh'}",
+        f". {HERE / 'first_release.sh'}",
         "export KRAFT_BOOTSTRAP_SERVER=kafka1:8082,kafka2:8082,kafka3:8082",
         "until kraft status; do sleep 0.2; done",
         under_load(
@@ -190,7 +190,7 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
     for host in HOSTS:
         starts = re.findall(r'.*"event": "ready".*', (tmp_path / "hosts" / host / "journal").read_text())
         assert [False, True] == ['"code"' in line for line in starts], "only this release logs which code it runs"
-    assert re.search(r"^versions .* metadata version 1 of", printed, re.MULTILINE), "the last release had formed it"
+    assert re.search(r"^versions .* metadata version 1 of", printed, re.MULTILINE), "the first release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
 

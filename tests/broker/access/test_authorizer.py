@@ -139,7 +139,7 @@ def may_write(world):
 
 
 def test_the_nodes_setting_closes_new_clusters_only():
-    """The last release ignored it: an upgraded node must not lock out every client."""
+    """The first release ignored it: an upgraded node must not lock out every client."""
     new, used = World(brokers=1), World(brokers=1)
     assert not may_write(new)
     used.create("t", (1,))

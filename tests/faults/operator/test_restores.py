@@ -1,4 +1,4 @@
-"""Directories from another moment or history cost no record (S21, S22), also with the last release's formats."""
+"""Directories from another moment or history cost no record (S21, S22), also with release 0.1.0's formats."""
 
 import re
 import shutil
@@ -26,7 +26,7 @@ def release(tmp_path_factory):
 
 @pytest.fixture
 def begin(form, request, monkeypatch):
-    """`begin(nodes, version)`: a story with records; the last release forms a cluster of version 3."""
+    """`begin(nodes, version)`: a story with records; release 0.1.0 forms a cluster of version 3."""
 
     def begin(nodes: int, version: int = 4, *, upgrades: bool = True) -> Story:
         with monkeypatch.context() as patch:
@@ -117,7 +117,7 @@ def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version, req
     if version == 3:
         install(story, request.getfixturevalue("release"))
         story.write()
-        assert story.evidence.served < checker.served_records(story.cluster), "the last release still opens it"
+        assert story.evidence.served < checker.served_records(story.cluster), "release 0.1.0 still opens it"
 
 
 def format_the_only_voter_again(story: Story, folder: Path) -> set[str]:

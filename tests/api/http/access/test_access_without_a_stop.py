@@ -1,4 +1,4 @@
-"""A cluster of the last release's metadata version gets access control while clients use every node."""
+"""A cluster of the first release's metadata version gets access control while clients use every node."""
 
 import asyncio
 from collections import Counter
@@ -19,7 +19,7 @@ from tests.waiting import until
 
 @pytest.fixture
 async def api(tmp_path, monkeypatch):
-    """Three nodes at metadata version 1, each leading one partition, with a setting that the last release ignored."""
+    """Three nodes at metadata version 1, each leading one partition, with a setting that the first release ignored."""
     monkeypatch.setattr(Controller, "upgrade_new_cluster", lambda *_: None)
     async with group_cluster(tmp_path, replicas=1, settings=CLOSED) as made:
         await made.cluster.create("t", 3)

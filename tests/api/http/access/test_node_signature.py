@@ -143,7 +143,7 @@ async def test_a_wrong_signature_is_refused_while_access_control_is_off_too(clos
 
 
 async def test_a_cluster_without_a_secret_believes_every_client(two_nodes, sent):
-    """As the last release, whose nodes may take part; and so it is until access control is on."""
+    """As the first release, whose nodes may take part; and so it is until access control is on."""
     await two_nodes.topic("t", partitions=2)
     here = RECORDS.format(two_nodes.cluster.led_by("t", 1))
     for is_signed in (False, True):

@@ -64,7 +64,7 @@ async def test_leaders_know_their_followers(tmp_path, listener):
 @pytest.mark.parametrize("listener", ["open", "SASL"])
 @pytest.mark.parametrize("control", ["by configuration from the start", "at last"])
 async def test_replication_survives_an_upgrade_in_any_order(tmp_path, monkeypatch, listener, control):
-    """From a cluster as the last release makes it: metadata version 1, without a secret."""
+    """From a cluster as the first release makes it: metadata version 1, without a secret."""
     monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 1)
     settings = ["authorizer.class.name=StandardAuthorizer"] if control != "at last" else []
     async with cluster_of(tmp_path, *settings, listener=listener) as cluster:

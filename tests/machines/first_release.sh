@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs the wheel of the last release on three hosts of hosts.sh, by the steps of that release's manual: it has no
+# Installs the wheel of the first release on three hosts of hosts.sh, by the steps of that release's manual: it has no
 # `kraft init`, no users and no `Type=notify`.
 for host in kafka1 kafka2 kafka3; do
     scp last-release/kraft_log-*.whl root@$host:
