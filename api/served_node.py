@@ -17,6 +17,7 @@ from broker.configuration.config_values import Listener
 from broker.health.conditions import Condition, Finding
 from kraft.errors import DamagedError
 from metadata.image import Endpoint
+from runtime.background.backoff import poll_until
 from runtime.background.job_threads import starved_pools
 from runtime.system.threads import LIMIT_ADVICE
 
@@ -105,8 +106,7 @@ class ServedNode:
         In a new cluster, also wait up to `FIRST_USERS_S` for the first users, because clients give up after a refused
         login.
         """
-        while not self.node.can_answer_clients:  # noqa: ASYNC110 - no event announces it
-            await asyncio.sleep(READY_POLL_S)
+        await poll_until(lambda: self.node.can_answer_clients, READY_POLL_S)
         if first_users is not None and not first_users.done():
             await asyncio.wait([first_users], timeout=FIRST_USERS_S)
         self.kafka.serve()

@@ -16,6 +16,7 @@ from kraft.quorum import MetadataQuorum, RaftQuorum
 from kraft.quorum_config import LEADER_FALLBACK_S, PeerTls, QuorumConfig
 from metadata.delta import Delta
 from metadata.image import Image
+from runtime.background.backoff import poll_until
 
 SUCCESSOR_S: Final = 0.6
 """How long a stopping leader of the quorum waits for its successor's election, which may need its vote."""
@@ -71,8 +72,7 @@ async def hand_quorum_over(quorum: MetadataQuorum) -> None:
     with contextlib.suppress(OutcomeUnknown, TimeoutError):
         if await quorum.resign():
             async with asyncio.timeout(SUCCESSOR_S):
-                while quorum.leader_id is None and quorum.connected_ids:  # noqa: ASYNC110 - a few rounds at a stop
-                    await asyncio.sleep(POLL_S)
+                await poll_until(lambda: quorum.leader_id is not None or not quorum.connected_ids, POLL_S)
 
 
 def _initial_directories(config: NodeConfig, formation: Formation | None) -> Mapping[int, UUID] | None:

@@ -16,6 +16,7 @@ from broker.clock import SystemClock
 from broker.event_log import logger
 from broker.machine import Machine
 from broker.node import Node
+from runtime.background.backoff import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -101,8 +102,7 @@ class ParentProcess:
 
     async def _wait(self, *, brokers: list[int]) -> None:
         """Wait until this node is ready and knows that these brokers are in service."""
-        while not self._is_settled(brokers):  # noqa: ASYNC110 - no event announces it
-            await asyncio.sleep(POLL_S)
+        await poll_until(lambda: self._is_settled(brokers), POLL_S)
 
     def _is_settled(self, brokers: list[int]) -> bool:
         node = self._node

@@ -25,6 +25,7 @@ from metadata.delta import Delta
 from metadata.image import METADATA_V4, Image
 from metadata.requests import ChangeVoterRequest
 from metadata.versions import check_version
+from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
 IDLE_S: Final = 1.0
@@ -93,9 +94,7 @@ class ClusterKeeping:
             if self._may_keep(now_ms):
                 with contextlib.suppress(NotLeader, OutcomeUnknown, RefusedError):  # the next round decides again
                     await self._take_steps(keeper, may_change_voters=now_ms - began_ms >= FIRST_ANSWERS_MS)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(BUSY_S if now_ms < self._busy_until_ms else IDLE_S):
-                    await self._soon.wait()
+            await wait_for_event(self._soon, BUSY_S if now_ms < self._busy_until_ms else IDLE_S, clears=False)
 
     def _may_keep(self, now_ms: float) -> bool:
         image, controller = self._image(), self._controller

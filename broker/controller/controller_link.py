@@ -22,6 +22,7 @@ from metadata.answers import AdminAnswer, NotControllerAnswer, OutcomeUnknownAns
 from metadata.image import CommandId
 from metadata.requests import AdminRequest, Envelope, RegistrationRequest
 from metadata.versions import check_controller
+from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
 RETRY_S: Final = 0.05
@@ -128,11 +129,7 @@ class ControllerLink:
 
     async def _pause(self, left_s: float) -> None:
         """Wait a little, or until the leader changes."""
-        try:
-            async with asyncio.timeout(max(0.0, min(RETRY_S, left_s))):
-                await self._leadership_moved.wait()
-        except TimeoutError:
-            return
+        await wait_for_event(self._leadership_moved, max(0.0, min(RETRY_S, left_s)), clears=False)
 
     def _on_role_change(self, _: RoleChange) -> None:
         self._leadership_moved.set()

@@ -26,6 +26,7 @@ from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
 from metadata.image import METADATA_V5, Image, SyncedEnd, SyncedEnds
 from metadata.requests import Heartbeat, LostReplicasRequest
+from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
 REGISTRATION_TIMEOUT_S: Final = 5.0
@@ -255,14 +256,8 @@ class Heartbeats:
 
     async def _wait(self) -> None:
         """Wait until the next heartbeat is due, or for `RETRY_S` if one is wanted soon."""
-        if not self._soon.is_set():
-            try:
-                async with asyncio.timeout(self._interval_s):
-                    await self._soon.wait()
-            except TimeoutError:
-                return
-        self._soon.clear()
-        await asyncio.sleep(RETRY_S)
+        if await wait_for_event(self._soon, self._interval_s):
+            await asyncio.sleep(RETRY_S)
 
     def _on_role_change(self, change: RoleChange) -> None:
         if change.leader_id is not None:

@@ -21,6 +21,7 @@ from metadata.access.credentials import Credentials, UserField, Users
 from metadata.access.scram import credentials_of
 from metadata.access.user_names import check_password, check_user_name
 from metadata.requests import AlterUserRequest
+from runtime.background.backoff import poll_until
 from runtime.system.durable_files import PRIVATE, make_folder, write_file
 from wire.errors import RefusedError
 
@@ -85,9 +86,8 @@ async def create_users(directory: Path, admin: Admin, known: Callable[[], Users 
         return
     if not planned:
         return
-    while (users := known()) is None:  # noqa: ASYNC110 - no event announces it
-        await asyncio.sleep(POLL_S)
-    if is_forming or not users:
+    await poll_until(lambda: known() is not None, POLL_S)
+    if is_forming or not known():
         requests = [AlterUserRequest(name=name, credentials=one, exists=False) for name, one in planned.items()]
         await asyncio.gather(*(create_user(request, admin) for request in requests))
     try:

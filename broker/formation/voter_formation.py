@@ -31,6 +31,7 @@ from kraft.peers.frames import Channel, ReplyKind
 from kraft.peers.requests import Reply
 from kraft.peers.transport import PeerTransport
 from kraft.voter_directories import decode_changes, encode_changes, formation
+from runtime.background.backoff import poll_until
 from runtime.system.durable_files import make_folder
 
 OFFER_TIMEOUT_S: Final = 2.0
@@ -57,9 +58,7 @@ async def is_dialed_by_cluster(config: NodeConfig, cluster_id: str) -> bool:
     await links.start()
     try:
         deadline_s = asyncio.get_running_loop().time() + LISTENING_S
-        while not _has_link_to_running_cluster(links) and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - once, at the first start
-            await asyncio.sleep(POLL_S)
-        return _has_link_to_running_cluster(links)
+        return await poll_until(lambda: _has_link_to_running_cluster(links), POLL_S, deadline_s=deadline_s)
     finally:
         await links.stop()
 

@@ -13,7 +13,6 @@ error code in `refusal` and tries again, because the incompatible members may le
 """
 
 import asyncio
-import contextlib
 import uuid
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -33,6 +32,7 @@ from broker.groups.host import GroupHost
 from broker.groups.stored_members import Claim, StoredMember
 from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of
+from runtime.background.backoff import wait_for_event
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
@@ -282,7 +282,7 @@ class Membership:
                     reason=f"it has not released its partitions within {self._release_timeout_ms} ms",
                 )
                 break
-            await _wait_for(self._released, min(HEARTBEAT_S, left_s))
+            await wait_for_event(self._released, min(HEARTBEAT_S, left_s), clears=False)
             if self._released.is_set():
                 return True
             code = self._send_heartbeat()
@@ -349,13 +349,7 @@ class Membership:
 
     async def _pause(self, seconds: float) -> None:
         """Sleep for `seconds`, or until `subscribe` is called."""
-        await _wait_for(self._must_rejoin, seconds)
-
-
-async def _wait_for(event: asyncio.Event, timeout_s: float) -> None:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s):
-            await event.wait()
+        await wait_for_event(self._must_rejoin, seconds, clears=False)
 
 
 def _subscription(metadata: bytes) -> Subscription:

@@ -14,7 +14,7 @@ A broker that stops while Kafka clients are connected takes these steps (decisio
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
 from broker.controller.heartbeats import Heartbeats
@@ -25,6 +25,7 @@ from broker.reconciler import Reconciler
 from broker.replication.replica import Replica
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.requests import ElectLeadersRequest, PartitionName
+from runtime.background.backoff import poll_until
 from wire.errors import RefusedError
 
 SHUTDOWN_HANDOVER_S: Final = 6.0
@@ -83,11 +84,11 @@ class LeadershipHandover:
             finally:
                 clients.resume()
             grace_deadline_s = asyncio.get_running_loop().time() + GRACE_S
-            await _until(lambda: is_over() or not clients.are_connected(), grace_deadline_s)
+            await poll_until(lambda: is_over() or not clients.are_connected(), POLL_S, deadline_s=grace_deadline_s)
         else:
             await self._quiesce()
         heartbeats.request_shutdown(delays_fence=False)
-        await _until(is_over, began_s + SHUTDOWN_HANDOVER_S)
+        await poll_until(is_over, POLL_S, deadline_s=began_s + SHUTDOWN_HANDOVER_S)
         if not heartbeats.may_shut_down.is_set():
             self._log.warning(
                 "stopping before the controller has moved all leaderships", controller=self._controller_id
@@ -101,14 +102,15 @@ class LeadershipHandover:
         """Have the controller move the leaderships, and wait until all brokers in service know the new leaders."""
         await self._quiesce()
         heartbeats.request_shutdown(delays_fence=True)
-        await _until(lambda: self._controller_id is None or not self._hold_for_stop(), deadline_s)
-        index = self._node.image.applied_index
-        await _until(
-            lambda: (
-                self._controller_id is None or heartbeats.may_shut_down.is_set() or heartbeats.applied_by_all >= index
-            ),
-            deadline_s,
+        await poll_until(
+            lambda: self._controller_id is None or not self._hold_for_stop(), POLL_S, deadline_s=deadline_s
         )
+        index = self._node.image.applied_index
+
+        def is_known_to_all() -> bool:
+            return heartbeats.may_shut_down.is_set() or heartbeats.applied_by_all >= index
+
+        await poll_until(lambda: self._controller_id is None or is_known_to_all(), POLL_S, deadline_s=deadline_s)
 
     def _hold_for_stop(self) -> list[Replica]:
         """Refuse writes to the partitions that others can lead, and return their replicas. This hold is never ended."""
@@ -166,11 +168,5 @@ async def wait_until_replicated(held: Sequence[Replica]) -> None:
     def is_replicated() -> bool:
         return not any(each.is_leader and each.high_watermark < each.log.log_end_offset for each in held)
 
-    await _until(is_replicated, asyncio.get_running_loop().time() + HOLD_S)
-    if not is_replicated():
+    if not await poll_until(is_replicated, POLL_S, deadline_s=asyncio.get_running_loop().time() + HOLD_S):
         logger().warning("handing over leaderships with writes under way")
-
-
-async def _until(condition: Callable[[], bool], deadline_s: float) -> None:
-    while not condition() and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - no event announces it
-        await asyncio.sleep(POLL_S)

@@ -25,7 +25,7 @@ from broker.replication.replica import Replica
 from broker.replication.unserved_clients import UNSERVED_MS
 from broker.steps import Pace, gather
 from logstore.log_config import KEEP_ALL
-from runtime.background.backoff import pause_after_s, wait_for_event
+from runtime.background.backoff import pause_after_s, poll_until, wait_for_event
 from runtime.background.tasks import Tasks
 from wire.errors import RefusedError
 
@@ -249,11 +249,12 @@ class Leaders:
             led.checks_asked += 1
             asked[led] = led.checks_asked, led.failures_count
         self.check_soon()
-        while self._context.now_s < deadline_s and any(  # noqa: ASYNC110 - as for the tails
-            led.is_current and led.checks_done < number and led.failures_count <= failures_count
-            for led, (number, failures_count) in asked.items()
-        ):
-            await asyncio.sleep(TAILS_POLL_S)
+
+        def is_awaited(led: LedPartition) -> bool:
+            number, failures_count = asked[led]
+            return led.is_current and led.checks_done < number and led.failures_count <= failures_count
+
+        await poll_until(lambda: not any(map(is_awaited, asked)), TAILS_POLL_S, deadline_s=deadline_s)
         return [led.replica.key for led, (number, _) in asked.items() if led.checks_done >= number and not led.loss]
 
     # ---- starts

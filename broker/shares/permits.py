@@ -15,6 +15,7 @@ from typing import Final, Protocol
 from broker.errors import OutcomeUnknownError
 from broker.shares.calls import PERMIT_MS, Grant, TakePermits
 from broker.shares.context import ShareContext
+from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
 OFFER_S: Final = 0.05
@@ -146,6 +147,4 @@ class Permits:
                 if offered_count >= self.count:
                     break
                 offered_count += queue.wake_waiters()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(OFFER_S):
-                    await self._used_up.wait()
+            await wait_for_event(self._used_up, OFFER_S, clears=False)

@@ -44,6 +44,7 @@ from kraft_log.core.queues.handlers import (
 )
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.records import Job
+from runtime.background.backoff import Backoff
 from runtime.system import IS_LINUX
 
 if TYPE_CHECKING:
@@ -88,7 +89,7 @@ def keep_process(pool: WorkerPool, call: Call) -> None:
 
 def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
     """Start one process after another. `threads` gets the thread of each process's worker."""
-    pause_s, has_been_ready = 0.0, False
+    backoff, pause_s, has_been_ready = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX), 0.0, False
     while not pool.stop.wait(pause_s):
         process = FunctionProcess(pool, call)
         is_ready = process.wait_until_ready()
@@ -98,12 +99,13 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
             if not process.retired.is_set():
                 return
             if process.has_done_job or time.monotonic() > ready_s + HEALTHY_S:
-                pause_s = 0.0
+                backoff.reset()
         else:
             process.close()
         if pool.stop.is_set():
             return
         if process.crash is None:
+            backoff.reset()
             pause_s = 0.0
             continue
         if not has_been_ready:
@@ -112,7 +114,7 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
             if pool.fail(Failure(f"{call}: {process.crash.problem}", exit_code)):
                 click.echo(process.crash.traceback, err=True, nl=False)
             return
-        pause_s = min(max(2 * pause_s, FIRST_PAUSE_S), PAUSE_S_MAX)
+        pause_s = backoff.take_s()
         notice = f"{call}: {process.crash.problem}; a new process starts in {pause_s:g} s"
         pool.notices.print(notice, level="WARNING", traceback=process.crash.traceback)
 

@@ -1,10 +1,12 @@
 """Pauses between attempts: `Backoff` makes them longer with each failure, and an `Alarm` ends them early.
 
 Each retry loop decides for itself what counts as a failure, whether it may repeat an attempt with an unknown outcome,
-and when to give up.
+and when to give up. A task that only waits uses `wait_for_event`, or `poll_until` if there is no event.
 """
 
 import asyncio
+import math
+from collections.abc import Callable
 from typing import Final
 
 DOUBLINGS_MAX: Final = 10
@@ -71,11 +73,27 @@ def pause_after_s(failures_count: int, first_s: float, longest_s: float) -> floa
     return min(first_s * (1 << min(failures_count, DOUBLINGS_MAX)), longest_s)
 
 
-async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> None:
-    """Wait until the event is set, and clear it. Return without an error after `timeout_s`, unless that is None."""
+async def wait_for_event(event: asyncio.Event, timeout_s: float | None, *, clears: bool = True) -> bool:
+    """Wait until the event is set, clear it if `clears`, and return True.
+
+    Return False after `timeout_s`, unless that is None.
+    """
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()
     except TimeoutError:
-        return
-    event.clear()
+        return False
+    if clears:
+        event.clear()
+    return True
+
+
+async def poll_until(condition: Callable[[], object], interval_s: float, *, deadline_s: float = math.inf) -> bool:
+    """Wait until the condition holds or the loop's clock reaches `deadline_s`, and return whether it holds.
+
+    The condition is checked at once, and then after each `interval_s`, so the wait may end up to one interval after the
+    deadline. No other task runs between the last check and the return.
+    """
+    while not (holds := condition()) and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - there is no event
+        await asyncio.sleep(interval_s)
+    return bool(holds)

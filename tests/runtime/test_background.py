@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from runtime.background.backoff import Alarm, Backoff, pause_after_s, wait_for_event
+from runtime.background.backoff import Alarm, Backoff, pause_after_s, poll_until, wait_for_event
 from runtime.background.tasks import Tasks
 
 
@@ -64,9 +64,30 @@ def test_pauses_double_up_to_the_limit_and_begin_again_after_a_success():
 async def test_an_event_ends_one_wait():
     event = asyncio.Event()
     event.set()
-    await wait_for_event(event, None)
+    assert await wait_for_event(event, None, clears=False)
+    assert event.is_set()
+    assert await wait_for_event(event, None)
     assert not event.is_set()
-    await wait_for_event(event, 0.001)
+    assert not await wait_for_event(event, 0.001)
+
+
+async def test_polling_ends_at_the_first_check_that_holds():
+    results = iter([False, None, "found", "not checked"])
+    assert await poll_until(lambda: next(results), 0.001) is True
+    assert ["not checked"] == list(results)
+
+
+@pytest.mark.parametrize("holds", [True, False])
+async def test_polling_after_the_deadline_checks_once_and_does_not_sleep(holds):
+    async with asyncio.timeout(0):
+        assert holds == await poll_until([holds].pop, 3600, deadline_s=asyncio.get_running_loop().time())
+
+
+async def test_polling_gives_up_at_the_deadline():
+    now_s = asyncio.get_running_loop().time
+    deadline_s = now_s() + 0.005
+    assert not await poll_until(lambda: False, 0.001, deadline_s=deadline_s)
+    assert deadline_s <= now_s()
 
 
 async def test_an_alarm_ends_all_pauses_and_the_next_one_is_short_again():

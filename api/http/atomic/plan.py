@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from api.http.atomic.bodies import AtomicEntry
 from api.http.atomic.calls import PARTITIONS_MAX
-from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusal, topic_not_found
+from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusal
 from api.http.protocol.in_flight import request_bytes
 from api.http.routing.context import Context
-from api.http.routing.paths import WAIT_S, check_partition
+from api.http.routing.paths import check_partition, topic_by_name_soon
 from api.http.writes.leader_appends import build_batches
 from api.http.writes.records_v3 import fields_of
 from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX
@@ -26,7 +26,7 @@ from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
 from metadata.image import Topic
 from metadata.topic_configs import MIRROR_SOURCE
-from metadata.topic_names import check_name, check_not_internal
+from metadata.topic_names import check_not_internal
 from wire.errors import RefusedError
 from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
@@ -56,17 +56,8 @@ class Plan(NamedTuple):
 
 async def find_topics(context: Context, names: Iterable[str]) -> dict[str, Topic]:
     """Return the topics by name. Wait a moment for an unknown topic, which another node may just have created."""
-    now_s = asyncio.get_running_loop().time
-    deadline_s = now_s() + context.settings.unknown_topic_wait_s
-    found = {}
-    for name in dict.fromkeys(names):
-        check_name(name)
-        while (topic := context.node.image.topic(name)) is None:
-            if now_s() >= deadline_s:
-                raise topic_not_found(name)
-            await asyncio.sleep(WAIT_S)
-        found[name] = topic
-    return found
+    deadline_s = asyncio.get_running_loop().time() + context.settings.unknown_topic_wait_s
+    return {name: await topic_by_name_soon(context, name, deadline_s=deadline_s) for name in dict.fromkeys(names)}
 
 
 async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_bytes: int) -> Plan:

@@ -23,6 +23,7 @@ from broker.node import Node
 from broker.producer import Producer
 from broker.transactions.calls import AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.transaction import HTTP_ID_PREFIX, POOL_ID_PREFIX, State, Transaction
+from runtime.background.backoff import poll_until
 from runtime.background.slots import Slots
 from wire.errors import ErrorCode, RefusedError
 
@@ -160,8 +161,7 @@ class TransactionalIds:
 
     async def _recover(self) -> None:
         """Abort the transactions that the node's previous run has left open in the pool's ids."""
-        while not self._node.is_in_service:  # noqa: ASYNC110 - the node has no event for it
-            await asyncio.sleep(START_POLL_INTERVAL_S)
+        await poll_until(lambda: self._node.is_in_service, START_POLL_INTERVAL_S)
         if self._node.transactions.has_topic:
             await asyncio.gather(*map(self._abort_leftover, range(POOL_SIZE)))
 

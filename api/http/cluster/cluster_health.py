@@ -18,6 +18,7 @@ from broker.health.cluster_health import Health
 from broker.health.conditions import Condition, Finding, Severity
 from metadata.remote.remote_state import RemoteState
 from metadata.topic_names import is_internal
+from runtime.background.backoff import poll_until
 
 NAMED_DEFAULT: Final = 100
 NAMED_MAX: Final = 10_000
@@ -122,13 +123,12 @@ async def _settled_health(context: Context) -> tuple[Health, list[str]]:
 
     Such checks take about a second after a start or a failover. So if nothing else is wrong, wait a moment for them.
     """
-    node, now_s = context.node, asyncio.get_running_loop().time
-    health, deadline_s = node.health(), now_s() + CHECKS_WAIT_S
-    if not health.healthy or not node.reporter.pending_reasons():
+    node, pending_reasons = context.node, context.node.reporter.pending_reasons
+    health, deadline_s = node.health(), asyncio.get_running_loop().time() + CHECKS_WAIT_S
+    if not health.healthy or not pending_reasons():
         return health, []
-    while (pending := node.reporter.pending_reasons()) and now_s() < deadline_s and not context.is_draining:  # noqa: ASYNC110 - no event announces it
-        await asyncio.sleep(CHECKS_POLL_S)
-    return node.health(), pending
+    await poll_until(lambda: not pending_reasons() or context.is_draining, CHECKS_POLL_S, deadline_s=deadline_s)
+    return node.health(), pending_reasons()
 
 
 @route("GET", CLUSTER + "/health", "getKraftHealth", needs=DESCRIBE_CLUSTER)

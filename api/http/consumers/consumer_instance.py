@@ -43,6 +43,7 @@ from broker.groups.offsets import ChangeResult, Codes, CommittedOffset, OffsetsT
 from broker.groups.stored_members import Claim, StoredMember
 from broker.now_or_later import result_of
 from broker.steps import Pace, gather
+from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
@@ -340,11 +341,7 @@ class ConsumerInstance:
             left_s = until_s - loop.time()
             if left_s <= 0 or self.is_overtaken:
                 return False
-            changed = self.changed
-            try:
-                async with asyncio.timeout(left_s):
-                    await changed.wait()
-            except TimeoutError:
+            if not await wait_for_event(self.changed, left_s, clears=False):
                 return False
         self.check()
         return True

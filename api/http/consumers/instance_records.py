@@ -56,6 +56,7 @@ from api.http.routing.path_templates import INSTANCE
 from api.http.routing.route import SecondCopy
 from broker.steps import Pace
 from metadata.access.acls import ResourceType
+from runtime.background.backoff import wait_for_event
 from runtime.background.client_tasks import ClientRequest, current_request, working_for
 
 if TYPE_CHECKING:
@@ -220,7 +221,7 @@ async def _next_records(
                 return []
             if is_incomplete or not pulled or any(isinstance(one, ApiError) for one in pulled.values()):
                 pause_s = PAUSE_S if is_incomplete or pulled else until_s - loop.time()
-                await _pause(changed, min(pause_s, until_s - loop.time()))
+                await wait_for_event(changed, max(0.0, min(pause_s, until_s - loop.time())), clears=False)
     finally:
         instance.polling.release()
 
@@ -257,14 +258,6 @@ async def _pull(
 def _is_next(instance: ConsumerInstance, part: Part) -> bool:
     """Return whether the part still starts at the instance's position, which a seek, rebalance or poll can move."""
     return instance.positions.get(part.partition) == part.batches.start_offset
-
-
-async def _pause(changed: asyncio.Event, seconds: float) -> None:
-    try:
-        async with asyncio.timeout(max(0.0, seconds)):
-            await changed.wait()
-    except TimeoutError:
-        return
 
 
 def _decoder(context: Context, shape: AnswerFormat) -> RecordDecoder | None:

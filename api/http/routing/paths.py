@@ -25,6 +25,7 @@ from api.http.protocol.errors import (
 from api.http.protocol.node_headers import FORWARDED, TOPIC_ID
 from api.http.protocol.query import parse_integer
 from metadata.topic_names import check_name
+from runtime.background.backoff import poll_until
 from wire.identifiers import uuid_from_text, uuid_to_text
 from wire.text import AS_JAVA
 
@@ -88,21 +89,18 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
     return topic
 
 
-async def topic_by_name_soon(context: Context, name: str) -> Topic:
+async def topic_by_name_soon(context: Context, name: str, *, deadline_s: float | None = None) -> Topic:
     """Return the topic with this name. Raises ApiError (404) if it does not appear within a short wait.
 
-    The wait is for a topic that another node has just created.
+    The wait is for a topic that another node has just created. `deadline_s` lets several topics share one wait.
     """
-    topic = context.node.image.topic(name)
-    give_up = 0.0
-    while topic is None:
-        check_name(name)
-        now = asyncio.get_running_loop().time()
-        give_up = give_up or now + context.settings.unknown_topic_wait_s
-        if now >= give_up:
-            raise topic_not_found(name)
-        await asyncio.sleep(WAIT_S)
-        topic = context.node.image.topic(name)
+    if (topic := context.node.image.topic(name)) is not None:
+        return topic
+    check_name(name)
+    deadline_s = deadline_s or asyncio.get_running_loop().time() + context.settings.unknown_topic_wait_s
+    await poll_until(lambda: context.node.image.topic(name), WAIT_S, deadline_s=deadline_s)
+    if (topic := context.node.image.topic(name)) is None:
+        raise topic_not_found(name)
     return topic
 
 
