@@ -2,7 +2,7 @@
 # Installs the wheel of the first release on three hosts of hosts.sh, by the steps of that release's manual: it has no
 # `kraft init`, no users and no `Type=notify`.
 for host in kafka1 kafka2 kafka3; do
-    scp last-release/kraft_log-*.whl root@$host:
+    scp first-release/kraft_log-*.whl root@$host:
     ssh root@$host 'python3 -m venv /opt/kraft && /opt/kraft/bin/pip install ./kraft_log-*.whl'
 done
 ssh root@kafka1 '/opt/kraft/bin/kraft up -n 3 --data-dir formed && /opt/kraft/bin/kraft down --data-dir formed'

@@ -170,14 +170,14 @@ def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(fol
 @pytest.mark.timeout(600)
 def test_an_upgrade_from_the_first_release_fails_no_request(follow, tmp_path):
     unpack(RELEASE_OF_VERSION_1, tmp_path / "sources")
-    old, new = build_wheel(tmp_path / "sources", tmp_path / "last-release"), build_wheel(PROJECT, tmp_path / "new")
+    old, new = build_wheel(tmp_path / "sources", tmp_path / "first-release"), build_wheel(PROJECT, tmp_path / "new")
     printed = follow(
         f"cp -r {old.parent} . && cp {new} .",
         f". {HERE / 'first_release.sh'}",
         "export KRAFT_BOOTSTRAP_SERVER=kafka1:8082,kafka2:8082,kafka3:8082",
         "until kraft status; do sleep 0.2; done",
         under_load(
-            "pip install --force-reinstall last-release/*.whl && hash -r  # the operator has it too",
+            "pip install --force-reinstall first-release/*.whl && hash -r  # the operator has it too",
             commands("Rolling upgrade"),
             "kraft doctor || [ $? = 5 ]",
             "kraft cluster upgrade --yes",
