@@ -3,8 +3,14 @@
 The marks `ci` and `regression` put a test into the suite of that name, and imply the mark `long`. Any other long test
 belongs to the suite that its mark `suite` names, or else to the suite of its folder. The remaining tests are the fast
 ones. So a new test needs no entry anywhere.
+
+The named suites take hours, so they seldom run. `--suite long` therefore adds a sample of each, which the run's seed
+draws. `--suite sample` runs only that sample.
 """
 
+import math
+import os
+import random
 from collections import Counter, defaultdict
 from collections.abc import Generator
 from typing import Any, Final
@@ -12,7 +18,7 @@ from typing import Any, Final
 import pytest
 
 REGRESSION_SUITES: Final = ("fast", "ci", "regression")
-"""Together they are `--suite long`."""
+"""Together with the sample they are `--suite long`."""
 NAMED_SUITES: Final = ("clients", "faults", "features", "mutants", "platforms", "seeds", "simulations", "upgrades")
 FOLDERS_BY_SUITE: Final = {
     "clients": ("clients",),
@@ -27,8 +33,12 @@ DEFAULT_SUITE: Final = "features"
 SELECTIONS: Final = {
     **{suite: (suite,) for suite in REGRESSION_SUITES + NAMED_SUITES},
     "long": REGRESSION_SUITES,
+    "sample": (),
     "all": REGRESSION_SUITES + NAMED_SUITES,
 }
+SELECTIONS_WITH_SAMPLE: Final = ("long", "sample")
+SAMPLE_ONE_IN: Final = 30
+"""This share of the named suites takes about five minutes on two cores."""
 SIZES = pytest.StashKey[Counter[str]]()
 
 
@@ -63,13 +73,29 @@ def suite_of(item: pytest.Item) -> str:
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, object, object]:
     mark_unsampled_cases(items)
-    result = yield  # here the folders add their marks, and -m and -k choose
-    suites = {item: suite_of(item) for item in items}
-    wanted = SELECTIONS[config.getoption("suite")]
-    config.hook.pytest_deselected(items=[item for item in items if suites[item] not in wanted])
-    items[:] = [item for item in items if suites[item] in wanted]
+    collected = list(items)
+    result = yield  # here the folders add their marks, -m and -k choose, and a resumed run drops what has passed
+    suites = {item: suite_of(item) for item in collected}
+    selection = config.getoption("suite")
+    wanted = {item for item in collected if suites[item] in SELECTIONS[selection]}
+    if selection in SELECTIONS_WITH_SAMPLE:
+        wanted |= draw_sample(suites, seed=int(os.environ.get("KRAFT_TEST_SEED") or 0))
+    config.hook.pytest_deselected(items=[item for item in items if item not in wanted])
+    items[:] = [item for item in items if item in wanted]
     config.stash[SIZES] = Counter(suites[item] for item in items)
     return result
+
+
+def draw_sample(suites: dict[pytest.Item, str], *, seed: int) -> set[pytest.Item]:
+    """Return the same share of each named suite, rounded up.
+
+    The sample has a fixed size and no time limit, so that a seed means the same tests on every machine.
+    """
+    chance, sample = random.Random(seed), set()
+    for named in NAMED_SUITES:
+        tests = sorted((item for item, suite in suites.items() if suite == named), key=lambda item: item.nodeid)
+        sample.update(chance.sample(tests, math.ceil(len(tests) / SAMPLE_ONE_IN)))
+    return sample
 
 
 def mark_unsampled_cases(items: list[Any]) -> None:

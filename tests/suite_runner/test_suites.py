@@ -38,7 +38,7 @@ def test_each_test_of_the_project_is_in_one_suite_and_no_suite_is_empty():
     assert len(re.findall(r"(?m)^tests/\S+\.py::", output)) == sizes.total()
 
 
-def test_each_suite_runs_every_night_and_is_described():
+def test_each_suite_is_in_the_nightly_workflow_and_in_the_manual():
     workflow = yaml.safe_load((PROJECT / ".github/workflows/nightly.yml").read_text(encoding="utf-8"))
     assert ["long", *NAMED_SUITES] == workflow["jobs"]["suite"]["strategy"]["matrix"]["suite"]
     page = (PROJECT / "docs/internals/reliability.md").read_text(encoding="utf-8")
@@ -55,10 +55,34 @@ def test_marks_and_folders_choose_the_suite_and_a_wrong_mark_is_refused(tmp_path
     project.write("tests/a_new_folder/test_another.py", MARKED)
     frequent = Counter(fast=2, ci=2, regression=2)
     assert frequent + Counter(mutants=2, faults=1, features=1) == sizes_in(project.run("--collect-only")[1])
-    assert frequent == sizes_in(project.run("--collect-only", "--suite=long")[1])
+    sample = Counter(mutants=1, faults=1, features=1)
+    assert frequent + sample == sizes_in(project.run("--collect-only", "--suite=long")[1])
     assert Counter(fast=2) == sizes_in(project.run("--collect-only", "-m", "not long")[1]), "ci implies long"
     project.write("tests/faults/test_one.py", MARKED.replace("mutants", "mistyped"))
     assert "names the suite mistyped" in project.run()[1]
+
+
+@pytest.mark.ci
+def test_the_sample_follows_the_seed_and_a_resumed_run_draws_no_further_tests(tmp_path, monkeypatch):
+    project = SmallProject(tmp_path, "tests.suites", "tests.results")
+    tests = """
+        import pytest
+        @pytest.mark.long
+        @pytest.mark.parametrize("case", range(300))
+        def test_long(case): pass
+    """
+    project.write("tests/faults/test_many.py", tests)
+
+    def passed(seed: int, *options: str) -> set[str]:
+        monkeypatch.setenv("KRAFT_TEST_SEED", str(seed))
+        return set(re.findall(r"(?m)^PASSED (\S+)", project.run("-rp", *options)[1]))
+
+    sample = passed(1, "--suite=sample")
+    assert 5 <= len(sample) <= 15
+    assert sample != passed(2, "--suite=sample")
+    first = min(sample)
+    assert sample - {first} == passed(1, "--suite=long", "--results=results", f"--deselect={first}")
+    assert {first} == passed(1, "--suite=long", "--results=results")
 
 
 @pytest.mark.ci
