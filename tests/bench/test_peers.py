@@ -71,7 +71,7 @@ def test_a_ratio_is_that_of_the_medians_shown_and_above_1_where_kraft_is_better(
     assert heading.count("|") == rule.count("|") == cells.count("|")
 
 
-@pytest.mark.parametrize(("warm_up_s", "runs", "beside"), [(600, 5, "Kafka"), (0, 2, "Kafka (JIT 50%)")])
+@pytest.mark.parametrize(("warm_up_s", "runs", "beside"), [(600, 5 + 10 + 1, "Kafka"), (0, 2, "Kafka (JIT 50%)")])
 def test_a_jvm_gets_the_load_until_it_stops_compiling_or_is_marked(monkeypatch, warm_up_s, runs, beside):
     monkeypatch.setattr(comparison, "SETTLE_S", 0)
     loads = []
@@ -81,7 +81,7 @@ def test_a_jvm_gets_the_load_until_it_stops_compiling_or_is_marked(monkeypatch, 
             return len(loads)
 
         def exact_cpu_seconds(self, **_):
-            return min(len(loads), 3) / 2
+            return sum([0.5, 0.5, 0, 0, 0.5][: len(loads)])  # a pause of the compiler is not its end
 
     ours = Side(server=Server(name="Kraft", version="", pids=[], port=0), run=Measured)
     theirs = Side(server=Jvm(name="Kafka", version="", pids=[], port=0), run=lambda _: loads.append(1) or Measured(1))

@@ -20,6 +20,8 @@ JIT_THREADS: Final = "CompilerThre"
 """In the names of the JVM's compilers, as Linux shortens them."""
 JIT_SHARE_MAX: Final = 0.1
 """A JVM is warm when its compilers take less of its CPU time."""
+WARM_LOADS: Final = 10
+"""A JVM compiles in bursts. Once it has compiled during a warm-up, it must be warm for so many loads in a row."""
 MIB: Final = 1 << 20
 
 
@@ -83,8 +85,9 @@ def compare(row: Row, *, rounds: int, seconds: float, warm_up_s: float = WARM_UP
 
 def _warm_up(side: Side, seconds: float, limit_s: float) -> None:
     deadline_s = time.monotonic() + limit_s
-    while not _is_warm([_take(side, seconds, settle_s=0)]) and time.monotonic() < deadline_s:
-        pass
+    taken = [_take(side, seconds, settle_s=0)]
+    while time.monotonic() < deadline_s and not all(_is_warm([one]) for one in taken[-WARM_LOADS:]):
+        taken.append(_take(side, seconds, settle_s=0))
 
 
 def _is_warm(taken: Sequence[_Taken]) -> bool:
