@@ -41,13 +41,16 @@ SEARCHES = {
         "message group",
         "recurring job",
         "jitter",
+        "rate limit",
+        "priority",
+        "large payload",
+        "bulk enqueue",
         "sidekiq unique job",  # the manual lacks the first word
         "exponential backoff Helm",  # no section has all words
     ],
     "guides/schedules": ["delayed message", "cron", "periodic task"],
     "guides/schemas": ["Avro", "schema evolution"],
     "guides/streams": ["server-sent events"],
-    "guides/task-routing": ["rate limit", "priority", "large payload", "bulk enqueue"],
     "guides/testing": ["pytest"],
     "guides/transactions": ["exactly once"],
     "operate/access-control": ["permissions", "ACL", "RBAC"],
