@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, Gap, GapCause, TopicCopy
 from archive.group_offsets import GroupOffset
-from metadata.image import LATEST_METADATA_VERSION, METADATA_V5, METADATA_V6
+from metadata import features
+from metadata.image import LATEST_METADATA_VERSION
 from metadata.remote.topic_rules import TAKE_OVER_MARK
 
 _PASSING_CAUSES: Final = frozenset({GapCause.UNANSWERED, GapCause.TRANSACTION})
@@ -25,7 +26,7 @@ stand still for that.
 """
 _NAME_CHARACTERS_MAX: Final = 100
 UPGRADE_ADVICE: Final = "upgrade Kraft where the backups are made"
-_STATE_BY_VERSION: Final = {METADATA_V6: "the cluster's schedules and formation"}
+_STATE_BY_VERSION: Final = {features.CLUSTER_HISTORY: "the cluster's schedules and formation"}
 """What a metadata version has added to checkpoints, for each version that has added anything."""
 
 
@@ -82,7 +83,7 @@ def state_unknown_to_writer(checkpoint: Checkpoint, state: Checkpoint) -> list[s
 
 def _version_by_fields(checkpoint: Checkpoint) -> int:
     """Return the latest version that a writer before release 0.5.0 knew. Only release 0.4.0 has written a history."""
-    return METADATA_V5 if checkpoint.history is None else METADATA_V6
+    return features.CLUSTER_HISTORY - 1 if checkpoint.history is None else features.CLUSTER_HISTORY
 
 
 # ---- the groups

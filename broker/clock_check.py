@@ -19,10 +19,11 @@ from msgspec import UNSET, UnsetType
 
 from broker.clock import Clock
 from broker.event_log import logger
+from metadata import features
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import WrongClock
 from metadata.deciding.clock_comparison import APART_MS_MAX, CLOCKS_MIN
-from metadata.image import METADATA_V5, Image
+from metadata.image import Image
 
 NOTHING_IS_OLD_MS: Final = 0
 """The time that deletion rules get while the clock can't be trusted: the start of the Unix epoch.
@@ -147,5 +148,5 @@ class ClockCheck:
 
     def _is_compared(self) -> bool:
         image = self._image()
-        has_version = image.cluster_metadata_version >= METADATA_V5
+        has_version = image.cluster_metadata_version >= features.CLOCK_CHECKS
         return has_version and len(image.brokers) >= CLOCKS_MIN and not self.is_shared

@@ -27,7 +27,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.replication.replica_context import Leadership
 from kraft.errors import OutcomeUnknown
-from metadata.image import METADATA_V5
+from metadata import features
 from metadata.requests import BARRIER
 from wire.errors import ErrorCode, RefusedError
 
@@ -66,7 +66,7 @@ class LeaderConfirmations:
         Return None before metadata version 5. No confirmation is needed then, because no broker is fenced before its
         session has ended.
         """
-        if self._node.image.cluster_metadata_version < METADATA_V5:
+        if self._node.image.cluster_metadata_version < features.FAST_FAILOVER:
             return None
         confirmation: asyncio.Future[bool] = self._node.loop.create_future()
         self._waiting.append((leadership, confirmation))

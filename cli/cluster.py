@@ -12,6 +12,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import print_document
+from metadata import features
 
 COMMANDS: Final = {
     "version": ("cli.cluster:version", "Show the metadata version, and nodes with an older release."),
@@ -102,10 +103,10 @@ def _keeping_advice(client: HttpClient) -> list[str]:
 def _changed_defaults(client: HttpClient, found: "Versions") -> list[str]:
     """Return a sentence for each default that changes on some node when the most cautious file begins to win."""
     from cli.client.file_defaults import upgrade_changes  # noqa: PLC0415 - slow to import
-    from metadata.image import METADATA_V13  # noqa: PLC0415 - as above
 
     try:
-        return list(upgrade_changes(client)) if found["version"] < METADATA_V13 <= found["latest_version"] else []
+        begins_now = found["version"] < features.CAUTIOUS_DEFAULTS <= found["latest_version"]
+        return list(upgrade_changes(client)) if begins_now else []
     except Failure as failure:
         return [f"The defaults in the nodes' files could not be compared: {failure.problem}."]
 
@@ -127,9 +128,8 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
     After the upgrade, such a node refuses all tokens that name an audience.
     """
     from broker.access.token_settings import AUDIENCE_KEY, KEYS_URL_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
-    from metadata.image import METADATA_V4  # noqa: PLC0415 - slow to import
 
-    for broker in list_brokers(client) if version < METADATA_V4 else ():
+    for broker in list_brokers(client) if version < features.STRICT_SECURITY else ():
         node = f"node {broker['broker_id']}"
         try:
             rows = client.api.list_broker_configs(broker["broker_id"])["data"]

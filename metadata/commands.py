@@ -12,19 +12,14 @@ from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from metadata import bounds
+from metadata import bounds, features
 from metadata.access.access_state import AccessControl, SecretField
 from metadata.access.acls import Acl
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.credentials import CredentialChanges, UserField
 from metadata.answers import PartitionRefusal
 from metadata.image import (
-    ACCESS_METADATA_VERSION,
     FIRST_METADATA_VERSION,
-    METADATA_V4,
-    METADATA_V5,
-    METADATA_V13,
-    TRANSACTIONS_METADATA_VERSION,
     BrokerIds,
     BrokerMark,
     CommandId,
@@ -229,7 +224,7 @@ class MarkBroker(_Command, frozen=True, kw_only=True):
     Nothing changes if `expected` is given and is not the mark.
     """
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V4
+    METADATA_VERSION: ClassVar[int] = features.AUTOMATIC_REPAIR
     broker_id: bounds.BrokerIdField
     mark: BrokerMark | None
     expected: BrokerMark | None = None
@@ -241,7 +236,7 @@ class EndGrowth(_Command, frozen=True, kw_only=True):
     `minimum`, if given, becomes the topic's `min.insync.replicas`, unless the topic has a value of its own.
     """
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V4
+    METADATA_VERSION: ClassVar[int] = features.AUTOMATIC_REPAIR
     topic_id: UUID
     minimum: Annotated[int, Meta(ge=1, le=MAX_INT32)] | None
 
@@ -252,7 +247,7 @@ class ForgetLosses(_Command, frozen=True, kw_only=True):
     A loss stays if a later event of the same cause has renewed it.
     """
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V5
+    METADATA_VERSION: ClassVar[int] = features.LOG_LOSSES
     last_index: bounds.LogIndexField
 
 
@@ -300,14 +295,14 @@ class StoreFileDefaults(_Command, frozen=True, kw_only=True):
     If the default of `min.insync.replicas` changes, that acts as in `AlterBrokerConfigs` (S3).
     """
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V13
+    METADATA_VERSION: ClassVar[int] = features.CAUTIOUS_DEFAULTS
     files: Annotated[tuple[StatedDefaults, ...], Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND)]
 
 
 class AlterGroupConfigs(_Command, frozen=True, kw_only=True):
     """Set and delete settings of a group. Precondition: no more than `GROUPS_MAX` groups have settings afterwards."""
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V4
+    METADATA_VERSION: ClassVar[int] = features.GROUP_TYPES
     group_id: bounds.GroupIdField
     set_configs: Configs
     deleted_configs: Annotated[tuple[bounds.ConfigNameField, ...], Meta(max_length=bounds.MAX_CONFIGS)]
@@ -338,7 +333,7 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
 class ChangeRemote(_Command, frozen=True, kw_only=True):
     """Change the image's state of tiered storage (`RemoteState`)."""
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V4
+    METADATA_VERSION: ClassVar[int] = features.TIERED_STORAGE
     change: RemoteChange
 
 
@@ -351,7 +346,7 @@ class AlterUser(_Command, frozen=True, kw_only=True):
     deletes by name exists.
     """
 
-    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = features.ACCESS_CONTROL
     name: UserField
     credentials: CredentialChanges
     exists: bool | None = None
@@ -361,7 +356,7 @@ class AlterUser(_Command, frozen=True, kw_only=True):
 class AlterAcls(_Command, frozen=True, kw_only=True):
     """Add and remove ACLs. It is no error to add an ACL that exists, or to remove an ACL that does not."""
 
-    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = features.ACCESS_CONTROL
     added: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
     removed: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
 
@@ -369,28 +364,28 @@ class AlterAcls(_Command, frozen=True, kw_only=True):
 class AlterClientQuotas(_Command, frozen=True, kw_only=True):
     """Set or remove single limits of some quota entities. An entity that is left without any limit is removed."""
 
-    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = features.ACCESS_CONTROL
     quotas: Annotated[tuple[tuple[QuotaEntity, QuotaChanges], ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)]
 
 
 class SetAccessControl(_Command, frozen=True, kw_only=True):
     """Set whether nodes enforce the ACLs, only log what they would refuse, or ignore the ACLs."""
 
-    METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = features.ACCESS_CONTROL
     control: AccessControl
 
 
 class SetTransactionVersion(_Command, frozen=True, kw_only=True):
     """Raise or lower the feature `transaction.version`."""
 
-    METADATA_VERSION: ClassVar[int] = TRANSACTIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = features.TRANSACTIONS
     version: bounds.VersionField
 
 
 class BeginTimeline(_Command, frozen=True, kw_only=True):
     """Begin a new timeline (see `image.Timeline`). It is the first command of each new controller."""
 
-    METADATA_VERSION: ClassVar[int] = METADATA_V4
+    METADATA_VERSION: ClassVar[int] = features.TIMELINES
     timeline_id: UUID
 
 

@@ -14,9 +14,9 @@ from uuid import UUID
 
 from msgspec import Meta, Struct
 
-from metadata import bounds
+from metadata import bounds, features
 from metadata.directory_trust import DirectoryTrust
-from metadata.image import METADATA_V4, TIMELINES_MAX, Broker, Image
+from metadata.image import TIMELINES_MAX, Broker, Image
 
 RECOVERING_INCARNATION: Final = UUID(int=1 << 127)
 """The incarnation id of every broker during `kraft quorum recover`. If that is interrupted, the cluster stays held."""
@@ -119,7 +119,7 @@ def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProo
         return DirectoryTrust.AHEAD  # another history has given this epoch to another start
     # The last registration had this directory and ran a release that writes proofs. The proof lacks that registration,
     # so the directory is an older copy.
-    if directory_id in broker.directory_ids and broker.metadata_version_max >= METADATA_V4:
+    if directory_id in broker.directory_ids and broker.metadata_version_max >= features.TIMELINES:
         return DirectoryTrust.STALE
     # A timeline that the image has forgotten looks like one of another quorum.
     is_known = any(timeline.timeline_id == proof.position.timeline_id for timeline in image.timelines)

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 from urllib.parse import parse_qsl, urlencode
 
-from metadata.image import METADATA_V8, METADATA_V9, METADATA_V10
+from metadata import features
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, validate_value
 from wire.errors import ErrorCode, RefusedError
@@ -118,16 +118,16 @@ _CONFIGS: Final = (
           "read_committed read_uncommitted"),
     replace(_text(SHARE_ORDER, ConfigType.STRING, "none",
                   "With `key`, the jobs of each key run one at a time, in order.",
-                  "none key"), metadata_version=METADATA_V9),
+                  "none key"), metadata_version=features.JOB_ORDER),
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
             "Maximum records of a partition that are locked, delayed or becoming dead letters at once. Up to 100,000 "
             "records that wait for their key do not count. With 1, jobs run in the partition's order."),
     replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
                   "Pause the queue: it delivers no jobs, but running jobs finish."),
-            metadata_version=METADATA_V8),
+            metadata_version=features.QUEUE_THROTTLING),
     replace(_text(SHARE_RATE_LIMIT, ConfigType.STRING, "",
                   "The rate limit for deliveries over all workers and partitions, such as `20/s`, `100/min` or "
-                  "`500/h`."), metadata_version=METADATA_V8),
+                  "`500/h`."), metadata_version=features.QUEUE_THROTTLING),
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
             "The visibility timeout: how long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
@@ -138,7 +138,7 @@ _CONFIGS: Final = (
             "Remove a member that sends no heartbeat for this long."),
     replace(_text(SHARE_URGENT_TOPICS, ConfigType.STRING, "",
                   "The topics whose jobs HTTP workers get first, separated by commas."),
-            metadata_version=METADATA_V9),
+            metadata_version=features.JOB_ORDER),
 )
 # fmt: on
 
@@ -146,7 +146,7 @@ GROUP_CONFIGS: Final[Mapping[str, TopicConfig]] = {config.name: config for confi
 """All settings of groups that users choose, by name, in alphabetical order."""
 LAST_DECLARATION: Final = replace(
     _text(SHARE_DECLARED, ConfigType.STRING, "", "Internal: the settings that the queue's code has last declared."),
-    metadata_version=METADATA_V10,
+    metadata_version=features.QUEUE_DECLARATIONS,
 )
 """The setting in which a queue remembers its last declaration, as a URL's query string.
 

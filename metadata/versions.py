@@ -8,22 +8,11 @@ from typing import Final, TypeVar
 
 from msgspec import structs
 
+from metadata import features
 from metadata.answers import AdminAnswer, Done, Refused
 from metadata.commands import Command, SetMetadataVersion, SetTransactionVersion
-from metadata.image import (
-    ACCESS_METADATA_VERSION,
-    FIRST_METADATA_VERSION,
-    LATEST_METADATA_VERSION,
-    LATEST_TRANSACTION_VERSION,
-    METADATA_V4,
-    TRANSACTIONS_METADATA_VERSION,
-    Image,
-)
-from metadata.requests import (
-    AdminRequest,
-    SetMetadataVersionRequest,
-    SetTransactionVersionRequest,
-)
+from metadata.image import FIRST_METADATA_VERSION, LATEST_METADATA_VERSION, LATEST_TRANSACTION_VERSION, Image
+from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
 from wire.errors import ErrorCode, RefusedError
 
 FIRST_ERROR_CODES: Final = frozenset(
@@ -58,13 +47,12 @@ def check_command(image: Image, command: Command) -> None:
 def check_transactions(image: Image) -> None:
     """Refuse a transaction (UNSUPPORTED_VERSION) while some node of the cluster might misread its markers."""
     if not image.has_transactions:
-        raise _needs(image, TRANSACTIONS_METADATA_VERSION, "a transaction")
+        raise _needs(image, features.TRANSACTIONS, "a transaction")
 
 
 def check_groups(image: Image, subject: str) -> None:
     """Refuse a new kind of group (UNSUPPORTED_VERSION) while some node of the cluster might skip its records."""
-    if image.cluster_metadata_version < METADATA_V4:
-        raise _needs(image, METADATA_V4, subject)
+    check_version(image, features.GROUP_TYPES, subject)
 
 
 def check_setting(image: Image, name: str, needed: int) -> None:
@@ -94,7 +82,7 @@ def readable_answer(answer: _Answer, version: int) -> _Answer:
 
     For version 1, a refusal with a code outside `FIRST_ERROR_CODES` gets INVALID_REQUEST, and keeps its message.
     """
-    if version >= ACCESS_METADATA_VERSION or not isinstance(answer, Refused) or answer.code in FIRST_ERROR_CODES:
+    if version >= features.UNKNOWN_ERROR_CODES or not isinstance(answer, Refused) or answer.code in FIRST_ERROR_CODES:
         return answer
     return structs.replace(answer, code=ErrorCode.INVALID_REQUEST)
 
@@ -128,7 +116,7 @@ def raise_version(image: Image, version: int, *, secret: bytes) -> SetMetadataVe
     The secret is left out for version 1, because a node of that version could not read it.
     """
     expected = image.cluster_metadata_version
-    if version < ACCESS_METADATA_VERSION:
+    if version < features.ACCESS_CONTROL:
         return SetMetadataVersion(expected_version=expected, version=version)
     return SetMetadataVersion(expected_version=expected, version=version, secret=secret)
 

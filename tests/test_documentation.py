@@ -21,7 +21,7 @@ from broker.configuration.config_keys import KEYS
 from kraft_log.core.protocol.routes import Routes
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
-from scripts import condition_table
+from scripts import condition_table, feature_table
 from scripts.manual import references, site
 from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
@@ -330,6 +330,10 @@ def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_need
 def test_the_table_of_conditions_says_what_is_declared():
     """The test of links then checks that each recipe exists."""
     assert condition_table.filled() == condition_table.PAGE.read_text(), "run scripts/check --fix"
+
+
+def test_the_table_of_features_says_what_is_declared():
+    assert feature_table.filled() == feature_table.PAGE.read_text(), "run scripts/check --fix"
 
 
 def test_every_alert_leads_to_a_recipe():

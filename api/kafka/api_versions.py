@@ -14,12 +14,8 @@ from typing import Final, Protocol
 from api.kafka.context import ListenerContext
 from api.kafka.declaration import kafka_api
 from api.kafka.rights.needs import nothing
-from metadata.image import (
-    FIRST_METADATA_VERSION,
-    LATEST_METADATA_VERSION,
-    LATEST_TRANSACTION_VERSION,
-    METADATA_V4,
-)
+from metadata import features
+from metadata.image import FIRST_METADATA_VERSION, LATEST_METADATA_VERSION, LATEST_TRANSACTION_VERSION
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import (
@@ -77,7 +73,7 @@ def list_versions(caller: Client, header: RequestHeader, request: ApiVersionsReq
         return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     image = node.image
     levels = {METADATA_FEATURE: image.cluster_metadata_version, TRANSACTION_FEATURE: image.transaction_version}
-    if image.cluster_metadata_version >= METADATA_V4:
+    if image.cluster_metadata_version >= features.KAFKA_FEATURE_LEVELS:
         levels |= FIXED_FEATURES
     return ApiVersionsResponse(
         api_keys=_keys(caller),

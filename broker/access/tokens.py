@@ -18,8 +18,8 @@ from broker.access.token_keys import ALGORITHMS, KeysNotReadError, SigningKey, T
 from broker.access.token_settings import ANY_AUDIENCE, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
 from broker.clock import Clock
 from broker.event_log import logger
+from metadata import features
 from metadata.access.user_names import has_control_character
-from metadata.image import METADATA_V4
 from runtime.background.tasks import Tasks
 
 TOKEN_CHARACTERS_MAX: Final = 64 * 1024
@@ -123,7 +123,7 @@ class Tokens:
         version = self._metadata_version()
         if version is None:
             raise UndecidedTokenError("this node is starting: try again soon")
-        if version >= METADATA_V4:
+        if version >= features.STRICT_SECURITY:
             raise TokenError(f"the token names an audience (aud), and the cluster expects none: set {AUDIENCE_KEY}")
         if audience not in self._logged_audiences and len(self._logged_audiences) < LOGGED_AUDIENCES_MAX:
             self._logged_audiences.add(audience)

@@ -22,7 +22,8 @@ from broker.calls.messages import CANCEL, Answer, BrokerCall, Relay, Reply, Requ
 from broker.calls.record_connection import RecordConnection
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
-from metadata.image import METADATA_V4, METADATA_V6, Broker
+from metadata import features
+from metadata.image import Broker
 from runtime.background.tasks import Tasks
 from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
@@ -105,7 +106,7 @@ class RecordLinks:
     def _detour_to(self, broker: Broker) -> Broker | None:
         """Choose a third broker through which `broker` may be reached, or return None."""
         image = self._node.image
-        if image.cluster_metadata_version < METADATA_V6 or not broker.in_service:
+        if image.cluster_metadata_version < features.PROBES_AND_DETOURS or not broker.in_service:
             return None
         if self._link_to(broker).failing_s < DETOUR_AFTER_S:
             return None
@@ -129,7 +130,7 @@ class RecordLinks:
 
         A broker that has started again needs a new link, because the old connection may never be reset.
         """
-        if broker.metadata_version_max < METADATA_V4:
+        if broker.metadata_version_max < features.RECORD_FORWARDING:
             raise NoLinkError(broker.broker_id, "its release takes no records from other brokers")
         if (earlier := self._links.get(broker.broker_id)) is not None:
             earlier.close("it has started again")

@@ -15,6 +15,7 @@ from broker.event_log import logger
 from kraft.errors import NotLeader, OutcomeUnknown
 from kraft.peers.origins import dated_origin
 from kraft.quorum import MetadataQuorum, QuorumStatus
+from metadata import features
 from metadata.answers import AdminAnswer, Done, Refused
 from metadata.broker_settings import CLUSTER_WIDE, WANTED_VOTERS
 from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs, ChangePartitions, Command, EndGrowth, MarkBroker
@@ -22,7 +23,7 @@ from metadata.deciding.controller import Controller
 from metadata.deciding.keeper import QuorumView, RedundancyKeeper
 from metadata.deciding.voter_choice import VoterStep
 from metadata.delta import Delta
-from metadata.image import METADATA_V4, Image
+from metadata.image import Image
 from metadata.requests import ChangeVoterRequest
 from metadata.versions import check_version
 from runtime.background.backoff import wait_for_event
@@ -99,7 +100,7 @@ class ClusterKeeping:
     def _may_keep(self, now_ms: float) -> bool:
         image, controller = self._image(), self._controller
         must_wait = controller.hold.broker_ids(int(now_ms)) or controller.awaited_brokers(image, int(now_ms))
-        return image.cluster_metadata_version >= METADATA_V4 and not must_wait
+        return image.cluster_metadata_version >= features.AUTOMATIC_REPAIR and not must_wait
 
     async def _take_steps(self, keeper: RedundancyKeeper, *, may_change_voters: bool) -> None:
         """Run one round: ask the keeper, propose its commands, and change one voter if that is due."""
@@ -174,7 +175,7 @@ class ClusterKeeping:
         UNSUPPORTED_VERSION).
         """
         image, node_id = self._image(), request.node_id
-        check_version(image, METADATA_V4, "a change of the voters")
+        check_version(image, features.AUTOMATIC_REPAIR, "a change of the voters")
         self._controller.hold.check(int(self._clock.monotonic_ms()))
         if node_id not in image.brokers and node_id not in self._quorum.status().voter_ids:
             reason = f"there is no node {node_id}; registered are {sorted(image.brokers)}"

@@ -13,8 +13,9 @@ import math
 from typing import Final, NamedTuple
 
 from broker.node_context import NodeContext
+from metadata import features
 from metadata.delta import Delta
-from metadata.image import METADATA_V5, Broker, Image
+from metadata.image import Broker, Image
 
 HOLD_S: Final = 0.7
 """How long after the loss of a link an answer may wait for the successor of that node."""
@@ -42,7 +43,7 @@ class Failover:
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         node = self._node
-        is_allowed = image.cluster_metadata_version >= METADATA_V5 and node.config.fast_failover_enable
+        is_allowed = image.cluster_metadata_version >= features.FAST_FAILOVER and node.config.fast_failover_enable
         if is_allowed and (delta.metadata_version_changed or delta.changed_brokers):
             node.quorum.watch_for_deaths()
         for broker_id in delta.changed_brokers - {node.broker_id}:

@@ -21,10 +21,11 @@ from broker.event_log import logger
 from broker.node_context import NodeContext
 from kraft.errors import OutcomeUnknown
 from kraft.status import RoleChange
+from metadata import features
 from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
-from metadata.image import METADATA_V5, Image, SyncedEnd, SyncedEnds
+from metadata.image import Image, SyncedEnd, SyncedEnds
 from metadata.requests import Heartbeat, LostReplicasRequest
 from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
@@ -180,7 +181,7 @@ class Heartbeats:
             )
             if not mine.lost_everything:  # the controller knows that by itself
                 self._unreported += [("MISSING", replica) for replica in missing]
-        if not proofs.has_registered and self._node.image.cluster_metadata_version >= METADATA_V5:
+        if not proofs.has_registered and self._node.image.cluster_metadata_version >= features.LOG_LOSSES:
             self._unreported += self._shortened_replicas()
         await self._report_losses(mine.epoch)
         proofs.on_registered(mine.epoch, self._node.image)

@@ -19,9 +19,10 @@ from archive.checkpoints import (
 from archive.completeness import names_restore, with_gaps
 from broker.groups.all_offsets import OffsetsByGroup
 from broker.steps import collect
+from metadata import features
 from metadata.access.access_state import AccessControl
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.image import LATEST_METADATA_VERSION, METADATA_V10, Image, Topic
+from metadata.image import LATEST_METADATA_VERSION, Image, Topic
 from metadata.remote.topic_rules import is_compacted
 from metadata.topic_configs import MAX_COMPACTION_LAG, MIRROR_SOURCE, in_force
 from metadata.topic_names import is_internal
@@ -80,7 +81,7 @@ def history_of(image: Image) -> History:
 def _topic_copy(topic: Topic, defaults: Mapping[str, str], image: Image) -> TopicCopy:
     keys = [*RETENTION_KEYS]
     has_default_lag = MAX_COMPACTION_LAG in defaults and is_compacted(topic.configs, defaults)
-    if has_default_lag and image.cluster_metadata_version >= METADATA_V10:
+    if has_default_lag and image.cluster_metadata_version >= features.COPIED_COMPACTION_LAG:
         keys.append(MAX_COMPACTION_LAG)
     copy = TopicCopy(
         topic_id=topic.topic_id,

@@ -24,7 +24,7 @@ from broker.fetches.fetch_values import FetchResult, ReadPosition
 from broker.node_context import NodeContext
 from broker.replication.replica import Fetched, Replica
 from logstore.log_answers import LogSlice
-from metadata.image import METADATA_V8
+from metadata import features
 from metadata.topic_names import is_internal
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
@@ -49,7 +49,7 @@ class RackReader:
 
     @property
     def _is_on(self) -> bool:
-        is_known = self._node.image.cluster_metadata_version >= METADATA_V8
+        is_known = self._node.image.cluster_metadata_version >= features.FOLLOWER_READS
         return is_known and self._config.current.follower_reads_enable
 
     def read(
@@ -108,7 +108,7 @@ class RackReader:
         topic = image.topics.get(topic_key) if isinstance(topic_key, UUID) else image.topic(topic_key)
         if (
             refused.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            or image.cluster_metadata_version < METADATA_V8
+            or image.cluster_metadata_version < features.FOLLOWER_READS
             or topic is None
             or not 0 <= index < len(topic.partitions)
             or position.current_leader_epoch > topic.partitions[index].leader_epoch

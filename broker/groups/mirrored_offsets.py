@@ -8,7 +8,8 @@ offset, and never moves a group back (M4).
 
 from typing import NamedTuple
 
-from metadata.image import METADATA_V5, Image
+from metadata import features
+from metadata.image import Image
 from metadata.topic_configs import MIRROR_SOURCE
 
 
@@ -29,7 +30,7 @@ def marks_own_offsets(image: Image, topic_name: str) -> bool:
 
     Only mirrored topics get the mark, and only from metadata version 5 on, because older nodes would lose it.
     """
-    return image.cluster_metadata_version >= METADATA_V5 and is_mirror(image, topic_name)
+    return image.cluster_metadata_version >= features.OWN_MIRROR_OFFSETS and is_mirror(image, topic_name)
 
 
 def takes_copy(present: PresentOffset | None, offset: int, *, is_guess: bool) -> bool:

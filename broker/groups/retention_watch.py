@@ -23,7 +23,7 @@ from broker.event_log import logger
 from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX, NOTICE_MS
 from broker.health.conditions import Condition, Finding
 from broker.steps import Pace, gather, runs
-from metadata.image import METADATA_V7
+from metadata import features
 from metadata.topic_names import OFFSETS_TOPIC
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import ErrorCode, RefusedError
@@ -96,7 +96,7 @@ class StartAnnouncer:
         image = self._node.image
         if (topic := image.topic(OFFSETS_TOPIC)) is None:
             return []
-        if image.cluster_metadata_version < METADATA_V7:
+        if image.cluster_metadata_version < features.HEALTH_FINDINGS:
             return [self._node.broker_id]
         leaders = (image.leader_of(topic, index) for index in range(len(topic.partitions)))
         return sorted({leader.broker_id for leader in leaders if leader is not None})

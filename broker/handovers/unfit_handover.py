@@ -20,10 +20,11 @@ from broker.handovers.leadership_handover import LeadershipHandover
 from broker.handovers.slow_disks import SlowDisks
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
+from metadata import features
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, UnreachedPort, full_disks_of
 from metadata.deciding.elections import first_with_space
 from metadata.deciding.fitness import Fitness, Impairment
-from metadata.image import METADATA_V6, Partition
+from metadata.image import Partition
 from metadata.topic_configs import min_in_sync_replicas
 from metadata.topic_names import INTERNAL_TOPICS
 
@@ -162,7 +163,7 @@ class UnfitHandover:
         """Return the impairments of links and the clock that this broker does not have, or has not had for long."""
         unconfirmed = [impairment for impairment in LASTING_MS if not self._has_lasted(impairment)]
         # Before this version a controller of an older release could give the partitions back.
-        has_version = self._node.image.cluster_metadata_version >= METADATA_V6
+        has_version = self._node.image.cluster_metadata_version >= features.WRONG_CLOCK_HANDOVER
         if not (has_version and self._node.clock_check.is_surely_wrong):
             unconfirmed.append(Impairment.WRONG_CLOCK)
         return unconfirmed

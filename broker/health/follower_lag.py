@@ -15,8 +15,8 @@ from broker.health.conditions import Condition, Finding
 from broker.health.spell import WINDOW_S, Spell
 from broker.node_context import NodeContext
 from broker.steps import Pace
+from metadata import features
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
-from metadata.image import METADATA_V10
 
 SLOW_LAG_S: Final = 1.5
 """An in-sync follower is slow if it lacks a record that was noted this long ago, which is two samples."""
@@ -100,7 +100,7 @@ class FollowerLag:
         # A lag that is older than the spell is of a replica that gets nothing at all, which no slow link explains.
         lasted_s = max(LINK_BLAMED_AFTER_S, self._slow_lags_s[broker_id])
         is_known_well = (
-            node.image.cluster_metadata_version >= METADATA_V10
+            node.image.cluster_metadata_version >= features.SLOW_LINK_REPORTS
             and broker_id not in (*troubles.hanging, *(troubles.unreported or ()))
             and self._spells[broker_id].has_lasted(lasted_s, node.loop.time())
         )

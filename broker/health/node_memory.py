@@ -14,7 +14,7 @@ from broker.health.conditions import Condition, Finding
 from broker.health.overload import client_text, user_of
 from broker.node_context import NodeContext
 from broker.state_limits import StateUse
-from metadata.image import METADATA_V11
+from metadata import features
 from metadata.integers import MAX_INT64
 from runtime.system.limits import anonymous_bytes
 
@@ -85,7 +85,7 @@ class NodeMemory:
 
     def _state_finding(self, use: StateUse) -> Finding:
         condition, effect = Condition.STATE_NEARLY_FULL, "new ones are refused from 100%"
-        if self._node.image.cluster_metadata_version < METADATA_V11:
+        if self._node.image.cluster_metadata_version < features.STATE_LIMITS:
             effect += " after `kraft cluster upgrade`"
         elif use.ratio >= 1:
             condition, effect = Condition.STATE_FULL, "new ones are refused"

@@ -8,8 +8,9 @@ from collections.abc import Collection, Iterator
 from enum import StrEnum
 from typing import Final
 
+from metadata import features
 from metadata.broker_reports import ClusterTroubles
-from metadata.image import METADATA_V6, Image
+from metadata.image import Image
 
 NOT_KNOWN_YET: Final = "not known yet: "
 """The start of each reason that names a pending check. The command line and the console recognize it by these words."""
@@ -41,7 +42,7 @@ def pending_reasons(
     nodes: dict[str, set[int]] = {check: {node_id} for check in own}
     if troubles is None:
         yield f"{NOT_KNOWN_YET}what the controller reports to node {node_id}"
-    elif image.cluster_metadata_version >= METADATA_V6:
+    elif image.cluster_metadata_version >= features.DETAILED_REPORTS:
         # A broker that has registered after the summary was made is missing in it too.
         newest_epoch = troubles.newest_broker_epoch or 0
         later = {broker_id for broker_id, broker in others.items() if broker.epoch > newest_epoch}

@@ -35,9 +35,9 @@ from broker.recovering.lost_majority import LostMajority
 from broker.replication.log_comparison import batch_at
 from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from logstore.partition_log import PartitionLog
+from metadata import features
 from metadata.answers import OutcomeUnknownAnswer, Refused
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
-from metadata.image import METADATA_V12
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 
@@ -154,7 +154,8 @@ class Recovery:
                 last_epoch=_last_epoch(log),
                 end_offset=log.log_end_offset,
                 size_bytes=log.size_bytes,
-                has_gaps=bool(log.retained_gaps) and self._node.image.cluster_metadata_version >= METADATA_V12,
+                has_gaps=bool(log.retained_gaps)
+                and self._node.image.cluster_metadata_version >= features.DAMAGE_REPAIR,
             )
             for log in self._directories.logs()
             if not self._directories.is_offline(*log.key)

@@ -24,7 +24,8 @@ from broker.peer_questions import IdentifyBatch, LeaderBatch, ask
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
 from broker.replication.tiered_records import CopyEnd, is_as_written, is_same_batch
 from kraft.errors import QuorumError
-from metadata.image import EPOCH_STEP, METADATA_V5
+from metadata import features
+from metadata.image import EPOCH_STEP
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import UNKNOWN_CRC, UNKNOWN_NEWEST_MS, UploadedPartition
 from wire.errors import ErrorCode, RefusedError
@@ -56,7 +57,7 @@ async def adoption_of(
         partitions={partition: taken.uploaded for partition, taken in adopted.items()},
         next_producer_id=next_producer_id,
     )
-    if context.image.cluster_metadata_version < METADATA_V5:
+    if context.image.cluster_metadata_version < features.REMOTE_CRCS:
         return change
     return replace(
         change,
@@ -81,7 +82,7 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     last_crc = copy.last_crc
     if last_crc == UNKNOWN_CRC:
         last_crc = await _read_last_crc(files, manifest, is_compacted=not is_adoptable(topic))
-    has_crcs = context.image.cluster_metadata_version >= METADATA_V5
+    has_crcs = context.image.cluster_metadata_version >= features.REMOTE_CRCS
     if not has_crcs and await _has_other_batch(context, files, state.leader, copy.end_offset, last_crc):
         # The leader has another batch than the store, but this metadata version has no field for the CRC. So record a
         # leader epoch that no log has, by which the leader finds the difference all the same.

@@ -47,7 +47,8 @@ from broker.remote.sweep import Listing, Sweep
 from broker.remote.uploaded_schedules import ScheduleCopy
 from broker.steps import collect
 from kraft.errors import QuorumError
-from metadata.image import METADATA_V5, Image
+from metadata import features
+from metadata.image import Image
 from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps
 from metadata.remote.remote_state import CheckpointToken
 from metadata.remote.topic_rules import COPY_DISABLE, TAKE_OVER_MARK, has_remote_storage
@@ -332,7 +333,7 @@ class Checkpoints:
     async def _complete_tails(self) -> Tails:
         """Have the leaders wait for their open transactions, and then upload all that is stable."""
         context = self._context
-        if context.image.cluster_metadata_version < METADATA_V5:
+        if context.image.cluster_metadata_version < features.COMPLETE_CHECKPOINTS:
             return Tails(await self._store_tails())
         wait_s = min(max(self._interval_s, completeness.WAIT_MIN_S), completeness.WAIT_MAX_S)
         ends = await completeness.collect_ends(context, wait_s)

@@ -30,7 +30,7 @@ from archive.store import Store, StoreError
 from broker.event_log import logger
 from broker.remote.context import RemoteContext
 from broker.steps import gather, runs
-from metadata.image import METADATA_V8
+from metadata import features
 from metadata.integers import MAX_INT64
 from metadata.topic_names import SCHEDULE_SHARDS
 from wire.errors import ErrorCode, RefusedError
@@ -57,7 +57,7 @@ class ScheduleCopy:
         """
         if not self._host.has_topic:
             return {}
-        if self._context.image.cluster_metadata_version < METADATA_V8:
+        if self._context.image.cluster_metadata_version < features.SCHEDULE_FILES:
             pages = [page for shard in range(SCHEDULE_SHARDS) for page in await self._read(shard, 0, None)]
             return schedule_sections(pages, [])
         earlier = await self._earlier_files()

@@ -11,7 +11,8 @@ from broker.node_context import NodeContext
 from broker.repair.donors import Responses
 from logstore.damage_repair import Gap
 from logstore.partition_log import PartitionLog
-from metadata.image import METADATA_V13, Image
+from metadata import features
+from metadata.image import Image
 
 REMEMBERED_MS: Final = 24 * 3_600_000
 FAILING_REPAIRS: Final = 3
@@ -130,7 +131,7 @@ def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int, i
             ". Only its end is missing, as in a folder that is from a backup or was moved after a crash, or after "
             "damage to the redo log"
         )
-    if image.cluster_metadata_version >= METADATA_V13:
+    if image.cluster_metadata_version >= features.LOST_END_REPAIR:
         return (
             f"{reason}. If no other replica takes over, `kraft partition repair {log.name}` shows what is lost, and "
             "its option --accept-loss gives that up"

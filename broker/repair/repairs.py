@@ -28,9 +28,10 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import LeadingReplica
 from logstore.damage_repair import Gap
 from logstore.partition_log import PartitionLog
+from metadata import features
 from metadata.broker_reports import NAMED_MAX, DamageReport
 from metadata.delta import Delta
-from metadata.image import METADATA_V12, Image
+from metadata.image import Image
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import RefusedError
 
@@ -134,7 +135,7 @@ class Repairs:
 
     @property
     def _is_upgraded(self) -> bool:
-        return self._node.image.cluster_metadata_version >= METADATA_V12
+        return self._node.image.cluster_metadata_version >= features.DAMAGE_REPAIR
 
     def _wake_readers(self, damaged: DamagedReplica) -> None:
         replica = damaged.replica

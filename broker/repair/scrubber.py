@@ -26,7 +26,7 @@ from logstore.damage_repair import note_lost_files, plan_scan
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.storage import TRANSIENT_ERRORS, read_whole_file, replace_file
-from metadata.image import METADATA_V12
+from metadata import features
 
 FILE_NAME: Final = "scrub-position"
 PASS_INTERVAL_MS: Final = 7 * 24 * 3_600_000
@@ -182,7 +182,7 @@ class Scrubber:
         while True:
             rate = self._config.current.log_scrub_max_bytes_per_second
             rate = self._own_rate(directory) if rate is None else rate
-            is_upgraded = self._node.image.cluster_metadata_version >= METADATA_V12
+            is_upgraded = self._node.image.cluster_metadata_version >= features.SCRUB
             if rate and is_upgraded and not self._directories.is_slow(directory):
                 return rate
             await asyncio.sleep(POLL_INTERVAL_S)

@@ -52,8 +52,9 @@ from broker.schedules.shard import ScheduleShard, present_at
 from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import METADATA_V9, Topic
+from metadata.image import Topic
 from metadata.topic_configs import MIRROR_SOURCE
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import ErrorCode, InvalidRecord, RefusedError
@@ -371,7 +372,8 @@ class Deliveries:
         else:
             some.drop()
         self._core.timetable(intent.topic_id).on_written(due.digest for due in written)
-        records, run_ms = [], batch_ms if self._node.image.cluster_metadata_version >= METADATA_V9 else None
+        records = []
+        run_ms = batch_ms if self._node.image.cluster_metadata_version >= features.SCHEDULE_RUN_TIMES else None
         for digest, when, _ in written:
             if when.next_ms is None:
                 records.append(LogRecord(entry_key(intent.topic_id, digest), None))

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from archive.schedules import Schedule, Timing
 from broker.schedules.timing import cron_times, names_only_minutes, zone_named
-from metadata.image import METADATA_V8, Image
+from metadata import features
+from metadata.image import Image
 from wire.errors import RefusedError
 
 MOVE_MS_MAX: Final = 26 * 3_600_000
@@ -26,7 +27,7 @@ MOVE_MS_MAX: Final = 26 * 3_600_000
 
 
 def stores_local_times(image: Image) -> bool:
-    return image.cluster_metadata_version >= METADATA_V8
+    return image.cluster_metadata_version >= features.SCHEDULE_LOCAL_TIMES
 
 
 def local_time(timing: Timing, due_ms: int | None) -> dt.datetime | None:

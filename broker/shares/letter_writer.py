@@ -22,6 +22,7 @@ from broker.shares.job_finder import JobFinder
 from broker.shares.letter_book import LetterBook
 from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED
 from broker.shares.tracebacks import Delivery
+from metadata import features
 from wire.errors import RefusedError
 
 COPY_PAUSE_S: Final = 1.0
@@ -90,7 +91,8 @@ class LetterWriter:
 
     async def _copy_some(self) -> None:
         """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
-        if self._context.has_version_5 and self._book.begin_sealing(self._random_number(), self._random_number()):
+        may_seal = self._context.allows(features.DEAD_LETTER_RETRIES)
+        if may_seal and self._book.begin_sealing(self._random_number(), self._random_number()):
             self._queue.changed()  # the key is stored before a letter has its seal
         # Take the list before the wait, so that only records are copied whose failure is in the stored state.
         sequence, dying = self._queue.sequence, self._core.dead_letters()
@@ -116,7 +118,8 @@ class LetterWriter:
                 claim.release()
             for offset, letter in letters.items():
                 if letter.number is not None and self._core.is_unfinished(offset):
-                    self._book.add(letter.number, offset, has_copy=letter.has_copy and self._context.has_version_13)
+                    has_copy = letter.has_copy and self._context.allows(features.QUEUE_RETENTION)
+                    self._book.add(letter.number, offset, has_copy=has_copy)
                 self._context.tracebacks.forget(self._last_delivery(offset))
                 self._core.finish_dead_letters(offset, offset + 1)
             self._queue.changed()

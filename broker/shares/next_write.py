@@ -36,7 +36,7 @@ class NextWrite:
         *,
         sequence: int,
         log_epoch: int,
-        has_version_8: bool,
+        may_update: bool,
     ) -> tuple[ShareState, int | None]:
         """Return the whole state and None, or a change and the sequence of its base.
 
@@ -45,7 +45,7 @@ class NextWrite:
         """
         now_ms, wall_ms = times_ms
         base, self._base = self._base, None
-        if not has_version_8 or wall_ms is None:
+        if not may_update or wall_ms is None:
             self._form = Form.MERGED
         elif (
             base is None

@@ -11,8 +11,9 @@ from broker.node_context import NodeContext
 from broker.retry_budget import RetryBudget
 from broker.shares.calls import EnlistWorkers
 from broker.shares.context import ShareContext
+from metadata import features
 from metadata.group_configs import DEAD_LETTER_TOPIC
-from metadata.image import METADATA_V4, Image
+from metadata.image import Image
 from metadata.requests import ConfigChange, CreateTopicRequest
 from metadata.topic_configs import TAKES_DEAD_LETTERS
 from metadata.topic_names import check_name
@@ -79,7 +80,7 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
     Raises RefusedError(COORDINATOR_NOT_AVAILABLE) if the group's coordinator does not answer in time.
     """
     image, groups = context.node.image, context.groups
-    may_exist = groups.has_topic and image.cluster_metadata_version >= METADATA_V4
+    may_exist = groups.has_topic and image.cluster_metadata_version >= features.GROUP_TYPES
     if may_exist and (stored := await _ask_coordinator(context, group_id, timeout_s)) is not None:
         return stored
     return safe_presets(group_id) if presets_are_for_all(image, groups.settings) else UndecidedPresets()

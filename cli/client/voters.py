@@ -9,14 +9,13 @@ from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
+from metadata import features
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
     from kraft_log.api_types import QuorumData
 
-CHANGING_VOTERS_VERSION: Final = 4
-"""The first metadata version in which a cluster can change its voters."""
 POLL_S: Final = 0.1
 VOTERS_TIMEOUT_S: Final = 30.0
 
@@ -29,7 +28,7 @@ def voter_ids(quorum: QuorumData) -> list[int]:
 def can_change_voters(client: HttpClient) -> bool:
     """Return whether the cluster's metadata version is high enough to change the voters."""
     try:
-        return client.api.get_metadata_version()["version"] >= CHANGING_VOTERS_VERSION
+        return client.api.get_metadata_version()["version"] >= features.AUTOMATIC_REPAIR
     except RequestFailure as failure:
         # A node of the first release does not have this route.
         if failure.exit_code is ExitCode.NOT_FOUND:

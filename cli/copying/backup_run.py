@@ -51,7 +51,8 @@ from cli.copying.schedule_copies import with_schedules
 from cli.copying.schema_restore import with_schemas
 from cli.copying.workers import CopyProgress, run_requests
 from cli.terminal.failure import ExitCode, Failure
-from metadata.image import LATEST_METADATA_VERSION, METADATA_V12
+from metadata import features
+from metadata.image import LATEST_METADATA_VERSION
 from metadata.remote.topic_rules import is_compacted
 from metadata.topic_configs import MAX_COMPACTION_LAG, in_force
 from wire.identifiers import uuid_to_text
@@ -328,7 +329,7 @@ class _BackupRun:
             topic_id=uuid_to_text(topic.topic_id),
             partition=index,
             waits_for_leader=self._waits_for_leaders,
-            skips_damage=self._state.metadata_version >= METADATA_V12,
+            skips_damage=self._state.metadata_version >= features.DAMAGE_REPAIR,
         )
         try:
             await self._partitions[topic.topic_id, index].run(routes, self.progress, wait_until_s=wait_until_s)

@@ -27,7 +27,7 @@ from cli.mirroring.target import THREADS_MAX, Target, TargetReplacedError
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current
 from cli.terminal.rendering import count, print_document, print_rows
-from metadata.image import METADATA_V4
+from metadata import features
 
 KAFKA_PORT: Final = 9092
 _ADDRESS: Final = re.compile(r"(?:\w+://)?(?:\[(?P<v6>[^\]]+)\]|(?P<host>[^\s:/@\[\]]+))(?::(?P<port>[0-9]{1,5}))?")
@@ -165,7 +165,7 @@ def _registry(url: str | None, config: Path | None) -> tuple[HttpClient, str] | 
 
 def _target() -> Target:
     target = Target(current())
-    if target.metadata_version < METADATA_V4:
+    if target.metadata_version < features.PARTITION_COPIES:
         raise Failure("this cluster can't hold mirrors yet: upgrade all nodes, then kraft cluster upgrade")
     return target
 

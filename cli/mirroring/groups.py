@@ -15,12 +15,7 @@ from typing import Final, NamedTuple
 from broker.steps import runs
 from cli.client.cluster_partitions import key_of
 from cli.client.http_client import RequestFailure
-from cli.copying.group_requests import (
-    commit_call,
-    group_text,
-    offsets_at_once,
-    queue_restore_call,
-)
+from cli.copying.group_requests import commit_call, group_text, offsets_at_once, queue_restore_call
 from cli.mirroring.feed import PartitionFeed
 from cli.mirroring.group_settings import GroupSettingsFollower
 from cli.mirroring.offset_differences import Difference, Key, OffsetDifferences
@@ -32,8 +27,8 @@ from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy, Offset
 from kraft_log.core.protocol.calls import Call
 from kraft_log.core.protocol.error_codes import GROUP_NOT_EMPTY
 from kraft_log.core.requests.session import CALLS
+from metadata import features
 from metadata.group_configs import SHARE_START
-from metadata.image import METADATA_V5
 from wire.messages import ApiKey
 from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup
 from wire.messages.list_groups import ListedGroup, ListGroupsRequest
@@ -152,7 +147,7 @@ class GroupCopier:
     @property
     def _marks_own_offsets(self) -> bool:
         """Whether this cluster is new enough to distinguish copied offsets from offsets that were set here."""
-        return self._target.metadata_version >= METADATA_V5
+        return self._target.metadata_version >= features.OWN_MIRROR_OFFSETS
 
     def share_groups(self) -> list[str]:
         """Return the printable names of the share groups that have offsets in mirrored partitions."""

@@ -21,9 +21,9 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, size, table_lines
 from kraft_log.api_types import BrokerData, PartitionData
+from metadata import features
 from metadata.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from metadata.broker_settings import DISK_PERCENT_MAX
-from metadata.image import METADATA_V8
 from metadata.reassignment_plan import Move
 
 ATTEMPTS_MAX: Final = 10
@@ -113,7 +113,7 @@ def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float)
 def _brokers_with_rack_reads(client: HttpClient, brokers: Sequence[BrokerData]) -> list[int]:
     """Return the brokers that may serve consumers in their own rack (KIP-392)."""
     ids = [one["broker_id"] for one in brokers if one["rack"] is not None]
-    return ids if ids and client.api.get_metadata_version()["version"] >= METADATA_V8 else []
+    return ids if ids and client.api.get_metadata_version()["version"] >= features.FOLLOWER_READS else []
 
 
 def _rack_reads(client: HttpClient, broker_ids: Collection[int]) -> Counter[tuple[tuple[str, int], int | None]]:

@@ -13,7 +13,7 @@ from uuid import UUID
 
 from msgspec import structs
 
-from metadata import bounds
+from metadata import bounds, features
 from metadata.access.access_state import AccessControl
 from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
 from metadata.applying import (
@@ -60,14 +60,7 @@ from metadata.commands import (
     UnregisterBroker,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import (
-    ACCESS_METADATA_VERSION,
-    METADATA_V4,
-    METADATA_V5,
-    METADATA_V6,
-    CommandId,
-    Image,
-)
+from metadata.image import CommandId, Image
 from metadata.versions import readable_answer
 from wire.errors import ErrorCode, RefusedError
 
@@ -124,11 +117,11 @@ def _remember(image: Image, command_id: CommandId, answer: Answer) -> Image:
 
 def _with_first_timeline(image: Image, command: SetMetadataVersion) -> Image:
     """Begin the first timeline at metadata version 4, and keep its id for good from version 6 on."""
-    if command.version >= METADATA_V4 and not image.timelines:
+    if command.version >= features.TIMELINES and not image.timelines:
         # Every node must get the same id for the first timeline, so the id is derived from the command's random secret.
         random_bytes = command.secret if isinstance(command.secret, bytes) else b""
         image = history_entries.with_timeline(image, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
-    if command.version >= METADATA_V6 and image.first_timeline_id is None:
+    if command.version >= features.CLUSTER_HISTORY and image.first_timeline_id is None:
         image = structs.replace(image, first_timeline_id=image.timelines[0].timeline_id)
     return image
 
@@ -152,7 +145,7 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
             f"brokers {behind} do not support metadata version {command.version}: upgrade them first",
         )
     access = image.access
-    if command.version >= ACCESS_METADATA_VERSION and not access.secret:
+    if command.version >= features.ACCESS_CONTROL and not access.secret:
         if not isinstance(command.secret, bytes):
             raise RefusedError(ErrorCode.INVALID_REQUEST, f"metadata version {command.version} needs a secret")
         control = (
@@ -166,7 +159,7 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     if command.first_voters_count:
         session_ms = command.session_timeout_ms or image.session_timeout_ms
         after = structs.replace(after, first_voters_count=command.first_voters_count, session_timeout_ms=session_ms)
-    skips_from = METADATA_V5 if command.first_voters_count == 1 else METADATA_V6
+    skips_from = features.SOLE_VOTER_PRODUCER_ID_SKIP if command.first_voters_count == 1 else features.PRODUCER_ID_SKIP
     if command.first_voters_count and command.version >= skips_from:
         # A sole voter may be the first node of a grown cluster that has lost its disk and forms a second quorum (V14).
         # Its producers will go on in the older cluster. If their ids were in use there, their batches would pass for

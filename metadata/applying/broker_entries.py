@@ -6,6 +6,7 @@ Invariants: A broker's epoch is the log index of its registration, so it only gr
 
 from msgspec import UNSET, UnsetType, structs
 
+from metadata import features
 from metadata.answers import AnswerWindow, Done, RegistrationAnswer
 from metadata.applying.apply_result import ApplyResult
 from metadata.applying.failure_entries import without_past_crashes
@@ -23,7 +24,7 @@ from metadata.commands import (
 )
 from metadata.delta import NOTHING, Delta
 from metadata.file_defaults import most_cautious
-from metadata.image import METADATA_V4, Broker, BrokerMark, Image
+from metadata.image import Broker, BrokerMark, Image
 from metadata.topic_configs import MIN_IN_SYNC
 from wire.errors import ErrorCode, RefusedError
 
@@ -58,7 +59,7 @@ def _mark_of(image: Image, existing: Broker | None) -> BrokerMark | UnsetType:
     """
     if existing is not None:
         return UNSET if existing.mark == "lost" else existing.mark
-    return "new" if image.topics and image.cluster_metadata_version >= METADATA_V4 else UNSET
+    return "new" if image.topics and image.cluster_metadata_version >= features.AUTOMATIC_REPAIR else UNSET
 
 
 def _new_registration(index: int, command: RegisterBroker, existing: Broker | None) -> Broker:

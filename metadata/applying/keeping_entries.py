@@ -9,12 +9,13 @@ from uuid import UUID
 
 from msgspec import UNSET, structs
 
+from metadata import features
 from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
 from metadata.applying.topic_entries import alter_configs
 from metadata.commands import AlterTopicConfigs, ChangePartitions, EndGrowth, MarkBroker, PartitionChange
 from metadata.delta import NOTHING, Delta
-from metadata.image import METADATA_V7, Image, Partition
+from metadata.image import Image, Partition
 from metadata.keeping import GROWN_REPLICAS
 from metadata.topic_configs import MIN_IN_SYNC
 from wire.errors import ErrorCode, RefusedError
@@ -84,7 +85,7 @@ def _racks_to_regain(image: Image, command: ChangePartitions, old: Partition, ne
     if not command.automatic:
         # The end of a move and the choice of a leader keep the same brokers. Anything else is an operator's placement.
         return wanted if set(target) == set(old.replicas[: old.target_count]) else 0
-    if image.cluster_metadata_version < METADATA_V7 or command.automatic == "cancel":
+    if image.cluster_metadata_version < features.RACK_REPAIR or command.automatic == "cancel":
         return wanted
 
     def count_racks(broker_ids: Iterable[int]) -> int:

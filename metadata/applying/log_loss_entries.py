@@ -16,11 +16,12 @@ from uuid import UUID
 
 from msgspec import UNSET, structs
 
+from metadata import features
 from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import ForgetLosses
 from metadata.delta import NOTHING
-from metadata.image import METADATA_V5, METADATA_V7, Image, Loss, LossCause, Topic
+from metadata.image import Image, Loss, LossCause, Topic
 from metadata.integers import MAX_INT32
 
 LOSSES_KEPT: Final = 8
@@ -35,7 +36,7 @@ def with_log_losses(image: Image, topic: Topic, partitions: Collection[int]) -> 
 
     Before metadata version 5 the topic stays unchanged, because some nodes might not be able to read the losses.
     """
-    if not partitions or image.cluster_metadata_version < METADATA_V5:
+    if not partitions or image.cluster_metadata_version < features.LOG_LOSSES:
         return topic
     added = {
         index: (*topic.loss_epochs_of(index), topic.partitions[index].leader_epoch)[-LOSSES_KEPT:]
@@ -57,7 +58,7 @@ def with_forks(topic: Topic, fork_offsets: Mapping[int, int]) -> Topic:
 
 def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UUID, Collection[int]]) -> Image:
     """Return the image with a note that the entry at `index` may have given up records of these partitions (H1)."""
-    if not any(partitions.values()) or image.cluster_metadata_version < METADATA_V5:
+    if not any(partitions.values()) or image.cluster_metadata_version < features.LOG_LOSSES:
         return image
     names = [
         f"{image.topics[topic_id].name}-{min(indexes)}"
@@ -76,7 +77,7 @@ def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UU
         index=index,
         partitions_count=count,
         example=example,
-        partitions=counted if image.cluster_metadata_version >= METADATA_V7 else UNSET,
+        partitions=counted if image.cluster_metadata_version >= features.LOSS_DETAILS else UNSET,
     )
     return structs.replace(image, losses=(*(other for other in image.losses if other.cause != cause), loss))
 

@@ -13,7 +13,7 @@ from uuid import UUID
 
 from msgspec import structs
 
-from metadata import bounds
+from metadata import bounds, features
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
 from metadata.applying.failure_entries import with_failures, with_returned_replica, without_past_crashes
@@ -21,7 +21,7 @@ from metadata.applying.keeping_entries import with_moves
 from metadata.applying.log_loss_entries import with_log_losses, with_loss
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
-from metadata.image import EPOCH_STEP, METADATA_V4, Broker, Image, LossCause, Partition, Topic
+from metadata.image import EPOCH_STEP, Broker, Image, LossCause, Partition, Topic
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -93,7 +93,7 @@ def _may_have_two_histories(image: Image, partition: Partition) -> bool:
 
     A recovery shows in the leader epoch, which it raises by at least `EPOCH_STEP`.
     """
-    return partition.leader_epoch >= EPOCH_STEP and image.cluster_metadata_version >= METADATA_V4
+    return partition.leader_epoch >= EPOCH_STEP and image.cluster_metadata_version >= features.TIMELINES
 
 
 def _next(current: Partition, change: PartitionChange) -> Partition:

@@ -10,6 +10,7 @@ from uuid import UUID
 
 from msgspec import UNSET, structs
 
+from metadata import features
 from metadata.answers import Done, TopicCreated
 from metadata.applying.apply_result import ApplyResult
 from metadata.applying.remote_entries import after_new_configs, without_topic
@@ -22,15 +23,7 @@ from metadata.commands import (
     PartitionAssignment,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import (
-    DELETED_MAX,
-    METADATA_V5,
-    METADATA_V8,
-    DeletedEpochs,
-    Image,
-    Partition,
-    Topic,
-)
+from metadata.image import DELETED_MAX, DeletedEpochs, Image, Partition, Topic
 from metadata.topic_configs import DELETION_PROTECTION, MIN_IN_SYNC, is_protected
 from metadata.topic_names import OFFSETS_TOPIC, check_name_is_free
 from wire.errors import ErrorCode, RefusedError
@@ -90,7 +83,8 @@ def with_writable_offsets(image: Image) -> Image:
     that have a single copy. `replica_repair.py` puts the minimum back later.
     """
     topic = image.topic(OFFSETS_TOPIC)
-    if topic is None or topic.usual_min_in_sync is not UNSET or image.cluster_metadata_version < METADATA_V5:
+    is_too_old = image.cluster_metadata_version < features.OFFSETS_AFTER_RECOVERY
+    if topic is None or topic.usual_min_in_sync is not UNSET or is_too_old:
         return image
     lowered = structs.replace(
         topic, configs={**topic.configs, MIN_IN_SYNC: "1"}, usual_min_in_sync=topic.configs.get(MIN_IN_SYNC, "")
@@ -121,7 +115,7 @@ def delete(image: Image, index: int, command: DeleteTopic) -> ApplyResult:
 
 def _with_deleted_epoch(image: Image, topic: Topic) -> DeletedEpochs:
     """Return the image's `deleted_epochs`, with the highest leader epoch that a topic of this name has had."""
-    if image.cluster_metadata_version < METADATA_V8:
+    if image.cluster_metadata_version < features.DELETED_EPOCHS:
         return image.deleted_epochs
     highest = max(_unused_epoch(image, topic.name) - 1, *(partition.leader_epoch for partition in topic.partitions))
     others = (entry for entry in image.deleted_epochs if entry[0] != topic.name)

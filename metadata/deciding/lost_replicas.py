@@ -4,13 +4,14 @@ from typing import Final, Literal
 
 from msgspec import UNSET, UnsetType, structs
 
+from metadata import features
 from metadata.answers import AdminAnswer, Done
 from metadata.applying.broker_entries import registered_broker
 from metadata.applying.failure_entries import with_returned_replica
 from metadata.commands import ChangePartitions, Command, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.elections import next_state, raise_partition_epoch
-from metadata.image import METADATA_V5, METADATA_V7, Image, Partition, SyncedEnds
+from metadata.image import Image, Partition, SyncedEnds
 from metadata.requests import LostReplicasRequest, ReturnedReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -80,7 +81,7 @@ def can_spare(partition: Partition, broker_id: int, min_in_sync_replicas: int) -
 
 def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: list[PartitionChange]) -> SyncedEnds:
     """Return the reported ends of the replicas with which their partitions lose the last complete replica."""
-    if image.cluster_metadata_version < METADATA_V7:
+    if image.cluster_metadata_version < features.LOSS_DETAILS:
         return ()
     if image.brokers[request.broker_id].lost_everything:
         return ()  # its replicas are empty, even if no election has taken them out of the in-sync replicas yet
@@ -121,7 +122,7 @@ def _log_losses(request: LostReplicasRequest, image: Image) -> Command | AdminAn
     log only catches up with that leader. An accepted loss is the leader's own. Return `Done` if no partition needs
     the note.
     """
-    if image.cluster_metadata_version < METADATA_V5:
+    if image.cluster_metadata_version < features.LOG_LOSSES:
         return Done(index=image.applied_index)
     changes = []
     for topic_id, index in dict.fromkeys(request.replicas):

@@ -14,21 +14,14 @@ from uuid import UUID
 
 from msgspec import Meta, Struct, structs
 
-from metadata import bounds
+from metadata import bounds, features
 from metadata.applying.apply import apply
 from metadata.applying.history_entries import with_timeline
 from metadata.applying.topic_entries import with_writable_offsets
 from metadata.broker_reports import Brokers
 from metadata.commands import Proposal, Recover, RecoveredTopic
 from metadata.deciding.controller import registration_of
-from metadata.image import (
-    EPOCH_STEP,
-    LATEST_METADATA_VERSION,
-    METADATA_V4,
-    Image,
-    Partition,
-    Topic,
-)
+from metadata.image import EPOCH_STEP, LATEST_METADATA_VERSION, Image, Partition, Topic
 from metadata.requests import RegistrationRequest
 
 PRODUCER_ID_STEP: Final = 2**32
@@ -161,7 +154,7 @@ def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
         partitions_behind_count=sum(_is_behind(image.partition(*key), logs) for key, logs in holders.items()),
     )
     indexes_ahead = max([0, *(_entries_ahead(position.index, image) for position in positions)])
-    has_older_readers = image.cluster_metadata_version < METADATA_V4
+    has_older_readers = image.cluster_metadata_version < features.TIMELINES
     is_complete = not report.silent_node_ids and not has_older_readers
     return RecoveryPlan(commands, indexes_ahead + (0 if is_complete else INDEX_STEP), report)
 

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 
+from metadata import features
 from metadata.deciding.decision_context import DecisionContext
-from metadata.image import METADATA_V4, Topic
+from metadata.image import Topic
 from metadata.remote.topic_rules import (
     STORAGE_ENABLE,
     check_settings,
@@ -18,7 +19,7 @@ from wire.errors import ErrorCode, RefusedError
 
 def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionContext) -> Mapping[str, str]:
     """Check and return the settings of a new topic, adding `remote.storage.enable=true` if that is the default."""
-    may_store = name not in INTERNAL_TOPICS and context.image.cluster_metadata_version >= METADATA_V4
+    may_store = name not in INTERNAL_TOPICS and context.image.cluster_metadata_version >= features.TIERED_STORAGE
     if may_store and context.policy.stores_new_topics and STORAGE_ENABLE not in configs:
         configs = {**configs, STORAGE_ENABLE: "true"}
     _check(name, {}, configs, context)
@@ -52,7 +53,7 @@ def _check(name: str, before: Mapping[str, str], after: Mapping[str, str], conte
             raise _refusal(f"{name} is internal, and checkpoints have what a restore needs of it")
         if not context.policy.has_store:
             raise _refusal("the cluster has no remote storage: set remote.storage.url on all nodes")
-        check_setting(context.image, STORAGE_ENABLE, METADATA_V4)
+        check_setting(context.image, STORAGE_ENABLE, features.TIERED_STORAGE)
     check_settings(before, after, context.topic_defaults)
 
 

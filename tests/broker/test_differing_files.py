@@ -19,7 +19,6 @@ from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
 from logstore.segments.gaps import Gap
 from metadata.deciding import controller
-from metadata.image import METADATA_V12, METADATA_V13
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
 from tests.api.http.harness.queues import run_command
 from tests.broker.nodes import leader_on, ready
@@ -55,13 +54,13 @@ async def written(node, name: str, *, time_ms: int | None = None, **configs: str
 
 
 async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_path, monkeypatch):
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V12)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 12)
     async with RealCluster(tmp_path).running() as node:
         await ready(node)
         logs = [await written(node, "plain", time_ms=1), await written(node, "own", time_ms=1, retention_ms="5")]
         with monkeypatch.context() as unheard:
             unheard.setattr(controller.Controller, "_unstored_defaults", lambda *_: {})
-            await node.admin(SetMetadataVersionRequest(version=METADATA_V13), timeout_s=10)
+            await node.admin(SetMetadataVersionRequest(version=13), timeout_s=10)
             node.apply_retention()
             assert [0, 101] == [log.log_start_offset for log in logs]
             for value, retention_ms in (("7", 7), (None, -1)):
@@ -171,7 +170,7 @@ async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_fo
     async def kraft(*arguments):
         return await run_command(SimpleNamespace(cluster=cluster), capfd, *arguments)
 
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V12)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 12)
     monkeypatch.chdir(tmp_path)
     async with nodes_with(tmp_path, ("log.retention.hours=1",), ("log.retention.ms=3600000",), (FOREVER,)) as cluster:
         await cluster.create("t")

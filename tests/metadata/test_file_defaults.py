@@ -9,7 +9,6 @@ from metadata.commands import StatedDefaults, StoreFileDefaults
 from metadata.deciding.decision_context import TopicPolicy
 from metadata.delta import Delta
 from metadata.file_defaults import awaits_statements
-from metadata.image import METADATA_V12, METADATA_V13
 from metadata.keeping import GROWING
 from metadata.requests import (
     AlterBrokerConfigsRequest,
@@ -25,7 +24,7 @@ MINIMUM = "min.insync.replicas"
 UNCLEAN = "unclean.leader.election.enable"
 
 
-def cluster(*files: dict[str, str], version: int = METADATA_V13, policy: TopicPolicy | None = None) -> World:
+def cluster(*files: dict[str, str], version: int = 13, policy: TopicPolicy | None = None) -> World:
     world = World(brokers=len(files), policy=policy)
     world.ask(SetMetadataVersionRequest(version=version))
     for broker_id, file in enumerate(files, start=1):
@@ -97,7 +96,7 @@ def test_a_lowered_value_acts_at_the_last_restart_and_a_node_that_is_down_counts
 
 
 def test_an_older_cluster_stores_nothing_and_each_node_uses_its_own_file():
-    world = cluster({"retention.ms": "-1"}, {"retention.ms": "5"}, version=METADATA_V12)
+    world = cluster({"retention.ms": "-1"}, {"retention.ms": "5"}, version=12)
     assert {"retention.ms": "5"} == topic_defaults({"retention.ms": "5"}, world.image)
     assert not awaits_statements(world.image)
     assert b"file_defaults" not in encode_snapshot(world.image)
@@ -107,7 +106,7 @@ def test_an_older_cluster_stores_nothing_and_each_node_uses_its_own_file():
 
 def test_the_first_statements_wait_for_all_nodes_in_service_and_for_no_other():
     world = World(brokers=3)
-    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(SetMetadataVersionRequest(version=13))
     world.beat(1, file_defaults={UNCLEAN: "true"})
     world.beat(2, file_defaults={})
     world.settle()

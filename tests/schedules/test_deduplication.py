@@ -171,7 +171,7 @@ async def test_deduplication_id_is_refused_where_it_cannot_work(site, monkeypatc
     for useless in ("", "x" * 201):
         assert "1 to 200" in (await site.schedule(deduplication_id=useless, delay_s=0, status=400))["message"]
     with monkeypatch.context() as earlier:
-        earlier.setattr(client, "METADATA_V9", LATEST_METADATA_VERSION + 1)
+        earlier.setattr("metadata.features.DEDUPLICATION_IDS", LATEST_METADATA_VERSION + 1)
         assert "cluster upgrade" in (await site.schedule(deduplication_id="a", delay_s=0, status=400))["message"]
     monkeypatch.setattr(core, "SCHEDULES_MAX", 1)
     monkeypatch.setattr(client, "_shard_of", lambda *_: 0)

@@ -173,7 +173,7 @@ async def stored_local_times(site):
 @pytest.mark.ci
 async def test_the_local_time_is_stored_only_with_metadata_version_8(story, install, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(local_times, "METADATA_V8", LATEST_METADATA_VERSION + 1)
+        earlier.setattr("metadata.features.SCHEDULE_LOCAL_TIMES", LATEST_METADATA_VERSION + 1)
         await story.declare()
         install(-0.25)
         await story.fail_over()
@@ -193,6 +193,6 @@ async def test_the_local_time_survives_a_backup(source, target, kraft, folder, i
     await story.declare()
     await kraft(story.site, "backup", folder)
     install(1)
-    monkeypatch.setattr(local_times, "METADATA_V8", version)
+    monkeypatch.setattr("metadata.features.SCHEDULE_LOCAL_TIMES", version)
     await kraft(restored, "restore", folder)
     assert hours == story.hours(ms((await restored.pending())[0]["due"]))

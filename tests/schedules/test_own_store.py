@@ -126,7 +126,7 @@ async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored
 @pytest.mark.ci
 async def test_schedules_move_into_files_only_with_metadata_version_8(stored, folder, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(uploaded_schedules, "METADATA_V8", LATEST_METADATA_VERSION + 1)
+        earlier.setattr("metadata.features.SCHEDULE_FILES", LATEST_METADATA_VERSION + 1)
         earlier.delattr(ScheduleClient, "stretches")
         inline = (await stored.checkpoint())["number"]
     assert 120 == len(await values_in(folder))

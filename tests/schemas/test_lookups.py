@@ -174,7 +174,7 @@ async def test_normalize_is_stored_beside_the_level_and_other_settings_are_named
 
 @on_shared_nodes
 async def test_normalize_is_not_stored_while_a_node_may_be_of_an_older_release(api, name, monkeypatch):
-    monkeypatch.setattr("api.http.schemas.registry_settings.METADATA_V5", LATEST_METADATA_VERSION + 1)
+    monkeypatch.setattr("metadata.features.SCHEMA_NORMALIZATION", LATEST_METADATA_VERSION + 1)
     await api.ok("PUT", f"/config/{name}", json={"compatibility": "FULL", "normalize": True})
     assert {"compatibilityLevel": "FULL"} == await api.ok("GET", f"/config/{name}")
 

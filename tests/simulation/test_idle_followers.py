@@ -93,7 +93,7 @@ def play(cluster: SimulatedCluster, story: Story) -> None:
 def test_an_idle_follower_asks_every_five_seconds_once_no_older_node_can_lead(cluster, monkeypatch, may_idle, wait_s):
     async def story(idle: Idle) -> None:
         if not may_idle:
-            monkeypatch.setattr("broker.node.METADATA_V5", idle.node.image.cluster_metadata_version + 1)
+            monkeypatch.setattr("metadata.features.IDLE_FETCHES", idle.node.image.cluster_metadata_version + 1)
             await idle.until_next_wait()
         before = idle.fetches()
         await cluster.run_for(10 + PROMPT_S)

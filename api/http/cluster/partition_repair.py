@@ -13,7 +13,8 @@ from api.http.routing.path_templates import PARTITION
 from api.http.routing.route import SecondCopy
 from broker.access.changes import audited
 from broker.repair.loss_calls import LossKind, RepairPartition, Survey
-from metadata.image import METADATA_V12, METADATA_V13, Topic
+from metadata import features
+from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.versions import check_version
 from wire.errors import ErrorCode, RefusedError
@@ -104,11 +105,11 @@ class PartitionRepairData(Answer):
 async def post_repair(context: Context, topic: Topic, partition: int, body: PartitionRepair) -> PartitionRepairData:
     """Repair the known damage of a partition now, and show or accept what is lost."""
     node, name, wanted = context.node, f"{topic.name}-{partition}", body.accept_loss
-    check_version(node.image, METADATA_V12, "the repair of a partition")
+    check_version(node.image, features.DAMAGE_REPAIR, "the repair of a partition")
     if body.lost_node_ids:
-        check_version(node.image, METADATA_V13, "lost_node_ids")
+        check_version(node.image, features.LOST_END_REPAIR, "lost_node_ids")
     leader = node.image.leader_of(topic, partition)
-    if leader is None and node.image.cluster_metadata_version < METADATA_V13:
+    if leader is None and node.image.cluster_metadata_version < features.LOST_END_REPAIR:
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader: see `kraft status`")
     accepted = None if wanted is None else (wanted.partition_epoch, wanted.offset, wanted.next_offset)
     kind: LossKind = "batches" if wanted is None else wanted.kind

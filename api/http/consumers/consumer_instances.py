@@ -24,11 +24,7 @@ from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_p
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import PartitionField
-from api.http.protocol.group_errors import (
-    consumer_config_error,
-    coordinator_unavailable,
-    instance_not_found,
-)
+from api.http.protocol.group_errors import consumer_config_error, coordinator_unavailable, instance_not_found
 from api.http.protocol.replies import Reply, json_reply, no_content
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -41,8 +37,8 @@ from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.stored_members import Claim
 from broker.now_or_later import result_of
 from broker.steps import collect
+from metadata import features
 from metadata.access.acls import ResourceType
-from metadata.image import METADATA_V6, METADATA_V7
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 from runtime.background.client_tasks import pause
@@ -166,8 +162,8 @@ def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings
     # A client may send its requests to any node, and a node of an earlier release would not forward those it does not
     # know.
     for name, is_set, version in (
-        ("rebalance.timeout.ms", settings.rebalance_timeout_ms is not None, METADATA_V6),
-        ("numbered.requests", settings.is_numbered, METADATA_V7),
+        ("rebalance.timeout.ms", settings.rebalance_timeout_ms is not None, features.HTTP_REBALANCE_TIMEOUT),
+        ("numbered.requests", settings.is_numbered, features.NUMBERED_REQUESTS),
     ):
         if is_set and context.node.image.cluster_metadata_version < version:
             raise consumer_config_error(f"{name} needs metadata version {version}: see kraft cluster upgrade")

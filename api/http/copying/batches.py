@@ -39,7 +39,8 @@ from api.http.routing.route import SecondCopy
 from broker.copying.copied_batches import OFFSET_MAX, WAIT_MS, append_batches, end_log_at
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
-from metadata.image import METADATA_V4, Broker
+from metadata import features
+from metadata.image import Broker
 from metadata.integers import MAX_INT32
 from metadata.topic_names import check_not_internal
 from metadata.versions import check_version
@@ -111,7 +112,7 @@ async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)
     check_not_internal(topic.name, "copy", topic.topic_id)
-    check_version(context.node.image, METADATA_V4, "a copy of a partition")
+    check_version(context.node.image, features.PARTITION_COPIES, "a copy of a partition")
     check_topic_id(topic, query.topic_id)
     return Target(context, topic, partition, may_forward=not is_forwarded(request))
 

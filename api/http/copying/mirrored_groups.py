@@ -12,13 +12,7 @@ from msgspec import Meta, Struct
 from api.http.access.needs import READ_IN_NAMED_GROUP
 from api.http.copying.named_groups import named_group_request
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
-from api.http.groups.group_offsets import (
-    OFFSETS_MAX,
-    OffsetField,
-    check_offsets,
-    commit_forward,
-    topic_by_name,
-)
+from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, check_offsets, commit_forward, topic_by_name
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField
@@ -33,7 +27,7 @@ from broker.access.audit import REQUESTER
 from broker.groups.mirrored_offsets import PresentOffset, takes_copy
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.share.state import SharedPartition
-from metadata.image import METADATA_V5
+from metadata import features
 from metadata.versions import check_version
 
 
@@ -86,7 +80,7 @@ async def post_copy(request: web.Request, context: Context) -> web.StreamRespons
         raise bad_request("a share group needs a name: group_id is empty")
 
     async def copy(received: GroupRequest) -> web.StreamResponse:
-        check_version(received.context.node.image, METADATA_V5, "a copy that keeps own offsets")
+        check_version(received.context.node.image, features.OWN_MIRROR_OFFSETS, "a copy that keeps own offsets")
         offsets = await check_offsets(
             received,
             (

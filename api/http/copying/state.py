@@ -23,8 +23,8 @@ from api.http.routing.path_templates import CLUSTER
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
 from broker.steps import collect, keep
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import METADATA_V4
 from metadata.requests import BARRIER
 from metadata.versions import check_version
 from wire.errors import RefusedError
@@ -87,7 +87,7 @@ async def _read_state(request: web.Request) -> Checkpoint:
 
     context = context_of(request)
     node = context.node
-    check_version(node.image, METADATA_V4, "a backup")
+    check_version(node.image, features.BACKUPS, "a backup")
     try:
         await context.admin(BARRIER)
         before = node.image

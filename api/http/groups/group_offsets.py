@@ -46,8 +46,9 @@ from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartiti
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import result_of
 from broker.steps import Pace, collect, gather, sort
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import METADATA_V7, Topic
+from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 from metadata.versions import check_groups, check_version
@@ -359,7 +360,7 @@ async def reset_offsets(
     """
     _check_one_way(wanted)
     if wanted.offsets is not None:
-        check_version(received.context.node.image, METADATA_V7, "a reset with `offsets`")
+        check_version(received.context.node.image, features.RESET_TO_OFFSETS, "a reset with `offsets`")
     group = received.context.node.groups.group(received.group_id)
     is_share = is_share or (group is not None and group.type is GroupType.SHARE)
     committed = {} if group is None else await _share_offsets(received) if is_share else dict(group.offsets)

@@ -28,6 +28,7 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.shares.deliveries import JobRates
 from broker.steps import collect, sort
 from broker.traffic_history import HOUR_MS
+from metadata import features
 from metadata.access.acls import ResourceType
 from metadata.image import Broker
 from wire.errors import RefusedError
@@ -146,7 +147,7 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     # A node of release 0.6.0 can't decode samples that have rates.
-    has_rates = context.node.shares.context.has_version_9
+    has_rates = context.node.shares.context.allows(features.DETAILED_RATES)
     data = await collect(
         _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms), has_rates=has_rates)
         for key in largest[: query.limit]

@@ -18,7 +18,8 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.resources import Links
 from broker.traffic_history import Span
-from metadata.image import METADATA_V9, Broker
+from metadata import features
+from metadata.image import Broker
 
 HOUR_S: Final = 3_600
 SHORTEST_MS: Final = 1_000
@@ -108,7 +109,8 @@ def _resource(links: Links, broker: Broker, rates: _Answered | None) -> BrokerRa
 
 async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered:
     if broker.broker_id == context.node.broker_id:
-        has_internal = context.node.image.cluster_metadata_version >= METADATA_V9  # older nodes refuse the fields
+        # Older nodes refuse the fields for internal topics.
+        has_internal = context.node.image.cluster_metadata_version >= features.DETAILED_RATES
         samples = [_rates(span, has_internal=has_internal) for span in context.node.traffic.recent_spans(seconds)]
         busy_percent, memory = round(100 * context.node.load.busy_share(), 1), context.node.memory
         return _Answered(samples, busy_percent, memory.used_bytes(), memory.limit_bytes)

@@ -38,7 +38,7 @@ from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import STORE_WAIT_MS
 from broker.steps import PARTITION_BYTES_MAX
 from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
-from metadata.image import METADATA_V4
+from metadata import features
 from metadata.integers import MAX_INT32
 from runtime.background.client_tasks import pause
 from wire.errors import RefusedError
@@ -461,7 +461,7 @@ def forwarded_query(image: Image, wanted: FetchQuery) -> dict[str, str]:
         "timeout": str(wanted.timeout_ms),
         **forwarded_isolation(image, wanted.isolation),
     }
-    if wanted.max_records != MAX_INT32 and image.cluster_metadata_version >= METADATA_V4:
+    if wanted.max_records != MAX_INT32 and image.cluster_metadata_version >= features.RECORD_FORWARDING:
         query["max_records"] = str(wanted.max_records)
     if wanted.timestamp_ms is not None:
         query["timestamp"] = str(wanted.timestamp_ms)

@@ -19,8 +19,8 @@ from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, Mode
 from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, registry_route, subject_in
 from broker.access.changes import old_fields
 from broker.schemas import calls
+from metadata import features
 from metadata.access.acls import CLUSTER_NAME
-from metadata.image import METADATA_V5
 from schemas.errors import Code, RegistryError, shorten
 from schemas.model import GLOBAL, Level, Mode, SubjectSettings
 from schemas.registry import subject_not_found
@@ -173,7 +173,7 @@ async def _set_normalize(request: web.Request, subject: str, *, normalize: bool 
 
     An older coordinator can't store the setting. The request need not fail for that, because the setting has no effect.
     """
-    if context_of(request).node.image.cluster_metadata_version >= METADATA_V5:
+    if context_of(request).node.image.cluster_metadata_version >= features.SCHEMA_NORMALIZATION:
         with audited_change("set schema normalization", subject=subject, normalize=normalize):
             await ask(request, calls.SetSubjectNormalize(subject, normalize))
 

@@ -22,10 +22,11 @@ from api.http.routing.route import SecondCopy
 from api.http.shares.acquire import ENLISTING_S, TOPICS_MAX
 from api.http.shares.enlistment import check_group_type, enlist, make_dead_letter_topic
 from broker.errors import OutcomeUnknownError
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.bounds import MAX_CONFIGS
 from metadata.group_configs import SHARE_DECLARED, follow_declaration, validate
-from metadata.image import METADATA_V10, Topic
+from metadata.image import Topic
 from metadata.requests import ConfigChange
 from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
@@ -74,7 +75,7 @@ async def put_queue(request: web.Request, context: Context, body: QueueDeclarati
     client_rights().check(ResourceType.TOPIC, body.topics)
     check_groups(context.node.image, "a share group")
     if body.overwrite == "declared":
-        check_version(context.node.image, METADATA_V10, "overwrite='declared'")
+        check_version(context.node.image, features.QUEUE_DECLARATIONS, "overwrite='declared'")
     wanted = {name: validate(name, text) for name, text in body.configs.items()}
     topics = [await topic_by_name_soon(context, name) for name in dict.fromkeys(body.topics)]
     budget = context.retry_budget()

@@ -16,26 +16,19 @@ from api.http.forwarding.coordinating import GroupRequest
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
-from api.http.protocol.group_errors import (
-    NO_DEAD_LETTERS,
-    NOT_CANCELLABLE,
-)
+from api.http.protocol.group_errors import NO_DEAD_LETTERS, NOT_CANCELLABLE
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import find_job_and_letter
-from api.http.shares.partition_calls import (
-    at_coordinator_since,
-    call_leader,
-    find_partitions,
-)
+from api.http.shares.partition_calls import at_coordinator_since, call_leader, find_partitions
 from broker.access.changes import LISTED_MAX, Fields, log_change
 from broker.groups.share.state import SharedPartition
 from broker.shares.admin import job_actions
 from broker.shares.calls import CancelJob, CancelKey, FindJob, RunJobsNow
 from broker.shares.dead_letters import CANCELLED_BY
+from metadata import features
 from metadata.group_configs import SHARE_DELIVERIES_MAX
-from metadata.image import METADATA_V9, METADATA_V10
 
 JOBS_MAX: Final = 1_000
 KEY_LENGTH_MAX: Final = 10_000
@@ -89,7 +82,7 @@ class CancelKeyResponse(Answer):
     "runKraftShareGroupJobsNow",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
-    via=partial(at_coordinator_since, METADATA_V9, "an action on a job"),
+    via=partial(at_coordinator_since, features.JOB_ACTIONS, "an action on a job"),
     example={"jobs": []},
     path_values=A_SHARE_GROUP,
 )
@@ -121,7 +114,7 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
     "cancelKraftShareGroupJob",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    via=partial(at_coordinator_since, METADATA_V9, "an action on a job"),
+    via=partial(at_coordinator_since, features.JOB_ACTIONS, "an action on a job"),
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "delivery_count": 1},
     path_values=A_SHARE_GROUP,
     errors={409: "the job is running, has ended or has not been reached, or the group has no dead-letter queue"},
@@ -152,7 +145,7 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     "cancelKraftShareGroupKey",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
-    via=partial(at_coordinator_since, METADATA_V10, "cancelling a key"),
+    via=partial(at_coordinator_since, features.JOB_TRIAGE, "cancelling a key"),
     example={"topic_name": "orders", "partition_id": 0, "key": "alice", "end_offset": 7},
     path_values=A_SHARE_GROUP,
     errors={409: "the queue is not ordered, or has no dead-letter queue"},

@@ -29,9 +29,9 @@ from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.admin.job_reports import position_in_list
 from broker.shares.calls import OPEN_WAIT_S, FindJob, JobListing, JobReport, ListJobs
 from broker.steps import sort
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import SHARE_UNFINISHED_MAX
-from metadata.image import METADATA_V7
 from wire.errors import RefusedError
 
 JOBS_MAX: Final = SHARE_UNFINISHED_MAX
@@ -98,7 +98,7 @@ class JobList(Answer):
     SHARE_GROUP + "/jobs",
     "listKraftShareGroupJobs",
     needs=SEE_OFFSETS,
-    via=partial(at_coordinator_since, METADATA_V7, "a list of jobs"),
+    via=partial(at_coordinator_since, features.JOB_INSPECTION, "a list of jobs"),
     path_values=A_SHARE_GROUP,
 )
 async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList]:

@@ -21,7 +21,7 @@ from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import PROBLEMS
 from api.http.shares.partition_calls import at_coordinator_since, call_leader, find_partitions
 from broker.shares.calls import CheckLetterCopy, LetterClaim, LetterFate
-from metadata.image import METADATA_V10
+from metadata import features
 from wire.records import encode_headers, varint
 
 
@@ -55,7 +55,7 @@ class CopyCheck(Answer):
     "checkKraftShareGroupLetterCopy",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    via=partial(at_coordinator_since, METADATA_V10, "resending a dead letter"),
+    via=partial(at_coordinator_since, features.JOB_TRIAGE, "resending a dead letter"),
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "seal": "1.2.3"},
     path_values=A_SHARE_GROUP,
 )

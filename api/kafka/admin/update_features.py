@@ -17,8 +17,9 @@ from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.lists.list_rule import FEW_MAX, AtMost
 from api.kafka.rights.needs import for_cluster
+from metadata import features
 from metadata.access.acls import Operation
-from metadata.image import METADATA_V4, TRANSACTIONS_METADATA_VERSION, Image
+from metadata.image import Image
 from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
 from metadata.versions import check_transactions, decide_version
 from wire.errors import ErrorCode, RefusedError
@@ -74,12 +75,12 @@ def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[Adm
         metadata_version = updates[METADATA_FEATURE].max_version_level
         yield SetMetadataVersionRequest(version=metadata_version)
     for name in FIXED_FEATURES.keys() & updates.keys():
-        level = FIXED_FEATURES[name] if metadata_version >= METADATA_V4 else 0
+        level = FIXED_FEATURES[name] if metadata_version >= features.KAFKA_FEATURE_LEVELS else 0
         if updates[name].max_version_level != level:
             raise _invalid(f"{name} has level {level}: it comes with `kraft cluster upgrade`, and never falls")
     if (update := updates.get(TRANSACTION_FEATURE)) is not None:
         _check_direction(update, image.transaction_version)
-        if metadata_version >= TRANSACTIONS_METADATA_VERSION:
+        if metadata_version >= features.TRANSACTIONS:
             yield SetTransactionVersionRequest(version=update.max_version_level)
         elif update.max_version_level:
             check_transactions(image)

@@ -10,9 +10,10 @@ from broker.configuration.config_keys import KEYS
 from broker.configuration.group_configs import describe_group
 from broker.configuration.stated_defaults import overruled_defaults, stated_defaults
 from broker.health.differing_files import differing_file_notices
+from metadata import features
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.file_defaults import FILE_DEFAULTS, value_in
-from metadata.image import METADATA_V13, Broker, Endpoint, Image
+from metadata.image import Broker, Endpoint, Image
 from metadata.topic_configs import TOPIC_CONFIGS
 
 CAUTIOUS = {
@@ -67,7 +68,7 @@ def image_of(*files: tuple[str, ...] | None, dynamic: dict[str, str] | None = No
     ]
     stated = {n: stated_defaults(config_of(*file)) for n, file in enumerate(files, start=1) if file is not None}
     parts = {"file_defaults": stated, "broker_configs": {CLUSTER_WIDE: dynamic or {}}}
-    return Image.of("c", METADATA_V13, applied_index=9, topics=(), brokers=brokers, answers={}, **parts)
+    return Image.of("c", features.CAUTIOUS_DEFAULTS, applied_index=9, topics=(), brokers=brokers, answers={}, **parts)
 
 
 def notices(*files: tuple[str, ...] | None, dynamic: dict[str, str] | None = None) -> list[str]:

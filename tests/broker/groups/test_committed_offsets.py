@@ -8,7 +8,6 @@ from msgspec import structs
 
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import OffsetRecord
-from metadata.image import METADATA_V13
 from tests.broker.groups.conversation import SUBSCRIBED_TO_T, Conversation
 from wire.errors import ErrorCode
 
@@ -98,7 +97,7 @@ def test_offsets_expire_by_the_longest_retention_of_all_files_once_those_are_kno
     a = group.stable("a")["a"]
     group.commit(3, a.member_id, 1)
     group.leave(a.member_id)
-    group.image = structs.replace(group.image, cluster_metadata_version=METADATA_V13)
+    group.image = structs.replace(group.image, cluster_metadata_version=13)
     group.now_ms += 2 * DAY_MS
     for files, expected in (
         ({}, 1),

@@ -19,7 +19,7 @@ from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
 from logstore.log_config import LogConfig
-from metadata.image import METADATA_V6
+from metadata import features
 from tests.broker.groups.conversation import image_with
 from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
@@ -324,7 +324,7 @@ async def test_shards_read_their_logs_in_turns(driven):
 
 
 def with_topic_ids(image):
-    return structs.replace(image, cluster_metadata_version=METADATA_V6)
+    return structs.replace(image, cluster_metadata_version=features.OFFSET_TOPIC_IDS)
 
 
 @pytest.mark.parametrize("is_committed_before_upgrade", [False, True])

@@ -10,7 +10,7 @@ from msgspec import UNSET, structs
 from broker.handovers import port_probes
 from broker.handovers.port_probes import PortProbes
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
-from metadata.image import METADATA_V6, METADATA_V7, Broker, Endpoint
+from metadata.image import Broker, Endpoint
 from tests.broker.stand_in_node import stand_in_node
 from tests.simulation.harness.machines.virtual_loop import virtual_loop
 
@@ -32,7 +32,7 @@ class Follower:
         self.probes = PortProbes(self.node, self, self, lambda: None)
         self.see()
 
-    def see(self, version: int = METADATA_V7, **state: object) -> None:
+    def see(self, version: int = 7, **state: object) -> None:
         brokers = {2: structs.replace(LEADER, **state)}
         self.node.image = structs.replace(self.node.image, brokers=brokers, cluster_metadata_version=version)
 
@@ -141,7 +141,7 @@ def test_a_broken_record_link_is_probed_although_no_fetch_is_stuck():
 
 def test_large_answers_are_asked_for_only_when_all_nodes_know_that_request():
     async def story(one: Follower) -> None:
-        one.see(METADATA_V6)
+        one.see(6)
         assert ([], 1) == (await one.errors_after(), one.probes_count)
 
     play(story, "large packets vanish")

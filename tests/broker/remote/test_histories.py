@@ -9,7 +9,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from broker.remote import adoption, checkpoints, completeness, forgotten, uploads
+from broker.remote import checkpoints, completeness, forgotten
 from metadata import codec
 from metadata.remote.remote_state import UNKNOWN_CRC
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
@@ -26,8 +26,7 @@ def age(request, monkeypatch):
         copy = checkpoints.PartitionCopy
         monkeypatch.setattr(checkpoints, "PartitionCopy", lambda **fields: replace(copy(**fields), last_crc=-1))
     if request.param == "metadata without CRCs":
-        for module in (adoption, uploads):
-            monkeypatch.setattr(module, "METADATA_V5", 1_000)
+        monkeypatch.setattr("metadata.features.REMOTE_CRCS", 1_000)
     return request.param
 
 

@@ -166,7 +166,7 @@ class Walk:
         fate = fate or self.draw.choices(["saved", "lost", "unconfirmed", "refused"], [40, 1, 1, 1])[0]
         times_ms, has_version_8 = (self.now_ms, self.wall_ms), self.version == 8
         state, base = self.next_write.build(
-            self.core, self.letters, times_ms, sequence=0, log_epoch=0, has_version_8=has_version_8
+            self.core, self.letters, times_ms, sequence=0, log_epoch=0, may_update=has_version_8
         )
         form = Form.WHOLE if has_version_8 else Form.MERGED
         whole = self.core.stored(self.now_ms, sequence=state.sequence, log_epoch=0, wall_ms=self.wall_ms, form=form)
@@ -287,7 +287,7 @@ def fail_a_job(walk):
 
 def write_quickly(walk):
     times_ms = walk.now_ms, walk.wall_ms
-    state, base = walk.next_write.build(walk.core, walk.letters, times_ms, sequence=0, log_epoch=0, has_version_8=True)
+    state, base = walk.next_write.build(walk.core, walk.letters, times_ms, sequence=0, log_epoch=0, may_update=True)
     assert walk.coordinator.save(state, base)
     walk.next_write.on_saved(state.sequence)
 

@@ -4,7 +4,6 @@ import asyncio
 
 from kraft_log import Client, Reject
 from kraft_log.tasks import Queue
-from metadata.image import METADATA_V12
 from tests.cli.copying.sites import running_site
 
 
@@ -51,9 +50,9 @@ def read(site, name):
 
 
 async def test_delete_finished_sets_nothing_in_a_cluster_that_is_too_old_and_still_sends(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", METADATA_V12)
+    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 12)
     async with running_site(tmp_path) as site:
-        assert METADATA_V12 == site.node.image.cluster_metadata_version
+        assert 12 == site.node.image.cluster_metadata_version
         await site.create("old")
         with Client(site.servers) as client:
             task = Queue("new", topics=["old"], client=client, delete_finished=True).task(name="t")(lambda: None)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from archive.checkpoints import checkpoint_key, checkpoint_numbers, encode_checkpoint, read_checkpoint
 from archive.completeness import state_unknown_to_writer
 from archive.folder_store import FolderStore
-from metadata.image import LATEST_METADATA_VERSION, METADATA_V5
+from metadata.image import LATEST_METADATA_VERSION
 
 
 async def test_r7_a_command_that_is_older_than_the_cluster_says_so_and_deletes_nothing(
@@ -34,5 +34,5 @@ async def test_the_check_objects_to_a_release_that_has_left_out_state_without_no
     await store.put(checkpoint_key(1), encode_checkpoint(of_release_3))
     assert "lacks the cluster's schedules" in (await kraft(source, *check, code=1)).err
     assert state_unknown_to_writer(of_release_3, of_release_4)
-    assert not state_unknown_to_writer(of_release_3, replace(present, metadata_version=METADATA_V5))
+    assert not state_unknown_to_writer(of_release_3, replace(present, metadata_version=5))
     assert state_unknown_to_writer(present, replace(present, metadata_version=LATEST_METADATA_VERSION + 1))

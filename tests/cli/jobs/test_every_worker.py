@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from api.http.shares import acknowledge
 from broker.groups.share.state import Verdict
 from broker.shares import leader as share_leader
 from broker.shares.calls import Acquisition
@@ -160,7 +159,7 @@ async def test_a_stop_timeout_lets_a_job_finish_that_ends_in_time(nodes, worker,
 @pytest.mark.ci
 @for_kinds("command", "call", "async-call", "AsyncClient", fast=["AsyncClient"])
 async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(nodes, worker, log, monkeypatch):
-    monkeypatch.setattr(acknowledge, "METADATA_V6", 99)
+    monkeypatch.setattr("metadata.features.GIVING_JOBS_BACK", 99)
     queue = await HttpQueue(nodes).create("hold", share_retry_delays_ms=3_600_000)
     async with worker(queue) as process:
         await interrupt(process, log)

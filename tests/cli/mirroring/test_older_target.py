@@ -10,7 +10,6 @@ from cli.client.http_client import HttpClient
 from cli.mirroring.group_settings import GroupSettingsFollower
 from metadata.deciding import controller
 from metadata.group_configs import SHARE_DECLARED, SHARE_RATE_LIMIT
-from metadata.image import METADATA_V9
 from tests.api.http.harness.real_groups import group_cluster
 from wire.messages.describe_configs import DescribeConfigsResourceResult
 
@@ -24,7 +23,7 @@ def declared_queue(rate):
 
 
 async def test_m5_a_restarted_mirror_keeps_following_a_declared_setting(tmp_path, monkeypatch):
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V9)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
         with closing(HttpClient([Server("http", "127.0.0.1", api.cluster.nodes[0].http.port)])) as client:
             ask = partial(asyncio.to_thread, client.ask)

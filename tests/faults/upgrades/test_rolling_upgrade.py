@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from metadata.image import ACCESS_METADATA_VERSION, LATEST_METADATA_VERSION
+from metadata import features
+from metadata.image import LATEST_METADATA_VERSION
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Node
 from tests.faults.harness.replicated_topic import TOPIC, end, made_topic
@@ -59,7 +60,7 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
 
         upgrade.lead_with(two)
         assert_upgrade_is_refused(one, older.metadata_version + 1)
-        if older.metadata_version < ACCESS_METADATA_VERSION:
+        if older.metadata_version < features.ACCESS_CONTROL:
             early = ask(one, "POST", "/users", {"user_name": "admin", "password": "secret"}, status=(400,))
             assert "upgrade brokers 2, 3, then run `kraft cluster upgrade`" in early["message"]
         upgrade.send_snapshot(one)

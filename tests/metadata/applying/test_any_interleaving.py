@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from metadata import codec
+from metadata import codec, features
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.answers import ProducerIdsAllocated
@@ -16,7 +16,7 @@ from metadata.applying.apply import apply
 from metadata.commands import ChangePartitions, Command, Proposal
 from metadata.deciding.controller import Controller
 from metadata.delta import Delta
-from metadata.image import ACCESS_METADATA_VERSION, CommandId, Endpoint, Image, Partition
+from metadata.image import CommandId, Endpoint, Image, Partition
 from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterAclsRequest,
@@ -326,7 +326,7 @@ class MetadataMachine(RuleBasedStateMachine):
             assert (new.leader, new.leader_broker_epoch) == owner, "S4: one leader per leader epoch"
 
     def judge_access(self, image: Image):
-        assert (image.cluster_metadata_version >= ACCESS_METADATA_VERSION) == bool(image.access.secret)
+        assert (image.cluster_metadata_version >= features.ACCESS_CONTROL) == bool(image.access.secret)
         assert all(image.access.users.values()), "no user is without a credential"
 
     def judge_partition(self, image: Image, partition: Partition):

@@ -10,12 +10,6 @@ from metadata.applying.log_loss_entries import with_loss
 from metadata.codec import encode_snapshot
 from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
 from metadata.deciding.keeper import LOSS_NOTICE_MS, RedundancyKeeper
-from metadata.image import (
-    METADATA_V4,
-    METADATA_V5,
-    METADATA_V6,
-    METADATA_V7,
-)
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import UploadedPartition
 from metadata.requests import ChangeRemoteRequest, ElectLeadersRequest, LostReplicasRequest
@@ -63,13 +57,13 @@ def restore_a_folder(world: World) -> None:
 
 @pytest.mark.parametrize("event", [elect_uncleanly, recover, take_over, restore_a_folder])
 def test_g4_a_log_loss_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(event):
-    world = world_at(METADATA_V5)
+    world = world_at(5)
     event(world)
     world.restore()
     assert 0 < world.partition("pay").leader_epoch
     assert {0: (world.partition("pay").leader_epoch,)} == world.image.topic("pay").cut_epochs
 
-    older = world_at(METADATA_V4)
+    older = world_at(4)
     event(older)
     assert b"cut_epochs" not in encode_snapshot(older.image)
     assert b"losses" not in encode_snapshot(older.image)
@@ -85,7 +79,7 @@ def test_g4_a_log_loss_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_
     ],
 )
 def test_h1_a_log_loss_has_a_notice_for_a_day_although_no_node_has_set_anything_aside(event, words):
-    world, keeper = world_at(METADATA_V5), RedundancyKeeper()
+    world, keeper = world_at(5), RedundancyKeeper()
 
     def notices() -> list[str]:
         return health_of(
@@ -108,7 +102,7 @@ def test_h1_a_log_loss_has_a_notice_for_a_day_although_no_node_has_set_anything_
 
 @pytest.mark.parametrize(
     ("version", "first", "both"),
-    [(METADATA_V6, "up to 15 partitions", "up to 17"), (METADATA_V7, "pay-0", "2 part")],
+    [(6, "up to 15 partitions", "up to 17"), (7, "pay-0", "2 part")],
 )
 def test_h1_a_partition_with_many_losses_counts_once(version, first, both):
     world = world_at(version)
@@ -120,11 +114,11 @@ def test_h1_a_partition_with_many_losses_counts_once(version, first, both):
     assert f"records of {first}" in next(loss_notices(image.losses)).text
     image = with_loss(image, 15, "unclean election", {topic_id: [0, 1]})
     assert f"records of {both}" in next(loss_notices(image.losses)).text
-    assert (version == METADATA_V6) == (image.losses[0].partitions is UNSET), "older nodes refuse it"
+    assert (version == 6) == (image.losses[0].partitions is UNSET), "older nodes refuse it"
 
 
 def test_a_recovered_partition_with_too_few_replicas_may_end_early():
-    world = world_at(METADATA_V7)
+    world = world_at(7)
 
     def reasons() -> str:
         survey = PartitionSurvey(world.image, {"min.insync.replicas": "2"})
@@ -139,7 +133,7 @@ def test_a_recovered_partition_with_too_few_replicas_may_end_early():
 
 
 def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_log_loss():
-    world = world_at(METADATA_V5)
+    world = world_at(5)
     world.die(1)
     report_shorter_log(world, 1)
     assert 2 == world.partition("pay").leader
@@ -149,7 +143,7 @@ def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_log_loss()
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
 def test_g4_a_power_loss_with_relaxed_flush_is_a_log_loss_in_whatever_order_the_brokers_return(order):
     world = World(brokers=2)
-    world.propose(SetMetadataVersion(expected_version=1, version=METADATA_V5, secret=bytes(16)))
+    world.propose(SetMetadataVersion(expected_version=1, version=5, secret=bytes(16)))
     world.create("pay", (1, 2), flush_messages="1000", min_insync_replicas="2")
     world.die(2)
     world.die(1)

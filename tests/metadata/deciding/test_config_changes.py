@@ -6,7 +6,6 @@ from metadata import codec
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults, throttle_bytes_per_s
 from metadata.commands import AlterBrokerConfigs
 from metadata.delta import Delta
-from metadata.image import METADATA_V4
 from metadata.requests import (
     AlterBrokerConfigsRequest,
     AlterConfigsRequest,
@@ -42,7 +41,7 @@ def alter_brokers(world: World, broker_id: int, *given: tuple[str, str | None, s
 
 
 def upgrade(world: World) -> None:
-    world.ask(SetMetadataVersionRequest(version=METADATA_V4))
+    world.ask(SetMetadataVersionRequest(version=4))
 
 
 def refused(call, *arguments, **options) -> ErrorCode:

@@ -3,7 +3,6 @@
 import pytest
 
 from metadata.commands import SetMetadataVersion
-from metadata.image import METADATA_V8
 from metadata.requests import AlterPartitionRequest
 from tests.metadata.harness.world import World
 
@@ -13,7 +12,7 @@ def world():
     world = World()
     for broker_id in (1, 2, 3):
         world.start(broker_id, rack=f"zone-{broker_id}")
-    world.propose(SetMetadataVersion(expected_version=1, version=METADATA_V8, secret=bytes(16)))
+    world.propose(SetMetadataVersion(expected_version=1, version=8, secret=bytes(16)))
     for topic in ("t", "other"):
         world.create(topic, (1, 2, 3), min_insync_replicas="2")
     return world

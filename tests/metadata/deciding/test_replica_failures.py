@@ -7,12 +7,12 @@ from metadata.codec import encode_snapshot
 from metadata.commands import SetMetadataVersion
 from metadata.deciding.crash_elections import CrashElections, best_replica
 from metadata.deciding.recovery_plan import LogEnd
-from metadata.image import METADATA_V6, METADATA_V7, METADATA_V12, SyncedEnd
+from metadata.image import SyncedEnd
 from metadata.requests import ElectLeadersRequest, LostReplicasRequest, ReturnedReplicasRequest
 from tests.metadata.harness.world import SESSION_MS, World, an_id
 
 
-def world_at(version: int = METADATA_V7, minimum: int = 2) -> World:
+def world_at(version: int = 7, minimum: int = 2) -> World:
     world = World(brokers=3)
     world.propose(SetMetadataVersion(expected_version=1, version=version, secret=bytes(16)))
     world.create("pay", (1, 2, 3), min_insync_replicas=str(minimum))
@@ -129,7 +129,7 @@ def test_a_new_disk_that_fails_at_once_has_no_complete_replica():
 
 
 def test_an_older_cluster_elects_as_before_and_stores_nothing_new():
-    world = world_at(METADATA_V6, minimum=3)
+    world = world_at(6, minimum=3)
     world.die(1, 2, 3)
     restart(world, 1, "doubtful")
     assert [1] == world.leaders("pay")
@@ -145,7 +145,7 @@ def test_s29_a_gap_only_breaks_ties_between_logs():
 
 @pytest.mark.parametrize(("minimum", "in_sync"), [(1, (1,)), (2, (1, 3))])
 def test_s18_replicas_with_gaps_that_report_together_leave_the_partition_writable(minimum, in_sync):
-    world = world_at(METADATA_V12, minimum)
+    world = world_at(12, minimum)
     replicas = ((world.image.topic_ids["pay"], 0),)
     for one in (2, 3, 1):
         world.ask(

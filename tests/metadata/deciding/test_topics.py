@@ -9,7 +9,6 @@ from broker.controller.controller_settings import controller_settings_of
 from metadata.answers import Done, Refused, TopicCreated
 from metadata.codec import encode_snapshot
 from metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, PartitionAssignment
-from metadata.image import METADATA_V7, METADATA_V12, METADATA_V13
 from metadata.requests import (
     AlterConfigsRequest,
     ConfigChange,
@@ -309,8 +308,8 @@ def test_a_recreated_partition_that_was_never_led_has_epoch_0(world):
 
 
 def test_a_cluster_with_an_older_node_remembers_no_deleted_topic():
-    world = World(brokers=3, releases={1: METADATA_V7})
-    world.ask(SetMetadataVersionRequest(version=METADATA_V7))
+    world = World(brokers=3, releases={1: 7})
+    world.ask(SetMetadataVersionRequest(version=7))
     delete_after_elections(world, "t", 1)
     assert b"deleted_epochs" not in encode_snapshot(world.image)
     assert [0, 0] == first_epochs(world, "t")
@@ -362,7 +361,7 @@ def test_l10_half_of_a_nodes_memory_is_for_replicas_of_10_kib():
 
 def test_l10_new_partitions_are_refused_at_the_limit_of_memory_but_restores_and_internal_topics_are_not():
     world = World(brokers=3, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
-    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(SetMetadataVersionRequest(version=13))
     world.ask(CreateTopicRequest(name="a", partitions_count=3, replication_factor=3))
     world.ask(CreateTopicRequest(name="b", partitions_count=3, replication_factor=1))
     for request in (
@@ -384,7 +383,7 @@ def test_l10_new_partitions_are_refused_at_the_limit_of_memory_but_restores_and_
 
 def test_l10_the_move_of_one_partition_does_not_count_for_all_partitions_of_its_topic():
     world = World(brokers=2, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
-    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(SetMetadataVersionRequest(version=13))
     world.ask(CreateTopicRequest(name="a", replicas_assignments=((1,),) * 4))
     world.ask(ReassignPartitionsRequest(assignments=(PartitionReassignment(name="a", partition=0, replicas=(2,)),)))
     assert 2 == len(world.image.topic("a").partitions[0].replicas)
@@ -393,18 +392,18 @@ def test_l10_the_move_of_one_partition_does_not_count_for_all_partitions_of_its_
 
 def test_l10_partitions_have_no_limit_of_memory_before_metadata_version_13():
     world = World(brokers=1, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
-    world.ask(SetMetadataVersionRequest(version=METADATA_V12))
+    world.ask(SetMetadataVersionRequest(version=12))
     assert 5 == world.ask(CreateTopicRequest(name="a", partitions_count=5)).partitions_count
 
 
 def test_retention_queue_needs_version_13_and_is_deleted_only_by_name():
     world, queue = World(brokers=1), ConfigChange(name="retention.queue", value="mails")
     empty = ConfigChange(name="retention.queue", value="")
-    world.ask(SetMetadataVersionRequest(version=METADATA_V12))
+    world.ask(SetMetadataVersionRequest(version=12))
     world.ask(CreateTopicRequest(name="a", configs=(empty,)))
     for request in (CreateTopicRequest(name="b", configs=(queue,)), AlterConfigsRequest(name="a", changes=(queue,))):
         assert "retention.queue" in refusal(world, request).message
-    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(SetMetadataVersionRequest(version=13))
     world.ask(AlterConfigsRequest(name="a", changes=(queue,)))
     world.ask(AlterConfigsRequest(name="a", changes=(), replaces=True))
     assert {"retention.queue": "mails"} == world.image.topic("a").configs

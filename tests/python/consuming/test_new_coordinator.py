@@ -79,7 +79,7 @@ async def test_a_stopped_consumer_commits_although_the_successor_loads_for_long(
 
 
 async def test_below_version_7_a_consumer_joins_again_and_skips_nothing(api, client, monkeypatch, caplog):
-    monkeypatch.setattr("api.http.consumers.consumer_instances.METADATA_V7", 1_000)
+    monkeypatch.setattr("metadata.features.NUMBERED_REQUESTS", 1_000)
     monkeypatch.setattr("broker.groups.membership.SESSION_TIMEOUT_MS", 1_000)
     async with client.consume("t", group="g", auto_commit=False) as records:
         await records.poll(30)

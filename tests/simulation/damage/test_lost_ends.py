@@ -133,8 +133,7 @@ async def test_one_command_accepts_the_missing_ends_of_all_partitions_without_a_
     await orders.is_healthy_soon()
 
 
-@patch("broker.repair.findings.METADATA_V13", 99)
-@patch("broker.repair.accepted_losses.METADATA_V13", 99)
+@patch("metadata.features.LOST_END_REPAIR", 99)
 @scenario(1)
 async def test_before_the_upgrade_the_messages_keep_the_old_steps(orders):
     await orders.checkpoint()

@@ -199,7 +199,7 @@ async def test_the_scrub_pauses_while_the_disk_is_slow(orders):
 
 
 @pytest.mark.ci
-@patch("broker.repair.repairs.METADATA_V12", 99)
+@patch("metadata.features.DAMAGE_REPAIR", 99)
 @scenario()
 async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
     orders.damage(1, 3)
@@ -213,7 +213,7 @@ async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
 @scenario()
 async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their_source(orders):
     intact = orders.content(1)
-    with patch("broker.repair.repairs.METADATA_V12", 99):
+    with patch("metadata.features.DAMAGE_REPAIR", 99):
         for node_id, offset in ((1, 20), (2, 15), (3, 20)):
             orders.damage(node_id, offset)
         for node_id in (2, 3):

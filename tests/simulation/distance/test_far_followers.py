@@ -73,7 +73,7 @@ async def test_move_that_can_never_catch_up_does_not_stop_other_writes(far):
 @story
 async def test_new_partition_ends_a_poll_without_a_new_connection_from_version_10(far, monkeypatch, case, within_s):
     if case == "version 9":
-        monkeypatch.setattr("broker.node.METADATA_V10", 99)
+        monkeypatch.setattr("metadata.features.FEWER_ROUND_TRIPS", 99)
     if case == "fetch begins in steps":
         monkeypatch.setattr("api.kafka.records.fetch.AT_ONCE", 1)
         monkeypatch.setattr("api.kafka.records.fetch.Pace", _SlowPace)
@@ -123,8 +123,7 @@ async def test_health_names_the_follower_that_writes_wait_for_and_the_cause(far,
     if cause.startswith("core"):
         far.node(FAR).load.busy_share = lambda: 1.0
     if cause.endswith("9"):
-        monkeypatch.setattr("broker.reporter.METADATA_V10", 99)
-        monkeypatch.setattr("broker.health.follower_lag.METADATA_V10", 99)
+        monkeypatch.setattr("metadata.features.SLOW_LINK_REPORTS", 99)
     said = []
     for _ in range(22):
         await far.write("pair", size_bytes=30_000, acks=ACKS_LEADER)

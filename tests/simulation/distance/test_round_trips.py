@@ -124,7 +124,7 @@ async def test_leaders_add_their_partitions_to_an_atomic_batch_from_version_10(f
         return await call(calls, broker_id, asked, **options)
 
     if not has_version_10:
-        monkeypatch.setattr("api.http.atomic.atomic_write.METADATA_V10", 99)
+        monkeypatch.setattr("metadata.features.FEWER_ROUND_TRIPS", 99)
     await commit(far, node_id=NEAR)
     far.separate(PROMISED_S)
     monkeypatch.setattr(BrokerCalls, "call", note)

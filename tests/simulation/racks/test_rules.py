@@ -9,9 +9,9 @@ from unittest.mock import patch
 import pytest
 
 from broker.replication.replica import ACKS_LEADER
+from metadata import features
 from metadata.broker_settings import CLUSTER_WIDE, FOLLOWER_READS
 from metadata.deciding import controller
-from metadata.image import METADATA_V8
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
 from tests.simulation.harness.machines.process import port_of
 from tests.simulation.racks.zones import (
@@ -255,7 +255,7 @@ async def test_disabling_follower_reads_brings_consumers_back_to_the_leader_with
 
 @pytest.fixture
 def _older_cluster(monkeypatch):
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V8 - 1)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", features.FOLLOWER_READS - 1)
 
 
 @pytest.mark.ci
@@ -267,6 +267,6 @@ async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones
     assert 17 == zones.node(NEAR)._fetchers._fetchers[LEADER]._version, "the first release serves no later Fetch"
     with pytest.raises(RefusedError, match="metadata version 8"):
         await zones.admin(set_follower_reads("false"))
-    await zones.admin(SetMetadataVersionRequest(version=METADATA_V8))
+    await zones.admin(SetMetadataVersionRequest(version=features.FOLLOWER_READS))
     await zones.run_for(1)
     assert (NEAR, [*WRITTEN, b"next"]) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))

@@ -15,7 +15,7 @@ from broker.health import node_memory
 from broker.health.conditions import Condition
 from broker.state_limits import limit_bytes
 from metadata.deciding import controller
-from metadata.image import METADATA_V10, Partition, Topic
+from metadata.image import Partition, Topic
 from tests.api.http.harness.queues import HttpQueue, run_command
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.api.kafka.harness.group_requests import commit, joining, stable
@@ -199,7 +199,7 @@ async def test_limits_begin_with_the_upgrade_which_warns_first(tmp_path, monkeyp
         entries = [{"value": {"type": "STRING", "data": "a"}, "delay_s": 3600}] * count
         return await api("POST", f"{C}/topics/t/schedules:batch", json={"entries": entries})
 
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V10)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 10)
     async with group_cluster(tmp_path, size=1) as api:
         node = api.cluster.running_nodes[0]
         await api.ready("t", 1)
@@ -209,7 +209,7 @@ async def test_limits_begin_with_the_upgrade_which_warns_first(tmp_path, monkeyp
         assert 200 == (await schedule(3)).status
 
         code, output = await run_command(api, capfd, "cluster", "upgrade")
-        assert (True, METADATA_V10) == (code != 0, node.image.cluster_metadata_version)
+        assert (True, 10) == (code != 0, node.image.cluster_metadata_version)
         for words in ("warning: 2 groups and queues", "warning: 3 pending schedules", "node.memory.bytes"):
             assert words in output
         assert 0 == (await run_command(api, capfd, "cluster", "upgrade", "-y"))[0]

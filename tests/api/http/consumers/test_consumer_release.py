@@ -77,7 +77,7 @@ async def test_a_timeout_that_cannot_work_is_refused(api, settings):
 
 async def test_the_timeout_is_refused_while_some_node_may_not_know_the_release(api, monkeypatch):
     version = api.cluster.running_nodes[0].image.cluster_metadata_version
-    monkeypatch.setattr("api.http.consumers.consumer_instances.METADATA_V6", version + 1)
+    monkeypatch.setattr("metadata.features.HTTP_REBALANCE_TIMEOUT", version + 1)
     answer = await api("POST", "/consumers/g", node=1, json={"rebalance.timeout.ms": 1000})
     assert (422, 42204) == failure(answer)
     assert "kraft cluster upgrade" in answer.body["message"]

@@ -97,7 +97,7 @@ async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
     assert 200 == (await api("GET", f"{member.path}/assignments")).status
     assert (422, 42204) == failure(await api("POST", "/consumers/g", json={"numbered.requests": True}))
     version = api.cluster.running_nodes[0].image.cluster_metadata_version
-    monkeypatch.setattr("api.http.consumers.consumer_instances.METADATA_V7", version + 1)
+    monkeypatch.setattr("metadata.features.NUMBERED_REQUESTS", version + 1)
     assert "kraft cluster upgrade" in (await api("POST", "/consumers/h", json=member.settings)).body["message"]
 
 

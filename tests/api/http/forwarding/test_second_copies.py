@@ -151,7 +151,7 @@ async def test_before_the_upgrade_a_discard_is_sent_once_and_in_the_old_form(nod
     queue = await HttpQueue(nodes).create("job")
     await queue.acknowledge("reject", await queue.acquire(1, timeout=30_000))
     await queue.described(dead_count=1)
-    monkeypatch.setattr(dead_letters, "METADATA_V7", 99)
+    monkeypatch.setattr("metadata.features.JOB_INSPECTION", 99)
     monkeypatch.delattr(dead_letters, "DiscardLettersOnce")
     async with proxy_to(nodes, 1, once(Fault.CLOSED, THE_CHANGE)) as proxy:
         ended = await kraft(proxy, "-y", "group", "retry", queue.name, "--discard", code=5)

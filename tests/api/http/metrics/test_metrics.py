@@ -15,7 +15,6 @@ from api.http.metrics import group_series, partition_series, share_series
 from api.http.metrics import scrape as scraping
 from api.http.metrics.exposition import Family, labels_of
 from broker.replication import replica_role
-from broker.shares.context import ShareContext
 from runtime.tls.expiry import Lifetime
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
@@ -236,7 +235,7 @@ async def test_deliveries_are_counted_by_their_leader_also_after_the_queue_has_r
     (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
     assert 0 < lag["samples"][-1]["failed_per_s"] < lag["samples"][-1]["finished_per_s"]
     with monkeypatch.context() as before_upgrade:  # a node of release 0.6.0 refuses samples with unknown fields
-        before_upgrade.setattr(ShareContext, "has_version_9", False)
+        before_upgrade.setattr("metadata.features.DETAILED_RATES", 99)
         (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
     assert {"timestamp", "lag"} == lag["samples"][-1].keys()
 

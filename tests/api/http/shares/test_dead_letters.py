@@ -13,7 +13,6 @@ from archive.checkpoints import decode_checkpoint
 from broker.replication.replica import ACKS_ALL
 from broker.shares import dead_letters, letter_writer
 from broker.shares.calls import OpenShare
-from broker.shares.context import ShareContext
 from cli.copying.state_restore import _queue_restores
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
@@ -212,7 +211,8 @@ async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before
 @pytest.mark.ci
 async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_must_be_chosen(nodes, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(ShareContext, "has_version_5", False)
+        patch.setattr("metadata.features.DEAD_LETTER_RETRIES", 99)
+        patch.setattr("metadata.features.QUEUE_DETAILS", 99)
         queue = await failed_queue(nodes, *"ab")
         state = stored_state(queue)
         assert (0, [], []) == (state.seal_key, state.waiting_letters, state.reasons)

@@ -10,7 +10,6 @@ from broker.controller.controller_session import ControllerSession
 from broker.replication.replica import ACKS_ALL
 from broker.shares import finished_jobs
 from broker.shares.admin.letter_review import JobReader
-from broker.shares.context import ShareContext
 from broker.shares.state_writer import StateWriter
 from tests.api.http.harness.queues import HttpQueue, outcome, retry, run_command, values
 from tests.api.http.harness.real_groups import group_cluster
@@ -150,8 +149,8 @@ async def test_q10_a_dead_letter_that_could_not_be_resent_keeps_its_job_until_it
     await queue.produce_keyed(*"abcd")
     await queue.configure(errors_deadletterqueue_copy_record_enable=cause != "no copy")
     with monkeypatch.context() as patch:
-        patch.setattr(ShareContext, "has_version_13", cause != "before version 13")
-        patch.setattr(ShareContext, "has_version_5", cause != "no seal")
+        patch.setattr("metadata.features.QUEUE_RETENTION", 13 if cause != "before version 13" else 99)
+        patch.setattr("metadata.features.DEAD_LETTER_RETRIES", 5 if cause != "no seal" else 99)
         await finish(queue, "accept", "reject")
     await queue.configure(errors_deadletterqueue_copy_record_enable=True)
     await finish(queue, "reject", "accept")

@@ -7,7 +7,6 @@ import pytest
 import pytest_asyncio
 
 from api.http.shares import dead_letters
-from broker.shares.context import ShareContext
 from broker.shares.leader import ShareLeader
 from broker.transactions.calls import AwaitEnd, EndTransaction
 from tests.api.http.harness.open_transactions import Transactions
@@ -123,7 +122,7 @@ async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
 
 async def test_no_new_call_is_sent_before_version_7(queue, monkeypatch):
     refuse_routes_after(monkeypatch, version=6)
-    monkeypatch.setattr(ShareContext, "has_version_7", False)
+    monkeypatch.setattr("metadata.features.JOB_INSPECTION", 99)
     assert "upgrade" in (await listed(queue, 400))["message"]
     (letter,) = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
     assert ("no address", None) == (letter["reason"], letter["value"])

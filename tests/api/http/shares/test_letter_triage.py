@@ -12,7 +12,6 @@ from api.http.shares import dead_letters as routes
 from broker.replication.replica import ACKS_ALL
 from broker.shares import dead_letters, letter_book
 from broker.shares.admin.letter_review import JobReader
-from broker.shares.context import ShareContext
 from broker.shares.letter_writer import LetterWriter
 from cli.terminal.invocation import Invocation
 from logstore.log_answers import DamagedRangeError
@@ -76,7 +75,7 @@ def expire_all(queue):
 
 @pytest.mark.parametrize("has_version_10", [True, False])
 async def test_a_summary_counts_all_letters_and_lists_the_newest(nodes, group, monkeypatch, has_version_10):
-    monkeypatch.setattr(ShareContext, "has_version_10", has_version_10)
+    monkeypatch.setattr("metadata.features.JOB_TRIAGE", 10 if has_version_10 else 99)
     monkeypatch.setattr(routes, "NEWEST_MAX", 2)
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 2)
     queue = await failed_queue(nodes)

@@ -15,7 +15,6 @@ from broker.groups.share import group as group_module
 from broker.groups.share.group import ShareGroup
 from broker.shares import dead_letters, letter_book, state_writer
 from broker.shares import queue as queue_module
-from broker.shares.context import ShareContext
 from cli.copying.state_restore import _queue_restores
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
@@ -89,7 +88,7 @@ async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, 
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
     queue = await HttpQueue(api).create()
     with monkeypatch.context() as patch:
-        patch.setattr(ShareContext, "has_version_8", False)
+        patch.setattr("metadata.features.QUEUE_STATE_UPDATES", 99)
         await fail_every_other_job(queue, 200)
         assert not node_of(queue).shares.coordinator.group(queue.name)._chains
     for _ in range(4):
@@ -123,7 +122,7 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
 async def test_large_states_are_written_and_loaded_in_iterations_of_their_own(api, watch_calls, monkeypatch):
     monkeypatch.setattr(state_writer, "SAVED_BYTES_AT_ONCE", 500)
     monkeypatch.setattr(queue_module, "RANGES_WITHOUT_PAUSE_MAX", 10)
-    monkeypatch.setattr(ShareContext, "has_version_8", False)
+    monkeypatch.setattr("metadata.features.QUEUE_STATE_UPDATES", 99)
     queue = await HttpQueue(api).create(partitions=4)
     await fail_every_other_job(queue, 40)
     written, saved = watch_calls(queue_module.Queue, "to_save"), watch_calls(ShareGroup, "put_state")
@@ -179,7 +178,7 @@ async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch)
 @pytest.mark.parametrize("limit", ["RANGES_MAX", "RANGES_BEFORE_V10_MAX"])
 async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch, limit):
     monkeypatch.setattr(letter_book, limit, 2)
-    monkeypatch.setattr("broker.shares.context.ShareContext.has_version_10", limit == "RANGES_MAX")
+    monkeypatch.setattr("metadata.features.LARGE_QUEUE_STATES", 10 if limit == "RANGES_MAX" else 99)
     queue = await rejected_jobs(api, 5)
 
     async def discard(*offsets):

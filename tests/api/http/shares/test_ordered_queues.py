@@ -138,15 +138,15 @@ async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_sti
 @pytest.mark.parametrize(
     ("name", "value", "limit"),
     [
-        ("limits.LOOK_AHEAD_MAX", 2, "its limit of 2 jobs that wait for their key"),
-        ("limits.STRETCHES_MAX", 5, "stretches"),
-        ("limits.NODE_BLOCKED_MAX", 1, "while their node has"),
-        ("context.ShareContext.has_version_10", False, "until `kraft cluster upgrade`"),
+        ("broker.shares.limits.LOOK_AHEAD_MAX", 2, "its limit of 2 jobs that wait for their key"),
+        ("broker.shares.limits.STRETCHES_MAX", 5, "stretches"),
+        ("broker.shares.limits.NODE_BLOCKED_MAX", 1, "while their node has"),
+        ("metadata.features.LARGE_QUEUE_STATES", 99, "until `kraft cluster upgrade`"),
     ],
 )
 async def test_a_full_partition_names_its_limit_and_continues_when_that_is_lifted(nodes, name, value, limit):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(f"broker.shares.{name}", value)
+        patch.setattr(name, value)
         queue = await ordered(nodes, *"aab", share_partition_max_record_locks=3)
         await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS)
         leader = nodes.cluster.leader(queue.topic).node.shares.leader
@@ -172,7 +172,7 @@ async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(
     send = partial(nodes, "POST", f"{queue.path}/offsets:restore", json={"partitions": [partition]})
     assert 204 == (await send()).status
     await queue.described(dead_count=10_000)
-    monkeypatch.setattr("api.http.shares.restore.METADATA_V10", 99)
+    monkeypatch.setattr("metadata.features.LARGE_QUEUE_STATES", 99)
     assert "upgrade" in (await send()).body["message"]
 
 

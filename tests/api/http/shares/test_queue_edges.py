@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 import pytest_asyncio
 
-from api.http.shares import acknowledge, acquire
+from api.http.shares import acquire
 from broker.errors import OutcomeUnknownError
 from broker.shares import budget
 from broker.shares.calls import OpenShare
@@ -97,7 +97,7 @@ async def test_q2_a_busy_topic_does_not_keep_a_group_from_a_new_topic_at_another
     [(True, HOUR_MS, True), (True, -HOUR_MS, False), (False, HOUR_MS, False)],
 )
 async def test_q5_a_delay_goes_on_when_the_state_is_opened_again(nodes, monkeypatch, has_version_5, ahead_ms, is_due):
-    monkeypatch.setattr(ShareContext, "has_version_5", has_version_5)
+    monkeypatch.setattr("metadata.features.QUEUE_DETAILS", 5 if has_version_5 else 99)
     queue = await HttpQueue(nodes).create("a")
     await queue.acknowledge("release", await queue.acquire(timeout=30_000), delay_ms=HOUR_MS // 2)
     clock = leader_of(queue).clock
@@ -191,7 +191,7 @@ async def test_a_job_that_is_given_back_keeps_even_its_last_delivery(nodes):
 async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nodes, monkeypatch):
     queue = await HttpQueue(nodes).create("a")
     (job,) = await queue.acquire()
-    monkeypatch.setattr(acknowledge, "METADATA_V6", 99)
+    monkeypatch.setattr("metadata.features.GIVING_JOBS_BACK", 99)
     answer = await nodes("POST", f"{queue.path}/records:acknowledge", json={"give_back": [job["receipt"]]})
     assert 400 == answer.status
     assert "metadata version" in answer.body["message"]
@@ -217,7 +217,7 @@ async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not
 @pytest.mark.ci
 @pytest.mark.parametrize("has_version_7", [True, False])
 async def test_what_a_worker_says_of_its_renewals_and_failures_counts_from_version_7(nodes, monkeypatch, has_version_7):
-    monkeypatch.setattr(ShareContext, "has_version_7", has_version_7)
+    monkeypatch.setattr("metadata.features.WORKER_HINTS", 7 if has_version_7 else 99)
     lost = await HttpQueue(nodes).create("a")
     await lost.acquire(lock_ms=100, renews_first=True)
     assert [("a", 1 if has_version_7 else 2)] == deliveries(await lost.acquire(timeout=60_000))

@@ -5,7 +5,6 @@ import asyncio
 from kraft_log import Client, Retry
 from kraft_log.tasks import Queue
 from metadata.deciding import controller
-from metadata.image import METADATA_V9, METADATA_V10
 from metadata.requests import SetMetadataVersionRequest
 from tests.api.http.harness.real_groups import group_cluster
 
@@ -23,7 +22,7 @@ async def test_snoozing_and_remembered_declarations_begin_with_the_upgrade(tmp_p
             queue.drain()
             return [job["delivery_count"] for job in client.api.list_share_group_jobs("q")["jobs"]]
 
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V9)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
         node = api.cluster.running_nodes[0]
         assert [1] == await asyncio.to_thread(deploy, 3)
@@ -31,7 +30,7 @@ async def test_snoozing_and_remembered_declarations_begin_with_the_upgrade(tmp_p
         assert "do not follow changes in the code" in caplog.text
         assert "this delivery counts" in caplog.text
 
-        await node.admin(SetMetadataVersionRequest(version=METADATA_V10), timeout_s=30)
+        await node.admin(SetMetadataVersionRequest(version=10), timeout_s=30)
         assert [1, 0] == await asyncio.to_thread(deploy, 3)
         await asyncio.to_thread(deploy, 4)
         assert "4" == node.image.group_configs["q"]["share.delivery.count.limit"]
@@ -47,7 +46,7 @@ async def test_an_older_cluster_retries_unknown_tasks_by_its_delays_and_cancels_
         assert client.api.list_share_group_jobs("q")["jobs"][0]["next_try_ms"] > 3_000_000
         assert [] == list(client.schedules("q"))
 
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V9)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
         with Client(f"127.0.0.1:{api.cluster.nodes[0].http.port}") as client:
             await asyncio.to_thread(roll_back, client)
@@ -66,7 +65,7 @@ async def test_a_job_that_saves_its_progress_keeps_its_delivery_in_an_older_clus
         queue.task(export).enqueue()
         return queue.drain().accepted
 
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V9)
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
         with Client(f"127.0.0.1:{api.cluster.nodes[0].http.port}") as client:
             assert 1 == await asyncio.to_thread(work, client)

@@ -51,7 +51,7 @@ async def test_a_stopping_coordinator_passes_leaves_on(tmp_path, monkeypatch):
             classic = await stable(client)
             await old.node.hand_over()
             with monkeypatch.context() as older_cluster:
-                older_cluster.setattr(leaves, "METADATA_V7", 99)
+                older_cluster.setattr("metadata.features.RELIABLE_LEAVES", 99)
                 assert ErrorCode.NOT_COORDINATOR == await leave(client, classic.member_id)
             assert 0 == await leave(client, classic.member_id)
             assert [0, 0] == [await beat(client, group, "m", -1) for group in ("new", "share")]

@@ -1,0 +1,37 @@
+"""Writes the upgrade page's table of features from `metadata/features.py`; `scripts/check --fix` runs it."""
+
+import re
+from pathlib import Path
+from typing import Final
+
+PROJECT: Final = Path(__file__).resolve().parent.parent
+SOURCE: Final = PROJECT / "metadata" / "features.py"
+PAGE: Final = PROJECT / "docs" / "operate" / "upgrade.md"
+HEAD: Final = "| metadata version | release | features |\n|---|---|---|\n"
+FEATURE: Final = re.compile(r'^\w+: Final = (\d+).*(?:\n"""(.+))?', re.MULTILINE)
+"""Matches a feature's version, and the first line of its docstring if it has one."""
+
+
+def _row(section: str) -> str:
+    """Return the row for one release's section of the source, which begins with the release's number."""
+    features = FEATURE.findall(section)
+    latest = max((version for version, _ in features), key=int)
+    texts = (_phrase(line) + ("" if version == latest else f" (from {version})") for version, line in features if line)
+    return f"| {latest} | {section.split(maxsplit=1)[0]} | {', '.join(texts)} |\n"
+
+
+def _phrase(line: str) -> str:
+    """Return a docstring's first line as an item of a list. A first word such as "HTTP" keeps its capitals."""
+    text = line.removesuffix('"""').removesuffix(".")
+    return text if text[1].isupper() else text[0].lower() + text[1:]
+
+
+def filled() -> str:
+    """Return the page as it should be."""
+    _, *sections = SOURCE.read_text(encoding="utf-8").split("\n# ---- release ")
+    before, after = re.split(re.escape(HEAD) + r"(?:.+\n)*", PAGE.read_text(encoding="utf-8"))
+    return "".join([before, HEAD, *map(_row, sections), after])
+
+
+if __name__ == "__main__":
+    PAGE.write_text(filled(), encoding="utf-8")
