@@ -149,6 +149,10 @@ def _docstring(text: str | None, indent: int) -> list[str]:
     return [textwrap.indent(f'"""{wrapped}{ending}"""', " " * indent)]
 
 
+def has_method(declared: Route) -> bool:
+    return bool(declared.name) or declared.path in UNNAMED
+
+
 def method_name(declared: Route) -> str:
     name = declared.name or UNNAMED[declared.path]
     return OWN_NAMES.get(name) or re.sub(r"(?<!^)(?=[A-Z])", "_", re.sub("Kafka|Kraft", "", name)).lower()
@@ -260,7 +264,7 @@ def _error_codes() -> str:
 
 def generated() -> dict[Path, str]:
     """The files as they should be."""
-    named = sorted((declared for declared in routes() if declared.name or declared.path in UNNAMED), key=method_name)
+    named = sorted(filter(has_method, routes()), key=method_name)
     assert len({*map(method_name, named)}) == len(named), "two routes would have one method"
     bodies = [kind for declared in named if declared.body and (kind := _content(declared.body)[1]) is not bytes]
     types = Types(set(structs_in(bodies)))

@@ -243,7 +243,7 @@ def test_the_reference_has_every_method_of_the_client():
             for method, _ in inspect.getmembers(one, inspect.isfunction):
                 owners = {f"{owner.__name__}{method}".lower() for owner in one.__mro__}
                 assert method.startswith("_") or owners & classes, f"{name}.{method}"
-    listed = re.findall(r"\| `(\w+)\(", (references.FOLDER / "python-routes.md").read_text())
+    listed = re.findall(r"\| `(\w+)\(", (references.FOLDER / "routes.md").read_text())
     assert sorted(name for name in vars(Routes) if name[0] != "_") == sorted(listed)
 
 

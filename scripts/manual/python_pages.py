@@ -6,7 +6,6 @@ It reads the sources, because Python does not keep the docstrings of attributes 
 import ast
 import functools
 import inspect
-import re
 import sys
 import textwrap
 from collections.abc import Iterator
@@ -17,7 +16,6 @@ from typing import Any, Final, TypeAlias
 import kraft_log
 from kraft_log import tasks, testing
 from kraft_log.core.protocol.calls import CommonOptions, GivenOptions
-from kraft_log.core.protocol.routes import Routes
 from scripts.manual.markup import fenced, page, prose, table
 
 Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef
@@ -27,13 +25,8 @@ MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "testi
 ABOUT_CLASSES: Final = """These are the public names of `kraft_log`, `kraft_log.tasks` and `kraft_log.testing`.
 [The Python client](python-client.md) explains how they behave when something fails.
 In the async classes, `(...)` stands for the same arguments as in the blocking class."""
-ABOUT_ROUTES: Final = """`Client.api` has a method for each [route](routes.md) of the HTTP API, and `AsyncClient.api`
-has the same methods as coroutines. [Call any route](python-client.md#call-any-route) has examples.
-
-Request bodies and responses are plain dicts, in which bytes are base64 text. The `TypedDict` classes of
-`kraft_log.api_types` describe their keys to your editor and type checker. `help(kraft.api.create_topic)` shows a
-method's query parameters and types, and the page `/docs` of any node shows every field."""
-CLUSTER_PATH: Final = "/v3/clusters/-"
+ABOUT_OPTIONS: Final = """`kraft.api` has a method for each [route](routes.md).
+`kraft.api.using(...)` returns the same methods with other options:"""
 
 
 def classes() -> str:
@@ -47,27 +40,9 @@ def classes() -> str:
         blocks.append(f"## `{prefix}{one.__name__}`")
         node = _node(one)
         blocks += _class(one, public) if isinstance(node, ast.ClassDef) else _function(node, one, one.__name__)
+    options = _attribute_table("option", _node(GivenOptions).body + _node(CommonOptions).body)
+    blocks += ["## Options of `kraft.api`", ABOUT_OPTIONS, options]
     return page("Python classes", "the docstrings in kraft_log/", blocks)
-
-
-def routes() -> str:
-    rows = []
-    for method in _node(Routes).body:
-        if isinstance(method, Function):
-            ((verb, path),) = re.findall(r"build\(f?'([A-Z]+) ([^']+)'", ast.unparse(method))
-            path = re.sub(r"segment\((\w+)\)", r"\1", path).replace(CLUSTER_PATH, "C")
-            arguments = ", ".join(argument.arg for argument in method.args.args[1:])
-            rows.append((path, verb, f"`{method.name}({arguments})`"))
-    blocks = [
-        ABOUT_ROUTES,
-        "## Methods",
-        f"`C` stands for `{CLUSTER_PATH}`.",
-        table(("route", "method"), [(f"`{verb} {path}`", call) for path, verb, call in sorted(rows)]),
-        "## Options of a call",
-        "`kraft.api.using(...)` returns the same methods with other options:",
-        _attribute_table("option", _node(GivenOptions).body + _node(CommonOptions).body),
-    ]
-    return page("Python methods for routes", "the routes in api/http/", blocks)
 
 
 @functools.cache

@@ -10,7 +10,6 @@ WRITERS: Final = {
     "command-options.md": command_page.text,
     "metrics.md": metric_page.text,
     "python-classes.md": python_pages.classes,
-    "python-routes.md": python_pages.routes,
 }
 
 if __name__ == "__main__":
