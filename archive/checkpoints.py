@@ -64,10 +64,10 @@ class GapCause(StrEnum):
     LOST = "lost"
     """A file of the partition's copy is missing in the store, or is truncated."""
     DAMAGED = "damaged"
-    """The copy lacks only the offsets in `Gap.damaged`."""
+    """The copy lacks only the offsets in `CheckpointGap.damaged`."""
 
 
-class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class CheckpointGap(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Why a checkpoint has only a part of a partition."""
 
     partition: int
@@ -99,7 +99,7 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
     """False if the topic's records are not copied to this store. A restore then creates the topic empty."""
     stale_partitions: tuple[int, ...] = ()
     """The partitions that the checkpoint has only in part. `archive.completeness` maintains this field and `gaps`."""
-    gaps: tuple[Gap, ...] = ()
+    gaps: tuple[CheckpointGap, ...] = ()
     mirror_source: str = ""
     """The topic's setting `mirror.source`, which a restore does not bring back.
 

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, Gap, GapCause, TopicCopy
+from archive.checkpoints import Checkpoint, CheckpointGap, GapCause, TopicCopy
 from archive.group_offsets import GroupOffset
 from metadata import features
 from metadata.image import LATEST_METADATA_VERSION
@@ -30,7 +30,7 @@ _STATE_BY_VERSION: Final = {features.CLUSTER_HISTORY: "the cluster's schedules a
 """What a metadata version has added to checkpoints, for each version that has added anything."""
 
 
-def with_gaps(topic: TopicCopy, gaps: Iterable[Gap]) -> TopicCopy:
+def with_gaps(topic: TopicCopy, gaps: Iterable[CheckpointGap]) -> TopicCopy:
     """Return the topic with these gaps added.
 
     A partition that has a gap already keeps that gap. The gaps' partitions are listed in `stale_partitions` too,
@@ -41,9 +41,11 @@ def with_gaps(topic: TopicCopy, gaps: Iterable[Gap]) -> TopicCopy:
     return replace(topic, gaps=tuple(by_partition[index] for index in partitions), stale_partitions=partitions)
 
 
-def gaps_of(topic: TopicCopy) -> tuple[Gap, ...]:
+def gaps_of(topic: TopicCopy) -> tuple[CheckpointGap, ...]:
     """Return the topic's gaps. For a checkpoint of release 0.2.0, derive them from `stale_partitions`."""
-    return topic.gaps or tuple(Gap(partition=index, cause=GapCause.UNANSWERED) for index in topic.stale_partitions)
+    return topic.gaps or tuple(
+        CheckpointGap(partition=index, cause=GapCause.UNANSWERED) for index in topic.stale_partitions
+    )
 
 
 def names_restore(mirror_source: str) -> bool:
@@ -150,7 +152,7 @@ def _earlier_offset(current: GroupOffset, earlier: GroupOffset | None, start_off
     return GroupOffset(current.topic, current.partition, start_offset, queue=queue)
 
 
-def _passing_gaps(checkpoint: Checkpoint) -> dict[tuple[UUID, int], tuple[Gap, int]]:
+def _passing_gaps(checkpoint: Checkpoint) -> dict[tuple[UUID, int], tuple[CheckpointGap, int]]:
     """Return the gaps that hold the groups back, by topic id and partition, each with the end offset of its copy."""
     return {
         (topic.topic_id, gap.partition): (gap, topic.partitions[gap.partition].end_offset)
@@ -216,7 +218,7 @@ def _topic_lines(topic: TopicCopy) -> Iterator[str]:
         yield f"{topic.name}-{gap.partition} {'lacks' if lacking_count > 0 else 'may lack'} {records}: {_reason(gap)}"
 
 
-def _reason(gap: Gap) -> str:
+def _reason(gap: CheckpointGap) -> str:
     match gap.cause:
         case GapCause.TRANSACTION if gap.transactional_id is not None:
             return f"transaction {gap.transactional_id[:_NAME_CHARACTERS_MAX]!r} was still open"

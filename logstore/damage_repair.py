@@ -4,15 +4,15 @@ from logstore.log.log_mark import LogMark
 from logstore.log.lost_files import note_lost_files
 from logstore.log.truncation import truncate_damaged_end
 from logstore.repair.kept_batches import intact_batches, kept_files
-from logstore.repair.loss import Loss, loss_of, placeholders, plan_loss
+from logstore.repair.loss import LostRange, loss_of, placeholders, plan_loss
 from logstore.repair.patch import Patch, fit, own_batches, read_cached, segment_of
 from logstore.repair.refill import Refill, VersionCheck
 from logstore.repair.rewrite import Rewrite, SegmentRewrite, find_lost_part
 from logstore.repair.scrub import plan_scan
-from logstore.segments.gaps import Gap
+from logstore.segments.gaps import LogGap
 
 __all__ = [
-    "Gap", "LogMark", "Loss", "Patch", "Refill", "Rewrite", "SegmentRewrite", "VersionCheck", "find_lost_part", "fit",
-    "intact_batches", "kept_files", "loss_of", "note_lost_files", "own_batches", "placeholders", "plan_loss",
-    "plan_scan", "read_cached", "segment_of", "truncate_damaged_end",
+    "LogGap", "LogMark", "LostRange", "Patch", "Refill", "Rewrite", "SegmentRewrite", "VersionCheck",
+    "find_lost_part", "fit", "intact_batches", "kept_files", "loss_of", "note_lost_files", "own_batches",
+    "placeholders", "plan_loss", "plan_scan", "read_cached", "segment_of", "truncate_damaged_end",
 ]  # fmt: skip

@@ -24,7 +24,7 @@ from metadata.image import (
     Configs,
     DeletedEpochs,
     Image,
-    Loss,
+    LossNotice,
     Timelines,
     Topic,
 )
@@ -78,7 +78,7 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     remote: RemoteState | UnsetType = UNSET
     first_voters_count: bounds.CountField | UnsetType = UNSET
     """The fields from `timelines` to here are left out before metadata version 4."""
-    losses: tuple[Loss, ...] | UnsetType = UNSET
+    losses: tuple[LossNotice, ...] | UnsetType = UNSET
     session_timeout_ms: bounds.MillisecondsField | UnsetType = UNSET
     """This field and `losses` are left out before metadata version 5."""
     first_timeline_id: UUID | UnsetType = UNSET

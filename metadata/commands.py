@@ -242,7 +242,7 @@ class EndGrowth(_Command, frozen=True, kw_only=True):
 
 
 class ForgetLosses(_Command, frozen=True, kw_only=True):
-    """Remove every `Loss` up to the log index `last_index` from the image, so that health stops reporting it.
+    """Remove every `LossNotice` up to the log index `last_index` from the image, so that health stops reporting it.
 
     A loss stays if a later event of the same cause has renewed it.
     """

@@ -16,7 +16,13 @@ from api.http.protocol.errors import (
     SERVER_ERROR,
     ApiError,
 )
-from api.http.protocol.in_flight import FETCH_BYTES_MIN, InFlightBytes, RequestBytes, count_request_bytes, request_bytes
+from api.http.protocol.in_flight import (
+    FETCH_BYTES_MIN,
+    HttpBytesInFlight,
+    RequestBytes,
+    count_request_bytes,
+    request_bytes,
+)
 from api.http.reads.leader_reads import FetchedBatches, FetchRecords, fetch_batches
 from broker.appends.outside_transaction import AppendRecords, append_records, check_led_here
 from broker.appends.transaction_calls import AppendInTransaction, AwaitStable, append_in_transaction, await_stable
@@ -51,7 +57,7 @@ def _serve_record_calls(context: Context) -> None:
 class _Backlog:
     """Counts the replies that wait on record links as answers, except for the bytes that their turns cover."""
 
-    def __init__(self, in_flight: InFlightBytes) -> None:
+    def __init__(self, in_flight: HttpBytesInFlight) -> None:
         self._in_flight = in_flight
         self._size_bytes = self._counted_bytes = 0
 
@@ -62,7 +68,7 @@ class _Backlog:
         self._counted_bytes = counted_bytes
 
 
-def _room_for_jobs(in_flight: InFlightBytes) -> RequestBytes:
+def _room_for_jobs(in_flight: HttpBytesInFlight) -> RequestBytes:
     """Return the count for the jobs that the running task acquires, for a client of this node or of another."""
     if current_request() is not None:
         return request_bytes()

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from api.connection_count import ConnectionCount
-from api.kafka.flow.bytes_in_flight import BytesInFlight
+from api.kafka.flow.bytes_in_flight import KafkaBytesInFlight
 from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.flow.stalled_producers import StalledProducers
 from api.kafka.flow.throttle import Throttle
@@ -109,7 +109,7 @@ class KafkaContext:
         self.connections = connections or ConnectionCount(
             connections_max=settings.connections_max, per_address_max=settings.connections_per_address_max
         )
-        self.bytes_in_flight = BytesInFlight(settings.in_flight_bytes_max, node.memory.downloads)
+        self.bytes_in_flight = KafkaBytesInFlight(settings.in_flight_bytes_max, node.memory.downloads)
         self.refusals = Refusals()
         self.led = LedReplicas(image=lambda: node.image, find=node.replica)
         self.spare_destinations = SPARE_DESTINATIONS

@@ -36,7 +36,7 @@ LOST_REPLICAS_PER_REQUEST: Final = 1_000
 UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 WORTH_NO_LOG: Final = frozenset({ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER})
 
-Loss = Literal["DAMAGED", "MISSING", "SHORTENED", "HOLE"]
+ReplicaLoss = Literal["DAMAGED", "MISSING", "SHORTENED", "HOLE"]
 Replicas = Iterable[tuple[UUID, int]]
 
 
@@ -57,7 +57,7 @@ class Heartbeats:
         on_reported: Callable[[Replicas], None],
         on_answer: Callable[[HeartbeatAnswer], None],
         on_silence: Callable[[], None],
-        shortened_replicas: Callable[[], Iterable[tuple[Loss, tuple[UUID, int]]]] = tuple,
+        shortened_replicas: Callable[[], Iterable[tuple[ReplicaLoss, tuple[UUID, int]]]] = tuple,
         synced_end: Callable[[tuple[UUID, int]], SyncedEnd | None] = lambda _: None,
     ) -> None:
         """Prepare the heartbeats, which begin with `run`. The callbacks are:
@@ -89,7 +89,7 @@ class Heartbeats:
         self._on_answer = on_answer
         self._on_silence = on_silence
         self._soon = asyncio.Event()
-        self._unreported: list[tuple[Loss, tuple[UUID, int]]] = []
+        self._unreported: list[tuple[ReplicaLoss, tuple[UUID, int]]] = []
         self._wants_shutdown = self._delays_fence = False
         self._is_silent = False
         self._logged_refusal = ""
@@ -136,7 +136,7 @@ class Heartbeats:
         """Forget the broker epoch, so that `run` registers again and the controller confirms or replaces the epoch."""
         self.broker_epoch = None
 
-    def report_lost(self, loss: Loss, replicas: Replicas) -> None:
+    def report_lost(self, loss: ReplicaLoss, replicas: Replicas) -> None:
         """Queue a report that this broker has lost these replicas.
 
         It is sent before the next heartbeat, which is soon.
@@ -144,7 +144,7 @@ class Heartbeats:
         self._unreported += [(loss, replica) for replica in replicas]
         self._soon.set()
 
-    def has_reported(self, loss: Loss, replica: tuple[UUID, int]) -> bool:
+    def has_reported(self, loss: ReplicaLoss, replica: tuple[UUID, int]) -> bool:
         """Whether no report of this loss of the replica is still waiting for the controller to process it."""
         return (loss, replica) not in self._unreported
 
@@ -211,7 +211,7 @@ class Heartbeats:
             if refused:
                 await asyncio.sleep(RETRY_S)
 
-    def _synced_ends(self, losses: list[tuple[Loss, tuple[UUID, int]]]) -> SyncedEnds:
+    def _synced_ends(self, losses: list[tuple[ReplicaLoss, tuple[UUID, int]]]) -> SyncedEnds:
         """Return the ends of the replicas whose disk has failed. Those that the start has missed have none."""
         if not self._registration.proofs.has_registered:
             return ()

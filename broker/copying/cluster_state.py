@@ -10,7 +10,7 @@ from archive.checkpoints import (
     RETENTION_KEYS,
     AccessCopy,
     Checkpoint,
-    Gap,
+    CheckpointGap,
     GapCause,
     History,
     PartitionCopy,
@@ -94,4 +94,6 @@ def _topic_copy(topic: Topic, defaults: Mapping[str, str], image: Image) -> Topi
     )
     if not names_restore(copy.mirror_source):
         return copy
-    return with_gaps(copy, (Gap(partition=index, cause=GapCause.RESTORING) for index in range(len(copy.partitions))))
+    return with_gaps(
+        copy, (CheckpointGap(partition=index, cause=GapCause.RESTORING) for index in range(len(copy.partitions)))
+    )

@@ -26,7 +26,7 @@ from metadata.broker_reports import (
     WrongClock,
     full_disks_of,
 )
-from metadata.image import Image, Loss, LossCause
+from metadata.image import Image, LossCause, LossNotice
 
 RECOVERY_ADVICE: Final = "`kraft quorum recover --dry-run` shows what can be saved"
 _LOSS_TEXTS: Final[dict[LossCause, str]] = {
@@ -269,7 +269,7 @@ def _amount_of(aside: SetAsideRecords) -> str:
     return f"{aside.records_count:,} {'record' if aside.records_count == 1 else 'records'} ({size})"
 
 
-def loss_notices(losses: Sequence[Loss]) -> Iterator[Finding]:
+def loss_notices(losses: Sequence[LossNotice]) -> Iterator[Finding]:
     """One notice for each kind of event that may have given up acknowledged records within the last day (H1)."""
     for loss in losses:
         count = loss.partitions_count

@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 
 
-class Budget:
+class ByteSemaphore:
     """A semaphore that counts bytes, and serves tasks in the order of their requests.
 
     A request for more than the limit is granted when no bytes are taken, so that it does not wait for ever.

@@ -16,7 +16,7 @@ from uuid import UUID
 from archive import objects
 from archive.manifests import Entry
 from archive.objects import ObjectHead
-from broker.remote.budget import Budget
+from broker.remote.budget import ByteSemaphore
 from wire.record_batch import HEADER_BYTES, LENGTH_END, Buffer
 
 CACHE_BYTES: Final = 32 << 20
@@ -126,7 +126,7 @@ def _chunks_after(head: ObjectHead, index: int, later: Iterable[Entry]) -> Itera
 
 class ChunkCache:
     def __init__(self) -> None:
-        self.budget = Budget(UNREAD_BYTES)
+        self.budget = ByteSemaphore(UNREAD_BYTES)
         """The memory for running downloads and unread chunks.
 
         A download takes its chunk's cost before it begins. After `add`, it is the cache that gives the cost back.

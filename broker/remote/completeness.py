@@ -13,7 +13,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from archive.checkpoints import Gap, GapCause, PartitionCopy
+from archive.checkpoints import CheckpointGap, GapCause, PartitionCopy
 from broker.calls.messages import BrokerCall
 from broker.copying.next_object import oldest_open_producer
 from broker.errors import OutcomeUnknownError
@@ -129,19 +129,19 @@ class Tails(Struct, frozen=True):
     """Each partition's noted high watermark. None before metadata version 5, because older brokers can't be asked."""
     transactional_ids: Mapping[int, str] = {}
 
-    def gap_of(self, key: Key, copy: PartitionCopy, *, is_copied: bool) -> Gap | None:
+    def gap_of(self, key: Key, copy: PartitionCopy, *, is_copied: bool) -> CheckpointGap | None:
         """Return the gap that says why the partition's copy is incomplete, or None if the copy is complete."""
         end = None if self.ends is None else self.ends.get(key)
         if end is None:
             if is_copied and self.ends is None and key in self.stored:
                 return None
-            return Gap(partition=key[1], cause=GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED)
+            return CheckpointGap(partition=key[1], cause=GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED)
         if key in self.stored and max(copy.end_offset, end.log_start_offset) >= end.high_watermark:
-            return Gap(partition=key[1], cause=GapCause.LOST) if end.has_lost_records else None
+            return CheckpointGap(partition=key[1], cause=GapCause.LOST) if end.has_lost_records else None
         if not is_copied or key not in self.stored or end.open_producer_id is None:
             cause = GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED
-            return Gap(partition=key[1], cause=cause, end_offset=end.high_watermark)
-        return Gap(
+            return CheckpointGap(partition=key[1], cause=cause, end_offset=end.high_watermark)
+        return CheckpointGap(
             partition=key[1],
             cause=GapCause.TRANSACTION,
             end_offset=end.high_watermark,

@@ -15,7 +15,7 @@ from metadata.remote.remote_state import UploadedPartition
 from wire.errors import ErrorCode, RefusedError
 
 
-class Loss(NamedTuple):
+class TieredLoss(NamedTuple):
     """Records that neither the store nor the disk has."""
 
     reason: str
@@ -55,7 +55,7 @@ class LedPartition:
     """
     damaged_objects: set[str] = field(default_factory=set)
     """The names of the objects that failed when they were read back. A listing does not show such damage."""
-    loss: Loss | None = None
+    loss: TieredLoss | None = None
     broken_manifest: str | None = None
     """The manifest of a compacted log's copy that has lost a file. A fresh copy of the whole log must replace it."""
     failure: str | None = None

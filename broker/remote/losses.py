@@ -10,7 +10,7 @@ from collections.abc import Collection
 from typing import Final
 from uuid import UUID
 
-from archive.checkpoints import Gap, GapCause, TopicCopy
+from archive.checkpoints import CheckpointGap, GapCause, TopicCopy
 from archive.completeness import with_gaps
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
@@ -69,4 +69,6 @@ class Losses:
         if not self._unmended:
             return topic
         lost = [index for index in range(len(topic.partitions)) if (topic.topic_id, index) in self._unmended]
-        return with_gaps(topic, [Gap(partition=index, cause=GapCause.LOST) for index in lost]) if lost else topic
+        return (
+            with_gaps(topic, [CheckpointGap(partition=index, cause=GapCause.LOST) for index in lost]) if lost else topic
+        )

@@ -10,14 +10,14 @@ from broker.reconciler import Reconciler
 from broker.repair.core import Phase
 from broker.repair.donors import Responses
 from broker.replication.replica import Replica
-from logstore.damage_repair import Gap
+from logstore.damage_repair import LogGap
 
 
 @dataclass
 class DamagedReplica:
     replica: Replica
     phase: Phase = Phase.NONE
-    responses: dict[Gap, Responses] = field(default_factory=dict)
+    responses: dict[LogGap, Responses] = field(default_factory=dict)
     """Why each gap is still there after the last attempt."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held by whatever writes into the log's gaps."""
@@ -42,7 +42,7 @@ class DamagedReplica:
             self.phase = Phase.NONE
             reconciler.reconcile_soon([key])
 
-    def open_responses(self) -> dict[Gap, Responses]:
+    def open_responses(self) -> dict[LogGap, Responses]:
         """Return the responses about the gaps that the log still has, in the order of the gaps."""
         return {gap: self.responses[gap] for gap in self.replica.log.retained_gaps if gap in self.responses}
 

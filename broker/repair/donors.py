@@ -21,7 +21,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.repair.log_writes import LogWrites
-from logstore.damage_repair import Gap, intact_batches, kept_files, own_batches
+from logstore.damage_repair import LogGap, intact_batches, kept_files, own_batches
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
 from logstore.set_aside import SegmentFile
@@ -95,7 +95,7 @@ class Donors:
         calls.incoming.serve(ReadBatches, self._read_batches)
 
     async def next_run(
-        self, log: PartitionLog, gap: Gap, offset: int, donor_ids: list[int], responses: Responses
+        self, log: PartitionLog, gap: LogGap, offset: int, donor_ids: list[int], responses: Responses
     ) -> tuple[bytes, int]:
         """Return the gap's batches from `offset` up to the first that nobody supplies, and where the next run begins.
 
@@ -111,7 +111,7 @@ class Donors:
         return bytes(run), offset
 
     async def next_batches(
-        self, log: PartitionLog, gap: Gap, offset: int, donor_ids: list[int], responses: Responses
+        self, log: PartitionLog, gap: LogGap, offset: int, donor_ids: list[int], responses: Responses
     ) -> tuple[list[RecordBatch] | None, int]:
         """Return some of the gap's batches from `offset` on, and the offset at which to continue.
 
@@ -131,7 +131,7 @@ class Donors:
         return hole, lacked_until
 
     async def _ask(
-        self, donor_id: int, log: PartitionLog, gap: Gap, offset: int, responses: Responses
+        self, donor_id: int, log: PartitionLog, gap: LogGap, offset: int, responses: Responses
     ) -> Donation | None:
         broker = self._node.image.brokers.get(donor_id)
         if broker is not None and not broker.fenced and donor_id not in responses.awaited_ids:

@@ -9,7 +9,7 @@ from broker.disks.disk_space import reported_path
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.repair.donors import Responses
-from logstore.damage_repair import Gap
+from logstore.damage_repair import LogGap
 from logstore.partition_log import PartitionLog
 from metadata import features
 from metadata.image import Image
@@ -65,7 +65,7 @@ class DiskHistory:
         return self._node.clock.monotonic_ms() - at_ms < REMEMBERED_MS
 
 
-def join_lost_files(gaps: list[Gap], lost: Container[Gap]) -> list[Gap]:
+def join_lost_files(gaps: list[LogGap], lost: Container[LogGap]) -> list[LogGap]:
     """Return the gaps, with one gap for each run of files that are `lost`. It is the first with a later end."""
     joined = gaps[:1]
     for before, gap in pairwise(gaps):
@@ -76,7 +76,9 @@ def join_lost_files(gaps: list[Gap], lost: Container[Gap]) -> list[Gap]:
     return joined
 
 
-def gap_finding(log: PartitionLog, gap: Gap, responses: Responses, *, node_id: int, is_stuck: bool) -> Finding | None:
+def gap_finding(
+    log: PartitionLog, gap: LogGap, responses: Responses, *, node_id: int, is_stuck: bool
+) -> Finding | None:
     """Say why a gap is not repaired, or return None if its repair is under way.
 
     `is_stuck` says that the replica leads, and that all other in-sync replicas are damaged too.

@@ -6,7 +6,7 @@ from broker.event_log import logger
 from broker.repair.donors import RUN_BYTES_MAX, Donors, Responses
 from broker.repair.findings import DiskHistory
 from broker.repair.log_writes import LogWrites
-from logstore.damage_repair import Gap, LogMark, fit, loss_of, own_batches, read_cached, segment_of
+from logstore.damage_repair import LogGap, LogMark, fit, loss_of, own_batches, read_cached, segment_of
 from logstore.partition_log import PartitionLog
 from wire.placeholders import is_placeholder
 
@@ -14,7 +14,7 @@ from wire.placeholders import is_placeholder
 class GapRepair:
     """Tries the page cache and then each other replica."""
 
-    def __init__(self, log: PartitionLog, gap: Gap, donors: Donors, writes: LogWrites, history: DiskHistory) -> None:
+    def __init__(self, log: PartitionLog, gap: LogGap, donors: Donors, writes: LogWrites, history: DiskHistory) -> None:
         self.responses = Responses()
         self._log = log
         self._gap = gap

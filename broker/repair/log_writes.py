@@ -8,8 +8,8 @@ from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.node_context import NodeContext
 from logstore.damage_repair import (
-    Gap,
-    Loss,
+    LogGap,
+    LostRange,
     Patch,
     Refill,
     Rewrite,
@@ -61,7 +61,7 @@ class LogWrites:
                 raise
             return False
 
-    async def give_up(self, log: PartitionLog, loss: Loss) -> None:
+    async def give_up(self, log: PartitionLog, loss: LostRange) -> None:
         """Replace what the log has of the loss by placeholders, unless that was done before."""
         async with self._rewriting:
             offset = loss.offset
@@ -71,7 +71,7 @@ class LogWrites:
                     await self._rewrite(Rewrite(log, loss, part))
                     logger().error("damaged batches given up", log=log.name, offset=part.offset, end_offset=offset)
 
-    async def refill(self, log: PartitionLog, gap: Gap, next_batches: NextBatches) -> None:
+    async def refill(self, log: PartitionLog, gap: LogGap, next_batches: NextBatches) -> None:
         """Write the gap's segment again, with the batches that `next_batches(offset)` gets from other replicas."""
         async with self._rewriting:
             if not log.is_usable or gap not in log.gaps:

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
-from logstore.damage_repair import Loss
+from logstore.damage_repair import LostRange
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
@@ -37,7 +37,7 @@ class Survey(Struct, frozen=True):
 
     partition_epoch: int
     damaged_ids: tuple[int, ...]
-    loss: Loss | None = None
+    loss: LostRange | None = None
     may_revive_values: bool = False
     kind: LossKind = "batches"
     source_ids: tuple[int, ...] = ()
@@ -79,7 +79,7 @@ class GiveUpBatches(BrokerCall[bool | None], frozen=True):
     partition: int
     applied_index: int
     leader_id: int
-    loss: Loss
+    loss: LostRange
 
 
 async def ask_until_done(calls: BrokerCalls, broker_id: int, call: BrokerCall[Result | None]) -> Result:

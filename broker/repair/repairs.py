@@ -26,7 +26,7 @@ from broker.repair.scrubber import Scrubber
 from broker.repair.whole_copies import WholeCopies
 from broker.replication.replica import Replica
 from broker.replication.replica_context import LeadingReplica
-from logstore.damage_repair import Gap
+from logstore.damage_repair import LogGap
 from logstore.partition_log import PartitionLog
 from metadata import features
 from metadata.broker_reports import NAMED_MAX, DamageReport
@@ -180,7 +180,7 @@ class Repairs:
 
     async def _try_gaps(self, damaged: DamagedReplica) -> None:
         """Take the steps that write into the log, until each inner gap that stays was tried."""
-        log, tried = damaged.replica.log, set[Gap]()
+        log, tried = damaged.replica.log, set[LogGap]()
         while damaged.is_damaged and not self._reconciler.is_doubted(log.key):
             untried = [gap for gap in log.inner_gaps if gap not in tried]
             step = next_step(self._facts(damaged, has_untried_gap=bool(untried)))
@@ -196,7 +196,7 @@ class Repairs:
             self._wake_readers(damaged)
         damaged.responses = {gap: found for gap, found in damaged.open_responses().items() if gap in tried}
 
-    async def _patch(self, log: PartitionLog, gap: Gap) -> Responses:
+    async def _patch(self, log: PartitionLog, gap: LogGap) -> Responses:
         repair, donor_ids = GapRepair(log, gap, self.donors, self.writes, self.history), self._other_ids(log)
         responses = repair.responses
         with _postponing(log, gap, responses):
@@ -210,7 +210,7 @@ class Repairs:
             log.note_lost(gap, is_lost=responses.is_lost)
         return responses
 
-    async def refill(self, log: PartitionLog, gap: Gap, donor_ids: list[int]) -> None:
+    async def refill(self, log: PartitionLog, gap: LogGap, donor_ids: list[int]) -> None:
         """Write a gap's segment again with what these replicas have. Raises RefusedError or OSError."""
         ask = partial(self.donors.next_batches, log, gap, donor_ids=donor_ids, responses=Responses())
         await self.writes.refill(log, gap, ask)
@@ -285,7 +285,7 @@ class Repairs:
 
 
 @contextmanager
-def _postponing(log: PartitionLog, gap: Gap, responses: Responses) -> Iterator[None]:
+def _postponing(log: PartitionLog, gap: LogGap, responses: Responses) -> Iterator[None]:
     """Note why the block could not write a repair, which the next attempt retries."""
     try:
         yield

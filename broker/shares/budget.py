@@ -15,7 +15,7 @@ UNCOUNTED_BYTES_MAX: Final = 64 * 1024
 """An answer up to this size needs no memory of the node's limit before it is sent."""
 
 
-class Budget:
+class AcquireBudget:
     """The number of records and bytes that one answer to a worker may still take, over all its partitions."""
 
     __slots__ = (

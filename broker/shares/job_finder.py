@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from broker.event_log import logger
 from broker.replication.replica import Replica
-from broker.shares.budget import Budget
+from broker.shares.budget import AcquireBudget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
@@ -26,7 +26,7 @@ READS_MAX: Final = 8
 KEYS_AT_ONCE: Final = 100
 KEYS_PER_SPAN: Final = 2
 BYTES_PER_SPAN: Final = 2_048
-"""How many keys, or bytes of their batches, cost as much time to read as one span of a `Budget`."""
+"""How many keys, or bytes of their batches, cost as much time to read as one span of an `AcquireBudget`."""
 QUICK_SPANS: Final = 50
 """The work on keys that one queue may do in a loop over many queues that can't pause."""
 NO_JOBS: Final = JobCount(0, 0)
@@ -67,7 +67,7 @@ class JobFinder:
         span = self.core.next_span()
         return span is not None and span.first < self.log.end_offset
 
-    def acquire(self, member_id: str | None, lock_ms: int, budget: Budget, wall_ms: int) -> Acquired | None:
+    def acquire(self, member_id: str | None, lock_ms: int, budget: AcquireBudget, wall_ms: int) -> Acquired | None:
         """Lock the first available records that fit the budget; None if there are none."""
         core, end_offset = self.core, self.log.end_offset
         reads_max = self._begin(wall_ms)
@@ -107,7 +107,7 @@ class JobFinder:
         budget.spans -= len(spans)
         return Acquired(lock, spans, [batch.part(taken, is_plain=budget.is_plain) for batch, taken in parts.items()])
 
-    def _take(self, found: Found, budget: Budget, lock: Lock) -> int:
+    def _take(self, found: Found, budget: AcquireBudget, lock: Lock) -> int:
         """Lock as many of the found records as fit into the budget. Return the offset after the last locked record."""
         batch, first, end = found
         plain_bytes = batch.plain_bytes
@@ -129,7 +129,9 @@ class JobFinder:
         budget.has_records = True
         return fitting
 
-    def _find_in_order(self, order: KeyOrder, span: Span, end: int, budget: Budget, wall_ms: int) -> Found | None:
+    def _find_in_order(
+        self, order: KeyOrder, span: Span, end: int, budget: AcquireBudget, wall_ms: int
+    ) -> Found | None:
         """Return the first records of `span` below `end`, as far as each is the next job of its key.
 
         If the first record is not, return None after one piece of work: reading some keys, blocking some jobs, or what
@@ -156,7 +158,7 @@ class JobFinder:
         budget.spans -= 1 + count // KEYS_PER_SPAN
         return None
 
-    def _read_keys(self, order: KeyOrder, unread: range, budget: Budget, wall_ms: int) -> None:
+    def _read_keys(self, order: KeyOrder, unread: range, budget: AcquireBudget, wall_ms: int) -> None:
         """Read the keys of the first `unread` jobs, or finish those whose records are gone."""
         core, first, keys = self.core, unread.start, list[int | None]()
         if first >= self.log.end_offset:  # a new leader's high watermark may lag
@@ -169,7 +171,7 @@ class JobFinder:
             core.note_keys(order, first, keys or [None])
         budget.spans -= 1 + len(keys) // KEYS_PER_SPAN
 
-    def _keys(self, found: Found, budget: Budget) -> list[int | None]:
+    def _keys(self, found: Found, budget: AcquireBudget) -> list[int | None]:
         """Return the hashes of the records' keys. If their batch is unreadable, drop its jobs and return no keys."""
         batch, first, end = found
         was_plain = batch.plain_bytes
@@ -291,7 +293,7 @@ class JobFinder:
 
         In an ordered queue, also read keys and block jobs up to the next job that may run, for at most `spans`.
         """
-        core, reads_max, budget = self.core, self._begin(wall_ms), Budget(1, 0)
+        core, reads_max, budget = self.core, self._begin(wall_ms), AcquireBudget(1, 0)
         budget.spans = spans
         while self.failure is None:
             unread = None if core.order is None else core.next_unread(core.order)

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from archive.archived_files import find_archived_file
 from archive.checkpoints import (
     Checkpoint,
-    Gap,
+    CheckpointGap,
     GapCause,
     TopicCopy,
     checkpoint_key,
@@ -351,16 +351,16 @@ class _BackupRun:
     def checkpoint(self, transactional_ids: Mapping[int, str]) -> Checkpoint:
         """Return a checkpoint of what has been copied so far.
 
-        For each partition whose copy is incomplete, the checkpoint has a `Gap` that says why.
+        For each partition whose copy is incomplete, the checkpoint has a `CheckpointGap` that says why.
         """
 
-        def gap_of(topic_id: UUID, index: int) -> Gap | None:
+        def gap_of(topic_id: UUID, index: int) -> CheckpointGap | None:
             partition = self._partitions[topic_id, index]
             gap = partition.gap
             if (topic_id, index) in self.failures:
-                gap = Gap(partition=index, cause=GapCause.UNANSWERED)
+                gap = CheckpointGap(partition=index, cause=GapCause.UNANSWERED)
             if partition.damaged:
-                gap = replace(gap or Gap(partition=index, cause=GapCause.DAMAGED), damaged=partition.damaged)
+                gap = replace(gap or CheckpointGap(partition=index, cause=GapCause.DAMAGED), damaged=partition.damaged)
             return gap and replace(gap, transactional_id=transactional_ids.get(gap.producer_id))
 
         topics = []

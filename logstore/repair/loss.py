@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from logstore.partition_log import PartitionLog
     from logstore.producers.producer_state import ProducerState
-    from logstore.segments.gaps import Gap
+    from logstore.segments.gaps import LogGap
     from wire.record_batch import RecordBatch
 
 _PRODUCER_ID_AT: Final = MAX_TIMESTAMP_AT + 8
@@ -43,7 +43,7 @@ class Guess(NamedTuple):
     is_aborted: bool
 
 
-class Loss(NamedTuple):
+class LostRange(NamedTuple):
     """The lost offsets [offset, next_offset), and the markers that take the last of them."""
 
     offset: int
@@ -52,7 +52,7 @@ class Loss(NamedTuple):
     guesses: tuple[Guess, ...] = ()
 
 
-def state_before(log: PartitionLog, gap: Gap) -> ProducerState:
+def state_before(log: PartitionLog, gap: LogGap) -> ProducerState:
     """Return the producer state at the start of a gap. Raises KAFKA_STORAGE_ERROR or OSError."""
     try:
         return log.producers.state_at(log.segments, gap.offset)
@@ -61,11 +61,11 @@ def state_before(log: PartitionLog, gap: Gap) -> ProducerState:
         raise
 
 
-def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
+def plan_loss(log: PartitionLog, gap: LogGap) -> LostRange:
     """Return the loss of an inner gap. Raises KAFKA_STORAGE_ERROR or OSError."""
     damaged = segment_of(log, gap).read_at(min(gap.size_bytes, SCAN_BYTES), gap.position)
     if not log.producers.has_transactions or not (markers_max := gap.markers_max(damaged)):
-        return Loss(gap.offset, gap.next_offset)
+        return LostRange(gap.offset, gap.next_offset)
     state = state_before(log, gap)
     starts = {} if state.transactions is None else {one: at.offset for one, at in state.transactions.open.items()}
     aborts = {one.producer_id: one.marker_offset for one in reversed(find_aborts(log, gap.offset, gap.offset + 1))}
@@ -82,7 +82,7 @@ def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
     # The index does not say which of its aborts a replay has guessed, so all are named.
     guesses = [Guess(one, starts[one], is_aborted=True) for one in ended[:markers_max] if one in aborts]
     guesses += [Guess(one, starts[one], is_aborted=False) for one in ended[markers_max:]]
-    return Loss(gap.offset, gap.next_offset, markers, tuple(guesses))
+    return LostRange(gap.offset, gap.next_offset, markers, tuple(guesses))
 
 
 def _doubts(damaged: bytes, producer_id: int) -> tuple[bool, bool]:
@@ -95,13 +95,13 @@ def _doubts(damaged: bytes, producer_id: int) -> tuple[bool, bool]:
     return crc32c(covered).to_bytes(4) != damaged[CRC_AT:ATTRIBUTES_AT], id_bytes not in damaged
 
 
-def loss_of(placeholders: list[RecordBatch]) -> Loss:
+def loss_of(placeholders: list[RecordBatch]) -> LostRange:
     """Return the loss for which another replica has written these placeholders."""
     markers = filter(None, (read_marker(batch) for batch in placeholders if batch.is_control))
-    return Loss(placeholders[0].base_offset, placeholders[-1].next_offset, tuple(markers))
+    return LostRange(placeholders[0].base_offset, placeholders[-1].next_offset, tuple(markers))
 
 
-def placeholders(log: PartitionLog, loss: Loss, offset: int, next_offset: int) -> Iterator[bytearray]:
+def placeholders(log: PartitionLog, loss: LostRange, offset: int, next_offset: int) -> Iterator[bytearray]:
     """Yield the placeholders for the offsets [offset, next_offset) of a loss. None spans two leader epochs (S4)."""
     epochs, markers = log.leader_epochs, dict(enumerate(loss.markers, loss.next_offset - len(loss.markers)))
     starts = {*markers, *(entry.start_offset for entry in epochs.starts()[1:])}

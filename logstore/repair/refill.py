@@ -13,7 +13,7 @@ from logstore.log.compaction_basis import extend_basis
 from logstore.log.compaction_state import Basis
 from logstore.repair.loss import state_before
 from logstore.repair.rewrite import SegmentRewrite
-from logstore.segments.gaps import MARKER_BYTES, Gap
+from logstore.segments.gaps import MARKER_BYTES, LogGap
 from wire.placeholders import is_placeholder
 from wire.record_batch import RecordBatch, iterate_batches
 
@@ -30,7 +30,7 @@ FILLER_MARKERS_MAX: Final = 10_000
 class Refill(SegmentRewrite):
     """Replaces a gap by the batches that its caller supplies. Before each `copy`, call `supply` if it `is_waiting`."""
 
-    def __init__(self, log: PartitionLog, gap: Gap) -> None:
+    def __init__(self, log: PartitionLog, gap: LogGap) -> None:
         super().__init__(log, gap)
         if log.may_have_holes:
             log.allow_holes()  # the segment may be older than the topic's cleanup policy
@@ -73,7 +73,9 @@ class Refill(SegmentRewrite):
         if (count := next_offset - self._filled_offset) > 0:
             position, self._has_remainder = file.size_bytes, True
             file.append_damaged(bytes(min(count, FILLER_MARKERS_MAX) * MARKER_BYTES))
-            self._moved_gaps.append(Gap(file.base_offset, position, file.size_bytes, self._filled_offset, next_offset))
+            self._moved_gaps.append(
+                LogGap(file.base_offset, position, file.size_bytes, self._filled_offset, next_offset)
+            )
 
     def replace(self, destination: str | None) -> None:
         """Put the copy in the segment's place. The damaged bytes are set aside unless all batches are back."""
@@ -101,7 +103,7 @@ class VersionCheck:
     that is open after it. Call `add` with that replica's batches while the check `needs_more`.
     """
 
-    def __init__(self, log: PartitionLog, gap: Gap) -> None:
+    def __init__(self, log: PartitionLog, gap: LogGap) -> None:
         """Raises KAFKA_STORAGE_ERROR or OSError."""
         self._log = log
         self._gap = gap

@@ -14,7 +14,7 @@ from logstore.log.damage import note_gap
 from logstore.log.epoch_repair import repair_epochs
 from logstore.log.log_mark import LogMark
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
-from logstore.segments.gaps import Gap, Stretch, gap_at
+from logstore.segments.gaps import LogGap, Stretch, gap_at
 from wire.errors import RefusedError
 from wire.record_batch import HEADER_BYTES
 
@@ -76,7 +76,7 @@ class Scan:
         self._mark = LogMark(log, segment)
         self._read = partial(log.disk.storage.read_uncached, segment.file.path, BLOCK_BYTES)
         self._blocks: dict[int, bytes] = {}
-        self._gap: Gap | None = None
+        self._gap: LogGap | None = None
         self._stretch = stretch
         self.end_offset = end_offset
         self._rest = rest

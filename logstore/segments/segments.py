@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from logstore.files.deletion import hide_files
 from logstore.files.disk import Disk
-from logstore.segments.gaps import Gap
+from logstore.segments.gaps import LogGap
 from logstore.segments.segment import Segment
 
 
@@ -36,7 +36,7 @@ class Segments:
     def size_bytes(self) -> int:
         return sum(segment.size_bytes for segment in self._segments)
 
-    def gaps(self) -> tuple[Gap, ...]:
+    def gaps(self) -> tuple[LogGap, ...]:
         return tuple([gap for segment in self._segments for gap in segment.gaps])
 
     def add(self, segment: Segment) -> None:

@@ -31,7 +31,8 @@ def with_failures(before: Image, topic: Topic, indexes: Iterable[int], command: 
         if is_doubtful and len(new.replicas) > 1 and command.election != "compared":
             doubts[index] = new.leader_epoch
     if doubts:
-        # Noting a log loss protects readers if records are missing. It is no `Loss`, because nearly always none is.
+        # Noting a log loss protects readers if records are missing. It gets no `LossNotice`, because nearly always
+        # no record is missing.
         topic = structs.replace(topic, doubtful_epochs={**(topic.doubtful_epochs or {}), **doubts})
         topic = with_log_losses(before, topic, doubts)
     return structs.replace(topic, offline_ends=ends or UNSET)

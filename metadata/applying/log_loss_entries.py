@@ -7,7 +7,8 @@ where that epoch begins in the leader's log, so the coordinators of groups ask t
 *fork*, which is the offset of the first replaced record. A record that was aborted in the log but is committed in the
 store counts as replaced.
 
-Each log loss is also a `Loss` in the image for a day, so that health reports it even if no node has the records (H1).
+Each log loss is also a `LossNotice` in the image for a day, so that health reports it even if no node has the
+records (H1).
 """
 
 from collections.abc import Collection, Mapping
@@ -21,7 +22,7 @@ from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import ForgetLosses
 from metadata.delta import NOTHING
-from metadata.image import Image, Loss, LossCause, Topic
+from metadata.image import Image, LossCause, LossNotice, Topic
 from metadata.integers import MAX_INT32
 
 LOSSES_KEPT: Final = 8
@@ -72,7 +73,7 @@ def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UU
         if added := sorted(set(indexes).difference(known)):
             count, counted[topic_id] = min(count + len(added), MAX_INT32), (*known, *added)
     example = min(names, key=lambda name: (name.startswith("__"), name), default="")  # an internal topic comes last
-    loss = Loss(
+    loss = LossNotice(
         cause=cause,
         index=index,
         partitions_count=count,

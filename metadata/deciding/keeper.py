@@ -53,7 +53,7 @@ class RedundancyKeeper:
         self._replica_outlook: str | None = None
         """What would happen to the replicas of the brokers that are down if they were lost, or None if nothing."""
         self._losses_since_ms: dict[int, int] = {}
-        """When this controller first saw each `Loss` in the image, by the log index of the loss."""
+        """When this controller first saw each `LossNotice` in the image, by the log index of the loss."""
 
     def decide(
         self,

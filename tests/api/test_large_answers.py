@@ -8,13 +8,13 @@ import pytest
 from aiohttp import web
 
 from api.http.protocol import sending
-from api.http.protocol.in_flight import InFlightBytes, count_request_bytes
+from api.http.protocol.in_flight import HttpBytesInFlight, count_request_bytes
 from api.http.reads import many_partitions
 from api.http.reads.isolation import READ_COMMITTED
 from api.http.reads.leader_reads import Batches, RecordsLeft
 from api.http.reads.many_partitions import Position, ReadLimits, read_available
 from api.kafka.flow import outgoing
-from api.kafka.flow.bytes_in_flight import BytesInFlight
+from api.kafka.flow.bytes_in_flight import KafkaBytesInFlight
 from api.kafka.flow.outgoing import WRITE_BYTES_MAX, OutgoingAnswers
 from broker.steps import STEP_BYTES
 from metadata.integers import MAX_INT32
@@ -60,7 +60,7 @@ async def growth_by_iteration(size, is_done) -> list[int]:
 
 @pytest.mark.parametrize("is_direct", [True, False], ids=["plain", "TLS"])
 async def test_a_kafka_client_that_reads_fast_gets_its_answers_in_steps_and_in_order(monkeypatch, is_direct):
-    transport, account = EagerTransport(is_direct=is_direct), BytesInFlight(256 * MIB)
+    transport, account = EagerTransport(is_direct=is_direct), KafkaBytesInFlight(256 * MIB)
     monkeypatch.setattr(outgoing, "os", transport)
     answers = OutgoingAnswers(transport, account, on_taken=lambda: None, client=pytest.fail)
     buffers = [bytes([number]) * size for number, size in enumerate([50, MIB] * 8)]
@@ -92,7 +92,7 @@ async def test_an_http_client_that_reads_fast_gets_its_answer_in_steps():
 
 
 async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_meanwhile(monkeypatch):
-    context, held = SimpleNamespace(in_flight=InFlightBytes(256 * MIB)), []
+    context, held = SimpleNamespace(in_flight=HttpBytesInFlight(256 * MIB)), []
     count_request_bytes(context.in_flight)
 
     async def fetch(_context, _at, wanted, _deadline, **_):

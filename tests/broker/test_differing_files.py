@@ -17,7 +17,7 @@ from broker.replication.replica import ACKS_ALL
 from cli.client.bootstrap import Server
 from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
-from logstore.segments.gaps import Gap
+from logstore.segments.gaps import LogGap
 from metadata.deciding import controller
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
 from tests.api.http.harness.queues import run_command
@@ -114,7 +114,7 @@ async def test_a_log_that_the_cleaner_must_skip_keeps_its_size_limit_waiting(tmp
         with monkeypatch.context() as skipped:
             if obstacle == "gap":
                 log.compaction.is_awaited = False  # as after earlier rounds
-                skipped.setattr(log, "gaps", (Gap(0, 100, 200, 1, 2),))
+                skipped.setattr(log, "gaps", (LogGap(0, 100, 200, 1, 2),))
             else:
                 skipped.setattr(type(log.disk.deletions), "is_running", lambda *_: True)
             await cleaner._clean_all()

@@ -25,7 +25,7 @@ FETCH_PARTS: Final = 8
 """One fetch may return at most 1 / FETCH_PARTS of the space that is still free for answers."""
 
 
-class InFlightBytes:
+class HttpBytesInFlight:
     """The count of all bytes of requests and answers that one node holds, and the limits of that count."""
 
     __slots__ = (
@@ -97,11 +97,11 @@ def _above_limit(held_bytes: int, bytes_max: int) -> str:
 
 
 class RequestBytes:
-    """The bytes in flight of one request. Every change is also applied to the node's `InFlightBytes`."""
+    """The bytes in flight of one request. Every change is also applied to the node's `HttpBytesInFlight`."""
 
     __slots__ = ("_account", "_counted_bytes", "_is_released", "_large", "_turn", "answer_bytes", "body_bytes")
 
-    def __init__(self, account: InFlightBytes, large: LargeBatches | None = None) -> None:
+    def __init__(self, account: HttpBytesInFlight, large: LargeBatches | None = None) -> None:
         self._account = account
         self._large = large or account.large
         self._turn: Turn | None = None
@@ -219,7 +219,7 @@ def reserve_expanded(body: bytes) -> bytes:
 _current: Final[ContextVar[RequestBytes]] = ContextVar("held")
 
 
-def count_request_bytes(account: InFlightBytes, large: LargeBatches | None = None) -> RequestBytes:
+def count_request_bytes(account: HttpBytesInFlight, large: LargeBatches | None = None) -> RequestBytes:
     """Start a new count of bytes for the current task's request, which `request_bytes` returns from then on."""
     held = RequestBytes(account, large)
     _current.set(held)

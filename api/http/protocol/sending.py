@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from aiohttp import web
 
-    from api.http.protocol.in_flight import InFlightBytes
+    from api.http.protocol.in_flight import HttpBytesInFlight
 
 LARGE_BYTES: Final = 64 * 1024
 """An answer above this size counts as bytes in flight until the transport has sent it.
@@ -69,7 +69,7 @@ class UnsentAnswers:
 
     __slots__ = ("_account", "_deadline_s", "_left_bytes", "_taken_s", "_transport", "_unsent_bytes")
 
-    def __init__(self, transport: asyncio.Transport, account: InFlightBytes, *, deadline_s: float) -> None:
+    def __init__(self, transport: asyncio.Transport, account: HttpBytesInFlight, *, deadline_s: float) -> None:
         self._transport = transport
         self._account = account
         self._deadline_s = deadline_s

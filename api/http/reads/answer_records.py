@@ -21,7 +21,7 @@ from api.http.reads.record_rendering import convert_records
 from runtime.background.client_tasks import pause
 
 if TYPE_CHECKING:
-    from api.http.protocol.in_flight import InFlightBytes
+    from api.http.protocol.in_flight import HttpBytesInFlight
     from api.http.reads.leader_reads import Batches
     from api.http.reads.record_shapes import Shape
     from api.http.reads.schema_decoding import RecordDecoder
@@ -35,7 +35,7 @@ class AnswerRecords:
     """Builds the records for one answer, partition by partition, until the answer's limits are reached."""
 
     def __init__(
-        self, in_flight: InFlightBytes, *, max_records: int, max_bytes: int, decoder: RecordDecoder | None = None
+        self, in_flight: HttpBytesInFlight, *, max_records: int, max_bytes: int, decoder: RecordDecoder | None = None
     ) -> None:
         self.records_left = max_records
         self._in_flight = in_flight

@@ -1,7 +1,7 @@
 """Reads the partitions of one stream in turn from their leaders, and continues after failures.
 
 A partition without more records is watched (`tails.py`), and a partition that can't be read at the moment is retried.
-Records that are gone are skipped, and the stream gets a `Gap` for them. A partition whose next batch needs a turn
+Records that are gone are skipped, and the stream gets a `StreamGap` for them. A partition whose next batch needs a turn
 keeps its offset until that turn has come, and the other partitions continue meanwhile.
 
 Invariant: the reader holds the records of only one read at a time.
@@ -46,7 +46,7 @@ class Piece(NamedTuple):
     batches: Batches
 
 
-class Gap(NamedTuple):
+class StreamGap(NamedTuple):
     """A partition can't be read at the moment (`next_offset` is None), or it continues at another offset."""
 
     partition: int
@@ -80,7 +80,7 @@ class StreamReader:
         self._postponed: set[int] = set()
         """The partitions that have asked for the stream's turn, and have not been read since."""
 
-    async def read(self, max_bytes: int, max_records: int = MAX_INT32) -> Piece | Gap | None:
+    async def read(self, max_bytes: int, max_records: int = MAX_INT32) -> Piece | StreamGap | None:
         """Return the next batches or gap of any partition, or None if there is nothing to read at the moment.
 
         Raises ApiError for a failure that ends the stream.
@@ -170,8 +170,8 @@ class StreamReader:
             self._changed.clear()
             await self._changed.wait()
 
-    def on_error(self, at: int, error: ApiError) -> Gap | None:
-        """Handle a failed read of partition `at`, and return the `Gap` to report to the client, if there is one.
+    def on_error(self, at: int, error: ApiError) -> StreamGap | None:
+        """Handle a failed read of partition `at`, and return the `StreamGap` to report to the client, if there is one.
 
         A temporary error is retried after a pause. Records that are gone or unreadable are skipped. Any other error is
         raised, which ends the stream.
@@ -186,7 +186,7 @@ class StreamReader:
             failures = self._failures[at] = self._failures.get(at, 0) + 1
             pause_s = pause_after_s(failures, RETRY_FIRST_S, RETRY_MAX_S)
             self._retries[at] = asyncio.get_running_loop().call_later(pause_s, self._on_change, at)
-            return Gap(at, None, error) if failures == FAILURES_SHOWN else None
+            return StreamGap(at, None, error) if failures == FAILURES_SHOWN else None
         offset = self.offsets[at]
         if error.status == 416 and isinstance(offset, int):
             following = max(error.details["earliest_offset"], min(offset, error.details["latest_offset"]))
@@ -196,7 +196,7 @@ class StreamReader:
             raise error
         self.offsets[at] = following
         self._unread[at] = None
-        return Gap(at, following, error)
+        return StreamGap(at, following, error)
 
     @property
     def is_unsettled(self) -> bool:

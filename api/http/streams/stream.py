@@ -43,7 +43,7 @@ from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partitio
 from api.http.streams import events
 from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last_event_id
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
-from api.http.streams.reader import Gap, Piece, StreamReader
+from api.http.streams.reader import Piece, StreamGap, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
 from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
 from metadata.image import Topic
@@ -276,7 +276,7 @@ class RecordStream:
         found = await (self._read_slice() if is_search else self._reader.read(PIECE_BYTES, min(self._left, MAX_INT32)))
         if found is None:
             await self._wait()
-        elif isinstance(found, Gap):
+        elif isinstance(found, StreamGap):
             await self._send_gap(found)
         else:
             searched_records = self._searched_records
@@ -364,7 +364,7 @@ class RecordStream:
                 sent, following = convert_records([(timestamp_type, records)], records[-1].offset + 1, where, convert)
             except ApiError as error:
                 following = self._reader.offsets[at] = error.details["next_offset"]
-                await self._send_gap(Gap(at, following, error))
+                await self._send_gap(StreamGap(at, following, error))
             else:
                 await self._send_built(at, sent, following)
             records = [record for record in records if record.offset >= following]
@@ -379,13 +379,13 @@ class RecordStream:
         if not self._left:
             raise _EndedError(FINISHED)
 
-    async def _send_gap(self, gap: Gap) -> None:
+    async def _send_gap(self, gap: StreamGap) -> None:
         content = {**gap.error.body(), "partition_id": gap.partition, "next_offset": gap.next_offset}
         await self._send(self._format.event("gap", content, self._position))
 
     # -- search -----------------------------------------------------------------------------------------------------
 
-    async def _read_slice(self) -> Piece | Gap | None:
+    async def _read_slice(self) -> Piece | StreamGap | None:
         await self._wait_for_quota()
         return await self._reader.read(self._quota.bound_read(SLICE_BYTES))
 

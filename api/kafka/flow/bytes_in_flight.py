@@ -124,7 +124,7 @@ class Share:
             on_admitted()
 
 
-class BytesInFlight(AnswerMemory):
+class KafkaBytesInFlight(AnswerMemory):
     """The memory that all Kafka connections of a node use: the two shares, and the bytes that never have to wait."""
 
     __slots__ = ("answers", "exempt_bytes", "large", "requests")

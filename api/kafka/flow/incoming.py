@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Collection
 from typing import Final
 
-from api.kafka.flow.bytes_in_flight import SMALL_REQUEST_BYTES, BytesInFlight
+from api.kafka.flow.bytes_in_flight import SMALL_REQUEST_BYTES, KafkaBytesInFlight
 from runtime.background.work_queue import WorkQueue
 from wire.connection import InvalidFrameError, ReceiveBuffers, RequestFrame, ServerConnection
 
@@ -27,7 +27,7 @@ PRESSED_DEADLINE_S: Final = 5.0
 
 
 class IncomingRequests:
-    """Splits the bytes of one connection into requests, and keeps their memory counted in `BytesInFlight`."""
+    """Splits the bytes of one connection into requests, and keeps their memory counted in `KafkaBytesInFlight`."""
 
     __slots__ = (
         "_account",
@@ -50,7 +50,7 @@ class IncomingRequests:
 
     def __init__(
         self,
-        account: BytesInFlight,
+        account: KafkaBytesInFlight,
         request_bytes_max: int,
         buffers: ReceiveBuffers,
         queue: WorkQueue,

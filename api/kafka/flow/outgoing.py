@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from api.kafka.flow.bytes_in_flight import BytesInFlight
+from api.kafka.flow.bytes_in_flight import KafkaBytesInFlight
 from broker.fetches.large_batches import Turn
 from broker.steps import STEP_BYTES
 from runtime.background.work_queue import Flow
@@ -32,7 +32,7 @@ WRITE_BYTES_MAX: Final = 3 * STEP_BYTES
 
 
 class OutgoingAnswers:
-    """Sends the encoded answers of one connection, and keeps their memory counted in `BytesInFlight`."""
+    """Sends the encoded answers of one connection, and keeps their memory counted in `KafkaBytesInFlight`."""
 
     __slots__ = (
         "_account",
@@ -61,7 +61,7 @@ class OutgoingAnswers:
     def __init__(
         self,
         transport: asyncio.Transport,
-        account: BytesInFlight,
+        account: KafkaBytesInFlight,
         on_taken: Callable[[], None],
         client: Callable[[], Flow],
     ) -> None:

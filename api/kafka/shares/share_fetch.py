@@ -29,7 +29,7 @@ from broker.errors import IsolatedLeaderError
 from broker.fetches.partition_fetches import ISOLATED_WAIT_S
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import NowOrLater
-from broker.shares.budget import Budget
+from broker.shares.budget import AcquireBudget
 from broker.shares.queue import Queue, in_rotation
 from broker.shares.sessions import CLOSE_EPOCH, ShareSession
 from metadata.access.acls import Operation
@@ -220,7 +220,7 @@ class _ShareFetch:
             return False
         return True
 
-    def _budget(self) -> Budget | None:
+    def _budget(self) -> AcquireBudget | None:
         """Return how many records and bytes this fetch may acquire.
 
         Return None if the client is above its quota, or if the unread answers of other clients take all the memory.
@@ -235,7 +235,7 @@ class _ShareFetch:
                 self._caller.throttle.wait(excess_ms)
                 return None
             max_bytes = min(max_bytes, usage.burst(READS, client))
-        budget = Budget(request.max_records, max_bytes)
+        budget = AcquireBudget(request.max_records, max_bytes)
         budget.reserve = self._reserve
         return budget
 

@@ -3,7 +3,7 @@
 import pytest
 
 from api.http.protocol.errors import ApiError
-from api.http.protocol.in_flight import InFlightBytes, RequestBytes
+from api.http.protocol.in_flight import HttpBytesInFlight, RequestBytes
 from broker.configuration.broker_configs import describe_setting
 from broker.configuration.config import ConfigError, load_config
 from broker.configuration.memory_budgets import fit_to_memory, own_bytes, shrunk_limit
@@ -89,7 +89,7 @@ def test_memory_setting_without_its_unit_is_refused(tmp_path):
 
 
 def test_http_body_above_a_shrunk_budget_passes_alone():
-    account = InFlightBytes(32 * MIB, alone_bytes_max=256 * MIB)
+    account = HttpBytesInFlight(32 * MIB, alone_bytes_max=256 * MIB)
     small, large, second = (RequestBytes(account) for _ in range(3))
     small.reserve_body(MIB)
     large.reserve_body(30 * MIB)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from api.kafka.flow.bytes_in_flight import BytesInFlight
+from api.kafka.flow.bytes_in_flight import KafkaBytesInFlight
 from broker.fetches.fetch_values import ReadPosition
 from broker.replication.replica import Fetched
 from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES
@@ -20,7 +20,7 @@ BATCHES = MIB // BATCH_BYTES
 def backlog(partitions: int, *, memory_bytes: int = 1 << 30) -> World:
     """Return a world in which each partition has a MiB of records."""
     world = World(partitions)
-    world.fetches.memory = BytesInFlight(memory_bytes)
+    world.fetches.memory = KafkaBytesInFlight(memory_bytes)
     for replica in world.replicas:
         replica.append(BATCHES)
     return world
@@ -106,7 +106,7 @@ async def test_a_fetch_that_is_ended_between_its_steps_names_every_partition():
 
 async def test_fetches_that_are_woken_together_stay_within_the_limit():
     world = World(1)
-    memory = world.fetches.memory = BytesInFlight(16 * MIB)
+    memory = world.fetches.memory = KafkaBytesInFlight(16 * MIB)
     answers = [world.fetch(world.set(), max_wait_ms=60_000) for _ in range(32)]
     world.replicas[0].append(BATCHES)
     sizes = [counts(answer)[0] * BATCH_BYTES for answer in await asyncio.gather(*answers)]

@@ -5,7 +5,7 @@ from msgspec import structs
 
 from broker.health.trouble_reasons import expiry_notices
 from metadata.broker_reports import NO_TROUBLES, DamageReport, QueueTrouble
-from metadata.image import Loss
+from metadata.image import LossNotice
 from metadata.requests import CreateTopicRequest
 from tests.metadata.harness.world import World
 
@@ -26,7 +26,9 @@ def test_lost_jobs_are_blamed_on_damage_only_if_the_leader_has_or_had_a_gap(dama
     topic = image.topics[image.topic_ids["pay"]]
     troubles = structs.replace(NO_TROUBLES, queues=(QueueTrouble("mail", "pay-0", expired_count=3),))
     if damage == "given up":
-        loss = Loss(cause="damage", index=1, partitions_count=1, example="pay-0", partitions={topic.topic_id: (0,)})
+        loss = LossNotice(
+            cause="damage", index=1, partitions_count=1, example="pay-0", partitions={topic.topic_id: (0,)}
+        )
         image = structs.replace(image, losses=(loss,))
     elif damage != "none":
         broker_id = topic.partitions[0].replicas[damage == "follower"]

@@ -10,7 +10,7 @@ from msgspec import structs
 
 from broker.groups.share.state import ShareState, Verdict
 from broker.shares import job_finder, limits
-from broker.shares.budget import Budget
+from broker.shares.budget import AcquireBudget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_finder import NO_JOBS, JobFinder
 from broker.shares.key_order import KeyOrder
@@ -77,7 +77,7 @@ class Walk:
         self.log.append(self.draw.choices(self.choices, k=self.draw.choice([1, 1, 9])))
 
     def acquire(self):
-        budget = Budget(self.draw.choice([1, 3, 50]), 1 << 20)
+        budget = AcquireBudget(self.draw.choice([1, 3, 50]), 1 << 20)
         budget.spans = self.draw.choice([2, 2_000])
         if (acquired := self.finder.acquire(None, LOCK_MS, budget, 0)) is None:
             assert self.finder.is_behind or not self.finder.has_work()
@@ -145,7 +145,7 @@ class Walk:
             self.now_ms += LOCK_MS
             self.core.expire(self.now_ms)
             self.write_dead_letters()
-            if acquired := self.finder.acquire("calm", LOCK_MS, Budget(50, 1 << 20), 0):
+            if acquired := self.finder.acquire("calm", LOCK_MS, AcquireBudget(50, 1 << 20), 0):
                 self.core.settle("calm", [span[:2] for span in acquired.spans], Verdict.ACCEPT, self.now_ms)
         order = self.core.order
         assert (self.log.end_offset, {}, {}, {}) == (
@@ -195,7 +195,7 @@ def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
     walk.core.limits = walk.limits._replace(unfinished_max=500)
     for _ in range(500):
         walk.log.append([b"busy"])
-    walk.finder.acquire(None, LOCK_MS, Budget(10, 1 << 20), 0)
+    walk.finder.acquire(None, LOCK_MS, AcquireBudget(10, 1 << 20), 0)
     stored = walk.core.stored(0, sequence=1, log_epoch=0, form=Form.WHOLE)
     assert [(0, 1, AVAILABLE), (1, 499, AVAILABLE)] == [
         (one.first_offset, one.count, one.state) for one in stored.ranges
@@ -211,7 +211,7 @@ def looking_ahead(keys):
 
 
 def delivered(walk):
-    acquired = walk.finder.acquire("worker", LOCK_MS, Budget(1_000, 1 << 20), 0)
+    acquired = walk.finder.acquire("worker", LOCK_MS, AcquireBudget(1_000, 1 << 20), 0)
     return [offset for first, end, _ in (acquired.spans if acquired else ()) for offset in range(first, end)]
 
 

@@ -12,7 +12,15 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, Gap, GapCause, PartitionCopy, TopicCopy, checkpoint_key, encode_checkpoint
+from archive.checkpoints import (
+    Checkpoint,
+    CheckpointGap,
+    GapCause,
+    PartitionCopy,
+    TopicCopy,
+    checkpoint_key,
+    encode_checkpoint,
+)
 from archive.completeness import hold_groups_back, lack_lines, with_gaps
 from archive.frames import decode_frame
 from archive.group_offsets import GroupOffset, QueueCopy
@@ -75,7 +83,7 @@ def checkpoint_with(offset, *, start=0, end=0, wanted=None, queue=None, topic_id
     topic = TopicCopy(
         topic_id=topic_id, name="t", replication_factor=1, configs={}, retention={}, partitions=partitions
     )
-    gaps = [] if wanted is None else [Gap(partition=0, cause=GapCause.TRANSACTION, end_offset=wanted)]
+    gaps = [] if wanted is None else [CheckpointGap(partition=0, cause=GapCause.TRANSACTION, end_offset=wanted)]
     groups = {"g": (GroupOffset("t", 0, offset, queue=queue),)}
     return Checkpoint(number=1, created_ms=0, cluster_id="c", topics=(with_gaps(topic, gaps),), groups=groups)
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from api.http.protocol.errors import ApiError
-from api.http.protocol.in_flight import InFlightBytes
+from api.http.protocol.in_flight import HttpBytesInFlight
 from api.http.reads import answer_records
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.batch_records import BATCH_WEIGHT
@@ -117,7 +117,7 @@ def random_fetch(chance, *, is_damaged):
 async def answer(fetches, shape, limits):
     """Return all that a client or a later partition could notice."""
     max_records, max_bytes, weight = limits
-    taken, outcomes = AnswerRecords(InFlightBytes(NO_LIMIT), max_records=max_records, max_bytes=max_bytes), []
+    taken, outcomes = AnswerRecords(HttpBytesInFlight(NO_LIMIT), max_records=max_records, max_bytes=max_bytes), []
     taken._allowance.left = weight
     taken._allowance.step_end = weight - 30
     for batches in fetches:
@@ -199,7 +199,7 @@ async def test_other_requests_run_while_a_large_answer_is_built(
     monkeypatch.setattr(answer_records, "IS_COMPILED", is_compiled)
     fields, total = [(None, bytes(value_bytes), (), 0)] * count, batches_count * count
     data = b"".join(build_batch(fields, base_offset=number * count) for number in range(batches_count))
-    taken = AnswerRecords(InFlightBytes(NO_LIMIT), max_records=NO_LIMIT, max_bytes=NO_LIMIT)
+    taken = AnswerRecords(HttpBytesInFlight(NO_LIMIT), max_records=NO_LIMIT, max_bytes=NO_LIMIT)
     building, weights_left = asyncio.ensure_future(taken.take(fetched(data, 0, total), SHAPES["auto"]())), [10_000]
     # The steps of the compiled pass count only the records, and not the batches that they came in.
     step_weight_max = 1500 * (1 + BATCH_WEIGHT) if is_compiled and count == 1 else 1500
@@ -216,7 +216,7 @@ async def test_other_requests_run_while_a_large_answer_is_built(
 async def test_answers_that_pause_count_with_their_decompressed_batches(monkeypatch, is_compiled):
     monkeypatch.setattr(answer_records, "IS_COMPILED", is_compiled)
     data = build_batch([(None, bytes(100_000), (), 0)] * 20, compression=Compression.ZSTD)
-    in_flight = InFlightBytes(4 * 6_000_000)
+    in_flight = HttpBytesInFlight(4 * 6_000_000)
     answers = [AnswerRecords(in_flight, max_records=NO_LIMIT, max_bytes=NO_LIMIT) for _ in range(5)]
     building = [asyncio.ensure_future(one.take(fetched(data, 0, 20), SHAPES["binary"]())) for one in answers]
     await asyncio.sleep(0)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.http.protocol.errors import ApiError
-from api.http.protocol.in_flight import InFlightBytes, count_request_bytes
+from api.http.protocol.in_flight import HttpBytesInFlight, count_request_bytes
 from api.http.streams.reader import StreamReader
 
 REACHED, UNREACHED, NO_LEADER = 1, 2, -1
@@ -23,7 +23,7 @@ class Reader(StreamReader):
             port_probes=SimpleNamespace(unreached_ports=lambda: [SimpleNamespace(owner_id=UNREACHED)]),
         )
         offsets = dict.fromkeys(range(len(leaders)), 0)
-        count_request_bytes(InFlightBytes(1 << 20))
+        count_request_bytes(HttpBytesInFlight(1 << 20))
         super().__init__(SimpleNamespace(node=node), None, topic, offsets, isolation=None, grows=False)
         self.leaders, self.status, self.fetched = leaders, status, []
 
