@@ -257,7 +257,8 @@ class Heartbeats:
 
     async def _wait(self) -> None:
         """Wait until the next heartbeat is due, or for `RETRY_S` if one is wanted soon."""
-        if await wait_for_event(self._soon, self._interval_s):
+        if self._soon.is_set() or await wait_for_event(self._soon, self._interval_s):
+            self._soon.clear()
             await asyncio.sleep(RETRY_S)
 
     def _on_role_change(self, change: RoleChange) -> None:
