@@ -321,7 +321,9 @@ class Watch:
         address = current_process().address
         if log.config.retention_bytes >= 0:
             return  # a size limit needs no clock, and `retention_checker.py` judges the deletion
-        if now_ms < self._clocks_ms[address]:
+        # In a run that outlasts its retention, records also expire by a clock that has been put right.
+        may_have_expired = 0 <= log.config.retention_ms < 1000 * asyncio.get_running_loop().time()
+        if now_ms < self._clocks_ms[address] and not may_have_expired:
             raise ViolationError("S20", f"the clock of node {address} jumped back, and it deletes up to {log}")
         if self.only_clocks_jump:
             error_ms = now_ms - Clock(asyncio.get_running_loop()).wall_ms()
