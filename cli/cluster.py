@@ -129,7 +129,7 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
     """
     from broker.access.token_settings import AUDIENCE_KEY, KEYS_URL_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
 
-    for broker in list_brokers(client) if version < features.STRICT_SECURITY else ():
+    for broker in list_brokers(client) if version < features.TOKEN_AUDIENCE else ():
         node = f"node {broker['broker_id']}"
         try:
             rows = client.api.list_broker_configs(broker["broker_id"])["data"]

@@ -109,9 +109,11 @@ RACK_REPAIR: Final = 7
 WORKER_HINTS: Final = 7  # a worker may say `renews_first` and `is_ordinary_failure`
 RESET_TO_OFFSETS: Final = 7  # the reset of a group may name `offsets`
 RELIABLE_LEAVES: Final = 7  # a member's leave is passed on to its coordinator, and stored
-HEALTH_FINDINGS: Final = 7  # brokers report findings, and announce log starts to find overtaken groups
+HEALTH_FINDINGS: Final = 7  # brokers report their findings to the controller
+LOG_START_ANNOUNCEMENTS: Final = 7  # leaders announce log starts, to find the groups that retention has overtaken
 LARGE_PORT_PROBES: Final = 7  # the probe of a port also tries large messages
-LOSS_DETAILS: Final = 7  # crashes, the ends and returns of lost replicas, and a loss's partitions are recorded
+LOSS_DETAILS: Final = 7  # crashes and a loss's partitions are recorded
+RETURNED_REPLICAS: Final = 7  # a lost replica may lead again if it returns with its recorded end (S30)
 
 # ---- release 0.4.0
 
@@ -174,12 +176,14 @@ A restore writes its partitions in the same way.
 AUTOMATIC_REPAIR: Final = 4
 """Automatic repair.
 
-This includes its means: changing the voters, draining brokers, and topics that grow with the cluster.
+This includes the topics that grow with the cluster.
 """
+MEMBERSHIP_CHANGES: Final = 4  # an operator may change the voters, and drain brokers
 TIMELINES: Final = 4  # nodes prove to which history their files belong
 RECORD_FORWARDING: Final = 4  # forwarded writes use the record link, and forwarded reads have `max_records`
 DISK_REPORTS: Final = 4  # brokers report how full their disks are
-STRICT_SECURITY: Final = 4  # a token's audience and a listener's highest TLS version are enforced
+TOKEN_AUDIENCE: Final = 4  # a token's audience is enforced
+TLS_VERSION_LIMIT: Final = 4  # a listener's highest TLS version is enforced
 KAFKA_FEATURE_LEVELS: Final = 4  # the cluster reports `group.version`, `kraft.version` and `share.version`
 KAFKA_DYNAMIC_SETTINGS: Final = 4  # Kafka's ignored settings and the defaults that affect elections are dynamic
 UNKNOWN_ERROR_CODES: Final = 2  # a node can read a refusal whose error code it does not know

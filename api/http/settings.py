@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from ssl import SSLContext
 
-KIB = 1024
 MIB = 1024 * 1024
 
 

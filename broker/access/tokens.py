@@ -123,7 +123,7 @@ class Tokens:
         version = self._metadata_version()
         if version is None:
             raise UndecidedTokenError("this node is starting: try again soon")
-        if version >= features.STRICT_SECURITY:
+        if version >= features.TOKEN_AUDIENCE:
             raise TokenError(f"the token names an audience (aud), and the cluster expects none: set {AUDIENCE_KEY}")
         if audience not in self._logged_audiences and len(self._logged_audiences) < LOGGED_AUDIENCES_MAX:
             self._logged_audiences.add(audience)

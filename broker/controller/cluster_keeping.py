@@ -175,7 +175,7 @@ class ClusterKeeping:
         UNSUPPORTED_VERSION).
         """
         image, node_id = self._image(), request.node_id
-        check_version(image, features.AUTOMATIC_REPAIR, "a change of the voters")
+        check_version(image, features.MEMBERSHIP_CHANGES, "a change of the voters")
         self._controller.hold.check(int(self._clock.monotonic_ms()))
         if node_id not in image.brokers and node_id not in self._quorum.status().voter_ids:
             reason = f"there is no node {node_id}; registered are {sorted(image.brokers)}"

@@ -96,7 +96,7 @@ class StartAnnouncer:
         image = self._node.image
         if (topic := image.topic(OFFSETS_TOPIC)) is None:
             return []
-        if image.cluster_metadata_version < features.HEALTH_FINDINGS:
+        if image.cluster_metadata_version < features.LOG_START_ANNOUNCEMENTS:
             return [self._node.broker_id]
         leaders = (image.leader_of(topic, index) for index in range(len(topic.partitions)))
         return sorted({leader.broker_id for leader in leaders if leader is not None})

@@ -23,7 +23,7 @@ GAPS_MAX: Final = 10_000
 """The most gaps that a census keeps, which bounds its memory. It reads on when the workers have passed some gaps."""
 
 
-class _Gap(NamedTuple):
+class _NonJobRange(NamedTuple):
     """The offsets from `first` to below `end`, which are not known to be jobs."""
 
     first: int
@@ -42,7 +42,7 @@ class JobCensus:
         self._committed_only = committed_only
         # The census covers the offsets from `_first` to below `_end`. It downloads nothing from the store.
         self._first = self._end = replica.log.log_start_offset
-        self._gaps: list[_Gap] = []
+        self._gaps: list[_NonJobRange] = []
 
     def look_ahead(self, next_offset: int) -> bool:
         """Forget the offsets before `next_offset`, and extend the census by one read of the log.
@@ -104,7 +104,7 @@ class JobCensus:
         if end > self._end:
             gaps = self._gaps
             joins_last = gaps and gaps[-1].end == self._end and gaps[-1].may_be_jobs == may_be_jobs
-            gaps.append(_Gap(gaps.pop().first if joins_last else self._end, end, may_be_jobs))
+            gaps.append(_NonJobRange(gaps.pop().first if joins_last else self._end, end, may_be_jobs))
             self._end = end
 
     def count(self, first: int, end: int) -> JobCount:

@@ -28,7 +28,7 @@ def voter_ids(quorum: QuorumData) -> list[int]:
 def can_change_voters(client: HttpClient) -> bool:
     """Return whether the cluster's metadata version is high enough to change the voters."""
     try:
-        return client.api.get_metadata_version()["version"] >= features.AUTOMATIC_REPAIR
+        return client.api.get_metadata_version()["version"] >= features.MEMBERSHIP_CHANGES
     except RequestFailure as failure:
         # A node of the first release does not have this route.
         if failure.exit_code is ExitCode.NOT_FOUND:

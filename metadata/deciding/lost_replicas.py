@@ -81,7 +81,7 @@ def can_spare(partition: Partition, broker_id: int, min_in_sync_replicas: int) -
 
 def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: list[PartitionChange]) -> SyncedEnds:
     """Return the reported ends of the replicas with which their partitions lose the last complete replica."""
-    if image.cluster_metadata_version < features.LOSS_DETAILS:
+    if image.cluster_metadata_version < features.RETURNED_REPLICAS:
         return ()
     if image.brokers[request.broker_id].lost_everything:
         return ()  # its replicas are empty, even if no election has taken them out of the in-sync replicas yet

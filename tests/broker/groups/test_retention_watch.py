@@ -52,7 +52,7 @@ async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp
         others = [node for node in nodes if node.broker_id != coordinator.node.broker_id]
         await until(lambda: {group: 2} in map(counts, others))  # the successor finds what the group still lacks
 
-        monkeypatch.setattr("metadata.features.HEALTH_FINDINGS", LATEST_METADATA_VERSION + 1)
+        monkeypatch.setattr("metadata.features.LOG_START_ANNOUNCEMENTS", LATEST_METADATA_VERSION + 1)
         assert [leader.broker_id] == leader.coordinators.start_announcer._coordinator_ids(), "older nodes get no call"
 
 

@@ -175,7 +175,7 @@ async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch)
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("limit", ["RANGES_MAX", "RANGES_BEFORE_V10_MAX"])
+@pytest.mark.parametrize("limit", ["RANGES_MAX", "SMALL_STATE_RANGES_MAX"])
 async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch, limit):
     monkeypatch.setattr(letter_book, limit, 2)
     monkeypatch.setattr("metadata.features.LARGE_QUEUE_STATES", 10 if limit == "RANGES_MAX" else 99)
