@@ -28,7 +28,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       # Tests need root for network namespaces and small file systems.
       - run: sudo env "PATH=$PATH" .ci/install all
-      - run: sudo env "PATH=$PATH" CI=true scripts/test --strict --suite ${{ matrix.suite }}
+      - run: sudo env "PATH=$PATH" CI=true scripts/test --strict --suite ${{ matrix.suite }} ${IGNORED:+"--ignore=$IGNORED"}
+        env:
+          # The sample of `long` must not draw the test that needs the system's Python.
+          IGNORED: ${{ matrix.suite == 'long' && 'tests/machines/test_systemd.py' || '' }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:
