@@ -91,8 +91,8 @@ class LossyProxy:
                     threading.Thread(target=copy, args=(client, node, is_doomed), daemon=True).start()
 
     def _copy_requests(self, client, node, is_doomed):
-        node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with contextlib.suppress(OSError):
+            node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while chunk := client.recv(2**16):
                 self.sent += chunk
                 if b" HTTP/1.1\r\n" in chunk:

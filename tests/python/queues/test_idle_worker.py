@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
@@ -59,11 +59,12 @@ def test_a_stopped_worker_does_not_wait_for_a_node_that_stays_silent(connect, pr
 def test_a_job_that_is_on_its_way_to_a_stopping_worker_is_given_back(connect, kraft_client, topic, monkeypatch):
     class DelayingProxy(RefusingProxy):
         def _copy_answers(self, client, node, _is_doomed):
-            while chunk := node.recv(2**16):
-                if b'"receipt"' in chunk and not is_held.is_set():
-                    is_held.set()
-                    node.recv(1)  # until the node closes, because the worker has closed its side
-                client.sendall(chunk)
+            with suppress(OSError):  # the proxy has been closed
+                while chunk := node.recv(2**16):
+                    if b'"receipt"' in chunk and not is_held.is_set():
+                        is_held.set()
+                        node.recv(1)  # until the node closes, because the worker has closed its side
+                    client.sendall(chunk)
 
     monkeypatch.setattr(worker, "LAST_ANSWER_S", 600)
     is_held, proxy = threading.Event(), DelayingProxy(kraft_client._settings.servers[0].port)
