@@ -56,7 +56,9 @@ class Consumer(Client):
                         await self._read(key, self.rng.randint(0, at))
                 except OSError:
                     await self.rest()
-            await self.rest(READ_PAUSE_S)
+            # Clients pause longer while a condition is overdue. That must not delay the last read, which is awaited.
+            is_awaited = self.cluster.sends_are_over and not self.has_read_all()
+            await self.rest(READ_PAUSE_S * (self.cluster.haste if is_awaited else 1))
 
     async def _read(self, key: tuple[UUID, int], offset: int) -> int:
         topic_id, partition = key
