@@ -293,4 +293,5 @@ def test_one_seed_is_one_run_in_any_process(kind: str, monkeypatch: pytest.Monke
     monkeypatch.setattr("broker.steps.perf_counter", itertools.count().__next__)
     ran = run(seed, kind=kind)
     here = (ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))
-    assert ast.literal_eval(again.stdout) == here
+    *_logged_at_shutdown, there = again.stdout.splitlines()
+    assert ast.literal_eval(there) == here
