@@ -40,7 +40,9 @@ def check_identity_files(config: NodeConfig, *, may_format: bool) -> None:
             elif directory == config.node_directory and not may_format:
                 faults[directory] = "is missing"
         except ConfigError as error:
-            if directory in needed:  # the node writes the metadata directory's own file at each start
+            # The node writes the metadata directory's own file at each start. An error of the system, such as a missing
+            # permission, says nothing about a file's content, and the check of that directory reports it.
+            if directory in needed and not isinstance(error.__cause__, OSError):
                 faults[directory] = f"is unusable ({str(error).partition(': ')[2].partition(';')[0]})"
     votes = Counter(cluster_id for cluster_id, _ in owners.values())
     cluster_id = config.cluster_id or max(votes, key=votes.__getitem__, default="")

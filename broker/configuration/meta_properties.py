@@ -188,7 +188,7 @@ def read_properties(path: Path) -> dict[str, str] | None:
     except FileNotFoundError:
         return None
     except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"{path}: can't be read: {error}") from None
+        raise ConfigError(f"{path}: can't be read: {error}") from error
     return {setting.key: setting.value for setting in properties_settings(text, path)}
 
 

@@ -1,7 +1,10 @@
 """The advice that a single node gives for a damaged file of its metadata or its identity, followed step by step."""
 
+import errno
+import os
 import re
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -48,6 +51,21 @@ async def test_a_flip_outside_the_directory_id_gets_the_command_that_repairs_the
             assert f"`printf '%s\\n' {' '.join(lines)} > {path}`" in message
         else:  # the key `version` is optional, and white space separates like `=`
             assert identity == read_meta_properties(path.parent)
+
+
+async def test_a_file_that_the_system_does_not_open_gets_no_advice_to_replace_it(stopped, monkeypatch):
+    def read_text(path, **options):
+        if path == directory / "meta.properties":
+            raise OSError(code, os.strerror(code))
+        return real(path, **options)
+
+    real = Path.read_text
+    monkeypatch.setattr(Path, "read_text", read_text)
+    for directory in (stopped, stopped / "data"):
+        for code in (errno.EACCES, errno.ESTALE, errno.EIO):
+            assert "" == refusal_of(stopped)
+            with pytest.raises(ConfigError, match=os.strerror(code)):  # this refuses the start instead
+                read_meta_properties(directory)
 
 
 async def test_a_later_version_is_not_called_damage_without_a_doubt(stopped):
