@@ -383,10 +383,11 @@ async def test_one_tries_out_an_operation(tab, cluster):
     await expect(bodies.locator("td code").first).to_have_text("application/json")
 
 
-async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab, cluster):
+async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab, cluster, request):
     create(cluster, "payouts")
     write(cluster, "payouts", 25)
-    ask(cluster, "POST", "/topics/payouts/schedules", {"value": None, "delay_s": 3600})
+    ask(cluster, "POST", "/topics/payouts/schedules", {"id": "later", "value": None, "delay_s": 3600})
+    request.addfinalizer(lambda: ask(cluster, "DELETE", "/topics/payouts/schedules/later"))  # other tests expect none
     offsets = [{"topic_name": "payouts", "partition_id": 0, "offset": 20}]
     ask(cluster, "POST", "/share-groups/payers/offsets:reset", {"offsets": offsets})
     dialog = tab.get_by_role("dialog")
