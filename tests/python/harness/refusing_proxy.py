@@ -28,9 +28,9 @@ class RefusingProxy(LossyProxy):
         super().__init__(port)
 
     def _copy_requests(self, client, node, _is_doomed):
-        for connection in (client, node):
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with contextlib.suppress(OSError), client.makefile("rb") as incoming:
+            for connection in (client, node):
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while head := b"".join(iter(lambda: incoming.readline() or b"\r\n", b"\r\n")):
                 length = re.search(rb"(?im)^content-length: (\d+)", head)
                 body, route = incoming.read(int(length[1]) if length else 0), re.match(r"\S+ [^ ?]+", head.decode())[0]
