@@ -238,10 +238,10 @@ def syncs_cover_what_came_meanwhile() -> Iterator[None]:
 def a_restart_forgets_what_was_committed() -> Iterator[None]:
     lines = PartitionLog.checkpoint_lines
 
-    def checkpoint_lines(log: PartitionLog, *args: Any) -> Any:
+    def checkpoint_lines(log: PartitionLog, **options: Any) -> Any:
         before, log.log_start_offset = log.log_start_offset, log.high_watermark
         try:
-            return lines(log, *args)
+            return lines(log, **options)
         finally:
             log.log_start_offset = before
 
@@ -417,7 +417,11 @@ def retention_before_the_registration() -> Iterator[None]:
         topic = owner._image.topics.get(topic_id)
         return unlimited(owner, topic_id, name) if topic is None else owner._config_of(topic)
 
-    with patch.object(reconciler.Reconciler, "config_of", config_of):
+    # Retention also waits for current metadata, which would mask this bug unless the disk is nearly full.
+    with (
+        patch.object(reconciler.Reconciler, "config_of", config_of),
+        patch("broker.disks.log_directories.LogDirectories.may_delete", return_value=True),
+    ):
         yield
 
 
