@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from logstore.files.checkpoints import RECOVERY_POINT_FILE
 from logstore.log.truncation import truncate_damaged_end
 from logstore.log_answers import AwaitedRepairError, DamagedRangeError
 from logstore.log_config import LogConfig
@@ -110,6 +111,28 @@ def test_s21_retention_deletes_no_young_record_beside_lost_offsets_and_passes_th
     four.owner.expire(14_001 + RETENTION_MS if how.startswith(("removed", "emptied")) else 90_001 + RETENTION_MS)
     assert four.log.log_start_offset >= 15
     assert four.log.damaged_from is None
+
+
+@each_config
+@pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.parametrize("how", [one for one in DAMAGE if one != "removed with its indexes"])
+@pytest.mark.parametrize("reason", ["no recovery points", "no last records"])
+@pytest.mark.parametrize("is_trimmed", [False, True], ids=["whole", "trimmed to the damage"])
+def test_s21_lost_offsets_do_not_count_as_trimmed_after_a_scan_of_the_whole_log(config, index, how, reason, is_trimmed):
+    four = Four(config)
+    start_offset = 5 * index + 3 if is_trimmed else 0
+    four.log.delete_records_before(start_offset)
+    four.stop("crash")
+    lost = four.damage(how, index)
+    if reason == "no recovery points":
+        four.storage.unlink(*four.storage.paths(RECOVERY_POINT_FILE))
+    else:
+        truncate_file(four.storage, four.paths[-1], 0)
+    four.start()
+    four.owner.expire(four.storage.now_ms)
+    assert (start_offset, [*lost]) == (four.log.log_start_offset, four.lost_offsets())
+    with pytest.raises((AwaitedRepairError, DamagedRangeError)):
+        four.log.read(lost[-1], max_bytes=1000, upper_offset=15)
 
 
 @each_config
