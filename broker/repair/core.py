@@ -62,7 +62,7 @@ class Facts:
     """Whether no other replica is in sync or eligible."""
     is_stopped: bool = False
     is_reported: bool = False
-    """Whether the controller has processed the step `REPORT`."""
+    """Whether the controller has processed the step `REPORT`, and does not count on the replica as a follower."""
     is_worthless: bool = False
     """Whether the log can't help any other replica, because it is empty or must be set aside as a whole (S25)."""
     has_untried_gap: bool = False

@@ -97,6 +97,11 @@ def changed(name: str) -> RefusedError:
     return conflict(f"the replicas of {name} have changed meanwhile: repeat the command")
 
 
+def just_changed(name: str) -> RefusedError:
+    """Return the refusal for a change that needs no new confirmation, so that clients retry."""
+    return RefusedError(ErrorCode.REPLICA_NOT_AVAILABLE, f"the replicas of {name} have just changed: retry")
+
+
 def silence_text(name: str, broker_ids: Collection[int]) -> str:
     return f"node {min(broker_ids)} does not say which batches of {name} it has: start it, or check its disk"
 

@@ -17,13 +17,14 @@ from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.repair.core import Phase
 from broker.repair.damaged_replica import DamagedReplica
+from broker.repair.loss_calls import just_changed
 from broker.repair.scrubber import Scrubber
 from broker.replication.replica import Replica
 from metadata.answers import PartitionsChanged
 from metadata.deciding.lost_replicas import can_spare
 from metadata.requests import LostReplicasRequest
 from metadata.topic_configs import min_in_sync_replicas
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import RefusedError
 
 CHECKS_MAX: Final = 8
 """How many checks a broker asks for at a time. After the loss of a redo log, all its logs need one."""
@@ -44,7 +45,7 @@ async def report_loss(node: NodeContext, replica: Replica, loss: Literal["DAMAGE
     request = LostReplicasRequest(broker_id=node.broker_id, broker_epoch=epoch, loss=loss, replicas=(replica.key,))
     answer = await node.admin(request, timeout_s=TIMEOUT_S)
     if not (isinstance(answer, PartitionsChanged) and answer.changed):
-        raise RefusedError(ErrorCode.REPLICA_NOT_AVAILABLE, f"the replicas of {replica.name} have just changed: retry")
+        raise just_changed(replica.name)
 
 
 class WholeCopies:

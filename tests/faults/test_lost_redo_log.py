@@ -96,6 +96,6 @@ def test_an_only_replica_reports_the_loss_until_the_operator_accepts_it(
         field.start_dead()
         operator = Operator(field.cluster)
         operator.bring_up()
-        assert {"recovery points deleted": 1} == operator.steps
+        assert {"a lost end accepted": 1} == operator.steps
         with node.client() as client:
             wait_until(lambda: client.send_batch(TOPIC, 0, ("after",))[0].offsets, "it takes writes again")

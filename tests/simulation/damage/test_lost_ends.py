@@ -142,3 +142,41 @@ async def test_before_the_upgrade_the_messages_keep_the_old_steps(orders):
     await orders.restart(1)
     assert f"stop this node, delete data/{RECOVERY_POINT_FILE}" in await orders.shows("log_damaged")
     assert "kraft cluster upgrade" in (await orders.run(ACCEPT, fails=True)).stderr
+
+
+async def lose_ends(orders: Orders, longest_id: int) -> list[str]:
+    """Let one replica lose its last segment, and the others all their records. Return what is left."""
+    await orders.run("consume orders -g billing --from-beginning -n 30")
+    await orders.checkpoint()
+    node_ids = orders.state.replicas
+    for node_id in node_ids:
+        orders.cluster.fail_power(node_id)
+        for file in orders.files(node_id)[-1 if node_id == longest_id else 0 :]:
+            truncate(file, 0)
+    kept = [one for one in VALUES if one.encode() in orders.content(longest_id)]
+    await orders.restart(*node_ids)
+    await orders.cluster.run_for(2)  # all reports of the damage are processed
+    assert -1 == orders.state.leader
+    return kept
+
+
+@pytest.mark.parametrize("command", ["partition transfer-leader orders-0 --unclean", ACCEPT], ids=["elect", "accept"])
+@pytest.mark.parametrize("longest_id", [1, 2], ids=["preferred", "other"])
+@pytest.mark.parametrize("replicas", ["-r 2 --to 1,2", "-r 3 --to 1,2,3"], ids=["two", "three"])
+def test_s18_a_stopped_replica_that_was_elected_does_not_stay_in_sync_with_its_successor(command, longest_id, replicas):
+    @scenario(options="-c min.insync.replicas=2", settings=(*NO_REDO_LOG, "replica.lag.time.max.ms=30000"))
+    async def play(orders):
+        await orders.run(f"partition move orders:0 {replicas}")
+        kept = await lose_ends(orders, longest_id)
+        await orders.run(command)
+        log = orders.replica(longest_id).log
+        if log.stopped_from is not None:
+            await orders.until(lambda: orders.state.leader != longest_id, "handed over")
+            await orders.until(
+                lambda: log.stopped_from is None or longest_id not in orders.state.in_sync_replicas, "out", within_s=2
+            )
+        await orders.until(lambda: log.damaged_from is None, "repaired")
+        await continues_after(orders, kept)
+        await orders.is_healthy_soon()
+
+    play()
