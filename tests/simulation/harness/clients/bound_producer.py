@@ -41,13 +41,12 @@ class BoundProducer(Producer):
 
     async def send(self) -> None:
         """Send until another node has acknowledged a batch."""
-        topic = self.cluster.topic
-        assert topic is not None
         asked = self._node_id
         while not self.has_found_next_leader:
             leader = await self._named_by(asked)
             asked = self._node_id
-            if leader != -1:
+            # A deletion that the nemesis has asked for may arrive late, after which the topic has another id.
+            if leader != -1 and (topic := self.cluster.topic) is not None:
                 self._leader = leader
                 acknowledged = self.outcomes["ok"]
                 await self._send([self._batch(topic.topic_id)])
@@ -65,5 +64,4 @@ class BoundProducer(Producer):
         except OSError:
             return -1
         (topic,) = answer.topics
-        (leader,) = (one.leader_id for one in topic.partitions if one.partition_index == self._partition)
-        return int(leader)
+        return next((int(one.leader_id) for one in topic.partitions if one.partition_index == self._partition), -1)
