@@ -169,6 +169,19 @@ class EpochScan:
         self._confirm(epoch)
         self._due = EpochStart(epoch, start_offset) if epoch != self._epochs.latest else None
 
+    def add_missing(self, stored: LeaderEpochs, offset: int, next_offset: int) -> None:
+        """Add the `stored` epochs of offsets that have no batches, unless the batches around them contradict that.
+
+        A repair accepts another replica's batch only if it has the epoch that this log knows for its offsets (S18).
+        """
+        later = [entry.start_offset for entry in stored.starts() if offset < entry.start_offset < next_offset]
+        for start_offset in (offset, *later):
+            epoch = stored.epoch_for(start_offset)
+            before = self._epochs.latest if self._due is None else self._due.epoch
+            if epoch is not None and (before is None or epoch >= before):
+                self.add(epoch, start_offset)
+                self.add(epoch, start_offset)  # confirms it
+
     def end(self) -> None:
         """Finish the scan. A new epoch in the last batch counts only if it is higher than the previous epoch."""
         self._confirm(None)

@@ -2,10 +2,13 @@
 
 from dataclasses import replace
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from logstore.files.checkpoints import RECOVERY_POINT_FILE
+from logstore.log.leader_epochs import FILE_NAME as EPOCHS_FILE
+from logstore.log.leader_epochs import EpochScan, EpochStart, LeaderEpochs
 from logstore.log.truncation import truncate_damaged_end
 from logstore.log_answers import AwaitedRepairError, DamagedRangeError
 from logstore.log_config import LogConfig
@@ -22,13 +25,15 @@ PLAIN = LogConfig(index_interval_bytes=100, retention_ms=RETENTION_MS)
 CONFIGS = {"plain": PLAIN, "compacted": replace(PLAIN, cleanup_policy="compact,delete")}
 each_config = pytest.mark.parametrize("config", CONFIGS.values(), ids=CONFIGS)
 each_stop = pytest.mark.parametrize("stop", ["clean stop", "crash"])
+each_reason_to_scan = pytest.mark.parametrize("reason", ["no recovery points", "no last records"])
 
 
 class Four:
     """A log with four segments of five batches. The record at offset N was written at N seconds."""
 
-    def __init__(self, config: LogConfig = PLAIN) -> None:
-        self.storage, self.config = SimulatedStorage(), config
+    def __init__(self, config: LogConfig = PLAIN, epoch_batches: int = 1000) -> None:
+        """A new leader epoch begins after every `epoch_batches` batches."""
+        self.storage, self.config, self.epoch_batches = SimulatedStorage(), config, epoch_batches
         self.owner = Owner(self.storage).open(config)
         self.log = self.owner.log(config=config)
         for offset in range(20):
@@ -42,7 +47,8 @@ class Four:
         self.storage.now_ms = 90_000
 
     def append(self, number: int) -> None:
-        append_keyed(self.log, [(b"key-%02d" % number, b"value")], timestamp_ms=1000 * number)
+        records, epoch = [(b"key-%02d" % number, b"value")], number // self.epoch_batches
+        append_keyed(self.log, records, timestamp_ms=1000 * number, epoch=epoch)
 
     def stop(self, how: str) -> None:
         self.owner.close() if how == "clean stop" else self.owner.settle()
@@ -62,6 +68,13 @@ class Four:
         size_bytes = {"emptied": 0, "shortened": 3 * self.batch_bytes, "torn": 3 * self.batch_bytes + 9}[how]
         truncate_file(self.storage, path, size_bytes)
         return range(5 * index + size_bytes // self.batch_bytes, 5 * index + 5)
+
+    def force_scan(self, reason: str) -> None:
+        """Make the next start scan the whole log."""
+        if reason == "no recovery points":
+            self.storage.unlink(*self.storage.paths(RECOVERY_POINT_FILE))
+        else:
+            truncate_file(self.storage, self.paths[-1], 0)
 
     def put_back(self, path: str, content: bytes) -> None:
         self.storage.file(path).live[:] = content
@@ -115,8 +128,8 @@ def test_s21_retention_deletes_no_young_record_beside_lost_offsets_and_passes_th
 
 @each_config
 @pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.parametrize("how", [one for one in DAMAGE if one != "removed with its indexes"])
-@pytest.mark.parametrize("reason", ["no recovery points", "no last records"])
+@pytest.mark.parametrize("how", ["removed", "emptied", "shortened", "torn"])
+@each_reason_to_scan
 @pytest.mark.parametrize("is_trimmed", [False, True], ids=["whole", "trimmed to the damage"])
 def test_s21_lost_offsets_do_not_count_as_trimmed_after_a_scan_of_the_whole_log(config, index, how, reason, is_trimmed):
     four = Four(config)
@@ -124,15 +137,71 @@ def test_s21_lost_offsets_do_not_count_as_trimmed_after_a_scan_of_the_whole_log(
     four.log.delete_records_before(start_offset)
     four.stop("crash")
     lost = four.damage(how, index)
-    if reason == "no recovery points":
-        four.storage.unlink(*four.storage.paths(RECOVERY_POINT_FILE))
-    else:
-        truncate_file(four.storage, four.paths[-1], 0)
+    four.force_scan(reason)
     four.start()
     four.owner.expire(four.storage.now_ms)
     assert (start_offset, [*lost]) == (four.log.log_start_offset, four.lost_offsets())
     with pytest.raises((AwaitedRepairError, DamagedRangeError)):
         four.log.read(lost[-1], max_bytes=1000, upper_offset=15)
+
+
+@each_config
+@pytest.mark.parametrize("how", ["removed", "emptied", "shortened", "torn"])
+@each_reason_to_scan
+@pytest.mark.parametrize("indexes", [(0,), (1,), (2,), (0, 1), (0, 2), (0, 1, 2)], ids=str)
+def test_s18_lost_offsets_keep_the_leader_epochs_by_which_a_repair_knows_their_batches(config, how, reason, indexes):
+    for epoch_batches in (1, 3, 4, 7, 20):
+        four = Four(config, epoch_batches)
+        four.stop("crash")
+        for index in indexes:
+            four.damage(how, index)
+        four.force_scan(reason)
+        for _ in range(2):
+            four.start()
+            epochs = [four.log.leader_epochs.epoch_for(offset) for offset in range(15)]
+            assert [offset // epoch_batches for offset in range(15)] == epochs
+            four.stop("crash")
+
+
+@pytest.mark.parametrize("stale", [[(0, 0)], [(0, 0), (1, 4), (9, 7)]], ids=["too low", "too high"])
+def test_s4_the_batches_around_lost_offsets_overrule_a_stale_file_of_epochs(stale):
+    four = Four(epoch_batches=4)
+    four.stop("crash")
+    lost = four.damage("emptied", 1)
+    four.put_back(*four.storage.paths(EPOCHS_FILE), LeaderEpochs([EpochStart(*one) for one in stale]).render())
+    four.force_scan("no recovery points")
+    four.start()
+    intact = [offset for offset in range(20) if offset not in lost]
+    assert [offset // 4 for offset in intact] == [*map(four.log.leader_epochs.epoch_for, intact)]
+
+
+@each_config
+@pytest.mark.parametrize("how", ["emptied", "shortened"])
+@each_reason_to_scan
+def test_s18_a_crash_after_a_scan_has_rebuilt_the_indexes_does_not_lose_the_evidence(config, how, reason):
+    four = Four(config)
+    four.stop("crash")
+    lost = four.damage(how, 1)
+    four.force_scan(reason)
+    with patch.object(EpochScan, "end", side_effect=SystemExit), pytest.raises(SystemExit):
+        four.start()
+    four.storage.kill()
+    four.start()
+    assert [*lost] == four.lost_offsets()
+
+
+@each_config
+def test_retention_leaves_an_emptied_segment_alone_that_has_become_the_last(config):
+    four = Four(config)
+    four.stop("crash")
+    four.damage("emptied", 0)
+    four.start()
+    four.stop("crash")
+    for index in (1, 2, 3):
+        four.damage("removed", index)
+    four.start()
+    four.owner.expire(four.storage.now_ms)
+    assert (0, 0) == (four.log.log_start_offset, four.log.stopped_from)
 
 
 @each_config

@@ -180,3 +180,18 @@ def test_s18_a_stopped_replica_that_was_elected_does_not_stay_in_sync_with_its_s
         await orders.is_healthy_soon()
 
     play()
+
+
+@scenario(settings=NO_REDO_LOG)
+async def test_s18_the_kept_log_gets_its_emptied_first_segment_from_shorter_logs(orders):
+    await orders.checkpoint()
+    kept = [one for one in VALUES if one.encode() not in orders.files(1)[-1].live]
+    for node_id in (1, 2, 3):
+        orders.cluster.fail_power(node_id)
+        first, second, last = orders.files(node_id)
+        truncate(first if node_id == 1 else second, 0)
+        truncate(last, 0)
+    await orders.restart(1, 2, 3)
+    await orders.run(ACCEPT)
+    await orders.is_healthy_soon()
+    assert kept == await orders.read()
