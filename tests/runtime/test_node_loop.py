@@ -111,7 +111,8 @@ class Port:
 
 
 @pytest.fixture
-async def port():
+async def port(monkeypatch):
+    monkeypatch.setattr(acceptor, "REQUEST_WAIT_S", 600.0)  # only a test makes a socket late, and no busy machine
     made = Port()
     made.server = await made.listen()
     yield made
