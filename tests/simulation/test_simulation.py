@@ -265,7 +265,7 @@ def test_s31_followers_serve_only_committed_records_and_move_no_reader(seed: int
     record_counts(checked(seed, RACKS).outcomes)
 
 
-@each_seed(few(range(2), ci=1, means=RACK_MEANS), many(range(2, 15), means=RACK_MEANS))
+@each_seed(few(range(3), ci=1, means=RACK_MEANS), many(range(3, 15), means=RACK_MEANS))
 @pytest.mark.parametrize("kind", [RACK_TRANSACTIONS, RACK_TIERING])
 def test_s31_followers_serve_only_committed_transactions(kind: str, seed: int, record_counts: RecordCounts) -> None:
     record_counts(checked(seed, kind).outcomes)
