@@ -12,7 +12,15 @@ from typing import Final
 from logstore.append_rules import CheckedBatches, check_append, check_records_of
 from logstore.log_config import LogConfig
 from runtime.background.client_threads import in_thread
-from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, Buffer, check_batches, iterate_batches
+from wire.record_batch import (
+    ATTRIBUTES_AT,
+    CODEC_MASK,
+    HEADER_BYTES,
+    Buffer,
+    check_batches,
+    iterate_batches,
+    lacks_max_timestamp,
+)
 
 FIRST_BATCHES: Final = 10
 LOOP_WEIGHT_MAX: Final = 1_000
@@ -44,7 +52,8 @@ class Rests:
 
     def rest_if_due(self) -> None:
         if time.perf_counter() >= self._due_s:
-            time.sleep(REST_S)
+            if self._due_s:  # the first call only starts the clock, because most checks end with it
+                time.sleep(REST_S)
             self._due_s = time.perf_counter() + WORK_S
 
 
@@ -91,7 +100,7 @@ class BatchSample:
 
 
 async def check_readable(buffer: Buffer) -> None:
-    """Check the batches as `check_batches` does, and that consumers can read all records; raises RefusedError."""
+    """Check the batches with `check_batches` and `check_records_of`, which may correct them; raises RefusedError."""
     if _weight(buffer) <= LOOP_WEIGHT_MAX:
         _check_readable(buffer)
     else:
@@ -103,15 +112,19 @@ def _check_readable(buffer: Buffer, rest: Callable[[], object] = lambda: None) -
     check_records_of(check_batches(buffer, max_batch_bytes=len(buffer)), rest)
 
 
-async def check_if_long(buffer: Buffer, config: LogConfig, *, now_ms: int) -> CheckedBatches | None:
+async def check_if_long(
+    buffer: Buffer, config: LogConfig, *, now_ms: int, reads_all: bool = False
+) -> CheckedBatches | None:
     """If the checks of an append would block the loop, run them in a thread and return their result.
 
     Return None without checking if they are quick, so that the append does them itself. Raise as `check_append`.
     """
-    weight = _weight(buffer) if config.reads_records else len(buffer) // PLAIN_BYTES
+    weight = len(buffer) // PLAIN_BYTES
+    if weight <= LOOP_WEIGHT_MAX and (reads_all or config.reads_records or lacks_max_timestamp(buffer)):
+        weight = _weight(buffer)
     if weight <= LOOP_WEIGHT_MAX:
         return None
-    return await check_in_thread(buffer, config, now_ms=now_ms, reads_all=False)
+    return await check_in_thread(buffer, config, now_ms=now_ms, reads_all=reads_all)
 
 
 def is_quick_to_check(buffer: Buffer) -> bool:

@@ -4,8 +4,9 @@ In a compacted topic every record needs a key. If the topic keeps the producers'
 most `message.timestamp.after.max.ms` ahead of the broker's clock, and at most `message.timestamp.before.max.ms` behind
 it. A refusal names the invalid records (`InvalidRecordsError`). Source: Kafka's LogValidator.
 
-Single records are decoded only if the topic's settings or the caller require it. The module does no I/O and uses no
-log, so another thread can check a large buffer.
+Retention and searches by time rely on a batch's max timestamp, which some clients get wrong. So it is set from the
+records whenever they are walked (E2). They are walked only if the topic's settings or the caller require it, or if
+that timestamp can't be right. The module does no I/O and uses no log, so another thread can check a large buffer.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from logstore.log_config import FOREVER_MS, TimestampType
+from logstore.log_config import TimestampType
 from logstore.segments.segment import NO_TIMESTAMP
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
-from wire.record_batch import RecordBatch, check_batches
-from wire.record_check import check_records
+from wire.record_batch import RecordBatch, check_batches, stamp_max_timestamp
+from wire.record_check import RecordSummary, check_records
 from wire.record_filter import keyless_records, record_timestamps
 
 if TYPE_CHECKING:
@@ -61,28 +62,63 @@ def check_append(
 
     A malformed or too large batch raises the RefusedError of `check_batches`. A fault in the records is not raised, but
     returned in the result. `now_ms` is the broker's wall clock. With `reads_all`, `check_records` also checks that
-    consumers can decode every record, and calls `rest` in between.
+    consumers can decode every record, and calls `rest` in between. A wrong max timestamp is corrected in `buffer`.
     """
     batches = check_batches(buffer, max_batch_bytes=config.max_message_bytes)
-    try:
-        if reads_all:
-            check_records_of(batches, rest)
-        keyless = _keyless_indexes(batches) if config.compacts else []
-        if config.message_timestamp_type is not LOG_APPEND_TIME:
-            _check_timestamps(batches, config, now_ms, keyless)
-        if keyless:
-            raise _keyless_error(keyless, sum(batch.record_count for batch in batches))
-    except RefusedError as fault:
-        return CheckedBatches(batches, fault)
+    if reads_all or config.reads_records or _has_implausible_header(batches, config, now_ms):
+        try:
+            _apply_rules(batches, check_records_of(batches, rest), config, now_ms)
+        except RefusedError as fault:
+            return CheckedBatches(batches, fault)
     return CheckedBatches(batches, None)
 
 
-def check_records_of(batches: list[RecordBatch], rest: Callable[[], object]) -> None:
-    """Call `check_records` for each batch. A refusal numbers the records across all batches."""
+def _has_implausible_header(batches: list[RecordBatch], config: LogConfig, now_ms: int) -> bool:
+    """Return whether the topic would keep a max timestamp that is below its batch's first one, or too far ahead."""
+    if config.message_timestamp_type is LOG_APPEND_TIME:
+        return False
+    latest_ms = now_ms + config.message_timestamp_after_max_ms
+    for batch in batches:  # noqa: SIM110 - a generator would cost calls in every append
+        if not batch.base_timestamp <= batch.max_timestamp <= latest_ms:
+            return True
+    return False
+
+
+def check_records_of(batches: list[RecordBatch], rest: Callable[[], object]) -> list[RecordSummary]:
+    """Return the result of `check_records` for each batch, and correct wrong max timestamps in the buffer and the list.
+
+    A refusal numbers the records across all batches. Immutable bytes, which no log can append, stay as they are.
+    """
+    summaries: list[RecordSummary] = []
     first_index = 0
-    for batch in batches:
-        check_records(batch, first_index=first_index, rest=rest)
+    for index, batch in enumerate(batches):
+        summary = check_records(batch, first_index=first_index, rest=rest)
+        summaries.append(summary)
         first_index += batch.record_count
+        newest_ms = batch.base_timestamp + summary.timestamp_delta_max
+        if newest_ms != batch.max_timestamp and not isinstance(batch.source, bytes):
+            stamp_max_timestamp(batch.source, batch.position, timestamp_ms=newest_ms)
+            batches[index] = RecordBatch(batch.source, batch.position)
+    return summaries
+
+
+def _apply_rules(batches: list[RecordBatch], summaries: list[RecordSummary], config: LogConfig, now_ms: int) -> None:
+    """Raise InvalidRecordsError if a record lacks a key that the topic needs, or has a timestamp beyond its limits.
+
+    The summaries tell whether that may be so. Only then are the records parsed, so that the refusal can name them.
+    """
+    has_keyless = False
+    is_out_of_range = False
+    for index, summary in enumerate(summaries):
+        ahead_ms = batches[index].base_timestamp - now_ms
+        has_keyless |= summary.has_keyless
+        is_out_of_range |= ahead_ms + summary.timestamp_delta_max > config.message_timestamp_after_max_ms
+        is_out_of_range |= ahead_ms + summary.timestamp_delta_min < -config.message_timestamp_before_max_ms
+    keyless = _keyless_indexes(batches) if has_keyless and config.compacts else []
+    if is_out_of_range and config.message_timestamp_type is not LOG_APPEND_TIME:
+        _check_each_timestamp(batches, config, now_ms, keyless)
+    if keyless:
+        raise _keyless_error(keyless, sum(batch.record_count for batch in batches))
 
 
 def _keyless_indexes(batches: list[RecordBatch]) -> list[int]:
@@ -104,18 +140,6 @@ def _keyless_error(keyless: list[int], count: int) -> InvalidRecordsError:
     )
 
 
-def _check_timestamps(batches: list[RecordBatch], config: LogConfig, now_ms: int, keyless: list[int]) -> None:
-    """Raise INVALID_TIMESTAMP if a record's timestamp is outside the topic's limits.
-
-    The records are decoded only if a batch header has a timestamp beyond the limit, or if the topic limits old
-    timestamps, which a header does not show.
-    """
-    latest_ms = now_ms + config.message_timestamp_after_max_ms
-    newest_ms = batches[0].max_timestamp if len(batches) == 1 else max([batch.max_timestamp for batch in batches])
-    if newest_ms > latest_ms or config.message_timestamp_before_max_ms < FOREVER_MS:
-        _check_each_timestamp(batches, config, now_ms, keyless)
-
-
 def _check_each_timestamp(batches: list[RecordBatch], config: LogConfig, now_ms: int, keyless: list[int]) -> None:
     """Decode all records, and raise INVALID_TIMESTAMP if a timestamp is out of range.
 
@@ -135,10 +159,6 @@ def _check_each_timestamp(batches: list[RecordBatch], config: LogConfig, now_ms:
             f"{len(wrong)} of {len(times)} records have a time that the topic does not take; the first:"
             f" {wrong[0].message}",
             sorted([*wrong, *(InvalidRecord(index, _WITHOUT_KEY) for index in keyless)])[:RECORDS_NAMED_MAX],
-        )
-    if not keyless and any(batch.max_timestamp > now_ms + ahead_max_ms for batch in batches):
-        raise RefusedError(
-            ErrorCode.INVALID_TIMESTAMP, "the batch's max_timestamp lies in the future, and none of its records does"
         )
 
 

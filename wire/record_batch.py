@@ -42,11 +42,13 @@ __all__ = [
     "build_batch",
     "check_batches",
     "iterate_batches",
+    "lacks_max_timestamp",
     "read_header",
     "rebuild_batch",
     "shift_timestamps",
     "stamp",
     "stamp_log_append_time",
+    "stamp_max_timestamp",
 ]
 
 # base_offset batch_length leader_epoch magic crc attributes last_offset_delta base_timestamp max_timestamp producer_id
@@ -315,6 +317,17 @@ def iterate_batches(buffer: Buffer) -> Iterator[RecordBatch]:
         position += batch.size_bytes
 
 
+def lacks_max_timestamp(buffer: Buffer) -> bool:
+    """Return whether one of a producer's batches, which may be unchecked, has a max timestamp below its first one."""
+    position = 0
+    while position + HEADER_BYTES <= len(buffer):
+        batch = RecordBatch(buffer, position)
+        if batch.max_timestamp < batch.base_timestamp:
+            return True
+        position += max(batch.size_bytes, HEADER_BYTES)
+    return False
+
+
 def check_batches(buffer: Buffer, *, max_batch_bytes: int, has_sequences: bool = True) -> list[RecordBatch]:
     """Validate a producer's batches by the rules of Kafka's LogValidator, and return them. There must be at least one.
 
@@ -403,6 +416,11 @@ def stamp_log_append_time(buffer: bytearray | memoryview, position: int, *, time
     """Set LogAppendTime with `timestamp_ms` for all records in place, and update the CRC."""
     (attributes,) = _ATTRIBUTES.unpack_from(buffer, position + ATTRIBUTES_AT)
     _ATTRIBUTES.pack_into(buffer, position + ATTRIBUTES_AT, attributes | LOG_APPEND_TIME_BIT)
+    stamp_max_timestamp(buffer, position, timestamp_ms=timestamp_ms)
+
+
+def stamp_max_timestamp(buffer: bytearray | memoryview, position: int, *, timestamp_ms: int) -> None:
+    """Set the header's max timestamp in place, and update the CRC. The caller must have checked the old CRC (S18)."""
     _OFFSET.pack_into(buffer, position + MAX_TIMESTAMP_AT, timestamp_ms)
     _update_crc(buffer, position)
 

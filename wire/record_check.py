@@ -5,6 +5,7 @@ records that both `wire.records` and Kafka's clients can parse, and allows any b
 raise RefusedError(INVALID_RECORD), which names the record if the fault is in a single record. Only the first
 `HEADERS_CHECKED_MAX` headers of each record are checked.
 
+The same walk collects what a topic's rules need: whether all records have keys, and the range of their timestamps.
 For speed, common records are checked inline and the others field by field, as in the parser of `wire.records`.
 """
 
@@ -30,8 +31,25 @@ compressed bytes can hold a million headers.
 """
 
 
-def check_records(batch: RecordBatch, *, first_index: int = 0, rest: Callable[[], object] = lambda: None) -> None:
-    """Raise RefusedError(INVALID_RECORD) if a consumer could not read the records of a producer's batch.
+class RecordSummary:
+    """What a walk has found in a batch's records. The timestamp deltas count from the batch's base timestamp."""
+
+    __slots__ = ("has_keyless", "timestamp_delta_max", "timestamp_delta_min")
+
+    def __init__(self) -> None:
+        self.has_keyless = False
+        self.timestamp_delta_min: int = TIMESTAMP_MAX
+        self.timestamp_delta_max: int = -TIMESTAMP_MAX
+
+    def add_timestamp(self, delta: int) -> None:
+        self.timestamp_delta_min = min(self.timestamp_delta_min, delta)
+        self.timestamp_delta_max = max(self.timestamp_delta_max, delta)
+
+
+def check_records(
+    batch: RecordBatch, *, first_index: int = 0, rest: Callable[[], object] = lambda: None
+) -> RecordSummary:
+    """Return the summary of a producer's batch. Raise RefusedError(INVALID_RECORD) if a consumer could not read it.
 
     `first_index` is the number of records in the earlier batches of the same write, so that an error gives the right
     index. `rest` is called at intervals, so that a thread which checks a large batch can let other threads run.
@@ -45,15 +63,19 @@ def check_records(batch: RecordBatch, *, first_index: int = 0, rest: Callable[[]
         raise invalid(f"the batch announces {count} records in {len(data)} bytes")
     if not -TIMESTAMP_MAX <= batch.base_timestamp <= TIMESTAMP_MAX:
         raise invalid(f"the batch's base timestamp {batch.base_timestamp} is out of range")
+    summary = RecordSummary()
     position = 0
     try:
         for index in range(0, count, STRIDE):
-            position = _walk(data, position, range(index, min(index + STRIDE, count)), first_index)
+            position = _walk(data, position, range(index, min(index + STRIDE, count)), first_index, summary)
             rest()
     except IndexError:
         raise invalid("the records end inside a record") from None
     if position != len(data):
         raise invalid(f"{len(data) - position} bytes remain after the last of {count} records")
+    if summary.timestamp_delta_max == batch.base_timestamp == TIMESTAMP_MAX:
+        raise invalid("a record's timestamp does not fit into 64 bits")
+    return summary
 
 
 def malformed_reason(batch: RecordBatch, *, rest: Callable[[], object] = lambda: None) -> str | None:
@@ -87,25 +109,31 @@ def _check_stored(batch: RecordBatch, data: bytes, position: int, end: int, rest
     count, former_delta = batch.record_count, -1
     if count * RECORD_BYTES_MIN > end - position:
         raise invalid(f"the batch announces {count} records in {end - position} bytes")
+    summary = RecordSummary()
     for first in range(0, count, STRIDE):
         indexes = range(first, min(first + STRIDE, count))
         if count == batch.last_offset_delta + 1:
-            position = _walk(data, position, indexes, 0)
+            position = _walk(data, position, indexes, 0, summary)
         else:
             for index in indexes:
                 _, at = read_varint(data, read_varint(data, position)[1] + 1, bytes_max=10)
                 delta = read_varint(data, at)[0]
                 if not former_delta < delta <= batch.last_offset_delta:
                     raise _unreadable(index, f"has an offset delta of {delta} after {former_delta}")
-                position, former_delta = _end_of_record(data, position, delta, index - delta), delta
+                position = _end_of_record(data, position, delta, index - delta, summary)
+                former_delta = delta
         if first:
             rest()
     if position != end:
         raise invalid(f"the {count} records do not end where their batch does")
 
 
-def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
-    """Check the records from `position` on, whose offset deltas must be `indexes`. Return the position after them."""
+def _walk(data: bytes, position: int, indexes: range, first_index: int, summary: RecordSummary) -> int:
+    """Check the records from `position` on, and add them to `summary`. Return the position after them.
+
+    Their offset deltas must be `indexes`.
+    """
+    former_timestamp = -1
     for index in indexes:
         try:
             length = data[position]
@@ -117,7 +145,7 @@ def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
             timestamp = data[at]
             at += 1
             if timestamp > 0x7F:
-                timestamp = data[at] << 7
+                timestamp = timestamp & 0x7F | data[at] << 7
                 at += 1
             offset = data[at]
             at += 1
@@ -145,7 +173,14 @@ def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
             )
         except IndexError:
             is_short = False
-        position = end if is_short else _end_of_record(data, position, index, first_index)
+        if not is_short:
+            position = _end_of_record(data, position, index, first_index, summary)
+            continue
+        position = end
+        summary.has_keyless |= key_size == 1
+        if timestamp != former_timestamp:  # most records share their millisecond with the record before
+            former_timestamp = timestamp
+            summary.add_timestamp((timestamp >> 1) ^ -(timestamp & 1))
     return position
 
 
@@ -165,8 +200,8 @@ def _are_short_headers(data: bytes, at: int, end: int) -> bool:
     return at == end and not sizes & ~0x7E
 
 
-def _end_of_record(data: bytes, position: int, index: int, first_index: int) -> int:
-    """Check the record at `position` field by field, and return the position after it.
+def _end_of_record(data: bytes, position: int, index: int, first_index: int, summary: RecordSummary) -> int:
+    """Check the record at `position` field by field, add it to `summary`, and return the position after it.
 
     The record's offset delta must be `index`. Raise IndexError if `data` ends inside a varint.
     """
@@ -180,6 +215,9 @@ def _end_of_record(data: bytes, position: int, index: int, first_index: int) -> 
     offset_delta, at = read_varint(data, at)
     if offset_delta != index:
         raise _unreadable(index + first_index, f"has an offset delta of {offset_delta}, expected {index}")
+    summary.add_timestamp(timestamp_delta)
+    if data[at] & 1:  # the sign of the key's size
+        summary.has_keyless = True
     at = _end_of_bytes(data, at, end, index + first_index, "key")
     at = _end_of_bytes(data, at, end, index + first_index, "value")
     header_count, at = read_varint(data, at)

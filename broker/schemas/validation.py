@@ -216,10 +216,11 @@ async def check_and_validate(
     Invalid records are reported in the result's `fault`. `writers` has the clients that wrote the records, and the work
     counts toward the first one's share. By default that is the client of the current request.
     """
-    checked = await check_if_long(buffer, config, now_ms=now_ms)
+    checked = await check_if_long(buffer, config, now_ms=now_ms, reads_all=True)
+    checked = checked or check_append(buffer, config, now_ms=now_ms, reads_all=True)
     # The work goes on if the writer leaves, because a producer with acks=0 may close its connection at once.
     with working_for(Owner(user_of(writers[0]) if writers else current_owner().user)):
-        return await _validate(client, validation, checked or check_append(buffer, config, now_ms=now_ms))
+        return await _validate(client, validation, checked)
 
 
 def check_at_leader(

@@ -172,3 +172,19 @@ def test_a_long_check_rests_now_and_then():
 def test_only_the_first_headers_of_a_record_are_checked(position, is_refused):
     headers = [NULL + NULL if index == position else ZERO + NULL for index in range(1000)]
     assert is_refused == bool(checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, number(1000), *headers))))
+
+
+TIMES = st.one_of(st.integers(-70, 70), st.integers(-9000, 9000), st.integers(-(2**40), 2**40))
+
+
+@given(records=st.lists(st.tuples(BYTES, BYTES, st.just(()), TIMES), min_size=1, max_size=5))
+def test_the_summary_has_the_range_of_the_timestamps_and_notices_a_missing_key(records):
+    summary = check_records(view(build_batch(records)))
+    deltas = [timestamp - records[0][3] for *_, timestamp in records]
+    assert (summary.timestamp_delta_min, summary.timestamp_delta_max) == (min(deltas), max(deltas))
+    assert summary.has_keyless == any(key is None for key, *_ in records)
+
+
+def test_a_timestamp_that_no_header_could_hold_is_refused():
+    record = one(ATTRIBUTES, number(2**62), ZERO, NULL, VALUE, ZERO)
+    assert "64 bits" in checks(made(record, base_timestamp=2**62))

@@ -9,11 +9,24 @@ connections. So appends keep their order (S14), and the sequences of an idempote
 import asyncio
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, TypeVar
+from struct import Struct
+from typing import Any, Final, TypeVar
 
 from broker.batch_checks import BatchSample
+from broker.clock import Clock
 from broker.now_or_later import result_of
+from logstore.append_rules import LOG_APPEND_TIME
+from logstore.log_config import LogConfig
 from wire.errors import RefusedError
+from wire.record_batch import LAST_OFFSET_DELTA_AT, NO_PRODUCER_ID, Buffer
+
+DOUBTED_VERSION_MAX: Final = 7
+"""The latest version of Produce that kafka-go's `Conn` sends."""
+TRUSTED_AGE_MS_MAX: Final = 60_000
+"""A max timestamp this recent can't make a record of the present expire much too early, even if it is wrong."""
+
+# last_offset_delta base_timestamp max_timestamp producer_id
+_TIME_FIELDS: Final = Struct(">iqqq")
 
 T = TypeVar("T")
 Steps = Generator[asyncio.Future[Any], Any, None]
@@ -21,6 +34,24 @@ Steps = Generator[asyncio.Future[Any], Any, None]
 
 It yields the future of each check that it must wait for, and is resumed with the check's result or RefusedError.
 """
+
+
+def needs_walk(batch: Buffer, config: LogConfig, version: int, clock: Clock) -> bool:
+    """Return whether all records of a batch must be checked, even if the connection's sample would skip it.
+
+    That is so if the topic has rules for single records, or if the batch's max timestamp is in doubt (E2): sarama
+    before 1.45.1 sends -1, and kafka-go's `Conn` sends the time of the last record. `version` is that of the Produce.
+    """
+    if config.reads_records:
+        return True
+    if config.message_timestamp_type is LOG_APPEND_TIME:
+        return False
+    fields: tuple[int, int, int, int] = _TIME_FIELDS.unpack_from(batch, LAST_OFFSET_DELTA_AT)
+    last_offset_delta, base_timestamp, max_timestamp, producer_id = fields
+    if max_timestamp < base_timestamp:
+        return True
+    may_be_last_time = version <= DOUBTED_VERSION_MAX and producer_id == NO_PRODUCER_ID and last_offset_delta > 0
+    return may_be_last_time and clock.wall_ms() - max_timestamp > TRUSTED_AGE_MS_MAX
 
 
 class RecordChecks(BatchSample):

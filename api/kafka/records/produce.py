@@ -21,7 +21,7 @@ from msgspec.structs import force_setattr
 from api.kafka.context import Caller, is_librdkafka
 from api.kafka.declaration import kafka_api
 from api.kafka.flow.overload import flow_of
-from api.kafka.flow.record_checks import Steps
+from api.kafka.flow.record_checks import Steps, needs_walk
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import Scope, State
@@ -267,8 +267,11 @@ class _Produce:
         if validation is not None:
             return self._begin_validation(replica, records, validation)
         config, size_bytes = replica.log.config, len(records)
-        reads_all = size_bytes >= HEADER_BYTES and self._caller.record_checks.is_due(records)
-        if reads_all or config.reads_records:
+        clock = self._caller.listener.context.node.clock
+        reads_all = size_bytes >= HEADER_BYTES and (
+            needs_walk(records, config, self._version, clock) or self._caller.record_checks.is_due(records)
+        )
+        if reads_all:
             self._read_weight += weight_of_batch(records)
         elif size_bytes > PLAIN_BYTES:
             self._read_weight += size_bytes // PLAIN_BYTES
@@ -276,9 +279,10 @@ class _Produce:
         is_quick = self._read_weight <= LOOP_WEIGHT_MAX and self._count % APPENDED_AT_ONCE != 0
         if is_quick and not reads_all:
             return None
-        now_ms = self._caller.listener.context.node.clock.wall_ms()
+        now_ms = clock.wall_ms()
         if is_quick:
             return check_append(records, config, now_ms=now_ms, reads_all=True)
+        self._read_weight = 0  # other requests run during the wait, so the next batches may use the loop again
         return self._start_check(check_in_thread(records, config, now_ms=now_ms, reads_all=reads_all))
 
     def _start_check(self, check: Coroutine[None, None, CheckedBatches]) -> asyncio.Future[CheckedBatches]:
@@ -300,7 +304,7 @@ class _Produce:
         now_ms = node.clock.wall_ms()
         self._validated_weight += weight_of_batch(records) if len(records) >= HEADER_BYTES else 0
         if self._validated_weight <= QUICK_WEIGHT_MAX:
-            checked = check_append(records, config, now_ms=now_ms)
+            checked = check_append(records, config, now_ms=now_ms, reads_all=True)
             if checked.fault is not None or passes_at_once(node.schemas, validation, checked.batches):
                 return checked
         self._validated_weight = 0

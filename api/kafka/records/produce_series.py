@@ -8,8 +8,10 @@ gets its own outcome (S13, S15).
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
+from api.kafka.flow.record_checks import needs_walk
 from api.kafka.records.produce_destination import Destination
 from broker.batch_checks import LOOP_WEIGHT_MAX, BatchSample, weight_of_batch
+from broker.clock import Clock
 from logstore.append_rules import check_append
 from logstore.log_answers import AppendResult
 from wire.connection import RequestFrame
@@ -25,43 +27,58 @@ SERIES_BYTES_MAX: Final = 256 * 1024
 class ProduceSeries:
     """Consecutive Produce requests for one partition, whose batches are appended with a single write."""
 
-    __slots__ = ("_batches", "_destination", "headers")
+    __slots__ = ("_batches", "_clock", "_destination", "_reads_all", "headers")
 
-    def __init__(self, destination: Destination) -> None:
+    def __init__(self, destination: Destination, clock: Clock) -> None:
+        self._clock = clock
+        self._reads_all = False
         self._destination = destination
         self._batches: list[memoryview] = []
         self.headers: list[RequestHeader] = []
 
-    def collect(self, frames: Iterable[RequestFrame], sample: BatchSample, *, count_max: int, now_ms: int) -> None:
+    def collect(self, frames: Iterable[RequestFrame], sample: BatchSample, *, count_max: int) -> None:
         """Add requests from the start of `frames` to the series, until a request does not fit or a limit is reached.
 
-        Each added batch is counted in `sample`, and its records are checked here if the sample selects it.
+        If the first batch `needs_walk`, the append checks the records of all batches, so their weight is limited.
+        Otherwise the series ends before such a batch. Each added batch is then counted in `sample`, and its records are
+        checked here if the sample selects it.
         """
         destination = self._destination
+        config = destination.replica.log.config
         bytes_left = SERIES_BYTES_MAX
+        weight_left = LOOP_WEIGHT_MAX
         for frame in frames:
             bytes_left -= frame.size_bytes
             if bytes_left < 0 or len(self.headers) >= count_max or not destination.is_named_by(frame):
                 return
             if (batch := destination.batch_of(frame)) is None:
                 return
-            if sample.is_next_due(batch) and not self._is_readable(batch, now_ms):
+            if not self._reads_all and needs_walk(batch, config, destination.version, self._clock):
+                if self._batches:
+                    return
+                self._reads_all = True
+            if self._reads_all:
+                weight_left -= weight_of_batch(batch)
+                if weight_left < 0:
+                    return
+            elif sample.is_next_due(batch) and not self._is_readable(batch):
                 return
-            sample.is_due(batch)
+            else:
+                sample.is_due(batch)
             self._batches.append(batch)
             self.headers.append(frame.header)
 
-    def _is_readable(self, batch: memoryview, now_ms: int) -> bool:
+    def _is_readable(self, batch: memoryview) -> bool:
         """Return whether the batch is small enough to check all its records on the loop, and passes that check."""
         if weight_of_batch(batch) > LOOP_WEIGHT_MAX:
             return False
         try:
             config = self._destination.replica.log.config
-            return check_append(batch, config, now_ms=now_ms, reads_all=True).fault is None
+            return check_append(batch, config, now_ms=self._clock.wall_ms(), reads_all=True).fault is None
         except RefusedError:
             return False
 
-    def append(self, now_ms: int) -> list[AppendResult]:
+    def append(self) -> list[AppendResult]:
         """Append all batches with one write, and return a result for each. Return an empty list if nothing was written.
 
         Raise OutcomeUnknownError if the disk fails during the write.
@@ -71,7 +88,7 @@ class ProduceSeries:
         destination, replica = self._destination, self._destination.replica
         buffer = bytearray().join(self._batches)
         try:
-            checked = check_append(buffer, replica.log.config, now_ms=now_ms)
+            checked = check_append(buffer, replica.log.config, now_ms=self._clock.wall_ms(), reads_all=self._reads_all)
             if checked.fault is not None or not replica.log.fits_active_segment(checked.batches):
                 return []
             whole = replica.append_now(

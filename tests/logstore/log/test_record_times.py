@@ -10,6 +10,7 @@ from logstore.log_config import FOREVER_MS, LogConfig, TimestampType
 from tests.logstore.harness.cleaning_harness import clean, commit
 from tests.logstore.harness.owner import Owner, append, expire
 from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.wire.batch_view import with_max_timestamp
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 from wire.record_batch import Compression, build_batch
 
@@ -104,6 +105,33 @@ def test_with_the_brokers_own_time_every_record_is_taken(owner):
     settings = {"message_timestamp_after_max_ms": 0, "message_timestamp_before_max_ms": 0}
     log = owner.log(config=LogConfig(message_timestamp_type=TimestampType.LOG_APPEND_TIME, **settings))
     assert NOW_MS == send(log, [MICROSECONDS, 0]).timestamp_ms
+
+
+@pytest.mark.parametrize(
+    ("sent_max_ms", "settings", "reads_all"),
+    [
+        (-1, {}, False),
+        (MICROSECONDS, {}, False),
+        (NOW_MS - 8, {}, True),
+        (NOW_MS + 8, {}, True),
+        (NOW_MS - 8, {"cleanup_policy": "compact"}, False),
+        (NOW_MS - 8, {"message_timestamp_before_max_ms": DAY_MS}, False),
+    ],
+)
+def test_a_wrong_max_timestamp_is_set_from_the_records(sent_max_ms, settings, reads_all):
+    times = [NOW_MS - 9, NOW_MS, NOW_MS - 8]
+    right = with_max_timestamp(times, NOW_MS)
+    buffer = right + with_max_timestamp(times, sent_max_ms)
+    checked = check_append(buffer, LogConfig(**settings), now_ms=NOW_MS, reads_all=reads_all)
+    assert checked.fault is None
+    assert buffer == right + right
+    assert [batch.max_timestamp for batch in checked.batches] == [NOW_MS, NOW_MS]
+
+
+def test_a_missing_max_timestamp_hides_no_record_from_the_limits():
+    fault = check_append(with_max_timestamp([NOW_MS, MICROSECONDS], -1), LogConfig(), now_ms=NOW_MS).fault
+    assert fault.code is ErrorCode.INVALID_TIMESTAMP
+    assert [record.batch_index for record in fault.records] == [1]
 
 
 # ---- how old they are

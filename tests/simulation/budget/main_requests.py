@@ -53,9 +53,11 @@ class Clients:
         self.cluster = cluster
         self._numbers = itertools.count()
 
-    async def topic(self, *, partitions: int = 1, replicas: int = 3) -> Topic:
+    async def topic(self, *, partitions: int = 1, replicas: int = 3, configs: tuple[ConfigChange, ...] = ()) -> Topic:
         cluster, name = self.cluster, f"topic-{next(self._numbers)}"
-        cluster.ask(1, CreateTopicRequest(name=name, partitions_count=partitions, replication_factor=replicas))
+        cluster.ask(
+            1, CreateTopicRequest(name=name, partitions_count=partitions, replication_factor=replicas, configs=configs)
+        )
         await cluster.until(lambda: cluster.processes[1].node.image.topic(name), "the topic is there", 10)
         await cluster.run_for(SETTLE_S)
         return cluster.processes[1].node.image.topic(name)
@@ -85,12 +87,14 @@ class Clients:
         await self.cluster.run_for(SETTLE_S)
         return await self.kafka(self.cluster.processes[1].node.image.topic(OFFSETS_TOPIC).partitions[0].leader)
 
-    async def write(self, ask: Callable[..., Any], topic: Topic, batches: dict[int, bytes], *, acks: int) -> None:
+    async def write(
+        self, ask: Callable[..., Any], topic: Topic, batches: dict[int, bytes], *, acks: int, version: int = 11
+    ) -> None:
         data = [PartitionProduceData(partition, records) for partition, records in batches.items()]
         request = ProduceRequest(
             acks=acks, timeout_ms=1000, topic_data=[TopicProduceData(topic.name, partition_data=data)]
         )
-        answer = await ask(ApiKey.PRODUCE, 11, request)
+        answer = await ask(ApiKey.PRODUCE, version, request)
         assert [0] * len(data) == [part.error_code for part in answer.responses[0].partition_responses], answer
 
     async def http(self, node_id: int) -> Callable[..., Awaitable[Any]]:
@@ -123,6 +127,16 @@ async def produce(clients: Clients, *, acks: int, replicas: int, partitions: int
         await clients.write(ask, topic, dict.fromkeys(led, batch), acks=acks)
 
     return send
+
+
+async def produce_keyed(clients: Clients, *, version: int, configs: tuple[ConfigChange, ...] = ()) -> Send:
+    """A producer without an id, as aiokafka and kafkajs are by default, writes 150 current records with keys."""
+    topic = await clients.topic(replicas=1, configs=configs)
+    leader_id = topic.partitions[0].leader
+    ask = await clients.kafka(leader_id)
+    now_ms = clients.cluster.processes[leader_id].node.clock.wall_ms()
+    batch = bytes(build_batch([(b"%d" % number, VALUE, (), now_ms) for number in range(150)]))
+    return partial(clients.write, ask, topic, {0: batch}, acks=-1, version=version)
 
 
 async def fetch_batches(clients: Clients, *, batches: int) -> Send:
@@ -269,4 +283,8 @@ REQUESTS: Final[dict[str, Callable[[Clients], Awaitable[Send]]]] = {
     "HTTP read of 100 records": partial(http_read, records=100),
     "HTTP job": http_job,
     "HTTP creation of a topic": http_create,
+    "produce of 150 records in version 7 without a producer id": partial(produce_keyed, version=7),
+    "produce of 150 records to a compacted topic": partial(
+        produce_keyed, version=11, configs=(ConfigChange(name="cleanup.policy", value="compact"),)
+    ),
 }

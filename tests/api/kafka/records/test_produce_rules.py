@@ -27,7 +27,7 @@ KNOWN = {
         "_mutable_batch": 27,
         "_has_batch": 7,
     },
-    "`_check_if_due` uses the same sample, and costly checks are declined": {"_begin_check": 26, "_start_check": 4},
+    "it uses `needs_walk` and the same sample, and declines costly checks": {"_begin_check": 27, "_start_check": 4},
     "`learn` remembers no partition while its first write is paced": {"_pause_before_first": 17},
     "`handle` declines a refusal that needs a confirmation": {"_confirm_refusal": 17},
     "`_answer` and `PendingProduce` wait and respond in the same way": {

@@ -26,13 +26,14 @@ from tests.api.kafka.harness.messages import NOW_MS, batch, fetch, fetched, prod
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.harness.rights import allow, connect_as, set_acls
 from tests.waiting import until
+from tests.wire.batch_view import with_max_timestamp
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from wire.record_batch import Compression, build_batch, read_header, rebuild_batch
+from wire.record_batch import Compression, build_batch, iterate_batches, read_header, rebuild_batch
 
 WAYS = Counter()
 
@@ -258,13 +259,58 @@ async def test_s14_requests_keep_their_order_behind_a_deletion_and_behind_a_long
     assert [5, 5 + many] == [produced(await client.answer()).base_offset for _ in range(2)]
 
 
-async def test_a_topic_whose_records_are_all_read_takes_the_usual_way(cluster, client):
+async def error_codes(client, topic, batches, version):
+    """Send a request for each batch with one write, and return the error codes."""
+    target = topic.topic_id if version >= 13 else topic.name
+    send_together(client, [produce(target, records=records, acks=1) for records in batches], version)
+    return [produced(await client.answer()).error_code for _ in batches]
+
+
+@pytest.mark.parametrize(
+    ("configs", "wrong", "code"),
+    [
+        ({"cleanup_policy": "compact"}, (None, b"v", (), NOW_MS), ErrorCode.INVALID_RECORD),
+        ({"message_timestamp_before_max_ms": str(NOW_MS // 2)}, (b"k", b"v", (), 5), ErrorCode.INVALID_TIMESTAMP),
+    ],
+)
+async def test_the_fast_paths_apply_a_topics_rules_to_every_record(cluster, client, configs, wrong, code):
+    topic = await cluster.create("t", **configs)
+    record = (b"k", b"v", (), NOW_MS)
+    good = bytes(build_batch([record] * 3))
+    bad = bytes(build_batch([record, wrong, record]))
+    await known(client, produce(topic.topic_id, records=good, acks=1))
+    WAYS.clear()
+    assert await error_codes(client, topic, [good] * 12, 13) == [0] * 12
+    assert await error_codes(client, topic, [good, bad, good], 13) == [0, code, 0]
+    assert await error_codes(client, topic, [bad], 13) == [code]
+    assert WAYS["in a series"] > 0
+    assert WAYS["usual"] == 0
+
+
+async def test_the_loop_walks_no_heavy_batch_or_series_of_a_compacted_topic(cluster, client):
     topic = await cluster.create("t", cleanup_policy="compact")
-    with_key = produce(topic.topic_id, records=batch(b"v"))
-    for _ in range(3):
-        refused = produced(await client.ask(ApiKey.PRODUCE, with_key))
-        assert (ErrorCode.INVALID_RECORD, 1) == (refused.error_code, len(refused.record_errors))
-    assert 0 == WAYS["short"]
+    half = [(b"k", b"", (), NOW_MS)] * (LOOP_WEIGHT_MAX // 2)
+    await known(client, produce(topic.topic_id, records=bytes(build_batch(half)), acks=1))
+    WAYS.clear()
+    batches = [bytes(build_batch(records)) for records in (half, half, half * 2)]
+    assert await error_codes(client, topic, batches, 13) == [0, 0, 0]
+    assert +WAYS == {"short": 2, "usual": 1}
+
+
+@pytest.mark.sampled(4)
+@pytest.mark.parametrize("codec", [Compression.NONE, Compression.GZIP])
+@pytest.mark.parametrize(("version", "sent_max_ms"), [(3, -1), (7, -1), (13, -1), (3, 1001), (7, 1001)])
+async def test_e2_every_path_corrects_a_wrong_max_timestamp(cluster, client, version, sent_max_ms, codec):
+    """The headers are those of sarama and of kafka-go's `Conn`, and the connection's sample selects none of them."""
+    topic = await cluster.create("t")
+    right = bytes(build_batch([(None, b"v", (), 9000)], compression=codec))
+    wrong = bytes(with_max_timestamp([1000, 9000, 1001], sent_max_ms, compression=codec))
+    heavy = bytes(with_max_timestamp([1000, *[9000] * LOOP_WEIGHT_MAX, 1001], sent_max_ms, compression=codec))
+    for batches in ([right] * 11, [wrong], [wrong, right, wrong], [right, right, wrong], [heavy]):
+        assert not any(await error_codes(client, topic, batches, version))
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, records=right, acks=-1))).error_code == 0
+    stored = iterate_batches(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, 0))).records)
+    assert [(found.max_timestamp, found.crc_is_valid()) for found in stored] == [(9000, True)] * 20
 
 
 async def test_a_request_that_ends_too_early_is_not_appended(cluster, client):
@@ -280,9 +326,10 @@ async def test_a_request_that_ends_too_early_is_not_appended(cluster, client):
 # -- series ----------------------------------------------------------------------------------------------------------
 
 
-def send_together(client: RawClient, requests: list[ProduceRequest]) -> None:
+def send_together(client: RawClient, requests: list[ProduceRequest], version: int = 13) -> None:
     """In one packet."""
-    client.writer.write(b"".join(piece for one in requests for piece in client._wire.send(ApiKey.PRODUCE, 13, one)[1]))
+    frames = [b"".join(client._wire.send(ApiKey.PRODUCE, version, request)[1]) for request in requests]
+    client.writer.write(b"".join(frames))
 
 
 async def outcomes(client: RawClient, requests: list[ProduceRequest]) -> list[int | str]:
