@@ -41,6 +41,7 @@ __all__ = [
     "assemble_batch",
     "build_batch",
     "check_batches",
+    "is_untimed",
     "iterate_batches",
     "lacks_max_timestamp",
     "read_header",
@@ -315,6 +316,11 @@ def iterate_batches(buffer: Buffer) -> Iterator[RecordBatch]:
     while (batch := read_header(buffer, position)) is not None:
         yield batch
         position += batch.size_bytes
+
+
+def is_untimed(max_timestamp: int, attributes: int, size_bytes: int) -> bool:
+    """Return whether a stored batch has a producer's records, but a header that does not say how new they are."""
+    return max_timestamp == -1 and size_bytes > HEADER_BYTES and not attributes & CONTROL_BIT
 
 
 def lacks_max_timestamp(buffer: Buffer) -> bool:

@@ -34,6 +34,8 @@ class LedPartition:
     """The offset up to which a checkpoint waits for the records to be uploaded, or 0 if no checkpoint waits."""
     is_retention_due: bool = False
     """Whether the uploaded objects are due for a check of retention. The log on the disk is checked separately."""
+    untimed_object: str | None = None
+    """The name of the last object that retention has kept because it may have untimed batches (E2)."""
     oldest: tuple[str, Entry] | None = None
     """The name of the latest manifest, and the entry of its first object.
 

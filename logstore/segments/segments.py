@@ -14,10 +14,12 @@ from logstore.segments.segment import Segment
 
 
 class Segments:
-    __slots__ = ("_segments",)
+    __slots__ = ("_segments", "wanted_search")
 
     def __init__(self, segments: list[Segment]) -> None:
         self._segments = segments
+        self.wanted_search: tuple[int, int] | None = None
+        """The offset from which `log/untimed_batches.py` should search, and the time from which records are new."""
 
     def __len__(self) -> int:
         return len(self._segments)

@@ -11,11 +11,13 @@ from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.remote import chunks, leaders
 from broker.remote.uploads import Uploads
 from broker.replication import replica, unserved_clients
+from logstore.append_rules import CheckedBatches
 from tests.api.kafka.harness.messages import fetch
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.sites import records
 from tests.logstore.harness.cold_files import ColdFiles
 from tests.waiting import until
+from tests.wire.batch_view import view, with_max_timestamp
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -112,6 +114,31 @@ async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, 
     await site.fill(1)
     await site.checkpoint()
     assert 3 == site.replica().earliest_offset
+
+
+@pytest.mark.ci
+async def test_e2_an_object_with_an_untimed_batch_expires_by_the_time_of_its_upload(site, move_time, monkeypatch):
+    monkeypatch.setattr("broker.remote.uploads.OBJECTS_A_MANIFEST", 1)
+    await site.create(**TIERED)
+    for _ in range(2):
+        await site.write(records(b"old", age_ms=7_200_000))
+        await site.checkpoint()
+    await site.write(records(b"old", age_ms=7_200_000))
+    untimed = with_max_timestamp([site.node.clock.wall_ms()], -1)
+    unchecked = CheckedBatches([view(untimed)], None)  # as 0.11.0 has appended it
+    await site.replica().append(untimed, acks=-1, timeout_ms=20_000, checked=unchecked)
+    await site.free()
+    await site.configure(retention_ms="3600000")
+    site.node.apply_retention()
+    (led,) = site.node.remote.service.leaders.partitions.values()
+    await until(lambda: site.replica().earliest_offset >= 2 and not led.is_retention_due)
+    await site.fill(1)
+    await site.checkpoint()
+    assert site.replica().earliest_offset == 2
+    move_time(3_600_001)
+    await until(lambda: site.node.clock_check.deletion_ms() != NOTHING_IS_OLD_MS)
+    site.node.apply_retention()
+    await until(lambda: site.replica().earliest_offset >= 4)
 
 
 @pytest.mark.ci
