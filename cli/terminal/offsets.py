@@ -13,6 +13,7 @@ from broker.configuration.units import AmbiguousUnitError, parse_milliseconds
 
 _SECONDS_MAX: Final = 100_000_000_000  # a larger number is milliseconds: as seconds it would be the year 5138
 _YEAR_S: Final = 365 * 86_400
+_COMPACT_DATE: Final = re.compile(r"((?:19|20)\d\d)(\d\d)(\d\d)(?:(\d\d)(?:(\d\d)(?:(\d\d)(?:\d{3})*)?)?)?")
 
 
 class Point(NamedTuple):
@@ -83,7 +84,7 @@ def _parse_times(text: str, now_ms: int) -> Span:
 def parse_moment_ms(text: str, now_ms: int) -> int | None:
     """Parse a time in any form that `-o` accepts after `@`.
 
-    Return milliseconds since 1970, or None if it is no time. Raise ValueError for the unit `M`.
+    Return milliseconds since 1970, or None if it is no time. Raise ValueError for the unit `M` or a compact date.
     """
     point = _parse_time(text, now_ms)
     return point.value if point is not None and point.kind == "timestamp" else None
@@ -100,12 +101,38 @@ def as_unix_time_ms(number: int, *, now_s: float) -> int | None:
     return None
 
 
+def is_far_ahead(time_ms: int, *, now_ms: int) -> bool:
+    """Return whether a time is more than a year ahead, which no plausible Unix time is."""
+    return time_ms > now_ms + 1000 * _YEAR_S
+
+
+def _parse_digits(text: str, now_ms: int) -> Point | None:
+    """Parse a Unix time. Raise ValueError for a compact date, which as a number would be quite another time."""
+    if len(text) <= 19 and (time_ms := as_unix_time_ms(int(text), now_s=now_ms / 1000)) is not None:
+        return Point("timestamp", time_ms)
+    if (date := _as_date(text)) is not None:
+        raise ValueError(f"a date needs dashes, as in @{date.isoformat().removesuffix('T00:00:00')}")
+    if len(text) > 18:
+        return None
+    number = int(text)
+    return Point("timestamp", number if number >= _SECONDS_MAX else number * 1000)
+
+
+def _as_date(digits: str) -> dt.datetime | None:
+    """Return the local time that digits such as 20250131 or 20250131080000 spell, or None if they spell none."""
+    if (match := _COMPACT_DATE.fullmatch(digits)) is None:
+        return None
+    try:
+        return dt.datetime.fromisoformat("{}-{}-{}T{}:{}:{}".format(*match.groups("00")))
+    except ValueError:
+        return None
+
+
 def _parse_time(text: str, now_ms: int) -> Point | None:
     if text in ("start", "end"):
         return Point(text)
-    if text.isdecimal() and len(text) <= 18:
-        number = int(text)
-        return Point("timestamp", number if number >= _SECONDS_MAX else number * 1000)
+    if text.isdecimal():
+        return _parse_digits(text, now_ms)
     try:
         if text.startswith("-") and text[-1].isalpha():
             return Point("timestamp", now_ms - parse_milliseconds(text[1:]))

@@ -203,6 +203,10 @@ def test_a_partition_is_read_once_its_leader_returns(kraft, cluster):
             "@2025-01-01T00:00:00+00:00:2025-01-01T00:00:01Z",
             Span(*[Point("timestamp", 1735689600000 + i) for i in (0, 1000)]),
         ),
+        ("@1699000000123456", Span(Point("timestamp", 1699000000123))),
+        ("@1699000000123456789", Span(Point("timestamp", 1699000000123))),
+        ("@0:99999999999999", Span(Point("timestamp", 0), Point("timestamp", 99999999999999))),
+        ("@2000000000", Span(Point("timestamp", 2000000000000))),
         ("@-1h", Span(Point("timestamp", NOW_MS - 3_600_000))),
         ("@-90s:-500ms", Span(Point("timestamp", NOW_MS - 90_000), Point("timestamp", NOW_MS - 500))),
         ("@start:@-1d", Span(Point("start"), Point("timestamp", NOW_MS - 86_400_000))),
@@ -219,6 +223,33 @@ def test_an_invalid_offset_is_refused_with_the_grammar(kraft, cluster, text):
     ended = kraft("consume", "a", "-o", text)
     assert 2 == ended.code
     assert "-o" in ended.err
+
+
+@pytest.mark.parametrize(
+    ("text", "spelling"),
+    [
+        ("@20231003", "@2023-10-03"),
+        ("@2023100316", "@2023-10-03T16:00:00"),
+        ("@202310031608", "@2023-10-03T16:08:00"),
+        ("@20231003160827", "@2023-10-03T16:08:27"),
+        ("@20231003160827123", "@2023-10-03T16:08:27"),
+        ("@-90d:20231003", "@2023-10-03"),
+    ],
+)
+def test_a_compact_date_is_refused_with_its_right_spelling(text, spelling):
+    with pytest.raises(ValueError, match=f"{spelling}$"):
+        parse_span(text, now_ms=NOW_MS)
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [("@20261203160827", "@2026-12-03T16:08:27"), ("@17356896000", "-o end"), ("@31122026160827:", "-o end")],
+)
+def test_a_trim_refuses_digits_that_would_delete_everything(kraft, cluster, text, advice):
+    ended = kraft("topic", "trim", "a", "-o", text)
+    assert ended.code == 2
+    assert advice in ended.err
+    assert cluster.requests == []
 
 
 def test_two_start_options_are_a_usage_error(kraft, cluster):
