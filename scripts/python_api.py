@@ -75,6 +75,8 @@ SHAPE_KEYS: Final = 3
 """An answer is recognized by this many of its first required fields, so nodes of all releases must send those."""
 LATER_FIELDS: Final = {"unreadable_partitions"}
 """The fields that would be among those, but that an older release lacks."""
+PROXY_PARAMETERS: Final = {"async"}
+"""The query parameters that need a dialect, which never applies to this client."""
 SIMPLE: Final[dict[type, str]] = {
     inspect.NoneType: "None",
     inspect.BoolType: "bool",
@@ -176,7 +178,8 @@ def _method(declared: Route, types: Types) -> str:
     parameters = ["self", *(f"{part}: {_part_type(declared, part)}" for part in parts)]
     target = re.sub(r"\{(\w+)\}", r"{segment(\1)}", path)
     arguments = [f'{"f" * bool(parts)}"{declared.method} {target}"']
-    query = () if declared.query is None else _fields(declared.query)
+    all_query = () if declared.query is None else _fields(declared.query)
+    query = [field for field in all_query if field.encode_name not in PROXY_PARAMETERS]
     if query:
         arguments.append("{" + ", ".join(f"{field.encode_name!r}: {_argument(field)}" for field in query) + "}")
     if declared.body is not None:

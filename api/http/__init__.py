@@ -7,6 +7,7 @@ All routes share these folders:
 - `forwarding/` brings a request to the node that must serve it.
 - `protocol/` has bodies, query parameters, media types and errors.
 - `access/` has logins, permissions and quotas.
+- `dialects/` has what differs between the REST proxies whose v2 routes Kraft serves.
 - `openapi/` describes the routes for clients.
 
 The other folders hold the handlers:

@@ -89,6 +89,8 @@ class HttpSettings:
     """The origins whose web pages may use the API like any other client (`http.allowed.origins`), in lower case."""
     receipts_have_date_times: bool = False
     """Whether write receipts show timestamps as RFC 3339 text, not as ms (`http.receipt.timestamp.format`)."""
+    proxy_dialect: str = default_of("http.proxy.dialect")
+    """The name of the REST proxy whose rules apply to requests with a media type of v2 (`dialects/table.py`)."""
     schema_registry_url: str = field(default="", repr=False)
     """The URL of an external schema registry, which may include a user and a password. Empty if there is none."""
     needs_login: bool = False

@@ -1,7 +1,14 @@
 """Converts a node's configuration to what the node states to the cluster (`metadata.file_defaults`; pure)."""
 
 from broker.configuration.node_config import NodeConfig
-from metadata.file_defaults import CLEANER_SWITCH, FILE_DEFAULTS, OFFSETS_RETENTION, value_in, value_in_force
+from metadata.file_defaults import (
+    CLEANER_SWITCH,
+    FILE_DEFAULTS,
+    OFFSETS_RETENTION,
+    PROXY_DIALECT,
+    value_in,
+    value_in_force,
+)
 from metadata.group_configs import SHARE_DELIVERY_LIMIT
 from metadata.image import Image
 
@@ -12,6 +19,7 @@ def stated_defaults(config: NodeConfig) -> dict[str, str]:
         SHARE_DELIVERY_LIMIT: str(config.groups.share_delivery_limit),
         OFFSETS_RETENTION: str(config.groups.offsets_retention_ms // 60_000),
         CLEANER_SWITCH: str(config.cleaning.is_enabled).lower(),
+        PROXY_DIALECT: config.http_proxy_dialect,
     }
 
 

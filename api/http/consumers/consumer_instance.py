@@ -19,7 +19,8 @@ Invariants:
 - A partition does not start while a transaction may still change its committed offset, at this coordinator or at a
   successor (T5).
 - With `rebalance.timeout.ms`, the instance keeps its partitions in a rebalance until its client releases them (G5). It
-  also commits where a partition starts before it delivers from it, so the next owner never starts further on.
+  also commits where a partition starts before it delivers from it, so the next owner never starts further on. So does
+  an instance that commits automatically under a dialect.
 """
 
 from __future__ import annotations
@@ -113,6 +114,9 @@ class ConsumerInstance:
         self.names_blocked = True
         """Whether the next poll first reports a blocked partition, before it delivers records of other partitions."""
         self.is_over = False
+        self.has_delivered = False
+        self.has_client_committed = False
+        """Whether the client has ever asked for a commit, directly or in an atomic batch."""
         self._end_offsets: dict[tuple[UUID, int], int | None] = {}
         """The end offsets at the time of the subscription, for `latest`. None for a leader that did not answer."""
         self._consumed: dict[TopicPartition, int] = {}
@@ -377,6 +381,7 @@ class ConsumerInstance:
         if self.order is not None:
             self.order.delivered[partition] = self.positions[partition], next_offset
         self.positions[partition] = next_offset
+        self.has_delivered = True
 
     def _take_back(self, partition: TopicPartition, before: int, after: int) -> None:
         """Undo `deliver`, because the client has not received the answer (P3)."""
@@ -399,6 +404,7 @@ class ConsumerInstance:
         A position below its partition's pending offset is forgotten. The partition then waits until the transaction has
         ended, and continues at the committed offset.
         """
+        self.has_client_committed = True
         for one in offsets:
             self._committed.pop(one, None)
         if behind := [one for one, offset in offsets.items() if self.positions.get(one, offset) < offset]:
@@ -441,7 +447,7 @@ class ConsumerInstance:
             return {}
         self._note_topic_ids(fresh)
         found: dict[TopicPartition, int | ApiError] = {}
-        commits_starts = self._membership is not None and self.settings.rebalance_timeout_ms is not None
+        commits_starts = self._membership is not None and self.settings.commits_starts
         if commits_starts:
             found |= await self._commit_starts(fresh)
         generation, stable = self._generation, self._stable_offsets(fresh)
@@ -615,6 +621,7 @@ class ConsumerInstance:
 
         If `offsets` is None, commit the current positions, which cover all delivered records.
         """
+        self.has_client_committed = True
         if prepared := await self._prepare(self._uncommitted(self.positions) if offsets is None else offsets):
             self.check()
         if not await self.wait_until_assigned(REBALANCE_WAIT_S):

@@ -1,8 +1,8 @@
 """The handlers of the v2 routes under `/consumers/{group}`.
 
 An instance runs at its group's coordinator, and any other node forwards the requests there. The bodies are those of
-Confluent's REST proxy, Pandaproxy, Karapace and the Strimzi bridge. As in those products, `POST offsets` with offset N
-commits N+1, the next offset to read.
+Confluent's REST proxy, Pandaproxy, Karapace and the Strimzi bridge. Where those products differ, as in the meaning of a
+committed offset, an instance follows the dialect with which it was created (`dialects/table.py`).
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 from urllib.parse import quote
 
 from aiohttp import web
-from msgspec import UNSET, Meta, Struct, UnsetType, structs
+from msgspec import UNSET, Meta, Struct, UnsetType, field, json, structs
 
 from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP
 from api.http.access.rights import client_rights
@@ -19,12 +19,15 @@ from api.http.consumers.consumer_instance import ConsumerInstance
 from api.http.consumers.instance_settings import InstanceSettings, NewInstance, check_settings, parse_settings
 from api.http.consumers.instances import INSTANCES
 from api.http.consumers.request_order import IncarnationQuery, NumberedQuery, numbers_in, origin_of
+from api.http.dialects.table import Dialect, Extension, dialect_for
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator, client_host, confirm_coordinator
 from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition
+from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import consumer_config_error, coordinator_unavailable, instance_not_found
+from api.http.protocol.media import V2_MEDIA_TYPES, content_type
 from api.http.protocol.replies import Reply, json_reply, no_content
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -77,6 +80,21 @@ class InstanceOffsets(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offsets: Annotated[list[InstanceOffset], Meta(max_length=OFFSETS_MAX)]
 
 
+class _Commit(Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """The body of a commit in any dialect. The OpenAPI document has only Kraft's form, `InstanceOffsets`."""
+
+    offsets: Annotated[list[InstanceOffset], Meta(max_length=OFFSETS_MAX)] | UnsetType = UNSET
+    partitions: Annotated[list[InstanceOffset], Meta(max_length=OFFSETS_MAX)] | UnsetType = UNSET
+
+
+_commit_decoder: Final = json.Decoder(_Commit)
+
+
+class CommitQuery(NumberedQuery):
+    is_async: bool | None = field(default=None, name="async")
+    """Only with `http.proxy.dialect=confluent`. It changes nothing: the response always waits for the commit."""
+
+
 class Resumption(Struct, forbid_unknown_fields=True):
     settings: NewInstance
     """The settings with which the instance was created."""
@@ -101,6 +119,8 @@ class CreatedInstance(Answer):
 
 class Subscription(Answer):
     topics: list[str]
+    partitions: list[dict[str, list[int]]] | UnsetType = UNSET
+    """Only with `http.proxy.dialect=strimzi`: the assigned partitions of each topic."""
 
 
 class AssignedPartition(Answer):
@@ -157,8 +177,8 @@ async def at_instance(
     return await at_coordinator(request, with_instance, not_found=partial(_no_instance, request), **how)
 
 
-def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings:
-    settings = check_settings(wanted)
+def _checked_settings(context: Context, wanted: NewInstance, dialect: Dialect | None = None) -> InstanceSettings:
+    settings = check_settings(wanted, dialect)
     # A client may send its requests to any node, and a node of an earlier release would not forward those it does not
     # know.
     for name, is_set, version in (
@@ -174,6 +194,7 @@ def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings
     "POST",
     "/consumers/{group}",
     "createConsumerInstance",
+    media_types=V2_MEDIA_TYPES,
     needs=JOIN_GROUP,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
     via=partial(at_coordinator, makes_topic=True, is_repeatable=False),
@@ -192,8 +213,9 @@ async def post_instance(received: GroupRequest) -> Reply[CreatedInstance]:
 
     Without a body the instance has the defaults.
     """
-    settings = _checked_settings(received.context, await parse_settings(received.body))
     request = received.request
+    dialect = dialect_for(content_type(request), received.context.settings.proxy_dialect)
+    settings = _checked_settings(received.context, await parse_settings(received.body), dialect)
     made = received.request.app[INSTANCES].make(received.group_id, settings, client_host())
     path = f"{request.rel_url.raw_path.rstrip('/')}/instances/{quote(made.instance_id, safe='')}"
     incarnation = UNSET if made.order is None else made.order.incarnation
@@ -349,13 +371,20 @@ def _partitions_of(context: Context, names: Iterable[str]) -> Iterable[TopicPart
     "GET",
     INSTANCE + "/subscription",
     "getConsumerInstanceSubscription",
+    media_types=V2_MEDIA_TYPES,
     needs=JOIN_GROUP,
     via=partial(at_instance, only_reads=True),
     query=NumberedQuery,
 )
 async def get_subscription(_: GroupRequest, instance: ConsumerInstance) -> Subscription:
     """List the topics that an instance is subscribed to."""
-    return Subscription(topics=list(instance.topics))
+    if not instance.settings.dialect.subscription_lists_partitions:
+        return Subscription(topics=instance.topics)
+    assigned: dict[str, list[int]] = {}
+    for topic, partition in sorted(instance.assignment):
+        assigned.setdefault(topic, []).append(partition)
+    partitions = [{topic: indexes} for topic, indexes in assigned.items()]
+    return Subscription(topics=instance.topics or list(assigned), partitions=partitions)
 
 
 @route(
@@ -394,6 +423,7 @@ async def post_assignments(received: GroupRequest, instance: ConsumerInstance, b
     "GET",
     INSTANCE + "/assignments",
     "getConsumerInstanceAssignment",
+    media_types=V2_MEDIA_TYPES,
     needs=JOIN_GROUP,
     via=partial(at_instance, only_reads=True),
     query=NumberedQuery,
@@ -478,41 +508,62 @@ async def post_end(received: GroupRequest, instance: ConsumerInstance, body: Ins
     "POST",
     INSTANCE + "/offsets",
     "commitConsumerInstanceOffsets",
+    media_types=V2_MEDIA_TYPES,
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    via=at_instance,
-    query=NumberedQuery,
+    answers={204: None, 200: list[InstanceCommit]},
     body=InstanceOffsets,
     body_is_optional=True,
     example={"offsets": [{**_A_PARTITION, "offset": 0}]},
     errors=_IF_NOT_ASSIGNED,
 )
-async def post_offsets(received: GroupRequest, instance: ConsumerInstance) -> None:
+async def post_offsets(request: web.Request, query: CommitQuery) -> web.StreamResponse:
     """Commit the records that an instance has processed.
 
     `offset` names the last processed record, so the group continues at the next record. Without a body, the request
-    commits all records that the instance has returned.
+    commits all records that the instance has returned. For the clients of a REST proxy, `http.proxy.dialect` can change
+    the meaning of `offset`, and the dialect `confluent` responds with 200 and an empty list.
     """
-    if not received.body.strip():
-        await instance.commit(None)
-        return
+    return await at_instance(request, partial(_commit, query), query=query)
+
+
+async def _commit(query: CommitQuery, received: GroupRequest, instance: ConsumerInstance) -> web.StreamResponse:
+    dialect = instance.settings.dialect
+    if query.is_async is not None:
+        dialect.require(Extension.ASYNC_COMMIT)
+    await instance.commit(await _offsets_to_commit(received, dialect) if received.body.strip() else None)
+    return json_reply([]) if dialect.commit_returns_list else no_content()
+
+
+async def _offsets_to_commit(received: GroupRequest, dialect: Dialect) -> dict[TopicPartition, CommittedOffset] | None:
+    """Return the next offsets to read according to a commit's body, or None if it covers all delivered records."""
+    body = await json_guard.decode(_commit_decoder, received.body)
+    wanted = body.offsets
+    if body.partitions is not UNSET:
+        dialect.require(Extension.COMMIT_OF_PARTITIONS)
+        if wanted is not UNSET:
+            raise bad_request("offsets and partitions mean the same: leave one out")
+        wanted = body.partitions
+    if wanted is UNSET or (not wanted and dialect.empty_list_commits_all):
+        return None
     offsets = {}
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
-    wanted = (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets
-    for partition, one in zip(await _find_partitions(received.context, wanted), wanted, strict=True):
-        metadata = one.metadata or ""
+    for partition, given in zip(await _find_partitions(received.context, wanted), wanted, strict=True):
+        metadata = given.metadata or ""
         if len(metadata.encode()) > metadata_bytes_max:
-            raise bad_request(f"metadata of {one.topic}-{one.partition} is above {metadata_bytes_max} bytes")
-        offsets[partition] = CommittedOffset(min(one.offset + 1, MAX_INT64), metadata=metadata)
+            raise bad_request(f"metadata of {given.topic}-{given.partition} is above {metadata_bytes_max} bytes")
+        next_offset = given.offset if dialect.commits_next_offset else min(given.offset + 1, MAX_INT64)
+        offsets[partition] = CommittedOffset(next_offset, metadata=metadata)
     # Let other requests run first, because the coordinator handles all offsets without a pause.
     await pause()
-    await instance.commit(offsets)
+    return offsets
 
 
 @route(
     "GET",
     INSTANCE + "/offsets",
     "getConsumerInstanceOffsets",
+    media_types=V2_MEDIA_TYPES,
     needs=READ_IN_GROUP,
     via=partial(at_instance, only_reads=True),
     query=NumberedQuery,

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import msgspec
@@ -27,9 +28,11 @@ from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instances import at_instance
 from api.http.consumers.polled_records import CONTENT
 from api.http.consumers.request_order import NumberedQuery
+from api.http.dialects.table import Dialect, Extension
 from api.http.forwarding.coordinating import while_connected
 from api.http.protocol.errors import (
     DAMAGED,
+    NOT_ACCEPTABLE,
     OFFSET_OUT_OF_RANGE,
     PASSING_STATUSES,
     ApiError,
@@ -37,7 +40,7 @@ from api.http.protocol.errors import (
     topic_not_found,
 )
 from api.http.protocol.in_flight import request_bytes, reserve_expanded
-from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2, negotiate
+from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, TEXT_V2, WITH_SCHEMA_V2, negotiate
 from api.http.protocol.query import REQUIRED_IN_DOCUMENT
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
@@ -48,7 +51,15 @@ from api.http.reads.record_rendering import (
     FORMATS,
     FormatName,
 )
-from api.http.reads.record_shapes import DecodedShapeV2, JsonShape, PolledPackedShape, Shape, ShapeV2
+from api.http.reads.record_shapes import (
+    DecodedShapeV2,
+    JsonShape,
+    PolledPackedShape,
+    Shape,
+    ShapeV2,
+    TextShapeV2,
+    TimeAndHeadersShape,
+)
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -142,7 +153,7 @@ async def get_records(request: web.Request, context: Context, query: PollQuery) 
     a list of records, which may be empty, and `Accept` selects the format of keys and values, by default that of the
     instance. The next request continues after the records of this one.
     """
-    media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
+    media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2, TEXT_V2)
     max_bytes = min(query.max_bytes, context.settings.fetch_bytes_max)
     shape = AnswerFormat(media_type, query.format, max_bytes, query.max_records, query.timeout, query.auto_reset)
 
@@ -159,6 +170,8 @@ async def _poll(received: GroupRequest, instance: ConsumerInstance, shape: Answe
         shape = shape._replace(media_type=JSON)
     elif shape.media_type == JSON:
         shape = shape._replace(media_type=f"application/vnd.kafka.{instance.settings.format}.v2+json")
+    elif shape.media_type == TEXT_V2:
+        instance.settings.dialect.require(Extension.TEXT_FORMAT, partial(ApiError, 406, NOT_ACCEPTABLE))
     timeout_ms = instance.settings.request_timeout_ms if shape.timeout_ms is None else shape.timeout_ms
     until_s = asyncio.get_running_loop().time() + timeout_ms / 1000
     waiting = _next_records(received.context, instance, shape, until_s, current_request())
@@ -284,7 +297,7 @@ async def _sort_out(
             _note_failure(instance, partition, batches, result)
             continue
         try:
-            records, next_offset = await taken.take(batches, _record_shape(shape, partition))
+            records, next_offset = await taken.take(batches, _record_shape(shape, partition, instance.settings.dialect))
         except ApiError as error:
             if error.status in PASSING_STATUSES:
                 raise
@@ -322,16 +335,21 @@ def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiErr
         found.blocked[one] = error
 
 
-def _record_shape(shape: AnswerFormat, one: TopicPartition) -> Shape:
+def _record_shape(shape: AnswerFormat, one: TopicPartition, dialect: Dialect) -> Shape:
     """Return the shape of this partition's records in the requested format."""
     topic, partition = one
     if shape.form is not None:
         return JsonShape(topic, partition, FORMATS[shape.form])
     if shape.media_type == MSGPACK:
         return PolledPackedShape(topic, partition)
+    plain: Shape
     if shape.media_type in WITH_SCHEMA_V2:
-        return DecodedShapeV2(topic, partition)
-    return ShapeV2(topic, partition, as_base64=shape.media_type == BINARY_V2)
+        plain = DecodedShapeV2(topic, partition)
+    elif shape.media_type == TEXT_V2:
+        plain = TextShapeV2(topic, partition)
+    else:
+        plain = ShapeV2(topic, partition, as_base64=shape.media_type == BINARY_V2)
+    return TimeAndHeadersShape(plain) if dialect.polls_time_and_headers else plain
 
 
 def _raise_blocked(instance: ConsumerInstance, blocked: dict[TopicPartition, ApiError]) -> None:

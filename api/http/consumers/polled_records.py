@@ -3,7 +3,8 @@
 from typing import Final
 
 from api.http.protocol.answers import Answer
-from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2
+from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, TEXT_V2, WITH_SCHEMA_V2
+from api.http.reads.proxy_rendering import PolledProxyRecord
 from api.http.reads.record_rendering import (
     BinaryFetchedRecordV2,
     FetchedRecord,
@@ -34,9 +35,10 @@ class PolledPartitions(Answer):
 
 CONTENT: Final = {
     JSON: PolledPartitions,
-    JSON_V2: list[JsonFetchedRecordV2],
-    BINARY_V2: list[BinaryFetchedRecordV2],
-    **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2]),
+    JSON_V2: list[JsonFetchedRecordV2] | list[PolledProxyRecord],
+    BINARY_V2: list[BinaryFetchedRecordV2] | list[PolledProxyRecord],
+    **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2] | list[PolledProxyRecord]),
+    TEXT_V2: list[PolledProxyRecord],
     MSGPACK: list[PolledPackedRecord],
 }
 """The type of a poll's answer for each media type. Plain JSON is the answer to a request with `format`.

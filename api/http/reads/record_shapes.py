@@ -12,6 +12,7 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from api.http.reads.batch_records import RecordRuns
+from api.http.reads.proxy_rendering import text_records_v2, with_time_and_headers
 from api.http.reads.record_rendering import (
     V2_FIX,
     BinaryFetchedRecordV2,
@@ -155,3 +156,24 @@ class DecodedShapeV2(Shape):
 
     def convert(self, runs: RecordRuns) -> list[Any]:
         return decoded_records_v2(runs, self.topic, self.partition)
+
+
+class TextShapeV2(Shape):
+    """The records of the v2 API, with their keys and values as text."""
+
+    def __init__(self, topic: str, partition: int) -> None:
+        super().__init__(topic, partition, can_build=False)
+
+    def convert(self, runs: RecordRuns) -> list[Any]:
+        return text_records_v2(runs, self.topic, self.partition)
+
+
+class TimeAndHeadersShape(Shape):
+    """The records of another shape of v2, each with its timestamp and its headers."""
+
+    def __init__(self, plain: Shape) -> None:
+        super().__init__(plain.topic, plain.partition, can_build=False)
+        self._plain = plain
+
+    def convert(self, runs: RecordRuns) -> list[Any]:
+        return with_time_and_headers(self._plain.convert(runs), runs)

@@ -248,7 +248,9 @@ class Routes:
         """Commit the records that an instance has processed.
 
         `offset` names the last processed record, so the group continues at the next record. Without a body, the
-        request commits all records that the instance has returned.
+        request commits all records that the instance has returned. For the clients of a REST proxy,
+        `http.proxy.dialect` can change the meaning of `offset`, and the dialect `confluent` responds with 200 and
+        an empty list.
         """
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets",

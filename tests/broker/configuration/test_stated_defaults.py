@@ -29,7 +29,12 @@ CAUTIOUS = {
     "group.share.delivery.count.limit": "7",
 }
 """Each key with a value other than its default."""
-REPORTED = {"log.cleaner.enable": "false", "log.message.timestamp.type": "LogAppendTime", "message.max.bytes": "5"}
+REPORTED = {
+    "log.cleaner.enable": "false",
+    "log.message.timestamp.type": "LogAppendTime",
+    "message.max.bytes": "5",
+    "http.proxy.dialect": "strimzi",
+}
 HARMLESS = {
     "It changes how or when records are stored, and not which are kept.": """
         compression.type compression.gzip.level compression.lz4.level compression.zstd.level log.index.interval.bytes
@@ -79,7 +84,9 @@ def notices(*files: tuple[str, ...] | None, dynamic: dict[str, str] | None = Non
 
 def test_every_default_of_topics_and_groups_is_classed():
     of_topics = {TOPIC_CONFIGS[key.topic_key].broker_key for key in KEYS.values() if key.topic_key}
-    defaults = of_topics | {name for name, key in KEYS.items() if key.part in ("groups", "cleaning")}
+    defaults = (
+        of_topics | {name for name, key in KEYS.items() if key.part in ("groups", "cleaning")} | {"http.proxy.dialect"}
+    )
     classed = [*CAUTIOUS, *REPORTED, *" ".join(HARMLESS.values()).split()]
     assert sorted(defaults) == sorted(classed), (
         "decide what a node with another value can cost: add the key to FILE_DEFAULTS in metadata/file_defaults.py and "

@@ -45,12 +45,21 @@ class GroupApi(Api):
 
 
 @contextlib.asynccontextmanager
-async def group_cluster(folder: Path, *, size: int = 3, replicas: int | None = None, settings: Iterable[str] = ()):
+async def group_cluster(
+    folder: Path,
+    *,
+    size: int = 3,
+    replicas: int | None = None,
+    settings: Iterable[str] = (),
+    proxy_dialect: str = "kraft",
+):
     """A cluster and its `GroupApi`; `replicas` of the offsets topic, by default on every node."""
     settings = [
         *settings, "offsets.topic.num.partitions=6", f"offsets.topic.replication.factor={replicas or size}",
         "group.min.session.timeout.ms=1000", "transaction.state.log.num.partitions=3",
     ]  # fmt: skip
-    long_waits = HttpSettings(leader_wait_s=20.0, unknown_topic_wait_s=2.0, fetch_timeout_s=10.0)
+    long_waits = HttpSettings(
+        leader_wait_s=20.0, unknown_topic_wait_s=2.0, fetch_timeout_s=10.0, proxy_dialect=proxy_dialect
+    )
     async with RealCluster(folder, size, settings, http=long_waits) as cluster:
         yield GroupApi(cluster)
