@@ -10,7 +10,6 @@ at its caller, which may be asyncio itself. So the log also names the loop's cal
 import asyncio
 import signal
 from collections import Counter
-from contextlib import suppress
 from functools import partial
 from time import monotonic, thread_time
 from types import FrameType
@@ -75,11 +74,13 @@ class LoopStalls:
         self._locations[_location_of(frame)] += round(1000 * (now_s - self._sampled_s))
         self._sampled_s = now_s
         if now_s - self._due_s >= HANG_S and not self._is_hang_logged:
+            self._is_hang_logged = True  # before the report, because the next alarm can interrupt this handler
             # The interrupted code may hold the log's lock, so this thread must not wait for that lock. An exception
             # would be raised in that code too.
-            with suppress(NoThreadError):
+            try:
                 start_thread(partial(logger().error, "event loop hangs", **self._fields(now_s)), "hang-report")
-                self._is_hang_logged = True
+            except NoThreadError:
+                self._is_hang_logged = False
 
     def _on_late(self) -> None:
         now_s = monotonic()

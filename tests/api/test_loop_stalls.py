@@ -4,11 +4,13 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from structlog.testing import capture_logs
 
 from api import loop_stalls
+from runtime.system.threads import NoThreadError
 
 PROJECT = Path(__file__).resolve().parents[2]
 # The watch needs the main thread and SIGALRM, which pytest's timeout uses too. So it runs in a process of its own.
@@ -100,3 +102,28 @@ def test_repeated_stalls_get_a_line_only_if_they_are_much_longer_or_a_minute_lat
             watch._on_alarm(0, None)
             watch._on_late()
     assert [(200, 0), (500, 2), (200, 1)] == [(event["late_ms"], event["left_out"]) for event in events]
+
+
+def test_a_hang_is_reported_once_if_alarms_interrupt_the_report(monkeypatch):
+    watch = loop_stalls.LoopStalls()
+    reports = []
+
+    def start_slowly(report, _name):
+        reports.append(report)
+        if len(reports) < 5:
+            watch._on_alarm(0, None)
+
+    monkeypatch.setattr(loop_stalls, "monotonic", lambda: 1000.0)
+    monkeypatch.setattr(loop_stalls, "start_thread", start_slowly)
+    watch._on_alarm(0, None)
+    assert len(reports) == 1
+
+
+def test_the_report_of_a_hang_is_retried_if_it_got_no_thread(monkeypatch):
+    watch = loop_stalls.LoopStalls()
+    start_thread = Mock(side_effect=[NoThreadError("at the limit"), None])
+    monkeypatch.setattr(loop_stalls, "monotonic", lambda: 1000.0)
+    monkeypatch.setattr(loop_stalls, "start_thread", start_thread)
+    for _ in range(3):
+        watch._on_alarm(0, None)
+    assert start_thread.call_count == 2
