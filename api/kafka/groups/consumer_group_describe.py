@@ -110,7 +110,7 @@ def _member(member: members.ConsumerMember, target: Iterable[Partition], image: 
         client_host=member.client_host,
         subscribed_topic_names=sorted(member.interest.names),
         subscribed_topic_regex=member.interest.pattern,
-        assignment=_assignment(member.current_assignment.assigned, image),
+        assignment=_assignment(member.current_assignment.partitions(), image),
         target_assignment=_assignment(target, image),
         member_type=CLASSIC_MEMBER if member.is_classic else CONSUMER_MEMBER,
     )

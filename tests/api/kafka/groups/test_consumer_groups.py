@@ -1,5 +1,6 @@
 """Groups of KIP-848 at a real node: patterns and rights, and how both listeners show such a group."""
 
+import asyncio
 from contextlib import closing
 from uuid import UUID
 
@@ -50,6 +51,24 @@ async def api(tmp_path):
         with closing(await RawClient.connect(made.cluster.nodes[0].clients.port)) as made.kafka:
             await coordinator(made.kafka)
             yield made
+
+
+@pytest.mark.ci
+async def test_a_member_is_described_with_a_revoked_partition_until_it_has_released_it(api):
+    async def held():
+        members = {member.member_id: member for member in (await describe(api.kafka)).members}
+        return sorted(members["m/1"].assignment.topic_partitions[0].partitions)
+
+    epoch = (await beat(api.kafka, subscribed_topic_names=["t"])).member_epoch
+    await beat(api.kafka, member_id="m/2", subscribed_topic_names=["t"])
+    async with asyncio.timeout(60):
+        while (assignment := (await beat(api.kafka, epoch)).assignment) is None:
+            pass
+    [kept] = assignment.topic_partitions
+    assert len(kept.partitions) == 1
+    assert await held() == [0, 1]
+    await beat(api.kafka, epoch, topic_partitions=[kept])
+    assert await held() == list(kept.partitions)
 
 
 @pytest.mark.ci
