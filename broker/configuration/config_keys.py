@@ -273,7 +273,17 @@ KAFKA_ONLY_KEYS: Final = {
     *("follower.replication.throttled.replicas", "leader.replication.throttled.replicas"),
     *("remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"),
 } - KEYS.keys()
-KAFKA_ONLY_PREFIXES: Final = ("listener.name.", "ssl.", "sasl.", "confluent.", "group.", "share.", "remote.log.")
+KAFKA_ONLY_PREFIXES: Final = (
+    "listener.name.",
+    "ssl.",
+    "sasl.",
+    "confluent.",
+    "group.",
+    "share.",
+    "remote.log.",
+    "rlmm.config.",
+    "rsm.config.",
+)
 
 # Kafka's start scripts and images set these variables. They are not settings, and cause no warning.
 _SCRIPT_VARIABLES: Final = """

@@ -38,6 +38,7 @@ def _java(consequence: str, harmless: str = "") -> _Unenforced:
 
 
 _OF_KAFKA: Final = r"org\.apache\.kafka\..*"
+_ONE_GROUP_SIZE: Final = "groups of all kinds share one limit; set group.max.size instead"
 _UNENFORCED: Final = {
     "create.topic.policy.class.name": _java("no policy checks new topics; limit who creates them with ACLs"),
     "alter.config.policy.class.name": _java("no policy checks settings; limit who changes them with ACLs"),
@@ -54,7 +55,15 @@ _UNENFORCED: Final = {
         str(MAX_INT32),
     ),
     "cordoned.log.dirs": _Unenforced("new partitions go to every entry of log.dirs"),
-    "group.coordinator.rebalance.protocols": _Unenforced("groups can always use the classic one", ".*classic.*"),
+    "group.coordinator.rebalance.protocols": _Unenforced(
+        "groups can always use the protocols classic and consumer; choose with the clients' group.protocol",
+        ".*classic.*consumer.*|.*consumer.*classic.*",
+    ),
+    "group.consumer.migration.policy": _Unenforced(
+        "a running group can always change its protocol; choose with the clients' group.protocol", "bidirectional"
+    ),
+    "group.consumer.max.size": _Unenforced(_ONE_GROUP_SIZE, str(MAX_INT32)),
+    "group.share.max.size": _Unenforced(_ONE_GROUP_SIZE, "200"),  # Kafka's default, which no operator has chosen
     "log.message.timestamp.difference.max.ms": _Unenforced(
         "set log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms instead", str(MAX_INT64)
     ),

@@ -34,6 +34,8 @@ TWO = "listeners=PLAINTEXT://127.0.0.1:9092,SASL_PLAINTEXT://127.0.0.1:9094"
     "security.inter.broker.protocol=SASL_PLAINTEXT", "security.inter.broker.protocol=SSL",
     "max.connection.creation.rate=10", "listener.name.plaintext.max.connections=5", "cordoned.log.dirs=*",
     "delete.topic.enable=no", "max.connections.per.ip.overrides=10.0.0.1", "controller.listener.names=SSL",
+    "group.coordinator.rebalance.protocols=classic", "group.coordinator.rebalance.protocols=consumer,streams",
+    "group.consumer.migration.policy=disabled", "group.consumer.max.size=5", "group.share.max.size=5",
 ])  # fmt: skip
 def test_what_cannot_hold_is_reported_from_every_source(tmp_path, setting):
     key, _, value = setting.partition("=")
@@ -53,8 +55,17 @@ def test_values_that_ask_for_what_a_node_does_are_no_error():
         "principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
         "max.connection.creation.rate=2147483647", "max.connections.per.ip.overrides=", "ssl.cipher.suites=",
         "group.coordinator.rebalance.protocols=classic,consumer,streams", "ssl.trustmanager.algorithm=PKIX",
+        "group.consumer.migration.policy=BIDIRECTIONAL", "group.consumer.max.size=2147483647",
+        "group.share.max.size=200",
     ]  # fmt: skip
     assert () == load_config(None, {}, settings)[0].unmet_prohibitions
+
+
+@pytest.mark.parametrize("key", ["rsm.config.storage.aws.secret.access.key", "rlmm.config.security.protocol"])
+def test_settings_of_kafkas_storage_plugins_cause_only_a_warning(key):
+    config, warnings = load_config(None, {}, [f"{key}=opensesame"])
+    assert warnings == [f"{key} (--set) is a setting of Kafka that has no effect here"]
+    assert "opensesame" not in str(config)
 
 
 def test_single_hosts_have_their_own_limit_of_connections():
