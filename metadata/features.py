@@ -184,6 +184,6 @@ RECORD_FORWARDING: Final = 4  # forwarded writes use the record link, and forwar
 DISK_REPORTS: Final = 4  # brokers report how full their disks are
 TOKEN_AUDIENCE: Final = 4  # a token's audience is enforced
 TLS_VERSION_LIMIT: Final = 4  # a listener's highest TLS version is enforced
-KAFKA_FEATURE_LEVELS: Final = 4  # the cluster reports `group.version`, `kraft.version` and `share.version`
+KAFKA_FEATURE_LEVELS: Final = 4  # the cluster reports Kafka's fixed features, such as `group.version`
 KAFKA_DYNAMIC_SETTINGS: Final = 4  # Kafka's ignored settings and the defaults that affect elections are dynamic
 UNKNOWN_ERROR_CODES: Final = 2  # a node can read a refusal whose error code it does not know

@@ -34,8 +34,13 @@ METADATA_FEATURE: Final = "kraft.metadata.version"
 Kafka's name `metadata.version` is not used, because Kafka's tools know its levels by name, and those levels differ.
 """
 TRANSACTION_FEATURE: Final = "transaction.version"
-FIXED_FEATURES: Final = {"group.version": 1, "kraft.version": 1, "share.version": 2}
-"""The levels of the features for the newer kinds of groups and for changing the voters.
+FIXED_FEATURES: Final = {
+    "eligible.leader.replicas.version": 1,
+    "group.version": 1,
+    "kraft.version": 1,
+    "share.version": 2,
+}
+"""The levels of the features for eligible leader replicas, for the newer kinds of groups and for changing the voters.
 
 A cluster has these levels from metadata version 4 on, and no request can change them.
 """

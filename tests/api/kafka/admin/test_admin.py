@@ -256,6 +256,19 @@ async def test_only_a_broker_itself_describes_its_own_configuration(cluster, cli
     assert ErrorCode.INVALID_REQUEST == (await described(client, BROKER, "x")).error_code
 
 
+async def test_a_throttle_rate_is_listed_only_while_it_is_set(client):
+    rates = (
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    )
+    for rate, broker in zip(rates, ("1", "", "1"), strict=True):
+        assert await altered(client, BROKER, broker, (rate, 0, "1000")) == ErrorCode.NONE
+        entries = (await described(client, BROKER, "1")).configs
+        assert {entry.name: entry.value for entry in entries if entry.name in rates} == {rate: "1000"}
+        assert await altered(client, BROKER, broker, (rate, 1, None)) == ErrorCode.NONE
+
+
 async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(cluster, client):
     assert ["root"] == [one.name for one in (await described(client, BROKER_LOGGER, "1")).configs]
     assert ErrorCode.INVALID_REQUEST == (await described(client, GROUP, "")).error_code

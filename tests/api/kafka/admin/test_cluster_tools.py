@@ -181,6 +181,14 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     assert [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NONE] == codes
 
 
+async def test_eligible_leader_replicas_are_on_and_cannot_be_turned_off(client):
+    response = await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"), 4)
+    levels = {feature.name: feature.max_version_level for feature in response.finalized_features}
+    assert levels["eligible.leader.replicas.version"] == 1
+    for level, code in ((1, ErrorCode.NONE), (0, ErrorCode.INVALID_UPDATE_VERSION)):
+        assert (await update_features(client, 2, eligible_leader_replicas_version=level)).error_code == code
+
+
 async def test_features_are_listed_to_clients_that_can_read_them(client):
     """One whose lowest level is 0 stops a client of before version 4 (KAFKA-17011)."""
     asked = ApiVersionsRequest("test", "1")
