@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 DRIVERS = Path(__file__).parent / "drivers"
@@ -164,6 +165,36 @@ _COMMANDS: dict[str, Callable[[], list[str]]] = {
     "sarama": _sarama,
     "java": _java,
 }
+
+
+def _old_go(client: str) -> list[str]:
+    return [str(_installed("old-go", ["go.mod", "go.sum", "main.go"], _go_build, needs=("go",)) / "driver"), client]
+
+
+def _old_java() -> list[str]:
+    folder = _installed("old-java", ["pom.xml", "Application.java"], _maven_copy, needs=("java", "javac", "mvn"))
+    return [*JAVA, "-Xmx256m", "-cp", f"{folder / 'lib/*'}:{folder}", "Application"]
+
+
+def _old_python() -> list[str]:
+    """The packages lie beside the script, so Python prefers them to those of the tests."""
+    folder = _installed("old-python", ["requirements.txt", "old_application.py"], _pip_install, needs=())
+    return [sys.executable, str(folder / "old_application.py")]
+
+
+def _pip_install(folder: Path) -> None:
+    pip = ["uv", "pip"] if shutil.which("uv") else [sys.executable, "-m", "pip"]  # an environment of uv has no pip
+    _run([*pip, "install", "--quiet", "--target", ".", "--requirement", "requirements.txt"], folder)
+
+
+OLD_CLIENTS: dict[str, Callable[[], list[str]]] = {
+    "sarama-1.42": partial(_old_go, "sarama"),
+    "kafka-go-conn": partial(_old_go, "conn"),
+    "kafka-go-writer": partial(_old_go, "writer"),
+    "kafka-python-2.0.2": _old_python,
+    "java-2.8": _old_java,
+}
+"""What returns the command of each application in `test_old_clients.py`."""
 
 
 def _installed(name: str, files: list[str], install: Callable[[Path], None], *, needs: tuple[str, ...]) -> Path:
