@@ -192,6 +192,7 @@ def _wait_for_generation(client: HttpClient, generation: int) -> None:
 
 
 def _next_steps(report: RecoveryData) -> Iterator[str]:
+    yield "Check each topic's retention and cleanup.policy. If you have paused deletions, then end the pause."
     yield (
         "Restart idempotent Kafka producers: librdkafka stops with a fatal error if a log lacks records that it has "
         "written."
@@ -207,9 +208,7 @@ def _next_steps(report: RecoveryData) -> Iterator[str]:
 def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
     if plan["generation"] is None:
         yield "Changes of topics, settings, users and ACLs since the metadata's backup are lost."
-        yield "Old users and ACLs return, and an old retention or cleanup.policy can delete newer records at once."
-        yield "To correct such settings before they act, first restart the nodes with these settings:"
-        yield "  log.retention.check.interval.ms=9000000000000 and log.cleaner.enable=false"
+        yield "Old users and ACLs return."
     else:
         yield "Records, and changes of topics, settings, users and ACLs, that only the lost nodes have are lost."
     nodes = nodes_text(plan["node_ids"], verb=False)
@@ -226,6 +225,12 @@ def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
         yield f"Not in the metadata, and set aside: {topic['topic_name']} ({partitions}, {size(topic['size_bytes'])})."
     if more := plan["unknown_topics_count"] - len(plan["unknown_topics"]):
         yield f"And {count(more, 'more topic')}."
+    yield "An old retention or cleanup.policy can delete newer records at once. To correct it before it acts:"
+    yield "  1. Free space on nearly full disks, where retention can't be paused."
+    yield "  2. Pause deletions, unless you have done so: restart the nodes with the settings"
+    yield "     log.retention.check.interval.ms=9000000000000 and log.cleaner.enable=false"
+    yield "  3. Recover, and check each topic's settings with `kraft topic config TOPIC`."
+    yield "  4. End the pause: restart the nodes without the two settings."
 
 
 def _lines(document: QuorumData) -> list[str]:

@@ -265,7 +265,7 @@ def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_wri
 
 def test_all_directories_of_a_cluster_are_restored(shell):
     shell.begin(3)
-    shell(recipe("Restore everything"))
+    shell(*recipes("Restore everything"))
     shell.expect("monday")
 
 
@@ -356,3 +356,17 @@ def test_two_of_three_machines_are_restored(shell, stops_first, is_survivor_in_s
     elif not is_survivor_in_sync:
         shell(election)
     shell.expect("monday", "tuesday")
+
+
+def test_two_restored_machines_that_start_first_do_not_apply_their_older_retention(shell):
+    shell("kraft up -n 3 --any-port", "kraft topic create orders -p 3 -c retention.ms=1", recipe("Back up"))
+    shell(longer := "kraft topic config orders -c retention.ms=30d")
+    shell.write("orders", "tuesday")
+    restore, end_pause = recipes("Restore two of three machines")
+    *copying, up, _ = restore.splitlines()
+    shell(*copying, up.replace("kraft up", "kraft up --node 1 --node 2"), up)
+    shell.await_status("kraft quorum recover")
+    assert "End the pause" in shell("kraft quorum recover 2>&1")
+    shell.await_status()
+    shell(longer, end_pause)
+    shell.expect("tuesday")
