@@ -44,6 +44,11 @@ class ClusterImage:
         self._lock = threading.Lock()
         self._unobserved: Delta | None = None
 
+    @property
+    def applied(self) -> Image:
+        """The latest image of the quorum's thread, which the loop observes in its next iteration at the latest."""
+        return self._applied
+
     def observe(self, observer: OnImage) -> None:
         """Call `observer` on the loop with each new image and its delta."""
         self._observers.append(observer)

@@ -5,7 +5,7 @@ node of this machine `kraft down --node ID --remove` does all three.
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import click
@@ -183,8 +183,8 @@ def remove(broker_id: int) -> None:
     """Unregister a broker that has no replicas and is stopped. If the broker is a voter, it loses its vote too.
 
     You can reuse its id. If you start the old node again, it joins as a new broker and sets its old partitions aside.
-    If its file has the most cautious value of a default, such as the longest retention, the command asks at a terminal,
-    and otherwise warns.
+    If its file has the most cautious value of a default, such as the longest retention, or is the last one with
+    authorizer.class.name, the command asks at a terminal, and otherwise warns.
     """
     invocation = current()
     unregister(HttpClient.of(invocation), broker_id, timeout_s=invocation.timeout_s or 0.0, asks=True)
@@ -192,10 +192,15 @@ def remove(broker_id: int) -> None:
 
 
 def ask_before_removal(client: HttpClient, broker_ids: Sequence[int]) -> None:
-    """Ask or warn if a less cautious default would be in force without these brokers (S32)."""
+    """Ask or warn if a less cautious setting would be in force without these brokers (S32, S35)."""
+    from cli.client.access_settings import removal_openings  # noqa: PLC0415 - slow to import
     from cli.client.file_defaults import removal_changes  # noqa: PLC0415 - slow to import
 
-    ask_or_warn(client, f"Remove {nodes_text(broker_ids, verb=False)}", lambda: removal_changes(client, broker_ids))
+    def find_changes() -> Iterator[str]:
+        yield from removal_openings(client, broker_ids)
+        yield from removal_changes(client, broker_ids)
+
+    ask_or_warn(client, f"Remove {nodes_text(broker_ids, verb=False)}", find_changes)
 
 
 def unregister(client: HttpClient, broker_id: int, *, timeout_s: float, asks: bool = False) -> None:

@@ -127,7 +127,8 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
 
     After the upgrade, such a node refuses all tokens that name an audience.
     """
-    from broker.access.token_settings import AUDIENCE_KEY, KEYS_URL_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
+    from broker.access.token_settings import AUDIENCE_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
+    from metadata.access.file_access import KEYS_URL  # noqa: PLC0415 - rare
 
     for broker in list_brokers(client) if version < features.TOKEN_AUDIENCE else ():
         node = f"node {broker['broker_id']}"
@@ -137,7 +138,7 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
             click.echo(f"kraft: warning: can't check {AUDIENCE_KEY} of {node}: {failure.message}", err=True)
             continue
         values = {row["name"]: row["value"] for row in rows}
-        if values.get(KEYS_URL_KEY) and not values.get(AUDIENCE_KEY):
+        if values.get(KEYS_URL) and not values.get(AUDIENCE_KEY):
             click.echo(f"kraft: warning: {node}: {WITHOUT_AUDIENCE}", err=True)
 
 

@@ -1,4 +1,4 @@
-"""Decides whether a client may do something, from the ACLs in the image and this node's `super.users`.
+"""Decides whether a client may do something, from the ACLs in the image and the nodes' files (S35).
 
 All listeners ask here, before they look anything up. While the cluster's access control is off, everything is allowed.
 While it is set to report, everything is allowed too, but what the ACLs would refuse is logged.
@@ -7,11 +7,14 @@ While it is set to report, everything is allowed too, but what the ACLs would re
 from collections.abc import Callable, Collection
 from typing import Final
 
+from msgspec import structs
+
 from broker.access.audit import Audit, Refusal
 from broker.access.identity import Identity
 from metadata.access.access_state import AccessControl, AccessState
 from metadata.access.acl_rules import ANY_PRINCIPAL, AclRules, Decision
 from metadata.access.acls import ANY_NAME, CLUSTER_NAME, Operation, ResourceType
+from metadata.access.file_access import AclSettings, acl_settings_in_force
 from metadata.image import Image
 
 ALWAYS_OPEN: Final = AccessState(control=AccessControl.OFF)
@@ -35,26 +38,37 @@ class Authorizer:
         control: AccessControl = AccessControl.OFF,
         super_users: Collection[str] = (),
         allow_if_no_acl: bool = False,
+        other_files: Callable[[], Collection[AclSettings]] = tuple,
     ) -> None:
         """`state` returns the cluster's current users and ACLs. `super_users` are principals that may do everything.
 
-        `control` is this node's configured mode, which applies until a mode is set for the cluster.
+        `control` is this node's configured mode, which applies until a mode is set for the cluster. `other_files`
+        returns the settings of the other nodes, which may overrule this node's.
         """
         self._state = state
         self._audit = audit
-        self._configured_control = control
-        self._super_users = frozenset(super_users)
-        self._allow_if_no_acl = allow_if_no_acl
-        self._rules = AclRules(state().acls, allow_if_no_acl=allow_if_no_acl)
+        self._own_control = control
+        self._own_file = AclSettings(control is AccessControl.ON, frozenset(super_users), allow_if_no_acl)
+        self._other_files = other_files
+        self._use(self._settings_for(state()))
         self._observed = state()
         self._guarded_topic: str | None = None
         self._observers: list[Callable[[], None]] = []
         self.is_off = self.control is AccessControl.OFF
         """Whether access control is off. Everything is allowed then, so a listener can skip its checks."""
         self.changes = 0
-        """Counts the changes of the ACLs and of the mode of access control. A new count makes cached rights invalid."""
+        """Counts the changes of the ACLs, the mode and the settings. A new count makes cached permissions invalid."""
         self.lost_by: Collection[str] | None = ()
         """The principals that may have lost rights by the latest change; None if any principal may have."""
+
+    def _settings_for(self, state: AccessState) -> AclSettings:
+        return acl_settings_in_force(self._own_file, self._other_files(), state)
+
+    def _use(self, settings: AclSettings) -> None:
+        self._settings = settings
+        self._configured_control = AccessControl.ON if settings.has_authorizer else self._own_control
+        self._super_users = settings.super_users
+        self._rules = AclRules(self._state().acls, allow_if_no_acl=settings.allows_everyone)
 
     def observe(self, on_change: Callable[[], None]) -> None:
         """Call `on_change` after each change of ACLs or users, so that long requests can check rights again."""
@@ -67,29 +81,35 @@ class Authorizer:
             self.changes += 1
 
     def on_image_change(self, *_: object) -> None:
-        before, state = self._observed, self._state()
-        if state is not before:
-            self._observed = state
-            self.is_off = self.control is AccessControl.OFF
-            self.lost_by = self._losers(before, state)
-            if state.acls is not before.acls or state.control is not before.control:
-                self.changes += 1
-            for on_change in self._observers:
-                on_change()
+        before = self._observed
+        state = self._state()
+        settings = self._settings_for(state)
+        has_new_settings = settings != self._settings
+        if state is before and not has_new_settings:
+            return
+        if has_new_settings:
+            self._use(settings)
+        self._observed = state
+        self.is_off = self.control is AccessControl.OFF
+        self.lost_by = None if has_new_settings else self._losers(before, state)
+        if has_new_settings or state.acls is not before.acls or state.control is not before.control:
+            self.changes += 1
+        for on_change in self._observers:
+            on_change()
 
     def _losers(self, before: AccessState, after: AccessState) -> Collection[str] | None:
         if after.acls is before.acls and after.control is before.control:
             return ()
         # With `allow_if_no_acl`, a resource's first ACL takes the access away from all principals that it does not
         # name.
-        if self._allow_if_no_acl or after.control is not before.control:
+        if self._settings.allows_everyone or after.control is not before.control:
             return None
         principals = after.acls.losers_since(before.acls)
         return None if ANY_PRINCIPAL in principals else principals
 
     @property
     def control(self) -> AccessControl:
-        """The mode of access control on this node: the cluster's mode if that is set, and else the configured mode."""
+        """The mode of access control on this node: the cluster's mode if that is set, and else that of the files."""
         return self._state().control or self._configured_control
 
     def may(
@@ -140,6 +160,18 @@ class Authorizer:
             operation, resource_type, name = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
         return self._current_rules().decide(identity.principal, identity.host, operation, resource_type, name)
 
+    def could_switch_off(self, identity: Identity) -> bool:
+        """Whether the client may still alter the cluster once the mode `on` is stored.
+
+        A stored mode ends the use of other nodes' super users, so the present settings would not tell.
+        """
+        state = structs.replace(self._state(), control=AccessControl.ON)
+        settings = self._settings_for(state)
+        if identity.is_node or identity.principal in settings.super_users:
+            return True
+        rules = AclRules(state.acls, allow_if_no_acl=settings.allows_everyone)
+        return rules.allows(identity.principal, identity.host, Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
+
     def refusals(self) -> list[Refusal]:
         """Return the rights that clients were lately refused and that the ACLs still do not give them.
 
@@ -162,5 +194,5 @@ class Authorizer:
     def _current_rules(self) -> AclRules:
         acls = self._state().acls
         if self._rules.acls is not acls:
-            self._rules = AclRules(acls, allow_if_no_acl=self._allow_if_no_acl)
+            self._rules = AclRules(acls, allow_if_no_acl=self._settings.allows_everyone)
         return self._rules

@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 from typing import Final
 
-KEYS_URL_KEY: Final = "sasl.oauthbearer.jwks.endpoint.url"
 AUDIENCE_KEY: Final = "sasl.oauthbearer.expected.audience"
 ANY_AUDIENCE: Final = "*"
 WITHOUT_AUDIENCE: Final = (

@@ -6,7 +6,7 @@ If no audience is configured, every token that names an audience is refused. A n
 """
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import Executor
 from typing import Any, Final, NamedTuple
 
@@ -50,13 +50,16 @@ class Tokens:
         clock: Clock,
         threads: Callable[[int, str], Executor],
         metadata_version: Callable[[], int | None],
+        other_issuers: Callable[[], Collection[str]] = tuple,
         read: Callable[[str], bytes] | None = None,
     ) -> None:
         """`metadata_version` returns the cluster's metadata version, or None while the node does not know it.
 
+        `other_issuers` returns the issuers of other nodes, which count if this node has none (S35).
         `read` returns the key set at a URL, and is `read_key_set` by default.
         """
         self._metadata_version = metadata_version
+        self._other_issuers = other_issuers
         self._logged_audiences: set[str] = set()
         self._settings = settings
         self._clock = clock
@@ -106,7 +109,8 @@ class Tokens:
         return payload
 
     def _check_parties(self, claims: dict[str, Any]) -> None:
-        if self._settings.issuer and claims.get("iss") != self._settings.issuer:
+        issuers = [self._settings.issuer] if self._settings.issuer else list(self._other_issuers())
+        if issuers and claims.get("iss") not in issuers:
             raise TokenError("the token is of another issuer")
         audience, expected = claims.get("aud"), self._settings.audiences
         audiences = audience if isinstance(audience, list) else [audience]

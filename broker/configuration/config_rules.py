@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from broker.access.token_settings import KEYS_URL_KEY, WITHOUT_AUDIENCE
+from broker.access.token_settings import WITHOUT_AUDIENCE
 from broker.configuration.config_file import Setting, refuse
 from broker.configuration.config_listeners import (
     ALL_ADDRESSES,
@@ -22,6 +22,7 @@ from broker.configuration.config_values import ConfigError, Listener, format_end
 from broker.configuration.listener_keys import MAPPING_RULES, ListenerSettings
 from broker.configuration.listener_tls import ClientAuth, tls_choice
 from broker.configuration.node_config import PARTS, NodeConfig, PeerTlsFiles, TlsFiles
+from metadata.access.file_access import KEYS_URL
 from metadata.bounds import MAX_DIRECTORIES, MAX_LISTENERS
 
 DEFAULT_PEER: Final = ("127.0.0.1", 9093)
@@ -230,7 +231,7 @@ def _check_tokens(config: NodeConfig, settings: Mapping[str, Setting], warnings:
     keys = urlsplit(config.tokens.keys_url)
     if keys.scheme == "http" and not is_loopback(keys.hostname or "") and not config.insecure_listeners:
         raise refuse(
-            settings[KEYS_URL_KEY],
+            settings[KEYS_URL],
             "others could replace the keys on their way; use https://, or accept the risk with insecure.listeners=true",
         )
     if config.tokens.keys_url and not config.tokens.audiences:

@@ -12,6 +12,7 @@ from uuid import UUID
 
 from msgspec import UNSET
 
+from broker.configuration.stated_access import stated_access
 from broker.configuration.stated_defaults import stated_defaults
 from broker.controller.controller_link import ControllerLink
 from broker.controller.controller_session import ControllerSession
@@ -22,6 +23,7 @@ from broker.node_context import NodeContext
 from kraft.errors import OutcomeUnknown
 from kraft.status import RoleChange
 from metadata import features
+from metadata.access.file_access import as_statement
 from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
@@ -79,7 +81,7 @@ class Heartbeats:
         self._report = report
         self._interval_s = node.config.broker_heartbeat_interval_ms / 1000
         self._node = node
-        self._file_defaults = stated_defaults(node.config)
+        self._statement = stated_defaults(node.config) | as_statement(stated_access(node.config))
         self._missing_replicas = missing_replicas
         self._shortened_replicas = shortened_replicas
         self._synced_end = synced_end
@@ -221,7 +223,8 @@ class Heartbeats:
     async def _send_heartbeat(self) -> None:
         assert self.broker_epoch is not None
         await self._report_losses(self.broker_epoch)
-        is_stored = self._node.image.file_defaults.get(self._registration.broker_id) == self._file_defaults
+        statement = self._statement | as_statement(self._node.trusted_authorities)
+        is_stored = self._node.image.file_defaults.get(self._registration.broker_id) == statement
         heartbeat = Heartbeat(
             broker_id=self._registration.broker_id,
             broker_epoch=self.broker_epoch,
@@ -233,7 +236,7 @@ class Heartbeats:
             reported_lost_replicas=True,
             report=self._report(),
             wall_ms=self._node.clock_check.reading(),
-            file_defaults=UNSET if is_stored else self._file_defaults,
+            file_defaults=UNSET if is_stored else statement,
         )
         sent_s = asyncio.get_running_loop().time()
         answer = await self._link.ask(heartbeat, timeout_s=max(1.0, 2 * self._interval_s))

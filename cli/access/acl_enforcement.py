@@ -10,6 +10,7 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, table_lines
 from kraft_log.api_types import AccessControlData, Refusal
 
@@ -45,6 +46,8 @@ def enforce(*, control: Control | None, force: bool) -> None:
       on       clients may do what an ACL allows, and nothing else
 
     Begin with report. Grant the missing permissions until this command lists no more refusals, and then switch to on.
+    The mode that you set holds on all nodes, whatever their files say. The command asks every node, and names each
+    access setting in which they differ.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)
@@ -59,10 +62,28 @@ def enforce(*, control: Control | None, force: bool) -> None:
             invocation.confirm("Switch on?")
     if control is not None:
         found = _set(client, control, force=force)
-    document = {"control": found["control"], "acls_count": found["acls_count"], "refusals": found["refusals"]}
-    print_document(invocation, document, _lines(found))
+    problems, unchecked = _compare_nodes(client, found)
+    document = {
+        "control": found["control"],
+        "acls_count": found["acls_count"],
+        "refusals": found["refusals"],
+        "problems": problems,
+        "unchecked": unchecked,
+    }
+    remarks = [*(f"Problem: {text}" for text in problems), *(f"Not checked: {text}" for text in unchecked)]
+    print_document(invocation, document, [*_lines(found), *map(printable, remarks)])
     if control in (None, "report"):
         warn_of_stranded_schedules(client)
+
+
+def _compare_nodes(client: HttpClient, state: AccessControlData) -> tuple[list[str], list[str]]:
+    """Return how the nodes differ, and what was not checked. After a switch, the user may have lost its permissions."""
+    from cli.client.access_settings import check_access  # noqa: PLC0415 - slow to import
+
+    try:
+        return check_access(client, client.api.using(retry=False).get_health(limit=0), state)
+    except Failure as failure:
+        return [], [f"whether the nodes differ: {failure.problem}"]
 
 
 def _set(client: HttpClient, control: Control, *, force: bool) -> AccessControlData:

@@ -8,22 +8,25 @@ from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import nodes_text
-from kraft_log.api_types import BrokerConfigData, TopicConfigData
+from kraft_log.api_types import BrokerConfigData, NodeDefaultsData, TopicConfigData
 from metadata.file_defaults import FILE_DEFAULTS, assignment, most_cautious, value_in
 
 Files = Mapping[int, Mapping[str, str]]
 """The values of each node's file, by node id and by the names in `FILE_DEFAULTS`."""
 
 
-def stated_files(client: HttpClient) -> Files:
+def node_statements(client: HttpClient) -> list[NodeDefaultsData]:
     """Return what the nodes have stated. That is nothing before the cluster is upgraded to release 0.11.0."""
     try:
-        nodes = client.api.get_file_defaults()["nodes"]
+        return client.api.get_file_defaults()["nodes"]
     except RequestFailure as failure:
         if failure.exit_code is ExitCode.NOT_FOUND:
-            return {}
+            return []
         raise
-    return {node["broker_id"]: _by_name(node["values"]) for node in nodes}
+
+
+def stated_files(client: HttpClient) -> Files:
+    return {node["broker_id"]: _by_name(node["values"]) for node in node_statements(client)}
 
 
 def static_values(configs: Sequence[BrokerConfigData | TopicConfigData]) -> dict[str, str]:

@@ -110,6 +110,11 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
                 "Its users and ACLs are restored: run this command again with --user NAME",
                 ExitCode.DENIED,
             ) from None
+    if access.acls and AccessControl.ON not in (access.control, present.control):
+        current().notice(
+            "The ACLs are restored, but NOT enforced, because access control is on neither in the backup nor here. "
+            "Every client may do everything until you run: kraft acl enforce on"
+        )
     return problems
 
 

@@ -9,6 +9,7 @@ from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
 from broker.health.conditions import Condition
 from cli.access.acl_words import UNMATCHED_ADVICE, unmatched_problem
+from cli.client.access_settings import AccessReport, check_access
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, NotANode, RequestFailure, trusting_context
@@ -19,7 +20,7 @@ from cli.diagnosis.finding import Finding
 from cli.diagnosis.network import HTTP, KAFKA, PEER, Address
 from cli.diagnosis.node_file import limit_finding
 from cli.terminal.failure import Failure
-from kraft_log.api_types import BrokerData
+from kraft_log.api_types import BrokerData, HealthData
 
 NODE_ANSWER_S: Final = 5.0
 RESERVED_BYTES: Final = 64 * 2**20
@@ -38,6 +39,7 @@ class ClusterReport(NamedTuple):
     addresses: list[Address]
     notices: list[str]
     """The notices of health that are about the nodes' settings."""
+    unchecked: list[str]
 
 
 def read_cluster_report(client: HttpClient) -> ClusterReport:
@@ -48,6 +50,8 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     if version is not None and version["version"] < version["latest_version"]:
         findings.append(Finding.of_text("versions", state_text(version).replace(". ", ": ", 1)))
     findings += _acl_findings(client)
+    access_report = _access_report(client, health)
+    findings += [Finding.of_text("settings", problem) for problem in access_report.problems]
     cluster = client.api.get_cluster()
     protocols = {one["name"]: one["security_protocol"] for one in cluster["listeners"]}
     brokers = list_brokers(client)
@@ -68,7 +72,15 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     for node_id, server in learn(client, brokers, advertised).items():
         findings += _node_findings(node_id, server)
     notices = [one["message"] for one in health.get("conditions", ()) if one["name"] in OF_SETTINGS]
-    return ClusterReport(findings, addresses, notices)
+    return ClusterReport(findings, addresses, notices, access_report.unchecked)
+
+
+def _access_report(client: HttpClient, health: HealthData) -> AccessReport:
+    """Compare the nodes' access settings. A cluster that can't show them must still get its other checks."""
+    try:
+        return check_access(client, health, client.api.using(retry=False).get_access_control())
+    except Failure as failure:
+        return AccessReport([], [f"access control: {failure.problem}"])
 
 
 def _acl_findings(client: HttpClient) -> Iterator[Finding]:

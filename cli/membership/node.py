@@ -66,9 +66,10 @@ def node(
 ) -> None:
     """Run one node in the foreground until SIGTERM or Ctrl-C.
 
-    With --join, the node asks the cluster for its id and voters, and saves them in FILE. A new FILE also gets a node.id
-    (unless --set has one), and listeners on the address from which this machine reaches the cluster. The node formats
-    an empty data directory, and refuses a directory of another cluster. Later starts need no --join.
+    With --join, the node asks the cluster for its id, voters, defaults and access settings, and saves them in FILE. A
+    new FILE also gets a node.id (unless --set has one), and listeners on the address from which this machine reaches
+    the cluster. The node formats an empty data directory, and refuses a directory of another cluster. Later starts need
+    no --join.
 
     \b
     A setting comes from the first of these sources that has it:

@@ -26,7 +26,7 @@ class AccessState(Struct, frozen=True, kw_only=True):
     """Users, ACLs and quotas of the cluster, as immutable values that a change replaces."""
 
     control: AccessControl | None = None
-    """Whether nodes apply the ACLs. Until this is set, each node's `authorizer.class.name` decides."""
+    """Whether nodes apply the ACLs. Until this is set, the nodes' files decide (`file_access.py`)."""
     secret: bytes = b""
     """Random bytes that only nodes of the cluster know; empty before metadata version 2."""
     users: Users = {}

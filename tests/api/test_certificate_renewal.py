@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 import structlog
+from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from api import certificate_renewal
@@ -137,3 +138,46 @@ def test_the_expiry_is_that_of_the_loaded_certificate_or_of_its_authority(tmp_pa
     Kind([alone], [alone]).write(tmp_path)
     CertificateRenewal(tls).reload()
     assert [lifetime(alone)] == tls.lifetimes["peer link"], "a certificate that signs itself is no second one"
+
+
+def root_with_key_id(days):
+    key = KEYS["ECDSA"]()
+    key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    return issue("root", None, AUTHORITY, (key_id, False), key=key, days=days)
+
+
+@pytest.mark.parametrize("days", [(3, 3000), (3000, 3)])
+def test_the_expiry_is_that_of_the_authority_whose_key_has_signed(tmp_path, days):
+    roots = list(map(root_with_key_id, days))
+    for signer in roots:
+        key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.key.public_key())
+        own = issue("node", signer, NAMES, (key_id, False))
+        tls, _ = node_tls(Kind([own], roots).write(tmp_path))
+        assert tls.lifetimes["peer link"] == [lifetime(own), lifetime(signer)]
+
+
+def test_a_new_authority_of_the_same_name_hides_no_expiry_if_the_certificates_name_no_keys(tmp_path):
+    old, new = (issue("root", None, AUTHORITY, days=days) for days in (3, 3000))
+    own = issue("node", old, NAMES)
+    tls, _ = node_tls(Kind([own], [old, new]).write(tmp_path))
+    assert tls.lifetimes["peer link"] == [lifetime(own), lifetime(old)]
+
+
+def test_an_authority_that_is_renewed_with_its_key_ends_with_its_latest_certificate(tmp_path):
+    old = issue("root", None, AUTHORITY, days=3)
+    renewed = issue("root", None, AUTHORITY, days=3000, key=old.key)
+    own = issue("node", old, NAMES)
+    tls, _ = node_tls(Kind([own], [renewed, old]).write(tmp_path))
+    assert tls.lifetimes["peer link"] == [lifetime(own), lifetime(renewed)]
+
+
+def test_s35_the_stated_authorities_follow_the_files_content_and_not_its_order_or_path(tmp_path):
+    further = issue("further", None, AUTHORITY)
+    own = issue("node", ROOT, NAMES)
+    strict, _ = node_tls(Kind([own], [ROOT]).write(tmp_path))
+    lax, _ = node_tls(Kind([issue("other", ROOT, NAMES)], [further, ROOT]).write(tmp_path / "other"))
+    differing = {name for name, digest in strict.authorities.items() if digest != lax.authorities[name]}
+    assert differing >= {f"the certificate authorities of the {link}" for link in ("peer link", "listener SSL")}
+    Kind([own], [ROOT, further]).write(tmp_path)
+    CertificateRenewal(strict).reload()
+    assert strict.authorities == lax.authorities

@@ -397,7 +397,10 @@ def test_the_proxy_trusts_http_ssl_authorities_alone_else_those_of_the_peer_link
 def test_http_ssl_authorities_without_https_give_a_warning(settings: Settings) -> None:
     plain = {"http_listeners": "http://127.0.0.1:8082", "http_ssl_certificate": None, "http_ssl_key": None}
     tls, warnings = settings.read(**plain, http_ssl_authorities=settings.values["peer.ssl.authorities"])
-    assert (NodeTls(None, None), 1) == (tls._replace(kafka={}, fetcher=None, peer=None, lifetimes={}), len(warnings))
+    assert (NodeTls(None, None), 1) == (
+        tls._replace(kafka={}, fetcher=None, peer=None, lifetimes={}, authorities={}),
+        len(warnings),
+    )
     assert "http.ssl.authorities has no effect" in warnings[0]
 
 

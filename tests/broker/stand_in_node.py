@@ -34,5 +34,6 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),
         "short_disks": ShortDisks(),
+        "trusted_authorities": {},
     }
     return SimpleNamespace(**usual | attributes)

@@ -3,14 +3,12 @@
 import asyncio
 import errno
 import time
-from contextlib import asynccontextmanager, closing
-from pathlib import Path
+from contextlib import closing
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
-from api.http.settings import HttpSettings
 from broker.disks.log_cleaning import LogCleaning
 from broker.health import uncompacted_logs
 from broker.replication.replica import ACKS_ALL
@@ -22,7 +20,7 @@ from metadata.deciding import controller
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
 from tests.api.http.harness.queues import run_command
 from tests.broker.nodes import leader_on, ready
-from tests.broker.other_files import state_also
+from tests.broker.other_files import nodes_with, state_also
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.record_batch import build_batch
@@ -30,18 +28,6 @@ from wire.record_batch import build_batch
 TABLE = {"segment_bytes": "1000", "retention_bytes": "3000", "min_cleanable_dirty_ratio": "0.01"}
 NO_CLEANER = "log.cleaner.enable=false"
 FOREVER = "log.retention.hours=-1"
-
-
-@asynccontextmanager
-async def nodes_with(folder: Path, *files: tuple[str, ...]):
-    cluster = RealCluster(folder, len(files), http=HttpSettings())
-    try:
-        for node_id, file in enumerate(files, start=1):
-            await cluster.start_node(node_id, *file)
-        await until(lambda: all(one.is_ready and len(one.node.image.brokers) == len(files) for one in cluster.nodes))
-        yield cluster
-    finally:
-        await cluster.__aexit__()
 
 
 async def written(node, name: str, *, time_ms: int | None = None, **configs: str):

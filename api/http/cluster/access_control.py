@@ -7,6 +7,7 @@ has `force`.
 import asyncio
 from collections import Counter
 from collections.abc import Iterable
+from http import HTTPStatus
 from typing import Final
 
 import msgspec
@@ -15,7 +16,7 @@ from msgspec import Struct, structs
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, unreported
 from api.http.forwarding.forwarder import forwarder_of
-from api.http.protocol.answers import Resource
+from api.http.protocol.answers import Answer, Resource
 from api.http.protocol.errors import LOCKED_OUT, ApiError
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -26,7 +27,6 @@ from api.http.routing.route import SecondCopy
 from api.http.topics.partition_states import ASK_TIMEOUT_S
 from broker.access.audit import LISTED_MAX, REQUESTER, Refusal
 from metadata.access.access_state import AccessControl
-from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.image import Broker
 from metadata.requests import SetAccessControlRequest
 
@@ -37,21 +37,32 @@ class NewAccessControl(Struct, forbid_unknown_fields=True):
     """If true, switch access control on even if this client would then lack the permission to switch it off again."""
 
 
+class NodeControlData(Answer):
+    broker_id: int
+    control: AccessControl | None
+    """It is null if the node has not responded."""
+
+
 class AccessControlData(Resource, tag="KraftAccessControl"):
     control: AccessControl
     acls_count: int
     refusals: list[Refusal]
     """The requests that nodes have denied recently, or in the mode `report` would have denied. The most frequent first.
     """
+    is_stored: bool
+    """Whether the mode was set for the whole cluster. Otherwise it follows from the nodes' files."""
+    nodes: list[NodeControlData]
+    """The mode on each node that is online."""
 
 
-class _OtherNode(Struct):
+class _NodeState(Struct):
     """The part of another node's answer that this node needs."""
 
+    control: AccessControl | None
     refusals: list[Refusal]
 
 
-_decoder: Final = msgspec.json.Decoder(_OtherNode)
+_decoder: Final = msgspec.json.Decoder(_NodeState)
 
 
 @route("GET", CLUSTER + "/access-control", "getKraftAccessControl", needs=unreported(DESCRIBE_CLUSTER))
@@ -84,7 +95,7 @@ def _check_stays_in_control(context: Context) -> None:
     """Raise 409 if the ACLs would not let the client switch access control off again."""
     requester = REQUESTER.get()
     assert requester is not None, "the application sets it for each request"
-    if not context.node.authorizer.decide(requester, Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME).is_allowed:
+    if not context.node.authorizer.could_switch_off(requester):
         message = (
             f"{requester.principal} could not switch access control off again, since no ACL lets it ALTER the cluster: "
             "make a user an administrator (`kraft acl grant NAME admin`), and log in as that user"
@@ -94,27 +105,33 @@ def _check_stays_in_control(context: Context) -> None:
 
 async def _state(request: web.Request, context: Context) -> AccessControlData:
     node = context.node
-    found = [node.authorizer.refusals()]
+    found = {node.broker_id: _NodeState(node.authorizer.control, node.authorizer.refusals())}
     if not is_forwarded(request):
         others = [b for b in node.image.brokers.values() if b.broker_id != node.broker_id and not b.fenced]
-        found += await asyncio.gather(*(_refusals_of(context, broker) for broker in others))
+        states = await asyncio.gather(*(_state_of(context, broker) for broker in others))
+        found |= {broker.broker_id: state for broker, state in zip(others, states, strict=True)}
     links = Links(request)
     return AccessControlData(
         metadata=links.metadata("/access-control"),
         cluster_id=links.cluster_id,
         control=node.authorizer.control,
         acls_count=len(node.image.access.acls),
-        refusals=_merged(found),
+        refusals=_merged(state.refusals for state in found.values()),
+        is_stored=node.image.access.control is not None,
+        nodes=[NodeControlData(broker_id=node_id, control=found[node_id].control) for node_id in sorted(found)],
     )
 
 
-async def _refusals_of(context: Context, broker: Broker) -> list[Refusal]:
-    """Return the refusals that another broker has counted, or an empty list if the broker does not answer."""
+async def _state_of(context: Context, broker: Broker) -> _NodeState:
+    """Return another broker's mode and the refusals that it has counted, or neither if it does not respond."""
     try:
         answer = await forwarder_of(context).get(broker, "/access-control", timeout_s=ASK_TIMEOUT_S)
-        return _decoder.decode(answer.body).refusals
-    except (ApiError, msgspec.DecodeError):
-        return []
+        return _decoder.decode(answer.body)
+    except ApiError as error:
+        has_enforced_acls = error.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+        return _NodeState(AccessControl.ON if has_enforced_acls else None, [])
+    except msgspec.DecodeError:
+        return _NodeState(None, [])
 
 
 def _merged(found: Iterable[list[Refusal]]) -> list[Refusal]:

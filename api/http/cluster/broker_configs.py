@@ -35,6 +35,7 @@ from broker.configuration.broker_configs import BrokerConfigEntry, describe_brok
 from broker.configuration.restart_settings import without_settled
 from broker.configuration.stated_defaults import overruled_defaults
 from broker.node import Node
+from metadata.access.file_access import access_files
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
 from metadata.file_defaults import FILE_DEFAULTS, value_in
 from metadata.image import Broker
@@ -71,6 +72,8 @@ class NodeDefaultsData(Answer):
     broker_id: int
     values: dict[str, str]
     """By the key in a node's file. A key that the file lacks has its built-in default."""
+    access: dict[str, str]
+    """The settings that let clients in, most of them as digests. It is empty for a node of release 0.11.0."""
 
 
 class FileDefaultsData(Resource, tag="KraftFileDefaults"):
@@ -190,14 +193,20 @@ def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]
 
 @route("GET", CLUSTER + "/file-defaults", "getKraftFileDefaults", needs=DESCRIBE_CONFIGS)
 async def get_file_defaults(request: web.Request, context: Context) -> FileDefaultsData:
-    """Show the defaults in each node's file that can cost records.
+    """Show the defaults in each node's file that can cost records, and its access settings.
 
-    Where the files differ, the most cautious value is in force on all nodes.
+    Where the defaults differ, the most cautious value is in force on all nodes.
     """
     links = Links(request)
+    statements = context.node.image.file_defaults
+    access = access_files(statements)
     nodes = [
-        NodeDefaultsData(broker_id=node_id, values={one.key: value_in(file, n) for n, one in FILE_DEFAULTS.items()})
-        for node_id, file in sorted(context.node.image.file_defaults.items())
+        NodeDefaultsData(
+            broker_id=node_id,
+            values={default.key: value_in(file, name) for name, default in FILE_DEFAULTS.items()},
+            access=dict(access.get(node_id, {})),
+        )
+        for node_id, file in sorted(statements.items())
     ]
     return FileDefaultsData(metadata=links.metadata("/file-defaults"), cluster_id=links.cluster_id, nodes=nodes)
 

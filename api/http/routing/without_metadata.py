@@ -2,8 +2,8 @@
 
 Until the quorum has a leader, a node with an empty disk has the image of a cluster without topics, users and features.
 An answer from that image, such as "this topic does not exist", would be wrong, and clients do not retry such an answer.
-So clients get 503 instead. The Kafka listeners need no such rule, because they answer no request until the broker is in
-service.
+So clients get 503 instead, until the node has caught up and knows whether it must enforce ACLs (S35). The Kafka
+listeners need no such rule, because they answer no request until the broker is in service.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ An operator needs them to find out what is wrong, and to recover the cluster.
 
 def check_metadata(node: Node, route: Route | None) -> None:
     """Raise 503 if the route needs metadata and the node has none."""
-    if not node.image.brokers and route is not None and _needs_metadata(route):
+    if not node.has_metadata and route is not None and _needs_metadata(route):
         raise _try_again(node, route, "has no metadata yet")
 
 
@@ -55,7 +55,7 @@ def doubt_login(node: Node, route: Route | None, error: ApiError, *, has_passwor
 
     Such a node knows no users yet, so the password may be right.
     """
-    if error.status == 401 and has_password and not node.image.brokers and route is not None:
+    if error.status == 401 and has_password and not node.has_metadata and route is not None:
         return _try_again(node, route, "has no metadata yet, so it can't check a password")
     return error
 

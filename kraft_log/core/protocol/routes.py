@@ -828,9 +828,9 @@ class Routes:
 
     @route
     def get_file_defaults(self) -> Call[api_types.FileDefaultsData]:
-        """Show the defaults in each node's file that can cost records.
+        """Show the defaults in each node's file that can cost records, and its access settings.
 
-        Where the files differ, the most cautious value is in force on all nodes.
+        Where the defaults differ, the most cautious value is in force on all nodes.
         """
         return build("GET /v3/clusters/-/file-defaults", shapes=("kind metadata cluster_id",))
 

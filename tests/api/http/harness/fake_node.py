@@ -284,6 +284,7 @@ class FakeNode:
         self.quorum = FakeQuorum()
         self.purgatory = None
         self.is_in_service = True
+        self.has_metadata = True
         self.clock = SystemClock()
         self.replication_tls = None
         self.tasks = Tasks(self.fail)

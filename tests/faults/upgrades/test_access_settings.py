@@ -1,0 +1,83 @@
+"""The administrator keeps access while a container's variables turn ACLs on and off, also beside 0.11.0 (S35)."""
+
+import asyncio
+import signal
+from contextlib import closing
+
+import pytest
+
+from tests.api.http.harness.logins import basic
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.faults.conftest import Form
+from tests.faults.harness.clients.client import Client
+from tests.faults.harness.cluster import Node
+from tests.faults.harness.rolling_restarts import ask
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_13, Release
+from tests.waiting import wait_until
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.describe_acls import DescribeAclsRequest
+
+STRICT = {
+    "KAFKA_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "KAFKA_SUPER_USERS": "User:admin",
+}
+EVERYONE = {"KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
+
+
+def may_list_acls(node: Node, user: str) -> bool:
+    with Client(node.host, node.port, timeout_s=30, headers=basic(user)) as client:
+        status = client.get("/v3/clusters/-/acls").status
+    assert status in (200, 403)
+    return status == 200
+
+
+async def is_open_to_kafka_clients(node: Node) -> bool:
+    with closing(await RawClient.connect(node.kafka_port)) as client:
+        response = await client.ask(ApiKey.DESCRIBE_ACLS, DescribeAclsRequest())
+    return response.error_code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+
+
+@pytest.mark.long
+@pytest.mark.suite("upgrades")
+@pytest.mark.parametrize("older", [RELEASE_OF_VERSION_13], indirect=True)
+def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(
+    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
+):
+    old = {"PYTHONPATH": older.path}
+    with monkeypatch.context() as of_older:
+        of_older.setenv("PYTHONPATH", older.path)
+        cluster = form(3)
+    nodes = list(cluster.nodes.values())
+    for user in ("admin", "guest"):
+        ask(cluster[1], "POST", "/users", {"user_name": user, "password": user}, status=(201,))
+    monkeypatch.setenv("KRAFT_PASSWORD", "admin")
+    cluster.login = ("--user", "admin")
+
+    def restart(node_id: int, environment: dict[str, str], *, open_ids: list[int]) -> None:
+        restarted = cluster[node_id]
+        restarted.signal(signal.SIGTERM)
+        wait_until(lambda: not restarted.is_running(), f"node {node_id} has stopped")
+        restarted.environment = environment
+        restarted.start()
+        cluster.wait_ready()
+
+        def has_settled() -> bool:
+            assert all(may_list_acls(node, "admin") for node in nodes)
+            return [node.node_id for node in nodes if may_list_acls(node, "guest")] == open_ids
+
+        wait_until(has_settled, f"only the nodes {open_ids} are open")
+        assert [node.node_id for node in nodes if asyncio.run(is_open_to_kafka_clients(node))] == open_ids
+
+    restart(1, old | STRICT, open_ids=[2, 3])
+    assert "authorizer.class.name (set on node 1; not set on nodes 2 and 3)" in cluster.kraft("acl", "enforce")
+    restart(2, {}, open_ids=[2, 3])  # a node of 0.11.0 does not count
+    restart(1, STRICT, open_ids=[3])
+    assert "access control is on at nodes 1 and 2, but off at node 3" in cluster.kraft("acl", "enforce")
+    restart(1, old | STRICT, open_ids=[2, 3])  # after a rollback, each file decides
+    restart(1, STRICT, open_ids=[3])
+    restart(3, STRICT, open_ids=[])
+    restart(2, STRICT | EVERYONE, open_ids=[])
+    restart(2, {}, open_ids=[])
+    restart(1, {}, open_ids=[])
+    restart(3, {}, open_ids=[1, 2, 3])
