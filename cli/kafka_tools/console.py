@@ -150,7 +150,7 @@ def _topics(chosen: Sequence[Server] | None, topic: str | None, include: str | N
         raise click.UsageError("Name the topics: --topic NAME, or --include REGEX.")
     if include is None:
         return [str(topic)]
-    found = matching_topics(chosen, include, exclude_internal=True)
+    found = list(matching_topics(chosen, include, exclude_internal=True))
     if not found:
         raise Failure(f"no topic matches {include}", ExitCode.NOT_FOUND)
     return found

@@ -6,6 +6,7 @@ With a login or TLS they get the brokers over HTTP instead, because the shims ca
 
 import re
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -23,6 +24,7 @@ from cli.kafka_tools.options import (
     command_config,
     remember_config,
 )
+from cli.kafka_tools.quorum_reports import replication_lines, status_lines
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
 from wire.messages import ApiKey
@@ -42,6 +44,7 @@ class Broker(NamedTuple):
     host: str
     port: int
     rack: str | None
+    is_fenced: bool = False
 
 
 @click.command(context_settings=CONTEXT_SETTINGS)
@@ -71,10 +74,27 @@ def kafka_broker_api_versions(*, bootstrap_server: str | None, zookeeper: str | 
 @click.option(
     "-c", "--config", metavar="FILE", expose_value=False, callback=remember_config, help="The same as --command-config."
 )
-@click.argument("action", type=click.Choice(["cluster-id"]), expose_value=False)
-def kafka_cluster(*, bootstrap_server: str | None, zookeeper: str | None, short_server: str | None) -> None:
-    """Print the cluster's id."""
-    click.echo(f"Cluster ID: {_cluster(bootstrap_server or short_server, zookeeper)[0]}")
+@click.option(
+    "--include-fenced-brokers", "with_fenced", is_flag=True, help="With list-endpoints, list offline brokers too."
+)
+@click.argument("action", type=click.Choice(["cluster-id", "list-endpoints"]))
+def kafka_cluster(
+    *, bootstrap_server: str | None, zookeeper: str | None, short_server: str | None, with_fenced: bool, action: str
+) -> None:
+    """Print the cluster's id, or the addresses of its brokers."""
+    server = bootstrap_server or short_server
+    if action == "cluster-id":
+        if with_fenced:
+            raise click.UsageError("--include-fenced-brokers needs list-endpoints.")
+        click.echo(f"Cluster ID: {_cluster(server, zookeeper)[0]}")
+        return
+    _, brokers = _cluster_over_http(server, zookeeper, with_fenced=True) if with_fenced else _cluster(server, zookeeper)
+    host_width = max((len(broker.host) for broker in brokers), default=1)
+    line = f"{{:<10}} {{:<{host_width}}} {{:<10}} {{:<10}} {{:<10}} {{}}".format
+    click.echo(line("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"))
+    for broker in sorted(brokers):
+        state = "fenced" if broker.is_fenced else "unfenced"
+        click.echo(line(broker.broker_id, broker.host, broker.port, broker.rack or "null", state, "broker"))
 
 
 @click.command(context_settings=CONTEXT_SETTINGS)
@@ -84,24 +104,34 @@ def kafka_cluster(*, bootstrap_server: str | None, zookeeper: str | None, short_
     metavar="HOST:PORT[,...]",
     help="Ask the nodes on these hosts. The given ports are ignored, and the default ports are used instead.",
 )
-@click.option(
-    *("--status", "--replication", "--human-readable"),
-    is_flag=True,
-    expose_value=False,
-    help="Ignored, because the output is always the same.",
-)
+@click.option("--status", is_flag=True, help="Show the leader, the voters and their largest lag.")
+@click.option("--replication", is_flag=True, help="Show each node's position in the log.")
+@click.option("--human-readable", is_flag=True, help="With --replication, show times as durations.")
 @click.argument("action", type=click.Choice(["describe"]), expose_value=False)
 def kafka_metadata_quorum(
-    *, bootstrap_server: str | None, zookeeper: str | None, bootstrap_controller: str | None
-) -> list[str]:
-    """Describe the metadata quorum, as kraft quorum status does. This fails while the quorum has no leader."""
+    *,
+    bootstrap_server: str | None,
+    zookeeper: str | None,
+    bootstrap_controller: str | None,
+    status: bool,
+    replication: bool,
+    human_readable: bool,
+) -> list[str] | None:
+    """Describe the metadata quorum, by default as kraft quorum status does. This fails while it has no leader."""
     if bootstrap_controller is not None:
         bootstrap_server = re.sub(r":[0-9]+\s*(?=,|$)", "", bootstrap_controller) or "localhost"
     chosen = chosen_servers(bootstrap_server, zookeeper)
     with client_of(chosen) as client:
-        if client.api.get_quorum()["leader_id"] is None:
-            raise Failure("the metadata quorum has no leader: start a majority of its voters", ExitCode.UNAVAILABLE)
-    return [*bootstrap_arguments(chosen), "quorum", "status"]
+        quorum = client.api.get_quorum()
+    if quorum["leader_id"] is None:
+        raise Failure("the metadata quorum has no leader: start a majority of its voters", ExitCode.UNAVAILABLE)
+    if not status and not replication:
+        return [*bootstrap_arguments(chosen), "quorum", "status"]
+    lines = status_lines(quorum) if status else []
+    if replication:
+        lines += replication_lines(quorum, now_ms=int(time.time() * 1000), is_human_readable=human_readable)
+    click.echo("\n".join(lines))
+    return None
 
 
 def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
@@ -122,21 +152,23 @@ def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, 
     raise Failure(f"no broker responds ({'; '.join(reasons)}): {advice}", ExitCode.UNAVAILABLE)
 
 
-def _cluster_over_http(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
-    """Return the cluster's id and its brokers in service, asking over HTTP.
+def _cluster_over_http(
+    bootstrap_server: str | None, zookeeper: str | None, *, with_fenced: bool = False
+) -> tuple[str, list[Broker]]:
+    """Return the cluster's id and its brokers in service, or `with_fenced` all its brokers, asking over HTTP.
 
     Each broker gets the address of the Kafka listener whose port `bootstrap_server` names, or else of its first
     listener.
     """
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
-        found = [one for one in client.api.list_brokers()["data"] if not one["is_fenced"]]
+        found = [one for one in client.api.list_brokers()["data"] if with_fenced or not one["is_fenced"]]
     if not found:
         raise Failure("no broker is online yet", ExitCode.UNAVAILABLE)
     ports = set(map(int, re.findall(r":([0-9]+)\s*(?=,|$)", bootstrap_server or "")))
     name = next((name for one in found for name, at in one["listeners"].items() if at["port"] in ports), None)
     addresses: list[tuple[BrokerData, EndpointData]] = [(one, one["listeners"].get(name or "") or one) for one in found]
     return found[0]["cluster_id"], [
-        Broker(one["broker_id"], at["host"], at["port"], one["rack"]) for one, at in addresses
+        Broker(one["broker_id"], at["host"], at["port"], one["rack"], one["is_fenced"]) for one, at in addresses
     ]
 
 

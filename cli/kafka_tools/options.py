@@ -13,6 +13,7 @@ from cli.client.http_client import HttpClient
 from cli.client.login import chosen_access
 from cli.kafka_tools.bootstrap import http_servers
 from cli.terminal.invocation import Invocation
+from kraft_log.api_types import TopicData
 from kraft_log.core.access.addresses import exact_address_text
 
 _COMMAND_CONFIG: Final = "kraft.command_config"
@@ -92,8 +93,10 @@ def client_of(chosen: Sequence[Server] | None) -> closing[HttpClient]:
     return closing(HttpClient(chosen or servers(usual)))
 
 
-def matching_topics(chosen: Sequence[Server] | None, pattern_text: str, *, exclude_internal: bool = False) -> list[str]:
-    """Return the sorted names of the topics that match the regular expression as a whole.
+def matching_topics(
+    chosen: Sequence[Server] | None, pattern_text: str, *, exclude_internal: bool = False
+) -> dict[str, TopicData]:
+    """Return the topics that match the regular expression as a whole, by name and sorted.
 
     As in Kafka's tools, a comma in the expression means "or".
     """
@@ -103,8 +106,8 @@ def matching_topics(chosen: Sequence[Server] | None, pattern_text: str, *, exclu
         raise click.UsageError(f"{pattern_text}: not a regular expression: {error}") from None
     with client_of(chosen) as client:
         found = client.api.list_topics()["data"]
-    names = (str(entry["topic_name"]) for entry in found if not (exclude_internal and entry.get("is_internal")))
-    return sorted(name for name in names if pattern.fullmatch(name))
+    topics = {entry["topic_name"]: entry for entry in found if not (exclude_internal and entry.get("is_internal"))}
+    return {name: topics[name] for name in sorted(topics) if pattern.fullmatch(name)}
 
 
 def properties(option: str, texts: Sequence[str]) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """`kafka-server-start`, `kafka-server-stop` and `zookeeper-server-start` as shims.
 
-`kafka-server-start` writes a pid file with the process's start time into the user's state folder. Invariant:
-`kafka-server-stop` signals only processes that match such a file.
+`kafka-server-start` writes a pid file with the process's start time into the user's state folder. The file's name
+has the node's id. Invariant: `kafka-server-stop` signals only processes that match such a file.
 """
 
 import os
@@ -15,6 +15,8 @@ from typing import Final
 
 import click
 
+from broker.configuration.config import load_config
+from broker.configuration.config_values import ConfigError
 from cli.local.node_process import killed_on_error
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import CONTEXT_SETTINGS
@@ -48,25 +50,32 @@ def kafka_server_start(*, config_file: str, settings: tuple[str, ...], is_daemon
             f"{config_file}: no such configuration file; `kraft up` starts a node without one", ExitCode.NOT_FOUND
         )
     overrides = [argument for setting in settings for argument in ("--set", setting)]
+    try:
+        node_id = load_config(path, os.environ, settings)[0].node_id
+    except ConfigError:
+        node_id = None  # the node reports the error
     if is_daemon:
-        _start_detached(path, overrides)
+        _start_detached(path, overrides, node_id)
         return None
-    _write_pid_file(os.getpid())  # the node replaces this process
+    _write_pid_file(os.getpid(), node_id)  # the node replaces this process
     return _node_arguments(path, overrides)
 
 
 @click.command(context_settings=CONTEXT_SETTINGS)
-def kafka_server_stop() -> None:
+@click.option("--node-id", type=click.IntRange(min=0), metavar="N", help="Stop only the node with this id.")
+def kafka_server_stop(*, node_id: int | None) -> None:
     """Stop the nodes that kafka-server-start started, and wait for their end. For nodes of kraft up: kraft down."""
     signalled = []
-    for pid_file in sorted(_pid_folder().glob("*.pid")):
+    pattern = "*.pid" if node_id is None else f"*.node-{node_id}.pid"
+    for pid_file in sorted(_pid_folder().glob(pattern)):
         if (pid := _read_pid(pid_file)) is None:
             pid_file.unlink(missing_ok=True)
             continue
         os.kill(pid, signal.SIGTERM)
         signalled.append(pid_file)
     if not signalled:
-        raise Failure("no server to stop: none that kafka-server-start started is running")
+        which = "none" if node_id is None else f"no node {node_id}"
+        raise Failure(f"no server to stop: {which} that kafka-server-start started is running")
     deadline = time.monotonic() + STOP_S
     while any(_read_pid(pid_file) is not None for pid_file in signalled):
         if time.monotonic() > deadline:
@@ -87,7 +96,7 @@ def _node_arguments(config_file: Path, overrides: Sequence[str]) -> list[str]:
     return ["node", "-c", str(config_file), "--format", *overrides]
 
 
-def _start_detached(config_file: Path, overrides: Sequence[str]) -> None:
+def _start_detached(config_file: Path, overrides: Sequence[str], node_id: int | None) -> None:
     """Start a node in the background and wait until it is ready; raises Failure with the reason if it ends."""
     folder = _pid_folder()
     folder.mkdir(parents=True, exist_ok=True)
@@ -102,7 +111,7 @@ def _start_detached(config_file: Path, overrides: Sequence[str]) -> None:
             start_new_session=True,
         )
     with killed_on_error(process):
-        _write_pid_file(process.pid)
+        _write_pid_file(process.pid, node_id)
     deadline = time.monotonic() + READY_S
     while _READY not in (output := log_file.read_bytes()[log_start:]):
         if process.poll() is not None:
@@ -114,7 +123,7 @@ def _start_detached(config_file: Path, overrides: Sequence[str]) -> None:
     click.echo(f"kraft: started, pid {process.pid}; its log is {log_file}", err=True)
 
 
-def _write_pid_file(pid: int) -> None:
+def _write_pid_file(pid: int, node_id: int | None) -> None:
     """Write the process's pid file.
 
     It includes the start time, so that a later process with that pid is not stopped.
@@ -122,7 +131,8 @@ def _write_pid_file(pid: int) -> None:
     identity = process_identity(pid)
     folder = _pid_folder()
     folder.mkdir(parents=True, exist_ok=True)
-    (folder / f"{pid}.pid").write_text(f"{pid} {identity.started if identity else ''}\n", encoding="ascii")
+    pid_file = folder / f"{pid}.node-{node_id}.pid"
+    pid_file.write_text(f"{pid} {identity.started if identity else ''}\n", encoding="ascii")
 
 
 def _read_pid(pid_file: Path) -> int | None:

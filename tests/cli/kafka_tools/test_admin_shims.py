@@ -42,7 +42,7 @@ async def test_health_checks_answer_at_a_port_without_a_host_and_fail_without_a_
         title, *apis = await run("kafka-broker-api-versions", server)
         assert title.endswith("(id: 1 rack: null isFenced: false) -> (")
         assert "\tMetadata(3): 0 to 13," in apis
-    assert "LeaderId:       1" in await run("kafka-metadata-quorum describe --status")
+    assert "LeaderId:       1" in await run("kafka-metadata-quorum describe")
     for line in ("kafka-cluster cluster-id", "kafka-broker-api-versions"):
         with pytest.raises(Failure, match="no broker responds"):
             await run(line, f"127.0.0.1:{free_ports(1)[0]}")

@@ -251,6 +251,7 @@ def test_an_old_tutorial_runs_as_written(tmp_path):
         assert b"PartitionCount: 1" in described
         tutorial.types(f"kafka-topics --delete --topic 't.*' --bootstrap-server {broker}")
         assert b"" == tutorial.types(f"kafka-topics --list --bootstrap-server {broker}").stdout
+        tutorial.types("kafka-server-stop --node-id=7", expected=1)
     finally:
-        tutorial.types("kafka-server-stop")
+        tutorial.types("kafka-server-stop --node-id=0")
     tutorial.types("kafka-server-stop", expected=1)
