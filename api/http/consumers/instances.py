@@ -20,6 +20,7 @@ from aiohttp import web
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.protocol.group_errors import INSTANCE_EXISTS, instance_not_found
+from broker.health.uncommitted_groups import UncommittedGroups
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,6 +48,7 @@ class Instances:
         self._in_use: dict[ConsumerInstance, int] = {}
         """For each instance that is in use, the number of requests that use it."""
         self._sweeping: asyncio.Task[None] | None = None
+        self._uncommitted: UncommittedGroups | None = None
 
     def make(
         self, group_id: str, settings: InstanceSettings, client_host: str, *, origin: str | None = None
@@ -69,6 +71,7 @@ class Instances:
         made = ConsumerInstance(self._context, identity, settings, loop.time(), owner=owner, origin=origin)
         self._by_name[group_id, instance_id] = made
         if there is not None and not there.is_over:  # the sweep no longer finds it, and its member would stay for ever
+            self._report_missing_commit(there)
             self._context.tasks.start(there.abandon(), "end of a lost consumer instance")
         if self._sweeping is None:
             self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")
@@ -102,7 +105,18 @@ class Instances:
 
     async def delete(self, instance: ConsumerInstance) -> None:
         self._by_name.pop((instance.group_id, instance.instance_id), None)
+        self._report_missing_commit(instance)
         await instance.close()
+
+    def _report_missing_commit(self, ending: ConsumerInstance) -> None:
+        """Tell health if the instance's client seems to have relied on automatic commits that it did not get."""
+        if not ending.settings.may_expect_auto_commit or not ending.has_delivered or ending.has_client_committed:
+            return
+        node = self._context.node
+        if self._uncommitted is None:  # most nodes never get here, so their heartbeats need not ask
+            groups = self._uncommitted = UncommittedGroups()
+            node.reporter.add_source(lambda: groups.findings(node.clock.monotonic_ms()))
+        self._uncommitted.add(ending.group_id, node.clock.monotonic_ms())
 
     async def close(self) -> None:
         """End all instances without a commit. Those that can be resumed stay members of their groups."""
@@ -125,6 +139,7 @@ class Instances:
                 idle_ms = 0.0 if instance in self._in_use else (now_s - instance.last_used_s) * 1000
                 if instance.is_lost or idle_ms > instance.settings.instance_timeout_ms:
                     del self._by_name[name]
+                    self._report_missing_commit(instance)
                     await instance.abandon()
 
 

@@ -4,6 +4,7 @@ import base64
 
 import pytest
 
+from broker.health.conditions import Condition
 from tests.api.http.harness.proxy_client import PRODUCTS, V2, ProxyClient
 from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
@@ -225,3 +226,37 @@ async def test_a_request_for_another_product_is_refused_with_the_setting(api, cl
         (await client.post("/offsets?async=true", None, 400), "confluent"),
     ]:
         assert f"http.proxy.dialect={needed}," in error["message"]
+
+
+def notices(api):
+    reporter = api.cluster.running_nodes[0].reporter
+    findings = reporter.health(reporter.survey()).findings
+    return [text for condition, text in findings if condition is Condition.GROUP_NOT_COMMITTED]
+
+
+@pytest.mark.ci
+@under("kraft")
+async def test_health_names_only_the_group_that_seems_to_rely_on_automatic_commits(api):
+    await ProxyClient(api).write("a")
+    for group in ("idle", "commits", "opts-out", "plain", "billing"):
+        client = ProxyClient(api, group)
+        settings = {"auto.commit.enable": False} if group == "opts-out" else {}
+        await client.join(EARLIEST | settings, "application/json" if group == "plain" else V2)
+        if group != "idle":
+            await client.records_until("a")
+        if group == "commits":
+            await client.post("/offsets")
+        assert notices(api) == []
+        await client.delete()
+    (notice,) = notices(api)
+    assert all(words in notice for words in ("group 'billing'", "http.proxy.dialect", "auto.commit.enable"))
+
+
+@pytest.mark.long
+@under("kraft")
+async def test_health_names_the_group_of_an_instance_that_has_expired_without_a_commit(api, client):
+    await client.write("a")
+    await client.join(EARLIEST | {"consumer.instance.timeout.ms": 2000})
+    await client.records_until("a")
+    await until(lambda: notices(api))
+    assert "group 'g'" in notices(api)[0]
