@@ -117,6 +117,8 @@ def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> N
             topic.name: None
             for topic in request.topics
             if topic.name and topic.topic_id == NO_UUID and topic.name not in context.node.image.topic_ids
+            # Its coordinator creates an internal topic. The refusal to create it here would be fatal for a consumer.
+            if topic.name not in INTERNAL_TOPICS
         }
         if missing:
             return asyncio.ensure_future(_create_missing(caller, header, request, list(missing)))

@@ -5,6 +5,7 @@ from uuid import uuid4
 import pytest
 from msgspec import structs
 
+from api.kafka.settings import KafkaSettings
 from broker.node import Node
 from kraft.threaded_quorum import ThreadedQuorum
 from tests.api.kafka.harness.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
@@ -365,6 +366,14 @@ async def test_a_fenced_broker_that_knows_of_no_other_names_itself(cluster, clie
     monkeypatch.setattr(Node, "image", structs.replace(fenced, brokers={**fenced.brokers, 2: other}))
     metadata = await client.ask(ApiKey.METADATA, about())
     assert ([2], 2) == ([broker.node_id for broker in metadata.brokers], metadata.controller_id)
+
+
+@pytest.mark.parametrize("settings", [KafkaSettings(creates_topics=True)], ids=[""])
+async def test_an_internal_topic_that_does_not_exist_yet_is_unknown_and_not_invalid(client):
+    """A consumer waits for an unknown topic, and ends at an invalid one."""
+    topics = [MetadataRequestTopic(name=name) for name in ("__consumer_offsets", "__transaction_state")]
+    response = await client.ask(ApiKey.METADATA, MetadataRequest(topics, allow_auto_topic_creation=True))
+    assert [topic.error_code for topic in response.topics] == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 2
 
 
 async def test_topics_by_id_and_what_is_wrong_with_a_name(cluster, client):
