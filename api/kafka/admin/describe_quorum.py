@@ -114,6 +114,7 @@ def _voter(status: QuorumStatus, voter: VoterStatus, now_ms: int) -> ReplicaStat
         voter.node_id,
         replica_directory_id=voter.directory_id or NO_UUID,
         log_end_offset=status.log_end_index + 1,
+        last_fetch_timestamp=now_ms,  # as in Kafka, so that the leader does not look silent
         last_caught_up_timestamp=now_ms,
     )
 

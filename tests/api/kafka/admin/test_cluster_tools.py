@@ -84,6 +84,9 @@ async def test_any_broker_says_how_far_the_voters_are(three, version):
         assert [1, 2, 3] == [voter.replica_id for voter in partition.current_voters]
         assert ([1, 2, 3] if version >= 2 else []) == [one.node_id for one in answer.nodes]
         assert partition.high_watermark > 0
+        if version >= 1:
+            leader = partition.current_voters[leader_id - 1]
+            assert leader.last_fetch_timestamp == leader.last_caught_up_timestamp > 0
         return [voter.log_end_offset for voter in partition.current_voters]
 
     for node in three.nodes:
