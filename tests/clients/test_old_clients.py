@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 
 
 def stored_batches(node, topic):
-    """Yield the batches in the node's file, as another parser than Kraft's reads them."""
+    """Return the batches in the node's file, as another parser than Kraft's reads them."""
     (file,) = node.directory.glob(f"data/{topic}-0.*/*.log")
     return iter(MemoryRecords(file.read_bytes()).next_batch, None)
 

@@ -2,15 +2,18 @@
 
 import gzip
 import threading
+from unittest.mock import Mock
 
 import pytest
 
-from api.kafka.flow.record_checks import RecordChecks
+from api.kafka.flow.record_checks import RecordChecks, needs_walk
 from broker import batch_checks
 from broker.batch_checks import FIRST_BATCHES
+from logstore.log_config import LogConfig, TimestampType
 from tests.api.kafka.harness.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.waiting import until
+from tests.wire.batch_view import with_max_timestamp
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_header, rebuild_batch
@@ -122,3 +125,30 @@ def test_the_first_batches_of_every_codec_are_read_and_samples_of_the_later_ones
     assert 100 == due(checks, 1, 1_000)
     assert 1 == due(checks, 5_000, 5_000)
     assert 5 <= due(checks, 100, 1_000, Compression.LZ4) - FIRST_BATCHES <= 10
+
+
+@pytest.mark.parametrize(
+    ("version", "count", "age_ms", "producer_id", "expected"),
+    [
+        (7, 2, 60_001, -1, True),
+        (8, 2, 60_001, -1, False),
+        (7, 1, 60_001, -1, False),
+        (7, 2, 60_000, -1, False),
+        (7, 2, 60_001, 0, False),
+    ],
+)
+def test_a_plausible_header_is_doubted_only_if_kafka_gos_conn_may_have_aged_it(
+    version, count, age_ms, producer_id, expected
+):
+    sent = build_batch([(None, b"v", (), NOW_MS)] * count, producer_id=producer_id, producer_epoch=0, base_sequence=0)
+    clock = Mock(wall_ms=lambda: NOW_MS + age_ms)
+    assert needs_walk(sent, LogConfig(), version, clock) is expected
+    assert not needs_walk(sent, LogConfig(message_timestamp_type=TimestampType.LOG_APPEND_TIME), version, clock)
+
+
+async def test_a_thread_corrects_a_large_batch_without_a_max_timestamp_that_comes_over_http():
+    right = with_max_timestamp([NOW_MS] * MANY, NOW_MS)
+    assert await batch_checks.check_if_long(right, LogConfig(), now_ms=NOW_MS) is None
+    buffer = right + with_max_timestamp([NOW_MS] * MANY, -1)
+    assert (await batch_checks.check_if_long(buffer, LogConfig(), now_ms=NOW_MS)).fault is None
+    assert buffer == right + right
