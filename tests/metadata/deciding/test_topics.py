@@ -396,6 +396,19 @@ def test_l10_partitions_have_no_limit_of_memory_before_metadata_version_13():
     assert 5 == world.ask(CreateTopicRequest(name="a", partitions_count=5)).partitions_count
 
 
+@pytest.mark.parametrize(
+    ("name", "on", "off"), [("retention.queue", "q", ""), ("deletion.protection", "true", "false")]
+)
+def test_a_declarative_tool_switches_a_kept_setting_off_and_then_drops_it(name, on, off):
+    world = World(brokers=1)
+    world.ask(SetMetadataVersionRequest(version=13))
+    world.ask(CreateTopicRequest(name="a"))
+    for declared in ({name: on}, {name: off}, {}):
+        changes = tuple(ConfigChange(name=key, value=value) for key, value in declared.items())
+        world.ask(AlterConfigsRequest(name="a", changes=changes, replaces=True))
+        assert world.image.topic("a").configs == declared
+
+
 def test_retention_queue_needs_version_13_and_is_deleted_only_by_name():
     world, queue = World(brokers=1), ConfigChange(name="retention.queue", value="mails")
     empty = ConfigChange(name="retention.queue", value="")
@@ -407,7 +420,5 @@ def test_retention_queue_needs_version_13_and_is_deleted_only_by_name():
     world.ask(AlterConfigsRequest(name="a", changes=(queue,)))
     world.ask(AlterConfigsRequest(name="a", changes=(), replaces=True))
     assert {"retention.queue": "mails"} == world.image.topic("a").configs
-    world.ask(AlterConfigsRequest(name="a", changes=(empty,), replaces=True))
-    assert {} == world.image.topic("a").configs
     world.ask(CreateTopicRequest(name="__consumer_offsets", internal=True))
     assert "internal topic" in refusal(world, AlterConfigsRequest(name="__consumer_offsets", changes=(queue,))).message
