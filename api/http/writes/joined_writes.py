@@ -32,6 +32,7 @@ from api.http.writes.leader_appends import (
 )
 from broker.appends.clock_skew import UNDER_WAY_MS_MAX
 from broker.replication.replica import ACKS_ALL
+from broker.replication.write_admission import WORKER_HEADER
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -64,8 +65,9 @@ HELD_TIMEOUT_MS_MIN: Final = 1_000
 The timeout begins only with the append, so a hold would add a large part to a shorter timeout.
 """
 
-_Key = tuple[int, int, ProduceOptions, bool]
-"""What joined writes must share: topic id, partition, options, and whether their time is near this node's clock."""
+_Key = tuple[int, int, ProduceOptions, bool, bool]
+"""What joined writes must share: topic id, partition, options, whether their time is near this node's clock, and
+whether they may use the space that a nearly full disk keeps for workers."""
 
 
 class _Write(Struct, frozen=True):
@@ -143,11 +145,15 @@ class JoinedWrites:
         # If this node's clock is wrong, the timestamps of a batch that it has dated are corrected as a whole
         # (`clock_skew.py`). So records with other timestamps go into another batch.
         newest_ms = records[0][3] if len(records) == 1 else max(record[3] for record in records)
+        # A topic that has used up its share of a disk accepts only the writes of workers, and judges whole batches.
+        outgrown_ids = self._context.node.short_disks.outgrown_topic_ids
+        uses_workers_space = bool(outgrown_ids) and topic.topic_id in outgrown_ids and _is_of_worker(records)
         key = (
             topic.topic_id.int,
             partition,
             options,
             abs(self._context.node.clock.wall_ms() - newest_ms) <= UNDER_WAY_MS_MAX,
+            uses_workers_space,
         )
         joined = self._open.get(key)
         if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:
@@ -258,6 +264,10 @@ JOINED_WRITES: Final = web.AppKey("joined writes", JoinedWrites)
 
 def _may_join(options: ProduceOptions, size_bytes: int) -> bool:
     return size_bytes <= WRITE_BYTES_MAX and options.expected_offset is None
+
+
+def _is_of_worker(records: Sequence[RecordFields]) -> bool:
+    return any(name == WORKER_HEADER for _, _, headers, _ in records for name, _ in headers)
 
 
 def _may_hold(options: ProduceOptions) -> bool:

@@ -1,5 +1,6 @@
 """A topic that fills small disks is refused while others continue, and a refused queue drains (S19)."""
 
+import asyncio
 from dataclasses import replace
 from unittest.mock import Mock
 
@@ -142,3 +143,20 @@ async def test_a_refused_queue_accepts_its_workers_sends_names_its_oldest_job_an
     await until(lambda: not api.cluster.running_nodes[0].short_disks.outgrown_topic_ids)
     assert 200 == (await write(api, queue.name)).status
     await queue.described(lag=4, expired_count=0)
+
+
+async def test_s15_a_workers_write_and_a_refused_write_do_not_get_each_others_response(api):
+    topic = await api.cluster.create("jobs", 1, 1)
+    await fill(api, "jobs")
+    plain = {"value": {"type": "STRING", "data": "a text that mentions __worker.send"}}
+    marked = plain | {"headers": [{"name": "__worker.send", "value": None}]}
+    responses = await asyncio.gather(
+        *(api("POST", f"{C}/topics/jobs/records", json=body) for body in [plain, marked] * 4)
+    )
+    assert [response.status for response in responses] == [507, 200] * 4
+    # The threads of one worker share a batch, in which a first attempt may come before a marked retry.
+    batch = build_batch([(None, b"first", (), 1), (None, b"retry", [("__worker.send", b"")], 1)])
+    replica = api.cluster.leader(topic).node.replica(topic.topic_id, 0)
+    end_offset = replica.high_watermark
+    await replica.append(batch, acks=ACKS_ALL, timeout_ms=60_000)
+    assert replica.high_watermark == end_offset + 2
