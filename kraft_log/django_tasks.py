@@ -24,7 +24,9 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
-from kraft_log.core.tasks.task_calls import TaskRecord
+from kraft_log.core.queues.finished_jobs import resolve_delete_finished
+from kraft_log.core.tasks.task_calls import TaskRecord, send_call
+from kraft_log.records import Message
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}
@@ -61,8 +63,9 @@ class TaskCall(TaskRecord, kw_only=True):
 class KraftBackend(BaseTaskBackend):
     """Writes each task to the topic of its queue.
 
-    `OPTIONS` has the arguments of `Client`, and two more: `topic_prefix` goes before the name of each queue, and
+    `OPTIONS` has the arguments of `Client`, and three more: `topic_prefix` goes before the name of each queue, and
     `imports` lists the modules with tasks that a worker must import besides those of the installed applications.
+    With `delete_finished`, or else `KRAFT_DELETE_FINISHED`, a worker makes its topics delete the finished tasks.
     """
 
     supports_defer = True
@@ -76,13 +79,17 @@ class KraftBackend(BaseTaskBackend):
         self._client_options = dict(self.options)
         self.topic_prefix: str = self._client_options.pop("topic_prefix", "")
         self.imports: list[str] = self._client_options.pop("imports", [])
+        delete_finished = self._client_options.pop("delete_finished", None)
+        if not isinstance(delete_finished, bool | None):
+            raise TypeError(f"delete_finished in TASKS[{alias!r}] must be True or False, not {delete_finished!r}")
+        self.delete_finished: bool = resolve_delete_finished(option=delete_finished)
         # Django calls `check` only if `django.tasks` is imported before the checks begin. A view imports it too late.
         for error in self.check():
             warnings.warn(f"{error.msg} {error.hint}", RuntimeWarning, stacklevel=1)
 
     def check(self, **_: Any) -> list[checks.Error]:
         """Return an error for each unknown option. `manage.py check` calls this."""
-        hint = f"The options are topic_prefix, imports, {', '.join(_CLIENT_OPTIONS)}."
+        hint = f"The options are topic_prefix, imports, delete_finished, {', '.join(_CLIENT_OPTIONS)}."
         return [
             checks.Error(f"TASKS[{self.alias!r}] has the unknown option {name!r}.", hint=hint, id="kraft.E001")
             for name in self._client_options
@@ -119,7 +126,7 @@ class KraftBackend(BaseTaskBackend):
         value = json.dumps(fields, allow_nan=False, ensure_ascii=False, default=dt.datetime.isoformat)
         topic = self.topic_prefix + task.queue_name
         if (at := task.run_after) is None:
-            self.client.send(topic, value)
+            send_call(self.client.send, topic, Message(value))
         else:
             self.client.schedule(topic, value, id=call.id, at=at if timezone.is_aware(at) else at.astimezone())
         task_enqueued.send(type(self), task_result=result)

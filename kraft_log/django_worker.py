@@ -36,7 +36,7 @@ from kraft_log.core.queues.handlers import (
     signature_of,
 )
 from kraft_log.core.tasks.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
-from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
+from kraft_log.django_tasks import KraftBackend, TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
 
@@ -123,6 +123,19 @@ def _attempt(running: TaskResult, *, is_last: bool) -> None:
     finished = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
     object.__setattr__(finished, "_return_value", value)  # Django has no other way to set it
     task_finished.send_robust(sender, task_result=finished)
+
+
+def _deletes_finished(topic: str) -> bool:
+    """Whether the topic belongs to a backend, and all its backends have `delete_finished`. `kraft work` asks this."""
+    backends = [backend for backend in task_backends.all() if isinstance(backend, KraftBackend)]
+    choices = [backend.delete_finished for backend in backends if _writes_to(backend, topic)]
+    return bool(choices) and all(choices)
+
+
+def _writes_to(backend: KraftBackend, topic: str) -> bool:
+    if not backend.queues:  # Django then allows any name
+        return topic.startswith(backend.topic_prefix)
+    return any(topic == backend.topic_prefix + name for name in backend.queues)
 
 
 def _import_tasks() -> None:

@@ -69,6 +69,8 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     accepts_late: bool
     is_quiet: bool
     prints_json: bool
+    topics: tuple[str, ...] = ()
+    """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
 
 
 class Message(Struct, tag=True, array_like=True):
@@ -96,6 +98,8 @@ class Ready(Message):
     prints_json: bool
     """Whether the process prints its log as JSON, so that the command must do the same."""
     declaration: Declaration | None
+    trimmed_topics: list[str]
+    """The command's topics whose Django backend has `delete_finished`. Only the command knows their queue."""
 
 
 class Unusable(Message):
@@ -415,6 +419,14 @@ def _handler_of(found: Any, *, runs_tasks: bool) -> tuple[Callable[[Job], object
     return found, None
 
 
+def _trimmed_topics(options: HostOptions) -> list[str]:
+    """Return the topics for `Ready`. The function may also be the application's own wrapper of Django's handler."""
+    django_worker = sys.modules.get("kraft_log.django_worker")
+    if django_worker is None:
+        return []
+    return list(filter(django_worker._deletes_finished, options.topics))  # noqa: SLF001 - it exists for this call
+
+
 def _check_takes_job(function: Any) -> None:
     try:
         signature_of(function).bind("job")
@@ -465,7 +477,7 @@ def main() -> None:
             return
         function, declaration = loaded
         os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
-        ready = Ready(options.prints_json or application_prints_json(), declaration)
+        ready = Ready(options.prints_json or application_prints_json(), declaration, _trimmed_topics(options))
         sends_lines = _set_up_log(options, as_json=ready.prints_json)
         if options.runs_tasks:
             found._warn_if_eager()  # noqa: SLF001 - as above

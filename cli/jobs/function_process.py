@@ -67,8 +67,6 @@ class Call(NamedTuple):
     options: HostOptions
     jobs_max: int | None
     """After how many jobs a process is replaced."""
-    topics: tuple[str, ...] = ()
-    """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
 
     def __str__(self) -> str:
         return f"{'--tasks' if self.options.runs_tasks else '--call'} {self.name}"
@@ -87,13 +85,20 @@ def keep_process(pool: WorkerPool, call: Call) -> None:
         thread.join()
 
 
+def _prepare_queue(pool: WorkerPool, call: Call, process: "FunctionProcess") -> bool:
+    """Set up in the cluster what the process's code asks for. Return False if the pool stops meanwhile."""
+    if process.declaration is not None:
+        return pool.declare(process.declaration, call.options.topics)
+    return not process.trimmed_topics or pool.delete_finished_jobs(process.trimmed_topics)
+
+
 def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
     """Start one process after another. `threads` gets the thread of each process's worker."""
     backoff, pause_s, has_been_ready = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX), 0.0, False
     while not pool.stop.wait(pause_s):
         process = FunctionProcess(pool, call)
         is_ready = process.wait_until_ready()
-        if is_ready and (process.declaration is None or pool.declare(process.declaration, call.topics)):
+        if is_ready and _prepare_queue(pool, call, process):
             has_been_ready, ready_s = True, time.monotonic()
             _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():
@@ -156,6 +161,7 @@ class FunctionProcess:
         self.crash: Unusable | None = None
         """Why the process has ended, if the command did not want it to end."""
         self.declaration: Declaration | None = None
+        self.trimmed_topics: list[str] = []
         self.has_done_job = False
         self.ended_count = 0
         """How many jobs have ended in the process, with any verdict."""
@@ -338,7 +344,9 @@ class FunctionProcess:
         elif isinstance(message, Ready):
             self._pool.notices.prints_json = message.prints_json
             self._pool.stop_listeners.add(self._announce_stop)
-            self.declaration, self._is_ready = message.declaration, True
+            self.declaration = message.declaration
+            self.trimmed_topics = message.trimmed_topics
+            self._is_ready = True
             self._has_reported.set()
         elif isinstance(message, Unusable):
             self.crash = message

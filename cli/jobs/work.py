@@ -202,8 +202,9 @@ def work(
             accepts_late=accept_late,
             is_quiet=invocation.quiet,
             prints_json=invocation.is_machine_readable,
+            topics=named_topics,
         )
-        call = Call(function, _function_environment(invocation, access.settings), options, jobs_max, named_topics)
+        call = Call(function, _function_environment(invocation, access.settings), options, jobs_max)
         pool.run([partial(keep_process, pool, call)] * (processes_count or 1))
 
 

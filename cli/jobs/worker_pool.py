@@ -20,7 +20,7 @@ from cli.client.http_client import RequestFailure
 from cli.jobs.closed_output import OutputCheck
 from cli.jobs.function_host import stop_signals
 from cli.jobs.guarded_processes import GuardedProcesses
-from cli.jobs.task_queue import declare_task_queue
+from cli.jobs.task_queue import declare_task_queue, set_up_topics
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
@@ -85,7 +85,7 @@ class WorkerPool:
         self.stop_listeners: set[Callable[[], None]] = set()
         """The functions that the main thread calls once when `stop` is set."""
         self.notices = Notices(invocation)
-        self._declaration: Declaration | None = None
+        self._has_begun_declaring = False
         self._is_declared = threading.Event()
         self._access = access
         self._order = order
@@ -120,23 +120,33 @@ class WorkerPool:
         """Wait until the queue of `--tasks` is declared, which the first call begins. Return False if the pool stops.
 
         The workers then read `topics`, or all topics of the queue if that is empty.
-
-        Another thread sends the requests, so that a signal ends the command even while the cluster is unavailable.
         """
 
         def send() -> None:
+            if strays := [topic for topic in topics if topic not in wanted.topics]:
+                problem = f"the queue {wanted.name} has no topic {printable(strays[0])}"
+                raise Failure(f"{problem}: choose among {', '.join(wanted.topics)}", ExitCode.NOT_FOUND)
+            self._order = structs.replace(self._order, topics=topics or wanted.topics, group=wanted.name)
+            declare_task_queue(self._access, wanted)
+
+        return self._declare_once(send)
+
+    def delete_finished_jobs(self, topics: Sequence[str]) -> bool:
+        """Wait until these topics are set up to delete the group's finished jobs. Return False if the pool stops."""
+        return self._declare_once(lambda: set_up_topics(self._access, topics, self._order.group))
+
+    def _declare_once(self, send: Callable[[], None]) -> bool:
+        """Run the first caller's `send` in a thread, so that a signal ends the command even during an outage."""
+
+        def declare() -> None:
             with self.catching_failure():
-                if strays := [topic for topic in topics if topic not in wanted.topics]:
-                    problem = f"the queue {wanted.name} has no topic {printable(strays[0])}"
-                    raise Failure(f"{problem}: choose among {', '.join(wanted.topics)}", ExitCode.NOT_FOUND)
-                declare_task_queue(self._access, wanted)
+                send()
                 self._is_declared.set()
 
         with self._lock:
-            if self._declaration is None:
-                self._declaration = wanted
-                self._order = structs.replace(self._order, topics=topics or wanted.topics, group=wanted.name)
-                threading.Thread(target=send, daemon=True).start()
+            if not self._has_begun_declaring:
+                self._has_begun_declaring = True
+                threading.Thread(target=declare, daemon=True).start()
         while not self.stop.is_set() and not self._is_declared.wait(WATCH_S):
             pass
         return not self.stop.is_set()

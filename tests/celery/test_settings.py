@@ -79,3 +79,25 @@ def test_each_queue_has_a_valid_topic_of_its_own(queues):
     topics = {shop.bindings_topic, shop.private_topic, *map(shop.topic_of, queues)}
     assert len(queues) + 2 == len(topics)
     assert all(re.fullmatch(r"[A-Za-z0-9._-]{1,249}", topic) for topic in topics)
+
+
+@pytest.mark.parametrize(
+    ("variable", "options", "expected"),
+    [
+        ("True", {}, True),
+        ("1", {}, True),
+        ("", {}, False),
+        ("false", {}, False),
+        ("true", {"delete_finished": False}, False),
+        ("false", {"delete_finished": True}, True),
+    ],
+)
+def test_the_variable_decides_delete_finished_unless_the_code_does(monkeypatch, variable, options, expected):
+    monkeypatch.setenv("KRAFT_DELETE_FINISHED", variable)
+    assert read("kraft://a", transport_options=options).delete_finished is expected
+
+
+def test_an_unclear_variable_for_delete_finished_is_refused(monkeypatch):
+    monkeypatch.setenv("KRAFT_DELETE_FINISHED", "ture")
+    with pytest.raises(ValueError, match="KRAFT_DELETE_FINISHED must be true or false, not 'ture'"):
+        read("kraft://a")

@@ -343,3 +343,44 @@ for offset, is_last in [(1, False), (2, True), (2, True)]:
 """
     (error,) = project("-c", program).stdout.splitlines()
     assert error.startswith("Task may be given up: this worker has no task 'shop.new'")
+
+
+def test_the_variable_switches_delete_finished_on_unless_the_backend_says_false(
+    project, tmp_path, kraft_client, kraft_topic
+):
+    def named_queue():
+        return kraft_client.api.get_topic_config(f"{kraft_topic}.default", "retention.queue")["value"]
+
+    project()
+    assert not named_queue()
+    settings = "import os\nfrom usual import *\nos.environ['KRAFT_DELETE_FINISHED'] = 'true'\n"
+    write(tmp_path, {"settings.py": settings + "TASKS['default']['OPTIONS']['delete_finished'] = False"})
+    project()
+    assert not named_queue()
+    write(tmp_path, {"settings.py": settings})
+    assert "now deletes" in project().stderr
+    assert named_queue() == kraft_topic
+
+
+REFUSED_TASKS = """
+from django.tasks import task
+from kraft_log import Client, Unavailable
+
+def refuse_unmarked(client, topic, message, send=Client.send):
+    if not message.headers:
+        raise Unavailable("its share", 507)
+    return send(client, topic, message)
+
+Client.send = refuse_unmarked
+@task
+def first(): second.enqueue()
+@task
+def second(): pass
+"""
+
+
+def test_a_task_marks_an_enqueue_that_a_full_disk_has_refused(project, tmp_path, kraft_client, kraft_topic):
+    write(tmp_path, {"shop/tasks.py": REFUSED_TASKS})
+    kraft_client.send(f"{kraft_topic}.default", {"task": "shop.tasks.first"})
+    project()
+    assert [record.headers for record in kraft_client.read(f"{kraft_topic}.default")] == [{}, {"__worker.send": b""}]

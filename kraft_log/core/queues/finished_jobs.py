@@ -7,6 +7,7 @@ refuses one of them gets none.
 from __future__ import annotations
 
 import logging
+import os
 import shlex
 from typing import TYPE_CHECKING, Final
 
@@ -27,6 +28,18 @@ SEGMENT_BYTES: Final = 16 << 20
 WORKER_HEADERS: Final = {"__worker.send": ""}
 """Marks a record that a running job sends, which a topic still accepts after it has used up its share of a disk."""
 _TOO_OLD: Final = "topic %s keeps its finished jobs: delete_finished needs release 0.11.0 and kraft cluster upgrade"
+
+
+def resolve_delete_finished(*, option: bool | None) -> bool:
+    """Return the code's option, or without it the operator's variable. Raises ValueError for an unclear variable."""
+    if option is not None:
+        return option
+    text = os.environ.get("KRAFT_DELETE_FINISHED", "").strip()
+    if text.lower() in ("true", "1"):
+        return True
+    if text.lower() in ("false", "0", ""):
+        return False
+    raise ValueError(f"KRAFT_DELETE_FINISHED must be true or false, not {text!r}")
 
 
 def _settings_for(group: str) -> dict[str, str]:

@@ -7,11 +7,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from kraft_log.core.queues.finished_jobs import WORKER_HEADERS
 from kraft_log.core.queues.handlers import DeploymentRetry, escaped, job_name, log
-from kraft_log.errors import Reject
-from kraft_log.records import Job
+from kraft_log.errors import Reject, Unavailable
+from kraft_log.records import Job, Message
 
 DEPLOYMENT_S: Final = 15 * 60
 """Up to this age, a job that a worker does not understand waits for a newer worker, and uses no delivery."""
@@ -32,6 +33,17 @@ class TaskRecord(Struct, kw_only=True):
 
 AnyRecord = TypeVar("AnyRecord", bound=TaskRecord)
 T = TypeVar("T")
+
+
+def send_call(send: Callable[[str, Message], object], topic: str, message: Message) -> None:
+    """Store a task's record with a client's `send`. Inside a job, retry as a worker if a full disk refuses it."""
+    try:
+        send(topic, message)
+    except Unavailable as error:
+        if error.status != 507 or running_job.get() is None:
+            raise
+        # A topic that has used up its share of a disk has space left for jobs, so that its queue can drain.
+        send(topic, structs.replace(message, headers={**(message.headers or {}), **WORKER_HEADERS}))
 
 
 def resolve_call(job: Job, kind: type[AnyRecord], resolve: Callable[[AnyRecord], T]) -> T:

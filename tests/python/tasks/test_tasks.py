@@ -199,6 +199,14 @@ def test_delete_finished_sets_up_new_and_existing_topics_once(name, topic, kraft
     assert f"deletes the jobs that queue {name} has finished" in caplog.text
 
 
+def test_the_variable_switches_delete_finished_on_unless_the_code_says_false(name, kraft_client, monkeypatch):
+    monkeypatch.setenv("KRAFT_DELETE_FINISHED", "true")
+    Queue(name, delete_finished=False).declare()
+    assert "retention.queue" not in own_settings(kraft_client, name)
+    Queue(name).declare()
+    assert own_settings(kraft_client, name)["retention.queue"] == name
+
+
 def test_a_job_marks_its_enqueue_only_after_a_full_disk_has_refused_it(name, kraft_client, monkeypatch):
     queue, seen, send = Queue(name), [], Client.send
 
