@@ -79,7 +79,7 @@ def routes() -> list[Route]:
         restore,
         share_groups,
     )
-    from api.http.topics import retention_preview, topic_summaries
+    from api.http.topics import job_losses, retention_preview, topic_summaries
     from api.http.transactions import hanging_transactions, transactional_ids
 
     other_routes = routes_in(
@@ -89,7 +89,7 @@ def routes() -> list[Route]:
         batches, mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing,
         group_offsets, topic_lags, broker_rates, rack_reads, topic_rates, served_documents, changes, owners, views,
         registry_copies, registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids,
-        v2_topics, manual_pages, declaration, retention_preview,
+        v2_topics, manual_pages, declaration, retention_preview, job_losses,
     )  # fmt: skip
     return [*_state_and_record_routes(), *other_routes]
 

@@ -9,6 +9,7 @@ from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, safe_presets
 from broker.groups.share.state import SharedPartition
 from broker.health.conditions import Finding
+from broker.health.missing_queues import MissingQueues
 from broker.node_context import NodeContext
 from broker.shares import calls
 from broker.shares.context import ShareContext
@@ -31,6 +32,7 @@ class Shares:
         self.context = ShareContext(node, groups, broker_calls)
         self.running_leader: ShareLeader | None = None
         self.running_coordinator: ShareCoordinatorDriver | None = None
+        self._missing_queues = MissingQueues(node, self._is_open)
         groups.on_share_groups_loaded = self._start_coordinator
         serve = broker_calls.incoming.serve
         serve(calls.OpenShare, lambda call: self.coordinator.open(call))  # noqa: PLW0108 - the part starts at the call
@@ -103,7 +105,11 @@ class Shares:
         return () if self.running_leader is None else self.running_leader.troubles
 
     def findings(self) -> list[Finding]:
-        return [] if self.running_leader is None else self.running_leader.findings
+        of_queues = [] if self.running_leader is None else self.running_leader.findings
+        return of_queues + self._missing_queues.findings()
+
+    def _is_open(self, group_id: str, partition: SharedPartition) -> bool:
+        return self.running_leader is not None and self.running_leader.is_open(group_id, partition)
 
     async def before_trim(self, topic_id: UUID, partition: int) -> None:
         """Let the partition's queues note which offsets are jobs, so that they can count the jobs lost to a trim."""

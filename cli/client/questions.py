@@ -39,6 +39,15 @@ def ask_or_warn(client: HttpClient | str, action: str, find_losses: FindLosses) 
         invocation.notice(f"Warning for {cluster}: {' '.join(losses)}")
 
 
+def warn_of_losses(find_losses: FindLosses) -> None:
+    """Print the losses on stderr, for a command that asks no question. With -y or -q, do not call `find_losses`."""
+    invocation = current()
+    if invocation.assume_yes or invocation.quiet:
+        return
+    if losses := count_losses(find_losses):
+        invocation.notice(f"Warning: {' '.join(losses)}")
+
+
 def confirm_loss(client: HttpClient, question: str, find_losses: FindLosses = tuple) -> None:
     """Ask a question that needs an answer or -y, after the cluster's name and the losses. Raise Failure for a no."""
     invocation = current()

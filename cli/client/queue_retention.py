@@ -5,20 +5,43 @@ from typing import Final
 
 from cli.client.deletion_losses import find_queue
 from cli.client.http_client import HttpClient
-from cli.client.questions import ask_or_warn
+from cli.client.questions import ask_or_warn, warn_of_losses
 from cli.terminal.rendering import count
-from kraft_log.api_types import ResetOffsetData
+from kraft_log.api_types import ResetOffsetData, ShareGroupData
 
 RETENTION_QUEUE: Final = "retention.queue"
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 GROUPS_NAMED_MAX: Final = 10
 
 
 def queue_setting_losses(client: HttpClient, topic: str, group: str) -> Iterator[str]:
     """Yield what the topic and its other groups lose if it names this queue, unless it does so already."""
-    if _named_queue(client, topic) != group:
-        rows = [] if (queue := find_queue(client, group)) is None else queue["partitions"]
-        starts = {row["partition_id"]: row["start_offset"] or 0 for row in rows if row["topic_name"] == topic}
-        yield from _losses(client, topic, group, starts)
+    if _named_queue(client, topic) == group:
+        return
+    queue = find_queue(client, group)
+    if queue is None:
+        yield f"There is no queue {group}, so check the name. The setting deletes nothing until that queue exists."
+    yield from _failed_job_losses(topic, group, queue)
+    rows = [] if queue is None else queue["partitions"]
+    starts = {row["partition_id"]: row["start_offset"] or 0 for row in rows if row["topic_name"] == topic}
+    yield from _losses(client, topic, group, starts)
+
+
+def warn_of_failed_jobs(client: HttpClient, topic: str, group: str) -> None:
+    """Warn if a new topic names a queue that has no dead letters, or may get none."""
+    warn_of_losses(lambda: _failed_job_losses(topic, group, find_queue(client, group)))
+
+
+def _failed_job_losses(topic: str, group: str, queue: ShareGroupData | None) -> Iterator[str]:
+    remedy = f"To keep them, set the group's {DEAD_LETTER_TOPIC}, and {DEAD_LETTER_COPY}=true."
+    if queue is None:
+        yield (
+            f"If Kafka's share consumers create queue {group}, it has no dead letters by default, so its failed jobs "
+            f"will be deleted too. {remedy}"
+        )
+    elif queue["settings"][DEAD_LETTER_TOPIC] in ("", topic):
+        yield f"Queue {group} has no dead-letter queue, so its failed jobs will be deleted too. {remedy}"
 
 
 def confirm_seek(client: HttpClient, group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool) -> None:

@@ -3,20 +3,23 @@
 The command line and the console show their warning before such a change.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
+
+from aiohttp import web
 
 from api.http.access.needs import DESCRIBE_CONFIGS, DESCRIBE_TOPIC_CONFIGS
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import Query
-from api.http.routing.context import Context
+from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, TOPIC
+from api.http.topics.job_losses import NewStart, NewStarts, count_lost_jobs
 from broker.node import Node
-from broker.record_counts import CountedLog
+from broker.record_counts import CountedLog, RecordCounts
 from broker.steps import Pace
-from logstore.log_config import LogConfig
+from logstore.log_config import LogConfig, Retention
 from metadata.access.acls import Operation, ResourceType
 from metadata.file_defaults import cautious_topic_defaults
 from metadata.image import Topic
@@ -33,6 +36,7 @@ from metadata.topic_configs import validate
 from metadata.topic_names import is_internal
 
 DEFAULT: Final = "default"
+KEEP_NOTHING: Final = Retention(age_ms=0, size_bytes=-1)
 
 
 class RetentionQuery(Query):
@@ -54,20 +58,22 @@ class RetentionPreview(Answer):
     uncounted_partitions_count: int = 0
     """How many partitions may lose records but were not counted, for lack of `DESCRIBE` or a leader's response."""
     warning: str | None = None
-    """The old and the new values and these counts in words, or null if the change would delete nothing."""
+    """The change, these counts and the queues that would lose jobs, in words. Null if nothing would be deleted."""
 
 
 @route("GET", TOPIC + "/retention-preview", "previewKraftTopicRetention", needs=DESCRIBE_TOPIC_CONFIGS)
-async def preview_topic(context: Context, topic: Topic, query: RetentionQuery) -> RetentionPreview:
+async def preview_topic(
+    request: web.Request, context: Context, topic: Topic, query: RetentionQuery
+) -> RetentionPreview:
     """Count the records that other retention settings of a topic would delete."""
     defaults = context.node.topic_defaults
     old = retention_of(topic.configs, defaults)
     new = old | _new_values(query, retention_of({}, defaults))
-    return await _preview(context.node, [(topic, old, new)], changes_text(old, new, topic.name))
+    return await _preview(request, [(topic, old, new)], changes_text(old, new, topic.name))
 
 
 @route("GET", CLUSTER + "/retention-preview", "previewKraftClusterRetention", needs=DESCRIBE_CONFIGS)
-async def preview_defaults(context: Context, query: RetentionQuery) -> RetentionPreview:
+async def preview_defaults(request: web.Request, context: Context, query: RetentionQuery) -> RetentionPreview:
     """Count the records that other retention defaults for all brokers would delete."""
     node = context.node
     old = retention_of({}, node.topic_defaults)
@@ -75,7 +81,7 @@ async def preview_defaults(context: Context, query: RetentionQuery) -> Retention
     changed = (
         (one, retention_of(one.configs, old), retention_of(one.configs, new)) for one in node.image.topics.values()
     )
-    return await _preview(node, changed, changes_text(old, new, None))
+    return await _preview(request, changed, changes_text(old, new, None))
 
 
 def _new_values(query: RetentionQuery, defaults: Settings) -> dict[str, str]:
@@ -83,8 +89,11 @@ def _new_values(query: RetentionQuery, defaults: Settings) -> dict[str, str]:
     return {key: defaults[key] if text == DEFAULT else validate(key, text) for key, text in given if text is not None}
 
 
-async def _preview(node: Node, changed: Iterable[tuple[Topic, Settings, Settings]], text: str) -> RetentionPreview:
+async def _preview(
+    request: web.Request, changed: Iterable[tuple[Topic, Settings, Settings]], text: str
+) -> RetentionPreview:
     """Count for these topics, each with its old and new settings. Only a topic that would keep less is counted."""
+    node = context_of(request).node
     preview, pace, rights = RetentionPreview(), Pace(), client_rights()
     becomes_compacted: dict[CountedLog, bool] = {}
     for topic, old, new in changed:
@@ -95,14 +104,42 @@ async def _preview(node: Node, changed: Iterable[tuple[Topic, Settings, Settings
                 logs = (CountedLog(topic.topic_id, index, retention) for index in range(len(topic.partitions)))
                 becomes_compacted.update(dict.fromkeys(logs, begins_compaction(old, new)))
         await pace.pause_if_due()
-    for log, counts in (await node.coordinators.record_counter.count(becomes_compacted)).items():
+    found = await node.coordinators.record_counter.count(becomes_compacted)
+    for log, counts in found.items():
         preview.uncounted_partitions_count -= 1
         preview.expiring_count += counts.expiring_count
         if becomes_compacted[log]:
             preview.compacted_count += max(0, counts.end_offset - counts.start_offset - counts.expiring_count)
     if losses := list(_losses(preview)):
-        preview.warning = " ".join([text, *losses])
+        jobs = await count_lost_jobs(request, await _new_starts(node, found, becomes_compacted))
+        preview.warning = " ".join(filter(None, [text, *losses, jobs.warning]))
     return preview
+
+
+async def _new_starts(
+    node: Node, found: Mapping[CountedLog, RecordCounts], becomes_compacted: Mapping[CountedLog, bool]
+) -> NewStarts:
+    """Return where the counted partitions that lose records would begin.
+
+    A count leaves out the records that the present retention is about to delete, so it can't be added to a log's start.
+    A second count says how many records the present retention keeps, and so where the first count begins.
+    """
+    pace = Pace()
+    expiring = (log._replace(retention=KEEP_NOTHING) for log, counts in found.items() if counts.expiring_count)
+    kept_now = await node.coordinators.record_counter.count(expiring)
+    starts: dict[tuple[str, int], NewStart] = {}
+    for log, counts in found.items():
+        await pace.pause_if_due()
+        topic = node.image.topics.get(log.topic_id)
+        if topic is None or not (counts.expiring_count or becomes_compacted[log]):
+            continue
+        kept = kept_now.get(log._replace(retention=KEEP_NOTHING))
+        if kept is None or becomes_compacted[log]:
+            starts[topic.name, log.partition] = NewStart(keeps_some=True)
+        else:
+            present_start = kept.end_offset - kept.expiring_count
+            starts[topic.name, log.partition] = NewStart(present_start + counts.expiring_count)
+    return starts
 
 
 def _losses(preview: RetentionPreview) -> Iterator[str]:

@@ -1732,6 +1732,11 @@ class Routes:
         )
 
     @route
+    def preview_trim(self, body: api_types.PlannedTrims) -> Call[api_types.JobLosses]:
+        """Count the unfinished jobs that a trim or the deletion of topics would delete."""
+        return build("POST /v3/clusters/-/trim-preview", body=body, shapes=("lost_jobs_count is_complete warning",))
+
+    @route
     def produce_record(
         self,
         topic: str,

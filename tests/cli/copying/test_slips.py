@@ -104,7 +104,7 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
     monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
     await kraft(source, "topic", "delete", "t", code=1)
     assert [
-        "Topic t has 10 records.",
+        "Topic t has up to 10 records.",
         "1 scheduled record will never be delivered.",
         "Queue payers will lose 4 unfinished jobs.",
         f"Delete topic t on cluster {source.cluster.cluster_id} at {source.servers}?",
@@ -116,6 +116,30 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
     assert "readers" not in warning
     old = [(one["change"], one["old"]) for one in events if "old" in one]
     assert [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})] == old
+
+
+async def test_a_preview_of_retention_names_the_jobs_that_go_also_beyond_what_is_due_already(source, kraft):
+    await aged_topic(source)
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
+    assert "payers" not in (await preview(source, retention_ms=2 * DAY_MS))[2]
+    assert "payers will lose 4 unfinished jobs" in (await preview(source, "", retention_ms=30))[2]
+    assert "payers will lose up to 4 unfinished jobs" in (await preview(source, cleanup_policy="compact"))[2]
+    await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": str(2 * DAY_MS)})
+    assert "3 records. Queue payers will lose 2 unfinished jobs." in (await preview(source, retention_ms=DAY_MS))[2]
+
+
+@pytest.mark.ci
+async def test_a_trim_names_unfinished_jobs_in_a_script_and_in_its_question(source, kraft, monkeypatch):
+    await aged_topic(source)
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
+    assert (await kraft(source, "topic", "trim", "t", "-o", 6)).err == ""
+    warning = (await kraft(source, "topic", "trim", "t", "-o", 7)).err
+    assert warning == "Warning: Queue payers will lose 1 unfinished job.\n"
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    await kraft(source, "topic", "trim", "t", "-o", "end", code=1)
+    assert asked[0].startswith("Queue payers will lose 3 unfinished jobs.\nDelete the oldest 3 records")
 
 
 async def test_the_log_has_no_old_offset_for_a_partition_that_a_queue_has_not_begun(source, kraft):

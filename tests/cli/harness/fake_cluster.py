@@ -124,6 +124,8 @@ class FakeCluster:
             return (
                 self._create(document) if method == "POST" else (200, {"data": [self._topic(t) for t in self.topics]})
             )
+        if path == "/trim-preview":
+            return 200, {"lost_jobs_count": 0, "is_complete": True, "warning": None}
         if path == "/producers" and self.gives_producer_ids:
             return 200, {"producer_id": 1000 + len(self.requests), "producer_epoch": 0}
         match = re.fullmatch(r"/topics/([^/]+)(/.*)?", path)

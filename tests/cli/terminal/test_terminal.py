@@ -97,14 +97,14 @@ def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     code, screen = terminal("topic", "delete", "a", "b", typed="n\n")
     assert (1, {"a", "b"}) == (code, set(cluster.topics))
     assert re.search(
-        r"These 2 topics have 2 records.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen
+        r"These 2 topics have up to 2 records.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen
     )
     assert 3 == terminal("topic", "delete", "a", "c")[0], "what is missing comes first"
     assert 130 == terminal("topic", "delete", "a", typed="\x04")[0]
     assert {"a", "b"} == set(cluster.topics)
     code, screen = terminal("topic", "delete", "a", "c", "--if-exists", typed="y\n")
     assert (0, {"b"}) == (code, set(cluster.topics))
-    assert re.search(r"Topic a has 1 record.\n(.*\n)?Delete topic a on cluster ", screen)
+    assert re.search(r"Topic a has up to 1 record.\n(.*\n)?Delete topic a on cluster ", screen)
     assert 0 == terminal("topic", "delete", "b", "-y")[0]
     assert {} == cluster.topics
 
@@ -117,7 +117,7 @@ def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     code, screen = terminal("topic", "trim", "a", "-o", "-1", typed="\n")
     assert 1 == code
     assert "Delete the oldest 2 records of topic a on cluster " in screen
-    assert [] == [target for _, target in cluster.requests if "trim" in target]
+    assert [] == [target for _, target in cluster.requests if ":trim" in target]
 
 
 @pytest.mark.sampled(1)

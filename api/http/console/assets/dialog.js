@@ -3,14 +3,19 @@
 import { element, isPlainClick, show, visible } from "./elements.js";
 import { notice } from "./notices.js";
 
+/** What `submit()` returns if it has only shown a question, so that the dialog stays. */
+export const STAY_OPEN = Symbol("stay open");
+
 /**
  * Shows a form. `submit()` does the work: the dialog closes when it has succeeded, and else shows its error and stays.
  * Without an `action` it only shows something. `buttons` stand before Cancel, for which `dismissal` is another word.
+ * A caller that changes the look of the action's `button` passes that element.
  * `title` may be a link, and following a link closes the dialog. Returns a promise: true if it was submitted, false if it was closed.
  */
-export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, isWide = false, dismissal = action ? "Cancel" : "Close" }) {
+export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, button = element("button"), isWide = false, dismissal = action ? "Cancel" : "Close" }) {
   const problem = element("div", { role: "alert" });
-  const button = element("button", { class: isDangerous ? "danger" : "primary" }, action);
+  button.className = isDangerous ? "danger" : "primary";
+  show(button, action);
   const form = element(
     "form",
     { onsubmit: onSubmit },
@@ -28,7 +33,7 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
     button.disabled = true;
     show(problem);
     try {
-      await submit();
+      if ((await submit()) === STAY_OPEN) return;
       isDone = true;
       dialog.close();
     } catch (error) {

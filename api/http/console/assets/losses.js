@@ -6,8 +6,8 @@ import { notice } from "./notices.js";
 import { call } from "./request.js";
 
 const COUNTING_MS = 2000;
-const AT_ONCE = 5;
 const QUEUE = "retention.queue";
+const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
 const RETENTION = /^(log\.)?(cleanup\.policy|retention\.ms|retention\.bytes)$/;
 
 const sum = (numbers) => numbers.reduce((total, one) => total + one, 0);
@@ -17,8 +17,9 @@ const unfinished = (lag) => (lag === null ? "an unknown number of unfinished job
 async function countLosses(find) {
   const found = [];
   const signal = AbortSignal.timeout(COUNTING_MS);
+  const read = (operation, parameters, body) => call(operation, parameters, { signal, body });
   try {
-    for await (const sentence of find((operation, parameters) => call(operation, parameters, { signal }))) found.push(sentence);
+    for await (const sentence of find(read)) found.push(sentence);
   } catch (error) {
     found.push(`Could not count what would be lost: ${signal.aborted ? "counting took more than 2 s" : error.message}.`);
   }
@@ -32,28 +33,38 @@ export function lossesPart(find) {
   return place;
 }
 
-export async function* recordLosses(read, topic) {
+async function* recordLosses(read, topic) {
   const { data } = await read("listKafkaPartitions", { topic });
   const known = data.filter((one) => one.high_watermark !== null).map((one) => one.high_watermark - one.log_start_offset);
   const silent = known.length < data.length ? `, and ${counted(data.length - known.length, "partition")} whose leader does not respond` : "";
-  yield `Topic ${topic} has ${counted(sum(known), "record")}${silent}.`;
+  // The markers of transactions and the holes of compaction take offsets too.
+  const records = sum(known) ? `up to ${counted(sum(known), "record")}` : "no records";
+  yield `Topic ${topic} has ${records}${silent}.`;
+}
+
+/** The node's count of the unfinished jobs that go with the `topics` or the `partitions` of `planned`. */
+export async function* jobLosses(read, planned) {
+  const { warning } = await read("previewKraftTrim", {}, planned);
+  if (warning) yield warning;
+}
+
+export async function* emptyingLosses(read, topic) {
+  yield* recordLosses(read, topic);
+  yield* jobLosses(read, { topics: [topic] });
 }
 
 export async function* topicLosses(read, topic) {
   yield* recordLosses(read, topic);
   const scheduled = (await read("countKraftSchedules")).data.find((one) => one.topic_name === topic);
   if (scheduled) yield `${counted(scheduled.pending_count, "scheduled record")} will never be delivered.`;
-  const queues = (await read("listKraftShareGroups")).data;
-  while (queues.length > 0) {
-    for (const queue of await Promise.all(queues.splice(0, AT_ONCE).map((one) => read("getKraftShareGroup", { group: one.share_group_id })))) {
-      const lags = queue.partitions.filter((one) => one.topic_name === topic).map((one) => one.lag);
-      if (lags.some((lag) => lag !== 0)) yield `Queue ${queue.share_group_id} will lose ${unfinished(lags.includes(null) ? null : sum(lags))}.`;
-    }
-  }
+  yield* jobLosses(read, { topics: [topic] });
 }
 
 export async function* queueLosses(read, group) {
-  const { lag, partitions } = await read("getKraftShareGroup", { group });
+  const { lag, partitions, dead_count } = await read("getKraftShareGroup", { group });
+  if (dead_count) {
+    yield `Queue ${group} has ${counted(dead_count, "dead letter")}, which can't be retried or resent afterwards.`;
+  }
   const finishedIn = async ([topic, own]) => {
     const { data } = await read("listKafkaPartitions", { topic });
     return sum(own.map((one) => Math.max(0, one.start_offset - data[one.partition_id].log_start_offset)));
@@ -79,14 +90,26 @@ export async function* seekLosses(read, group, moves) {
   }
 }
 
+/** What a topic loses if it names this group in retention.queue. */
+async function* queueSettingLosses(read, topic, group) {
+  const nullIfMissing = (error) => (error.status === 404 ? null : Promise.reject(error));
+  const queue = await read("getKraftShareGroup", { group }).catch(nullIfMissing);
+  const remedy = `To keep them, set the group's ${DEAD_LETTER_TOPIC}, and errors.deadletterqueue.copy.record.enable=true.`;
+  const consequence = `so its failed jobs will be deleted too. ${remedy}`;
+  if (queue === null) {
+    yield `There is no queue ${group}, so check the name. The setting deletes nothing until that queue exists.`;
+    yield `If Kafka's share consumers create queue ${group}, it has no dead letters by default, ${consequence}`;
+  } else if (["", topic].includes(queue.settings[DEAD_LETTER_TOPIC])) {
+    yield `Queue ${group} has no dead-letter queue, ${consequence}`;
+  }
+  const rows = (queue?.partitions ?? []).filter((row) => row.topic_name === topic);
+  yield* finishedJobLosses(read, topic, group, new Map(rows.map((row) => [row.partition_id, row.start_offset])));
+}
+
 /** What this value of a setting would delete, or "". `preview(read, query)` asks the cluster. The value "default" is a reset. */
 export async function settingLosses({ preview, topic }, name, value) {
   if (name === QUEUE && value.trim() && value !== "default") {
-    return countLosses(async function* (read) {
-      const group = value.trim();
-      const { partitions } = await read("getKraftShareGroup", { group }).catch((error) => (error.status === 404 ? { partitions: [] } : Promise.reject(error)));
-      yield* finishedJobLosses(read, topic, group, new Map(partitions.filter((one) => one.topic_name === topic).map((one) => [one.partition_id, one.start_offset])));
-    });
+    return countLosses((read) => queueSettingLosses(read, topic, value.trim()));
   }
   const key = RETENTION.exec(name)?.[2].replace(".", "_");
   if (!key || !preview) return "";

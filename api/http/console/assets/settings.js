@@ -1,12 +1,13 @@
 // The settings of a topic, a queue or a node, each with its meaning: the changed and the common ones first, those without effect folded away.
 
-import { openForm } from "./dialog.js";
+import { STAY_OPEN, openForm } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
 import { bytes, counted, duration } from "./format.js";
 import { settingLosses } from "./losses.js";
-import { announce, attempt } from "./notices.js";
+import { announce, attempt, notice } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
+import { takesUnit, withoutUnit } from "./units.js";
 
 const SPREAD_MS = 1000;
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
@@ -121,29 +122,44 @@ async function change(setting, scopes) {
   const choices = setting.type === "BOOLEAN" ? ["true", "false"] : CHOICES[name];
   const input = choices
     ? select({ autofocus: true }, choices, value)
-    : element("input", { value: value ?? "", autofocus: true, autocomplete: "off", spellcheck: "false", inputMode: NUMBERS.includes(setting.type) ? "numeric" : "text" });
+    : element("input", { value: value ?? "", autofocus: true, autocomplete: "off", spellcheck: "false", inputMode: NUMBERS.includes(setting.type) && !takesUnit(name) ? "numeric" : "text" });
   const reading = element("small");
-  const read = () => show(reading, valueText(name, input.value) === input.value ? "" : valueText(name, input.value));
-  input.addEventListener("input", read);
-  read();
+  const typedValue = () => withoutUnit(name, input.value);
   const useDefault = element("input", { type: "checkbox", onchange: () => (input.disabled = scope.disabled = useDefault.checked) });
-  let warned = null; // the change whose losses the dialog has shown
-  const accept = element("input", { type: "checkbox" });
-  const acceptance = element("div");
+  const accept = element("input", { type: "checkbox", required: true });
+  const acceptance = element("div", { class: "troubles", role: "alert" });
+  const button = element("button");
+  let editsCount = 0;
+  for (const control of [input, scope, useDefault]) control.addEventListener("input", onEdit);
+  onEdit();
+
+  /** Shows how the value is understood, and takes back the warning, which was about another value. */
+  function onEdit() {
+    editsCount += 1;
+    const understood = valueText(name, typedValue());
+    show(reading, understood === input.value ? "" : understood);
+    accept.checked = false;
+    show(acceptance);
+    button.className = "primary";
+  }
 
   async function submit() {
-    const [chosen, wanted] = useDefault.checked ? [own, { name, operation: "DELETE" }] : [scopes[scope.selectedIndex], { name, value: input.value }];
-    const key = JSON.stringify([chosen.source, wanted]);
-    const losses = key === warned && accept.checked ? "" : await settingLosses(chosen, name, wanted.value ?? "default");
+    const chosen = useDefault.checked ? own : scopes[scope.selectedIndex];
+    const wanted = useDefault.checked ? { name, operation: "DELETE" } : { name, value: typedValue() };
+    const editsBefore = editsCount;
+    const losses = accept.checked ? "" : await settingLosses(chosen, name, wanted.value ?? "default");
+    if (editsCount !== editsBefore) return STAY_OPEN;
     if (!losses) return chosen.alter({ data: [wanted] });
-    [warned, accept.checked] = [key, false];
-    show(acceptance, element("label", { class: "check" }, accept, "Accept the loss of records"));
-    throw new Error(`${losses} Nothing is changed until you accept the loss and save again.`);
+    show(acceptance, notice("warning", losses), element("label", { class: "check" }, accept, "Save despite this warning"));
+    acceptance.scrollIntoView({ block: "nearest" });
+    button.className = "danger";
+    return STAY_OPEN;
   }
 
   const isDone = await openForm({
     title: name,
     action: "Save",
+    button,
     fields: [
       element("p", {}, prose(documentation)),
       nameInCode(name),

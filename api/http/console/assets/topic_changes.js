@@ -3,9 +3,10 @@
 import { confirmDeed, openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { count } from "./format.js";
-import { lossesPart, recordLosses, topicLosses } from "./losses.js";
+import { emptyingLosses, jobLosses, lossesPart, topicLosses } from "./losses.js";
 import { announce, notice } from "./notices.js";
 import { call, orElse } from "./request.js";
+import { debounce } from "./store.js";
 
 const DAY_MS = 86_400_000;
 const RETENTIONS = [
@@ -22,6 +23,7 @@ const POLICIES = [
   ["compact,delete", "Both"],
 ];
 const TRIMS_AT_ONCE = 8;
+const PROTECTION_WAIT_MS = 2000;
 
 /** Returns the new topic's name, or null. */
 export async function createTopic() {
@@ -89,20 +91,37 @@ export async function growTopic(topic, partitionsCount) {
 export function trimPartition(topic, partition) {
   const { partition_id, log_start_offset, high_watermark } = partition;
   const before = element("input", { type: "number", min: log_start_offset, max: high_watermark, value: high_watermark, required: true, autofocus: true });
+  const losses = element("div");
+
+  function countJobs() {
+    const partitions = [{ topic_name: topic, partition_id, before_offset: Number(before.value) }];
+    show(losses, before.validity.valid && lossesPart((read) => jobLosses(read, { partitions })));
+  }
+
+  before.addEventListener("input", debounce(countJobs, 300));
+  countJobs();
   return openForm({
     title: `Trim partition ${partition_id} of ${topic}`,
     action: "Delete records",
     isDangerous: true,
-    fields: [field("Delete all records before offset", before, `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`)],
+    fields: [field("Delete all records before offset", before, `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`), losses],
     submit: () => call("trimKafkaPartition", { topic, partition: partition_id }, { body: { before_offset: Number(before.value) } }),
   });
 }
 
-export function emptyTopic(topic) {
+/** False also if the setting can't be read. The cluster then still refuses to delete a protected topic. */
+async function isProtected(topic) {
+  const signal = AbortSignal.timeout(PROTECTION_WAIT_MS);
+  const { data } = await call("listKafkaTopicConfigs", { topic }, { signal }).catch(() => ({ data: [] }));
+  return data.some((row) => row.topic_name === topic && row.name === "deletion.protection" && row.value === "true");
+}
+
+export async function emptyTopic(topic) {
+  const protection = element("b", {}, "This topic has deletion.protection, but that does not protect its records. ");
   return confirmDeed({
     title: `Delete all records of ${topic}`,
-    text: "The topic, its settings and its offsets stay. The records cannot be restored.",
-    losses: lossesPart((read) => recordLosses(read, topic)),
+    text: [(await isProtected(topic)) && protection, "The topic, its settings and its offsets stay. The records cannot be restored."],
+    losses: lossesPart((read) => emptyingLosses(read, topic)),
     action: "Delete all records",
     nameToType: topic,
     submit: async () => {
@@ -119,7 +138,12 @@ export function emptyTopic(topic) {
   });
 }
 
-export function deleteTopic(topic) {
+export async function deleteTopic(topic) {
+  if (await isProtected(topic)) {
+    const setting = element("code", {}, "deletion.protection");
+    const advice = element("p", {}, "To delete this topic, first change its setting ", setting, " to false.");
+    return openForm({ title: `${topic} is protected from deletion`, fields: [advice] });
+  }
   return confirmDeed({
     title: `Delete ${topic}`,
     text: "The topic and all its records are deleted on every node. They cannot be restored.",

@@ -67,10 +67,10 @@ class World:
         }
         await self.api("POST", f"{C}/topics", json=body, headers=ROOT, node=2)
         await self.api.cluster.led(NAMES.topic, 1)
-        await self._restore_group(is_share="/share-groups" in route.path)
+        await self._restore_group(is_share="/share-groups" in route.path or route.path.endswith("/trim-preview"))
         if route.path.endswith("/dead-letters"):
             await self._reject_a_job()
-        if route.path.endswith("/jobs"):
+        if route.path.endswith(("/jobs", "/trim-preview")):
             await self._acquire_a_job()
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
@@ -152,6 +152,7 @@ async def world(tmp_path_factory):
         await made.begin()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.transactions.search.ANSWER_WAIT_S", 60)  # for a busy machine
+            patch.setattr("api.http.topics.job_losses.COUNTING_S", 60)
             patch.setattr("broker.groups.share.group.ShareGroup.has_http_workers", lambda *_: False)
             yield made
 

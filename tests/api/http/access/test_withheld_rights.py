@@ -235,3 +235,22 @@ async def test_a_preview_of_retention_counts_no_records_of_a_hidden_topic(api, n
     await withhold(node, Operation.DESCRIBE, TOPIC, "*")
     found = (await api("GET", path)).body
     assert (0, True) == (found["compacted_count"], "you may not describe" in found["warning"])
+
+
+async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_topic(api, node, monkeypatch):
+    monkeypatch.setattr("api.http.topics.job_losses.COUNTING_S", 60)  # for a busy machine
+    queue = await HttpQueue(api).create("job")
+    await queue.acquire(timeout=30_000)
+    planned = {"topics": [queue.name]}
+
+    async def warnings():
+        trim = await api("POST", f"{C}/trim-preview", json=planned)
+        retention = await api("GET", f"{C}/topics/{queue.name}/retention-preview?retention_ms=1")
+        return trim.body["warning"] + retention.body["warning"]
+
+    assert (await warnings()).count("will lose 1 unfinished job") == 2
+    await withhold(node, Operation.DESCRIBE, GROUP, "*")
+    assert "will lose" not in await warnings()
+    assert (await warnings()).count("Queues that you may not describe") == 2
+    await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
+    assert (await api("POST", f"{C}/trim-preview", json=planned)).status == 403

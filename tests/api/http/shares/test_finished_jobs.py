@@ -2,17 +2,19 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import pytest_asyncio
 
 from broker.controller.controller_session import ControllerSession
+from broker.health.missing_queues import MissingQueues
 from broker.replication.replica import ACKS_ALL
 from broker.shares import finished_jobs
 from broker.shares.admin.letter_review import JobReader
 from broker.shares.state_writer import StateWriter
 from tests.api.http.harness.queues import HttpQueue, outcome, retry, run_command, values
-from tests.api.http.harness.real_groups import group_cluster
+from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
 from wire import records
 from wire.compression import Compression
@@ -297,3 +299,98 @@ async def test_s21_a_leader_whose_metadata_may_be_stale_decides_no_trim(nodes, m
         await leader_of(queue).shares.leader.finished_jobs.trim_all(is_check=True)
     assert 0 == await check(queue, is_check=False)
     assert 1 == await check(queue)
+
+
+async def notices_of(queue):
+    await leader_of(queue).shares.leader.sweep()
+    return [notice for notice in leader_of(queue).health().notices if f"of queue {queue.name} " in notice]
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("has_seal", [True, False])
+async def test_health_names_dead_letters_that_hold_back_finished_jobs_and_its_remedy_works(
+    nodes, monkeypatch, capfd, has_seal
+):
+    monkeypatch.setattr(finished_jobs, "NOTICES_MAX", 100)  # the other tests leave such queues
+    queue = await trimmed_queue(nodes, *"abc", errors_deadletterqueue_copy_record_enable=False)
+    with monkeypatch.context() as patch:
+        patch.setattr("metadata.features.DEAD_LETTER_RETRIES", 5 if has_seal else 99)
+        await finish(queue, "reject")
+    await nodes("POST", f"{C}/topics/{queue.name}/partitions/0/records:trim", json={"before_offset": 1})
+    assert await notices_of(queue) == []
+    await finish(queue, "accept", "accept")
+    (notice,) = await notices_of(queue)
+    assert f"2 finished jobs of topic {queue.name}" in notice
+    for command in notice.split("`")[1::2]:
+        await run_command(nodes, capfd, *command.split()[1:], "-y")
+    assert await notices_of(queue) == []
+    assert await check(queue) == 3
+
+
+async def test_a_dead_letter_with_a_copy_is_no_notice_and_is_counted_before_its_queue_is_deleted(nodes, capfd):
+    queue = await trimmed_queue(nodes, *"ab")
+    await finish(queue, "reject", "accept")
+    assert await notices_of(queue) == []
+    assert await check(queue) == 2
+    _, output = await run_command(nodes, capfd, "group", "delete", queue.name)
+    assert "has 1 dead letter, which can't be retried or resent" in output
+
+
+async def test_health_names_a_topic_with_records_whose_queue_is_missing_for_an_hour(nodes, monkeypatch):
+    queue = await trimmed_queue(nodes)
+    node = leader_of(queue)
+    clock = SimpleNamespace()
+    with_own_clock = SimpleNamespace(clock=clock, image=node.image, replicas=lambda: [replica_of(queue)])
+    monkeypatch.setattr(node.shares, "_missing_queues", MissingQueues(with_own_clock, node.shares._is_open))
+
+    def is_named(*, minute):
+        clock.monotonic_ms = lambda: minute * 60_000
+        return any(f"topic {queue.name} keeps its records" in notice for notice in node.health().notices)
+
+    assert [is_named(minute=0), is_named(minute=99)] == [False, False]
+    await queue.produce("a")
+    assert [is_named(minute=100), is_named(minute=159), is_named(minute=160)] == [False, False, True]
+    await queue.acquire(timeout=30_000)
+    assert not is_named(minute=161)
+
+
+@pytest.mark.ci
+async def test_the_setting_warns_of_a_queue_that_is_missing_or_has_no_dead_letters(nodes, capfd):
+    queue = await HttpQueue(nodes).create("a", errors_deadletterqueue_topic_name="")
+    await queue.acquire(timeout=30_000)
+
+    async def name_queue(action, topic, group):
+        return (await run_command(nodes, capfd, "topic", action, topic, "-c", f"retention.queue={group}"))[1]
+
+    advice = "has no dead-letter queue, so its failed jobs will be deleted too. To keep them, set the group's errors."
+    assert advice in await name_queue("config", queue.name, queue.name)
+    assert advice in await name_queue("create", f"{queue.name}-new", queue.name)
+    assert "There is no queue sendrs" in await name_queue("config", queue.name, "sendrs")
+    await queue.configure(errors_deadletterqueue_topic_name="dlq.any")
+    assert "Warning" not in await name_queue("config", queue.name, queue.name)
+
+
+async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_it_could_not(nodes, monkeypatch):
+    monkeypatch.setattr("api.http.topics.job_losses.COUNTING_S", 60)
+    queue = await HttpQueue(nodes).create(*"abcde", share_retry_delays_ms=3_600_000)
+    await finish(queue, "accept", "release", "accept")
+
+    async def preview(before_offset, *, partition=0, node=1):
+        trim = {"topic_name": queue.name, "partition_id": partition, "before_offset": before_offset}
+        return (await nodes("POST", f"{C}/trim-preview", json={"partitions": [trim]}, node=node)).body
+
+    assert await preview(1) == {"lost_jobs_count": 0, "is_complete": True, "warning": None}
+    assert (await preview(3))["warning"] == f"Queue {queue.name} will lose up to 2 unfinished jobs."
+    for node in (1, 2, 3):
+        assert (await preview(5, node=node))["warning"] == f"Queue {queue.name} will lose 3 unfinished jobs."
+    assert "has no partition 1" in (await preview(5, partition=1))["message"]
+
+    async def no_progress(_):
+        return None
+
+    monkeypatch.setattr(queue.at_leader(), "loaded_progress", no_progress)
+    assert "an unknown number of unfinished jobs" in (await preview(5))["warning"]
+    monkeypatch.setattr("api.http.topics.job_losses.COUNTING_S", 0)
+    uncounted = await preview(5)
+    assert not uncounted["is_complete"]
+    assert uncounted["warning"].startswith("Could not count")
