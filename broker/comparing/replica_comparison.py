@@ -57,6 +57,14 @@ class DigestLog(BrokerCall[Digest | None], frozen=True):
     offsets: OffsetRange
 
 
+class LaterStart(NamedTuple):
+    """A follower whose log starts after its leader's (S34)."""
+
+    broker_id: int
+    start_offset: int
+    leader_start_offset: int
+
+
 class Comparison(NamedTuple):
     """The result of a comparison. `problem` says why some or all of the replicas were not compared."""
 
@@ -65,6 +73,7 @@ class Comparison(NamedTuple):
     digests: tuple[tuple[int, Digest], ...] = ()
     """(broker id, digest) of each replica that was compared."""
     problem: str = ""
+    later_starts: tuple[LaterStart, ...] = ()
 
 
 class ReplicaComparison:
@@ -106,7 +115,9 @@ class ReplicaComparison:
 
     async def _compare_once(self, topic_id: UUID, partition: int, broker_ids: list[int]) -> Comparison:
         question = DescribeExtent(topic_id, partition)
-        offsets = _common_range(await gather(self._calls.call(broker_id, question) for broker_id in broker_ids))
+        extents = await gather(self._calls.call(broker_id, question) for broker_id in broker_ids)
+        later_starts = await self._later_starts(question, dict(zip(broker_ids, extents, strict=True)))
+        offsets = _common_range(extents)
         call = DigestLog(topic_id, partition, offsets)
         digests = await gather(self._await_digest(broker_id, call) for broker_id in broker_ids)
         verdict: ComparisonResult = "same"
@@ -115,7 +126,22 @@ class ReplicaComparison:
             # A replica that has compacted beyond the range lacks values that the others still count as the last ones.
             is_outdated = any(extent.compacted_end_offset > offsets.compacted_end_offset for extent in extents)
             verdict = "unknown" if is_outdated else "different"
-        return Comparison(verdict, offsets, tuple(zip(broker_ids, digests, strict=True)))
+        return Comparison(verdict, offsets, tuple(zip(broker_ids, digests, strict=True)), later_starts=later_starts)
+
+    async def _later_starts(self, question: DescribeExtent, extents: dict[int, LogExtent]) -> tuple[LaterStart, ...]:
+        image = self._node.image
+        state = image.partition(question.topic_id, question.partition)
+        if state is None or state.leader not in extents:
+            return ()
+        if image.remote.partition(question.topic_id, question.partition).next_offset:
+            return ()  # remote storage has the records before the logs
+        # Ask the leader last, because a follower may have adopted a start that is newer than its first response.
+        leader = await self._calls.call(state.leader, question)
+        return tuple(
+            LaterStart(broker_id, extent.start_offset, leader.start_offset)
+            for broker_id, extent in extents.items()
+            if extent.start_offset > leader.start_offset
+        )
 
     async def _await_digest(self, broker_id: int, call: DigestLog) -> Digest:
         while (digest := await self._calls.call(broker_id, call)) is None:
@@ -163,7 +189,7 @@ async def _read_repaired(replica: Replica, read: Callable[..., LogSlice]) -> Log
 
 
 def _common_range(extents: list[LogExtent]) -> OffsetRange:
-    """Return the offsets that all replicas have. Retention moves each replica's start independently."""
+    """Return the offsets that all replicas have. A follower adopts its leader's start a moment later."""
     end_offset = min(extent.end_offset for extent in extents)
     start_offset = min(end_offset, max(extent.start_offset for extent in extents))
     if not any(extent.compacts or extent.has_cleaned for extent in extents):

@@ -173,6 +173,7 @@ class LeaderFetcher:
         """Start copying this partition; answers to earlier requests for it are ignored."""
         self._followed[followed.key] = followed
         followed.replica.on_durable = self._on_synced
+        followed.replica.on_start_moved = partial(self.fetch_soon, followed.key)
         followed.replica.is_copying = partial(self._is_copying, followed)
         self.fetch_soon(followed.key)
 
@@ -200,6 +201,7 @@ class LeaderFetcher:
         if self._followed.get(key) is followed:
             del self._followed[key]
             followed.replica.on_durable = followed.replica.is_copying = None
+            followed.replica.on_start_moved = None
             followed.replica.wake_follower_readers()
             self._session.drop(key)
             self._partitions.due.pop(key, None)
@@ -370,10 +372,9 @@ class LeaderFetcher:
             followed.storing_start_offset = 0
         if followed.replica.is_leader:
             followed.replica.announce_start()
-        elif followed.key in self._followed:
-            if error is not None:
-                self._refused_starts.append((followed, error))
-            self.fetch_soon(followed.key)  # a request for the trim waits until the leader knows the new start
+        elif error is not None and followed.key in self._followed:
+            self._refused_starts.append((followed, error))
+            self.fetch_soon(followed.key)
 
     def _retry_start(self, followed: FollowedPartition, error: Exception) -> None:
         if self._followed.get(followed.key) is not followed:

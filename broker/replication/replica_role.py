@@ -78,6 +78,7 @@ class ReplicaRole:
         "loss_epoch",
         "must_be_copied",
         "on_durable",
+        "on_start_moved",
         "rack_bytes_out",
         "read_until_ms",
         "repair",
@@ -97,6 +98,8 @@ class ReplicaRole:
         """The purgatory key under which followers wait for new records at the log's end."""
         self.on_durable: Callable[[ReplicaRole], None] | None = None
         """Called when a follower's log has been synced."""
+        self.on_start_moved: Callable[[], None] | None = None
+        """Called when the start of a follower's log has moved."""
         self.is_copying: Callable[[], bool] | None = None
         """Returns whether a follower is in sync and gets the records of its leader. None if it follows no leader."""
         self.read_until_ms = 0
@@ -129,6 +132,8 @@ class ReplicaRole:
         log.on_durable = self._on_synced
         log.on_damaged = partial(context.on_damage, self)  # also if the log itself finds the damage (S18)
         log.on_repaired = self._on_repaired
+        log.on_start_moved = self._on_start_moved
+        log.is_follower = True
 
     def __repr__(self) -> str:
         return f"Replica({self.name}, {'leader' if self._leader else 'follower'})"
@@ -322,6 +327,7 @@ class ReplicaRole:
             return
         self.resign()
         log = self.log
+        log.is_follower = False
         self.on_durable = None
         if leader is None:  # else only the epoch is new, and a handover may be under way
             self._holders = ()
@@ -351,6 +357,7 @@ class ReplicaRole:
         if self._leader is None:
             return
         self._leader = None
+        self.log.is_follower = True
         self.awaits_store = False
         lost = self._context.lost_leadership_error(self.name)
         self._context.purgatory.fail(self.high_watermark_key, lost)
@@ -547,6 +554,13 @@ class ReplicaRole:
 
     def _on_repaired(self, offset: int) -> None:
         logger().warning("leader epoch of a batch repaired", log=self.name, offset=offset)
+
+    def _on_start_moved(self) -> None:
+        """Let the other side of the replication know the new start, even if the partition is idle (S34)."""
+        if self._leader is not None:
+            self.announce_change()
+        elif self.on_start_moved is not None:
+            self.on_start_moved()  # a request for a trim waits until the leader knows this start
 
     def _on_synced(self) -> None:
         leader = self._leader

@@ -6,7 +6,7 @@ from typing import Final
 from cli.client.cluster_partitions import brokers_text, list_partitions, name_of
 from cli.client.http_client import HttpClient
 from cli.terminal.rendering import Column, Columns, count
-from kraft_log.api_types import ComparedReplica, PartitionData, ReplicaComparisonData
+from kraft_log.api_types import ComparedReplica, LaterReplicaStart, PartitionData, ReplicaComparisonData
 
 COLUMNS: Final[Columns[ReplicaComparisonData]] = (
     Column("TOPIC", lambda row: row["topic_name"]),
@@ -36,13 +36,31 @@ def compare_replicas(client: HttpClient, partitions: Iterable[PartitionData]) ->
 
 
 def describe_problems(results: Iterable[ReplicaComparisonData]) -> Iterator[str]:
-    """Yield a text for each partition whose replicas differ or could not be compared."""
+    """Yield a text for each partition whose replicas differ, start at different offsets or could not be compared."""
     for result in results:
         if "message" in result:
             which = "the" if result["verdict"] == "unknown" else "some"
             yield f"note: {which} replicas of {name_of(result)} were not compared: {result['message']}"
         if result["verdict"] == "different":
             yield _describe_difference(result)
+        for start in result.get("later_starts", ()):
+            yield _describe_later_start(name_of(result), start)
+
+
+def _describe_later_start(name: str, start: LaterReplicaStart) -> str:
+    broker = f"broker {start['broker_id']}"
+    return (
+        f"note: {name} starts at offset {start['start_offset']} on {broker}, but at {start['leader_start_offset']} on "
+        f"its leader. All replicas delete the records in between when {broker} leads.\n"
+        f"  If they have not expired, have {broker} copy them again: {_copying_steps(name)}"
+    )
+
+
+def _copying_steps(name: str) -> str:
+    return (
+        f"stop the node, move the folder of {name} out of its log directory (kraft log dirs --format wide names it), "
+        "start the node, and wait until kraft status says that all is well."
+    )
 
 
 def _describe_difference(result: ReplicaComparisonData) -> str:
@@ -62,8 +80,7 @@ def _describe_difference(result: ReplicaComparisonData) -> str:
         f"damage: the replicas of {name} differ, so readers get other records when the leader changes ({contents}).\n"
         f"  {choice}\n"
         f"  1. kraft partition transfer-leader {name} --to {kept}\n"
-        f"  2. For {copied}, one at a time: stop the node, move the folder of {name} out of its log directory (kraft "
-        "log dirs --format wide names it), start the node, and wait until kraft status says that all is well."
+        f"  2. For {copied}, one at a time: {_copying_steps(name)}"
     )
 
 

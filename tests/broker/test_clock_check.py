@@ -123,6 +123,7 @@ async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majorit
         await until(lambda: all(log.high_watermark for log in logs) and wrong.clock_check.majority_ms())
 
         wrong.machine.clock.ahead_ms = MONTH_MS
+        logs[1].is_follower = False  # whichever node leads that topic
         wrong.apply_retention()
         await until(lambda: not any(log.waiting_starts for log in logs))
         assert [0, 1] == [log.log_start_offset for log in logs]

@@ -24,6 +24,12 @@ class ComparedReplica(Answer):
     """A hash that is equal for replicas that have the same records."""
 
 
+class LaterReplicaStart(Answer):
+    broker_id: int
+    start_offset: int
+    leader_start_offset: int
+
+
 class ReplicaComparisonData(Answer):
     topic_name: str
     partition_id: int
@@ -36,6 +42,8 @@ class ReplicaComparisonData(Answer):
     replicas: list[ComparedReplica]
     message: str | UnsetType = UNSET
     """Why some or all of the replicas were not compared."""
+    later_starts: list[LaterReplicaStart] | UnsetType = UNSET
+    """The followers whose logs start after the leader's. All replicas adopt such a start when that follower leads."""
 
 
 @route("POST", PARTITION + "/replicas:compare", "compareReplicas", needs=ALTER_CLUSTER, second_copy=SecondCopy.HARMLESS)
@@ -64,4 +72,5 @@ async def post_compare(context: Context, topic: Topic, partition: int) -> Replic
         end_offset=None if found.offsets is None else found.offsets.end_offset,
         replicas=replicas,
         message=found.problem or UNSET,
+        later_starts=[LaterReplicaStart(**start._asdict()) for start in found.later_starts] or UNSET,
     )

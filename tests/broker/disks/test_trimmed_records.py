@@ -130,3 +130,14 @@ async def test_a_swap_does_not_block_the_loop_for_a_running_checkpoint(owner, lo
     monkeypatch.setattr(log.disk, "checkpoint", lambda: polls_left.append(len(busy)) or write())
     assert b"first" not in await check(0)
     assert [0] == polls_left
+
+
+async def test_e1_a_follower_does_not_wait_for_its_leaders_next_segment_to_expire(owner, log, check):
+    log.is_follower = True
+    log.roll()
+    commit(owner, log)
+    log.delete_records_before(2)
+    assert b"first" in await check(log.config.retention_ms + 2000)
+    content = await check(log.config.retention_ms + DAY_MS // 2)
+    assert b"first" not in content
+    assert b"third" in content

@@ -127,7 +127,7 @@ def scenario(nodes_count: int = 3, options: str = "", settings: tuple[str, ...] 
 
         def test() -> None:
             with simulated_cluster(
-                1, WholeCluster, nodes_count=nodes_count, voters_count=min(3, nodes_count)
+                1, WholeCluster, nodes_count=nodes_count, voters_count=3 if nodes_count >= 3 else 1
             ) as cluster:
                 cluster.settings += (*(ONE_REPLICA if nodes_count == 1 else ()), *settings)
                 cluster.loop.run_until_complete(live(Orders(cluster)))

@@ -409,6 +409,12 @@ def retention_of_the_own_file() -> Iterator[None]:
         yield
 
 
+@mutant("followers apply retention themselves", "S34", kind=DIFFERING_FILES)
+def followers_apply_retention() -> Iterator[None]:
+    with patch.object(PartitionLog, "applies_retention", new=True):
+        yield
+
+
 @mutant("logs open with the retention of stale metadata", "S32", kind=DIFFERING_FILES)
 def retention_before_the_registration() -> Iterator[None]:
     unlimited = reconciler.Reconciler.config_of

@@ -160,3 +160,18 @@ async def test_s15_a_workers_write_and_a_refused_write_do_not_get_each_others_re
     end_offset = replica.high_watermark
     await replica.append(batch, acks=ACKS_ALL, timeout_ms=60_000)
     assert replica.high_watermark == end_offset + 2
+
+
+@pytest.mark.ci
+async def test_s34_a_follower_applies_retention_only_to_the_topic_that_has_outgrown_its_disk(api, monkeypatch):
+    monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_BYTES", 1)  # or this small disk would be nearly full
+    await api.ready("runaway", 1)
+    for _ in range(2):
+        await write(api, "orders")
+    await fill(api, "runaway")
+    logs = {log.topic_name: log for log in api.cluster.running_nodes[0]._directories.logs()}
+    for name in ("orders", "runaway"):
+        logs[name].is_follower = True
+        logs[name].config = replace(logs[name].config, retention_bytes=0)
+    await until(lambda: logs["runaway"].log_start_offset)
+    assert logs["orders"].log_start_offset == 0

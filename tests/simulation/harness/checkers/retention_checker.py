@@ -1,5 +1,7 @@
 """S32: no replica deletes a record that the cluster's retention keeps and no trim has covered.
 
+S34: a follower deletes only what a leader has deleted, unless its disk is nearly full or the topic has outgrown it.
+
 All kinds of runs have this checker. It notes each batch's time and size when it is written, so damage on a disk can't
 mislead it. It computes the retention by itself, from the metadata and the files of all nodes. Tiered topics are left to
 `tiering/checkers.py` (R1).
@@ -57,6 +59,8 @@ class RetentionChecker:
         """By each batch's last offset, its earliest time and largest size in any replica."""
         self._covered = Counter[Key]()
         """The offsets before which records may be deleted."""
+        self._decided = Counter[Key]()
+        """The offsets before which a leader has deleted records, or a follower that lacked space."""
         self._is_shortening = False
 
     @contextlib.contextmanager
@@ -108,6 +112,7 @@ class RetentionChecker:
     def _start_at(self, real: Any) -> Any:
         def truncate_fully_and_start_at(log: PartitionLog, offset: int, **how: Any) -> Any:
             self._cluster.watch.check(self._may_delete, log, min(offset, log.log_end_offset))
+            self._cluster.watch.check(self._may_decide, log, offset)
             return real(log, offset, **how)
 
         return truncate_fully_and_start_at
@@ -115,12 +120,29 @@ class RetentionChecker:
     def _move_start(self, real: Any) -> Any:
         def move_start(trim: object, log: PartitionLog, offset: int, **how: Any) -> None:
             self._cluster.watch.check(self._may_delete, log, offset)
+            self._cluster.watch.check(self._may_decide, log, offset)
             real(trim, log, offset, **how)
 
         return move_start
 
     def _node(self) -> Any:
         return self._cluster.processes[current_process().address].node
+
+    def _may_decide(self, log: PartitionLog, start_offset: int) -> None:
+        if log.config.is_tiered:
+            self._decided[log.key] = max(self._decided[log.key], start_offset)  # tiering may be switched off
+        if start_offset <= max(log.log_start_offset, self._decided[log.key]):
+            return
+        node = self._node()
+        replica = node._reconciler.replicas.get(log.key)
+        is_leader = replica is not None and replica.is_leader
+        is_nearly_full = log.disk.is_nearly_full or log.disk.is_full
+        short_space = node._directories.space.short_space()
+        has_outgrown_disk = short_space is not None and log.topic_id in short_space.outgrown
+        if not (is_leader or is_nearly_full or has_outgrown_disk):
+            what = f"node {node.broker_id} deletes {log.name} before {start_offset}"
+            raise ViolationError("S34", f"{what}, and leaders have deleted it only before {self._decided[log.key]}")
+        self._decided[log.key] = start_offset
 
     def _may_delete(self, log: PartitionLog, end_offset: int) -> None:
         """Judge by the latest metadata, and by the node's own if that was current at some time in this process."""
