@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logstore.files.checkpoints import CLEAN_SHUTDOWN_FILE
+from logstore.files.unreadable import read_with_zeros, try_read
 from logstore.redo.replay import Patch, joined, plan_replay
 from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import FILE_NAME, MISSING, is_marked
@@ -30,12 +31,17 @@ class _DueReplay(NamedTuple):
 
 
 class RedoneStorage:
-    """A `Storage` for reading. It reads each log directory's redo log once, at the first use of one of its segments."""
+    """A `Storage` for reading. It reads each log directory's redo log once, at the first use of one of its segments.
+
+    A block that the disk can't read is shown as zeros, which are damage, and `notes` names its file.
+    """
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
         self._replays: dict[str, _DueReplay] = {}
         self._patches: dict[int, list[Patch]] = {}
+        self._paths: dict[int, str] = {}
+        self._unreadable_blocks: dict[str, set[int]] = {}
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._storage, name)
@@ -50,8 +56,12 @@ class RedoneStorage:
         return None
 
     def notes(self) -> list[str]:
-        """Return what a reader should know about the redo logs that have been read so far."""
-        return [note for replay in self._replays.values() for note in replay.notes]
+        """Return what a reader should know about the redo logs and the other files that have been read so far."""
+        notes = [note for replay in self._replays.values() for note in replay.notes]
+        for path, blocks in self._unreadable_blocks.items():
+            if blocks:
+                notes.append(f"The disk can't read {path} at byte {min(blocks):,}.")
+        return notes
 
     def status(self, path: str) -> FileStatus | None:
         found, patches = self._storage.status(path), self._patches_of(path)
@@ -62,14 +72,17 @@ class RedoneStorage:
     def open_read_only(self, path: str) -> int:
         patches, handle = self._patches_of(path), self._storage.open_read_only(path)
         self._patches[handle] = patches
+        self._paths[handle] = path
         return handle
 
     def close(self, handle: int) -> None:
         self._patches.pop(handle, None)
+        self._paths.pop(handle, None)
         self._storage.close(handle)
 
     def pread(self, handle: int, size_bytes: int, position: int, /) -> bytes:
-        data = self._storage.pread(handle, size_bytes, position)
+        unreadable = self._unreadable_blocks.setdefault(self._paths[handle], set())
+        data = read_with_zeros(self._storage, handle, size_bytes, position, unreadable)
         for at, content in self._patches.get(handle, ()):
             start, end = max(at, position), min(at + len(content), position + size_bytes)
             if start < end:
@@ -118,6 +131,8 @@ def _lost_patches(storage: Storage, path: str, patches: list[Patch]) -> list[Pat
     """Return the patches that differ from the file."""
     handle = storage.open_read_only(path)
     try:
-        return [one for one in joined(patches) if one.content != storage.pread(handle, len(one.content), one.position)]
+        return [
+            one for one in joined(patches) if one.content != try_read(storage, handle, len(one.content), one.position)
+        ]
     finally:
         storage.close(handle)

@@ -113,7 +113,8 @@ def uploaded_advice(subject: str) -> str:
 def unreadable_text(log: PartitionLog, node_id: int) -> str:
     return (
         f"the disk of broker {node_id} has failed a read of {log.name} from offset "
-        f"{log.stopped_from} on, so that replica refuses writes: repair the disk, then restart the node"
+        f"{log.stopped_from} on, so that replica refuses writes: repair the disk, then restart the node. If the "
+        "read fails again and no other replica takes over, follow docs/operate/damage.md#an-unreadable-sector"
     )
 
 

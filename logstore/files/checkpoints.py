@@ -5,8 +5,9 @@ with CheckpointError, because wrong offsets could make recovery truncate acknowl
 
 A line of the recovery points is `topic_id partition offset segment_base_offset segment_position producers_end_offset`.
 Everything below `offset` is synced, and no batch between `producers_end_offset` and `offset` has a producer id. Then
-follow a `1` if the log has transactions or else a `0`, and a copy of the log start. After a clean stop, the line ends
-with the base offset and the size of each segment. Earlier releases ignore the numbers that they don't write.
+follow a `1` if the log has transactions or else a `0`, a copy of the log start, and the base offset of the segment that
+has this start. After a clean stop, the base offset and the size of each segment take the place of that last number.
+Earlier releases ignore the numbers that they don't write.
 
 A line of the other three files is `topic_id partition offset`. The offset is the log start, the high watermark, or the
 end of the compacted part. The cleaner's file lists only the logs that are or were compacted.

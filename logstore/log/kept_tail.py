@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from logstore.files.deletion import unlink_all
-from logstore.files.disk import storage_refusal
+from logstore.files.disk import read_refusal, storage_refusal
 from logstore.files.partition_folder import PartitionName, write_metadata
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.set_aside import free_path
@@ -73,7 +73,11 @@ def _copy(log: LogState, segment: Segment, position: int, end: int, path: str) -
     handle = storage.open(path, create=True)
     try:
         for start in range(position, end, COPY_BYTES):
-            data = segment.read_at(min(COPY_BYTES, end - start), start)
+            try:
+                data = segment.read_at(min(COPY_BYTES, end - start), start)
+            except OSError as error:  # a failed read must not take the whole directory offline
+                unlink_all(storage, [path])
+                raise read_refusal(segment.file.path, error) from error
             write_fully(storage, handle, data, start - position)
         storage.fsync(handle)
     finally:

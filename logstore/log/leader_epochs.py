@@ -12,7 +12,7 @@ from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple
 
 from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
-from logstore.storage import Storage, read_whole_file
+from logstore.files.unreadable import read_rebuildable_file
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from logstore.segments.segment import Segment
     from logstore.segments.segments import Segments
+    from logstore.storage import Storage
 
 FILE_NAME = "leader-epoch-checkpoint"
 
@@ -206,7 +207,7 @@ class EpochScan:
 def load_leader_epochs(storage: Storage, folder: str) -> LeaderEpochs | None:
     """Read the leader epochs from the file in a partition folder. Return None if the file is missing or damaged."""
     try:
-        return LeaderEpochs.parse(read_whole_file(storage, f"{folder}/{FILE_NAME}"))
+        return LeaderEpochs.parse(read_rebuildable_file(storage, f"{folder}/{FILE_NAME}"))
     except (FileNotFoundError, CheckpointError):
         return None
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING, Final
 
+from logstore.files.unreadable import read_rebuildable_file
 from logstore.producers.producer_state import ProducerState, SnapshotError
-from logstore.storage import read_whole_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -42,7 +42,7 @@ def snapshot_offsets(names: Iterable[str]) -> list[int]:
 def load_snapshot(storage: Storage, folder: str, offset: int, *, now_ms: int) -> ProducerState | None:
     """Read a snapshot; None if it is missing or damaged. Raises OSError."""
     with contextlib.suppress(FileNotFoundError, SnapshotError):
-        return ProducerState.parse(read_whole_file(storage, snapshot_path(folder, offset)), now_ms=now_ms)
+        return ProducerState.parse(read_rebuildable_file(storage, snapshot_path(folder, offset)), now_ms=now_ms)
     return None
 
 

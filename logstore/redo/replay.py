@@ -10,6 +10,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.files.partition_folder import PartitionName, parse_folder_name
+from logstore.files.unreadable import try_read
 from logstore.log.recovery import is_segment_name
 from logstore.redo.frames import BLOCK_BYTES
 from logstore.segments.segment import LOG_SUFFIX
@@ -66,7 +67,10 @@ def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Map
             path, name = folders[key]
             folder = _Folder(storage, path, plan.patches)
             unplaced = [entry for entry in uncertain if not folder.has(entry)]
-            unplaced += [entry for entry in entries if not folder.add_patch(entry)]
+            if folder.can_write(entries):
+                unplaced += [entry for entry in entries if not folder.add_patch(entry)]
+            else:
+                unplaced += entries
             if unplaced:
                 plan.lacking.add(key)
         else:
@@ -96,6 +100,25 @@ class _Folder:
             self._sizes[path] = None if status is None else status.size_bytes
         return path, self._sizes[path]
 
+    def can_write(self, entries: list[Entry]) -> bool:
+        """Return whether the disk can read the blocks that these entries fill only in part, as a write has to."""
+        for _, grouped in groupby(entries, key=lambda entry: entry.base_offset):
+            of_segment = list(grouped)
+            path, size_bytes = self._file_of(of_segment[0])
+            if size_bytes is None:
+                continue
+            starts = {entry.position for entry in of_segment}
+            ends = {entry.position + len(entry.content) for entry in of_segment}
+            edges = starts.symmetric_difference(ends)  # entries that follow each other are written at once
+            blocks = sorted({edge - edge % BLOCK_BYTES for edge in edges if edge % BLOCK_BYTES})
+            handle = self._storage.open_read_only(path)
+            try:
+                if any(try_read(self._storage, handle, 1, block) is None for block in blocks):
+                    return False
+            finally:
+                self._storage.close(handle)
+        return True
+
     def add_patch(self, entry: Entry) -> bool:
         """Make a patch of an entry. Return False if it does not fit, because the bytes before it are lost."""
         path, size_bytes = self._file_of(entry)
@@ -117,7 +140,7 @@ class _Folder:
             if path not in self._patches:
                 self._patches[path] = []
                 self._storage.drop_clean_pages(handle, entry.position)  # they may show what a failed sync has lost
-            return entry.content == self._storage.pread(handle, len(entry.content), entry.position)
+            return entry.content == try_read(self._storage, handle, len(entry.content), entry.position)
         finally:
             self._storage.close(handle)
 

@@ -126,7 +126,6 @@ class _Reader:
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-        # If the disk fails in the middle of a read, Linux returns the bytes before that position without an error.
         if position + len(data) >= end:
             return data
         if size_bytes > BLOCK_BYTES:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from crc32c import crc32c
 
+from logstore.files.unreadable import try_read
 from logstore.storage import TRANSIENT_ERRORS, write_fully
 
 if TYPE_CHECKING:
@@ -95,6 +96,8 @@ class AbortIndex:
         version, count, end_offset, stable_offset = next(self._rows(0, 1))
         if version != VERSION or status.size_bytes < (count + 1) * ROW_BYTES:
             raise BrokenIndexError(f"version {version}, {count} entries in {status.size_bytes} bytes")
+        if count:
+            next(self._rows(count, 1))  # new rows go into the block of the last row, which must be readable
         self._flushed, self.end_offset, self.stable_offset = count, end_offset, stable_offset
 
     def from_offset(self, offset: int) -> Iterator[Abort]:
@@ -130,9 +133,11 @@ class AbortIndex:
         except FileNotFoundError:
             raise BrokenIndexError("the file is missing") from None
         try:
-            data = self._storage.pread(handle, count * ROW_BYTES, first * ROW_BYTES)
+            data = try_read(self._storage, handle, count * ROW_BYTES, first * ROW_BYTES)
         finally:
             self._storage.close(handle)
+        if data is None:
+            raise BrokenIndexError("the disk can't read the file")
         for index in range(count):
             row = data[index * ROW_BYTES : (index + 1) * ROW_BYTES]
             if row[_FIELDS.size :] != self._crc(first + index, row[: _FIELDS.size]):

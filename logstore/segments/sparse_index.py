@@ -9,6 +9,7 @@ import struct
 from collections import deque
 from typing import ClassVar, Final, NamedTuple
 
+from logstore.files.unreadable import try_read
 from logstore.log_answers import NotCachedError
 from logstore.storage import TRANSIENT_ERRORS, Storage, write_fully
 
@@ -100,15 +101,29 @@ class SparseIndex:
                 self._require_cached(handle, high * self.ENTRY.size, 0)
             while high - low > PAGE_ENTRIES:
                 middle = (low + high) // 2
-                entry = self._storage.pread(handle, self.ENTRY.size, middle * self.ENTRY.size)
+                entry = self._read(handle, self.ENTRY.size, middle * self.ENTRY.size)
                 low, high = (middle, high) if self._unpack(entry, 0)[0] <= key else (low, middle)
-            page = self._storage.pread(handle, (high - low) * self.ENTRY.size, low * self.ENTRY.size)
+            page = self._read(handle, (high - low) * self.ENTRY.size, low * self.ENTRY.size)
         finally:
             self._storage.close(handle)
         if len(page) == (high - low) * self.ENTRY.size:
             last_key = None if high == self._flushed else self._unpack(page, len(page) - self.ENTRY.size)[0]
             self._keep_page(_Page(page, self._unpack(page, 0)[0] if low else 0, last_key))
         return self._floor_in(page, key)
+
+    def _read(self, handle: int, size_bytes: int, position: int) -> bytes:
+        """Read from the file. If the disk can't, all its entries become zeros, which the segment finds wrong."""
+        data = try_read(self._storage, handle, size_bytes, position)
+        if data is not None:
+            return data
+        writable = self._storage.open(self.path)
+        try:
+            self._storage.truncate(writable, 0)  # frees the bad block, where a write would fail too
+            self._storage.truncate(writable, self._flushed * self.ENTRY.size)
+        finally:
+            self._storage.close(writable)
+        self._last_flushed = self._page = None
+        return bytes(size_bytes)
 
     def _require_cached(self, handle: int, size_bytes: int, position: int) -> None:
         if not self._storage.is_cached(handle, size_bytes, position):
@@ -145,6 +160,8 @@ class SparseIndex:
         try:
             handle = self._storage.open(self.path, create=True)
             try:
+                if flushed:
+                    self._read(handle, 1, flushed * self.ENTRY.size - 1)  # a write into an unreadable block would fail
                 write_fully(self._storage, handle, self._tail, flushed * self.ENTRY.size)
             finally:
                 self._storage.close(handle)
@@ -166,7 +183,7 @@ class SparseIndex:
                 size_bytes = min(count, flushed - first) * size
                 if cached_only:
                     self._require_cached(handle, size_bytes, first * size)
-                data = self._storage.pread(handle, size_bytes, first * size)
+                data = self._read(handle, size_bytes, first * size)
             finally:
                 self._storage.close(handle)
         if first + count > flushed and self._tail:

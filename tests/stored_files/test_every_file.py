@@ -131,6 +131,7 @@ KINDS = [
     Kind("00000000000000000000.txnindex", LOG + "*.txnindex"),
     Kind("00000000000000000900-3.basis", DATA + "table-0.*/*.basis"),
     Kind("00000000000000000900.snapshot", LOG + "*.snapshot"),
+    Kind("00000000000000000900.start", LOG + "00000000000000000900.start", is_planted=True),
     Kind("leader-epoch-checkpoint", LOG + "leader-epoch-checkpoint"),
     Kind("partition.metadata", LOG + "partition.metadata"),
     Kind("damaged-ranges", LOG + "damaged-ranges", is_planted=True),

@@ -89,8 +89,16 @@ async def test_a_trim_into_the_hole_at_the_end_of_a_segment_is_left_to_one_clean
     assert [2, 3, 4] == [offset for offset, _, _ in read_keyed(log)]
 
 
-@pytest.mark.parametrize("after", range(3))
-async def test_a_failed_read_leaves_the_directory_online_and_is_retried_later(log, check, after):
+async def test_a_failed_read_in_the_search_for_the_start_stops_only_the_log(log, check):
+    log.delete_records_before(2)
+    log.disk.storage.fail("pread", errno.EIO, path=".log")
+    await check(0)
+    assert log.disk.failure is None
+    assert log.is_only_unreadable
+
+
+@pytest.mark.parametrize("after", [1, 2])
+async def test_a_failed_read_of_the_copy_leaves_the_directory_online_and_is_retried_later(log, check, after):
     log.delete_records_before(2)
     log.disk.storage.fail("pread", errno.EIO, path=".log", after=after)
     await check(0)

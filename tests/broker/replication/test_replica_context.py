@@ -1,5 +1,6 @@
 """The error for damaged records is final only if no other replica has them."""
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -26,17 +27,18 @@ def context() -> ReplicaContext:
     )
 
 
+LOG = SimpleNamespace(name="pay-0", stopped_from=None)
 DAMAGED = DamagedRangeError("pay-0", offset=70, next_offset=110)
 
 
 @pytest.mark.parametrize("in_sync_replicas", [(), (1,)])
 def test_s18_the_last_copys_error_names_the_next_readable_offset(in_sync_replicas: tuple[int, ...]) -> None:
-    assert DAMAGED is context().as_client_damage_error(DAMAGED, "pay-0", in_sync_replicas)
+    assert DAMAGED is context().as_client_damage_error(DAMAGED, LOG, in_sync_replicas)
 
 
 def test_s1_a_consumer_does_not_skip_damage_while_another_replica_has_the_records() -> None:
     """With the next readable offset, 110, it would skip 40 records that two brokers still have."""
-    error = context().as_client_damage_error(DAMAGED, "pay-0", (1, 2, 3))
+    error = context().as_client_damage_error(DAMAGED, LOG, (1, 2, 3))
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == error.code
     assert not isinstance(error, DamagedRangeError)
     assert "hands pay-0 over" in error.message
@@ -44,4 +46,4 @@ def test_s1_a_consumer_does_not_skip_damage_while_another_replica_has_the_record
 
 def test_other_errors_stay_as_they_are() -> None:
     refused = RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is gone")
-    assert refused is context().as_client_damage_error(refused, "pay-0", (1, 2))
+    assert refused is context().as_client_damage_error(refused, LOG, (1, 2))

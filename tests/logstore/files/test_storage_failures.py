@@ -372,9 +372,7 @@ def test_an_index_that_cannot_be_written_for_lack_of_space_stays_in_memory():
     assert [(15, b"15" + bytes(80))] == read_all(log, 15)[:1]
 
 
-@pytest.mark.parametrize(
-    ("operation", "path"), [("rename", ".log"), ("open", ".log"), ("pwrite", "checkpoint"), ("pread", ".timeindex")]
-)
+@pytest.mark.parametrize(("operation", "path"), [("rename", ".log"), ("open", ".log"), ("pwrite", "checkpoint")])
 def test_retention_that_meets_a_broken_disk_takes_the_directory_offline_and_raises_nothing(operation, path):
     storage = SimulatedStorage()
     config = LogConfig(segment_bytes=200, retention_bytes=400, index_interval_bytes=100)

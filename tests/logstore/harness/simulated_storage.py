@@ -18,11 +18,12 @@ from random import Random
 
 from logstore.files.partition_folder import parse_folder_name
 from logstore.redo.frames import FRAME_HEAD_BYTES, RING_START, decode_entries, decode_frame_head
-from logstore.storage import Bytes, DurableFile, FileStatus
+from logstore.storage import Bytes, DurableFile, FileStatus, finish_short_read
 
 PAGE_BYTES = 64
 """Far less than a real page, because the batches of tests are small too."""
 SECTOR_BYTES = 512
+BLOCK_BYTES = 4096
 
 
 class SimulatedFile:
@@ -35,11 +36,35 @@ class SimulatedFile:
         self.modified_ms = 0
         self.hole_bytes = 0
         self.unreadable_position = -1
+        """A byte of a block that the disk can't read, and so can't change in part either, as under Btrfs."""
         self.covered_bytes = 0
         """Below this position, a power failure may lose any page of the pending writes."""
         self.may_lose_sectors = True
         self.has_hole = False
         """Whether the last power failure has lost a sector that the redo log does not cover, and kept a later one."""
+
+    @property
+    def unreadable(self) -> range:
+        if self.unreadable_position < 0:
+            return range(0)
+        start = self.unreadable_position - self.unreadable_position % BLOCK_BYTES
+        return range(start, start + BLOCK_BYTES)
+
+    def read_once(self, size_bytes: int, position: int) -> bytes:
+        """Read as Linux does, which ends a read before an unreadable block, and fails only one that begins there."""
+        if position in self.unreadable and position < len(self.live) and size_bytes:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        if position < self.unreadable.start:
+            size_bytes = min(size_bytes, self.unreadable.start - position)
+        return bytes(self.live[position : position + size_bytes])
+
+    def replace_blocks(self, start: int, end: int) -> None:
+        """Fail if these bytes are a part of the unreadable block. If they cover it, it becomes readable."""
+        block = self.unreadable
+        if start <= block.start and block.stop <= end:
+            self.unreadable_position = -1
+        elif start < block.stop and block.start < end:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def apply(self, change: tuple[int, bytes] | int, image: bytearray) -> None:
         if isinstance(change, int):
@@ -265,17 +290,15 @@ class SimulatedStorage:
     def pread(self, handle: int, size_bytes: int, position: int, /) -> bytes:
         file, path = self._open_file(handle)
         self._enter("pread", path)
-        if position == file.unreadable_position:
-            raise OSError(errno.EIO, os.strerror(errno.EIO))
-        if position < file.unreadable_position:
-            size_bytes = min(size_bytes, file.unreadable_position - position)
+        if file.unreadable_position >= 0:
+            return finish_short_read(file.read_once, file.read_once(size_bytes, position), size_bytes, position)
         return bytes(file.live[position : position + size_bytes])
 
     def read_uncached(self, path: str, size_bytes: int, position: int, /) -> bytes:
         self.close(self.open(path))
         self._enter("pread", path)
         file = self.file(path)
-        if position <= file.unreadable_position < position + size_bytes:
+        if position < file.unreadable.stop and file.unreadable.start < position + size_bytes:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         image = bytearray(file.durable)
         for change in file.pending:
@@ -309,6 +332,8 @@ class SimulatedStorage:
             self._short_bytes = None
         if not written and len(data):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
+        if file.unreadable_position >= 0:
+            file.replace_blocks(position, position + written)
         file.change((position, bytes(data[:written])))
         file.modified_ms = self.now_ms
         if handle in self._direct:
@@ -339,6 +364,7 @@ class SimulatedStorage:
         file, path = self._open_file(handle)
         self._enter("truncate", path)
         if size_bytes != len(file.live):
+            file.replace_blocks(size_bytes, len(file.live) + BLOCK_BYTES)
             file.change(size_bytes)
 
     def punch_hole(self, handle: int, size_bytes: int, position: int, /) -> None:

@@ -52,7 +52,8 @@ async def test_readers_wait_for_the_node_with_the_last_copy_while_writes_continu
 async def test_a_move_keeps_a_running_replica_while_one_that_stays_has_a_gap(orders):
     for file in orders.files(3):
         file.unreadable_position = 0
-    with patch("logstore.log.log_reader.mark_damaged"):  # node 3 stays in sync, and its response is "unknown"
+    # Node 3 stays in sync, and its response is "unknown".
+    with patch("logstore.log.log_reader.mark_damaged"), patch.object(orders.replica(3).log.disk, "on_unreadable"):
         orders.damage(1, 7)
         orders.damage(2, 7)
         await orders.read(fails=True)

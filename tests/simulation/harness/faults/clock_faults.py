@@ -19,6 +19,7 @@ MINUTE_MS: Final = 60_000
 DAY_MS: Final = 24 * 60 * MINUTE_MS
 JUMPS_MS: Final = (0, 3_000, 10_000, 60 * MINUTE_MS, 120 * MINUTE_MS, 30 * DAY_MS)
 TOGETHER_BACK_MS: Final = (0, 0, 120 * MINUTE_MS, 120 * MINUTE_MS, 30 * DAY_MS)
+NEARLY_FULL_BYTES: Final = 79 << 20
 TOGETHER_SHARE: Final = 0.3
 HANDED_OVER_WITHIN_S: Final = 5.0
 STAYS_S: Final = 6.0
@@ -67,6 +68,9 @@ class OnlyClocks(Nemesis):
     def begin(self) -> None:
         super().begin()
         self.cluster.watch.only_clocks_jump = True
+        # A node with a wrong clock soon leads nothing, and a follower applies retention only on such a disk (S34).
+        for node_id in self._minority:
+            self.cluster.machines[node_id].disk.free = NEARLY_FULL_BYTES
 
     def _jump(self) -> str:
         node_ids = self.cluster.node_ids
