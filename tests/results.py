@@ -18,7 +18,7 @@ import pytest
 class Result(TypedDict):
     test: str
     outcome: str
-    """passed, failed or skipped"""
+    """passed, failed, skipped, or xfailed for an expected failure"""
     duration_s: float
     cpu_s: float
     """Of the test's process and of the children that have ended. Nodes that `kraft up` starts are no children."""
@@ -79,7 +79,7 @@ class Recorder:
         self.results = read(self._file) if self._file else {}
         # Workers must all collect the same tests, also one that replaces a crashed worker while the file grows.
         self._passed: list[str] = (
-            [test for test, result in self.results.items() if result["outcome"] == "passed"]
+            [test for test, result in self.results.items() if result["outcome"] in {"passed", "xfailed"}]
             if self._is_main
             else config.workerinput["passed"]
         )
@@ -114,10 +114,10 @@ class Recorder:
         if report.when in {"setup", "call"}:  # else the teardown, or the report of a worker's crash
             return
         reports = self._reports.pop(report.nodeid)
-        outcomes = {one.outcome for one in reports}
+        outcomes = {"xfailed" if hasattr(phase, "wasxfail") else phase.outcome for phase in reports}
         result = Result(
             test=report.nodeid,
-            outcome=next(outcome for outcome in ("failed", "skipped", "passed") if outcome in outcomes),
+            outcome=next(outcome for outcome in ("failed", "skipped", "xfailed", "passed") if outcome in outcomes),
             duration_s=round(sum(one.duration for one in reports), 3),
             cpu_s=round(getattr(report, "cpu_s", 0.0), 2),
             commit=self._commit,

@@ -1,5 +1,6 @@
 """A run that is killed keeps its results, and the next run continues from them."""
 
+import json
 import signal
 
 import pytest
@@ -46,3 +47,13 @@ def test_a_killed_run_is_resumed_with_the_tests_that_have_not_passed(tmp_path, w
     assert "on the first commit: 1 passed\n" in output
     assert ["passed"] * 5 == [result["outcome"] for result in results.read(file).values()]
     assert 0 == project.run(f"--results={file}", *workers)[0], "nothing is left to run"
+
+
+def test_a_resumed_run_does_not_repeat_an_expected_failure(tmp_path):
+    project = SmallProject(tmp_path, "tests.results")
+    file = tmp_path / "results.jsonl"
+    project.write("test_it.py", "import pytest\ndef test_known(): pytest.xfail('a known difference')")
+    for _ in range(2):
+        code, output = project.run(f"--results={file}")
+        assert code == 0, output
+    assert [json.loads(line)["outcome"] for line in file.read_text().splitlines()] == ["xfailed"]
