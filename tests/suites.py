@@ -19,10 +19,21 @@ import pytest
 
 REGRESSION_SUITES: Final = ("fast", "ci", "regression")
 """Together with the sample they are `--suite long`."""
-NAMED_SUITES: Final = ("clients", "faults", "features", "mutants", "platforms", "seeds", "simulations", "upgrades")
+NAMED_SUITES: Final = (
+    "clients",
+    "faults",
+    "features",
+    "kafka",
+    "mutants",
+    "platforms",
+    "seeds",
+    "simulations",
+    "upgrades",
+)
 FOLDERS_BY_SUITE: Final = {
     "clients": ("clients",),
     "faults": ("faults",),
+    "kafka": ("apache_kafka",),
     "platforms": ("browser", "kubernetes", "machines", "packaging"),
     "simulations": ("simulation",),
     "upgrades": ("released",),

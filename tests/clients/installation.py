@@ -128,6 +128,27 @@ def kafka_servers() -> list[str]:
     return [*JAVA, "-Xmx512m", "-cp", str(folder / "lib/*")]
 
 
+def kafka_tests() -> list[str]:
+    """Java with the class path of Kafka's integration tests, and of the stand-in that gives them Kraft's nodes."""
+    files = sorted(file.name for file in (DRIVERS / "kafka-tests").iterdir())
+    folder = _installed("kafka-tests", files, _patch_kafka_tests, needs=("java", "javac", "mvn"))
+    logging = f"-Dlog4j2.configurationFile={folder / 'log4j2.properties'}"
+    mockito = f"-javaagent:{next(folder.glob('lib/mockito-core-*.jar'))}"
+    return [*JAVA, "-Xmx1g", "-Xmn128m", logging, mockito, "-cp", f"{folder / 'patched'}:{folder}:{folder / 'lib/*'}"]
+
+
+def _patch_kafka_tests(folder: Path) -> None:
+    """Only the download may skip the suite. An error in the stand-in must fail it."""
+    _maven_jars(folder)
+    sources = [file.name for file in folder.glob("*.java")]
+    subprocess.run(
+        ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", "lib/*", "-d", ".", *sources],
+        cwd=folder,
+        check=True,
+    )
+    subprocess.run([*JAVA, "-cp", ".:lib/*", "standin.Patches", "patched"], cwd=folder, check=True)
+
+
 def event_source_libraries() -> Path:
     """The folder with npm's EventSource libraries, and our script that follows a topic with one of them."""
     files = ["package.json", "package-lock.json", "follow.mjs"]
