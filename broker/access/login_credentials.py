@@ -59,6 +59,15 @@ class LoginCredentials:
         return form
 
 
+def checked_key(state: AccessState, user: str) -> bytes | None:
+    """Return the stored key that checks the user's plain password, or None if there is no such user.
+
+    The time of this call shows whether the user exists, so call it only for a password that was once correct.
+    """
+    credentials = state.users.get(user)
+    return None if credentials is None else credentials[_checked_mechanism(credentials)].stored_key
+
+
 def _checked_mechanism(credentials: Credentials) -> ScramMechanism:
     """Return the mechanism whose credential checks a user's plain password: SHA-256 if the user has it."""
     return min(credentials)

@@ -6,15 +6,15 @@ user who does not exist costs as much as any other check.
 """
 
 import asyncio
-import hmac
 import secrets
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Executor
 from functools import partial
+from hashlib import blake2s
 from typing import Final
 
-from broker.access.login_credentials import LoginCredentials
+from broker.access.login_credentials import LoginCredentials, checked_key
 from metadata.access.access_state import AccessState
 from metadata.access.credentials import MIN_ITERATIONS, Credentials, ScramCredential, ScramMechanism
 from metadata.access.scram import credentials_of, is_password
@@ -56,10 +56,11 @@ class Passwords:
 
         Raises RefusedError (THROTTLING_QUOTA_EXCEEDED) if too many checks wait, in total or from this address.
         """
-        mechanism, credential = self.checked_credential(user)
         digest = self._digest(user, password)
-        if self._right.get(digest) == credential.stored_key:
+        remembered_key = self._right.get(digest)
+        if remembered_key is not None and remembered_key == checked_key(self._state(), user):
             return True
+        mechanism, credential = self.checked_credential(user)
         key = digest, credential.stored_key
         if (running := self._running.get(key)) is None:
             self._admit(address)
@@ -105,4 +106,4 @@ class Passwords:
 
     def _digest(self, user: str, password: str) -> bytes:
         # The length marks where the name ends, so that no other pair of user and password gives the same text.
-        return hmac.digest(self._digest_key, f"{len(user)} {user} {password}".encode(), "sha256")
+        return blake2s(f"{len(user)} {user} {password}".encode(), key=self._digest_key).digest()

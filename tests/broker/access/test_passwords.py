@@ -1,6 +1,7 @@
 """Checks of passwords: who is let in, what a check costs, and that unknown users look like others."""
 
 import asyncio
+import hmac
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -67,6 +68,22 @@ async def test_a_right_password_is_computed_once(passwords, checks):
     for _ in range(3):
         assert await passwords.check("alice", "secret", address="10.0.0.1")
     assert ["secret"] == checks
+
+
+async def test_a_remembered_password_needs_no_hmac_and_all_refusals_need_equally_many(passwords, monkeypatch):
+    assert await passwords.check("alice", "secret", address="10.0.0.1")
+    computed = []
+    digest = hmac.digest
+    monkeypatch.setattr(hmac, "digest", lambda *arguments: computed.append(arguments) or digest(*arguments))
+    assert await passwords.check("alice", "secret", address="10.0.0.1")
+    assert computed == []
+    counts = {}
+    for user in ("alice", "bob", "unknown"):
+        login_credentials._without_password.cache_clear()
+        computed.clear()
+        assert not await passwords.check(user, "wrong", address="10.0.0.1")
+        counts[user] = len(computed)
+    assert counts["alice"] == counts["bob"] == counts["unknown"] > 0
 
 
 async def test_checks_that_end_at_once_do_not_count_as_waiting(passwords, checks, monkeypatch):
