@@ -57,6 +57,8 @@ class QuotaUsage:
     def __init__(self, settings: Windows, clock: Clock) -> None:
         self.is_active = False
         """Whether the cluster has any quota."""
+        self.changes = 0
+        """How often the quotas have changed. A cached result of `has_limit` is valid until the next change."""
         self._settings = settings
         self._clock = clock
         self._rules = QuotaRules({})
@@ -71,6 +73,7 @@ class QuotaUsage:
             return
         self._rules = QuotaRules(quotas)
         self.is_active = bool(quotas)
+        self.changes += 1
         self._limits.clear()
         for end_wait in list(self._waiting):
             end_wait()
@@ -81,6 +84,9 @@ class QuotaUsage:
         return lambda: self._waiting.pop(end_wait, None)
 
     # -- clients ----------------------------------------------------------------------------------------------------
+
+    def has_limit(self, key: QuotaKey, client: QuotaClient) -> bool:
+        return self._limit(key, client) is not None
 
     def charge(self, key: QuotaKey, client: QuotaClient, amount: float) -> int:
         """Add `amount` to a client's usage, and return how many ms the client must wait before it may use more."""

@@ -36,13 +36,19 @@ class WindowedRate:
     sample covers counts as windows without any use, so that a client's first requests do not look like a high rate.
     """
 
-    __slots__ = ("_current", "_samples", "_window_ms", "_windows")
+    __slots__ = ("_current", "_earlier_amount", "_samples", "_start_ms", "_summed_until_ms", "_window_ms", "_windows")
 
     def __init__(self, windows: int, window_ms: int) -> None:
         self._windows = windows
         self._window_ms = window_ms
         self._samples: list[_Sample] = []
         self._current = 0
+        self._earlier_amount = 0.0
+        """The sum of all samples except the current one."""
+        self._start_ms = 0
+        """When the oldest sample began."""
+        self._summed_until_ms: int | None = None
+        """Until when these two are valid, because no sample can expire earlier. None after a new sample has begun."""
 
     def record(self, amount: float, limit: float, now_ms: int) -> None:  # noqa: ARG002 - as `Measure`
         sample = self._samples[self._current] if self._samples else self._next_sample(now_ms)
@@ -53,14 +59,19 @@ class WindowedRate:
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
         """Return the wait by Kafka's formula, (rate - limit) / limit * measured time, or 0 within the limit."""
+        if not self._samples:
+            return 0
+        if self._summed_until_ms is None or now_ms >= self._summed_until_ms:
+            self._sum_samples(now_ms)
         measured_ms = self._measured_ms(now_ms)
-        rate = sum(sample.amount for sample in self._samples) / (measured_ms / MS)
+        rate = (self._earlier_amount + self._samples[self._current].amount) / (measured_ms / MS)
         return 0 if rate <= limit else _whole_ms((rate - limit) / limit * measured_ms)
 
     def equals_new(self, now_ms: int) -> bool:
         return all(now_ms - sample.last_ms >= self._windows * self._window_ms for sample in self._samples)
 
     def _next_sample(self, now_ms: int) -> "_Sample":
+        self._summed_until_ms = None
         if not self._samples:
             self._samples.append(_Sample(now_ms))
             return self._samples[0]
@@ -71,12 +82,20 @@ class WindowedRate:
             self._samples[self._current].reset(now_ms)
         return self._samples[self._current]
 
-    def _measured_ms(self, now_ms: int) -> int:
-        """Reset the samples that have expired, and return the time by which the samples' sum is to be divided."""
+    def _sum_samples(self, now_ms: int) -> None:
+        """Reset the samples that have expired, and sum up the others, so that not every request has to."""
+        lifetime_ms = self._windows * self._window_ms
         for sample in self._samples:
-            if now_ms - sample.last_ms >= self._windows * self._window_ms:
+            if now_ms - sample.last_ms >= lifetime_ms:
                 sample.reset(now_ms)
-        elapsed_ms = now_ms - min((sample.start_ms for sample in self._samples), default=now_ms)
+        current = self._samples[self._current]
+        self._earlier_amount = sum(sample.amount for sample in self._samples if sample is not current)
+        self._start_ms = min(sample.start_ms for sample in self._samples)
+        self._summed_until_ms = min(sample.last_ms for sample in self._samples) + lifetime_ms
+
+    def _measured_ms(self, now_ms: int) -> int:
+        """Return the time by which the samples' sum is to be divided."""
+        elapsed_ms = now_ms - self._start_ms
         missing = max(self._windows - 1 - elapsed_ms // self._window_ms, 0)
         return max(elapsed_ms + missing * self._window_ms, 1)
 

@@ -3,6 +3,10 @@
 Answers are not delayed, but say how long the client must wait. The connection is not read for that time, although the
 requests that have already arrived are handled. Any change of the quotas ends all waits. The nodes of the cluster are
 never slowed down.
+
+The fast paths prepare responses that can't announce a wait. So bytes are charged before the response is made, and a
+client leaves those paths only while it must wait. The time of a request is known only afterwards, so a client with a
+quota of time never takes them.
 """
 
 import asyncio
@@ -11,12 +15,12 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Final, TypeVar
 
-from msgspec import structs
+from msgspec import Struct, structs
 
-from broker.access.quota_usage import QuotaUsage
+from broker.access.identity import Identity
+from broker.access.quota_usage import QuotaUsage, quota_client
 from metadata.access.client_quotas import QuotaKey
 from metadata.access.quota_rules import QuotaClient
-from wire.messages import ApiKey
 from wire.schema import Message
 
 PERCENT: Final = 100
@@ -25,10 +29,24 @@ THROTTLE_TIME: Final = "throttle_time_ms"
 T = TypeVar("T")
 
 
+class ClientLimits(Struct, frozen=True):
+    """A client, and the kinds of quotas that apply to it."""
+
+    client: QuotaClient
+    limits_writes: bool = False
+    limits_reads: bool = False
+    limits_time: bool = False
+
+
+UNLIMITED: Final = ClientLimits(QuotaClient("", ""))
+
+
 class Throttle:
     """Charges the requests of one connection to its client's quotas, and tracks how long the client must wait."""
 
-    __slots__ = ("_forget", "_loop", "_on_change", "_timer", "_until_s", "is_exempt", "is_on", "usage")
+    __slots__ = (
+        "_forget", "_limits", "_limits_key", "_loop", "_on_change", "_timer", "_until_s", "is_exempt", "is_on", "usage",
+    )  # fmt: skip
 
     def __init__(self, usage: QuotaUsage, on_change: Callable[[], None]) -> None:
         """`on_change` is called soon after a wait has begun or ended, so that reading can stop or resume."""
@@ -42,20 +60,40 @@ class Throttle:
         self._until_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._forget: Callable[[], None] | None = None
+        self._limits = UNLIMITED
+        self._limits_key: tuple[Identity, str | None, int] | None = None
 
-    def measure(self, client: QuotaClient, api_key: int, size_bytes: int, handle: Callable[[], T]) -> T:
-        """Return `handle()`, and charge the client for the time that it takes and for the bytes of a Produce.
+    def limits_of(self, identity: Identity, client_id: str | None) -> ClientLimits:
+        """Return which quotas apply to a request. The last result is cached, because a client keeps its id."""
+        if self.is_exempt:
+            return UNLIMITED
+        key = (identity, client_id, self.usage.changes)
+        if key != self._limits_key:
+            self._limits_key = key
+            self._limits = UNLIMITED if identity.is_node else self._look_up(quota_client(identity, client_id))
+        return self._limits
 
-        If that puts the client above a quota, the client's wait begins.
-        """
+    def _look_up(self, client: QuotaClient) -> ClientLimits:
+        return ClientLimits(
+            client,
+            limits_writes=self.usage.has_limit(QuotaKey.PRODUCER_BYTE_RATE, client),
+            limits_reads=self.usage.has_limit(QuotaKey.CONSUMER_BYTE_RATE, client),
+            limits_time=self.usage.has_limit(QuotaKey.REQUEST_PERCENTAGE, client),
+        )
+
+    def charge_writes(self, identity: Identity, client_id: str | None, size_bytes: int) -> None:
+        """Charge the bytes of Produce requests. If that puts the client above its quota, the client's wait begins."""
+        limits = self.limits_of(identity, client_id)
+        if limits.limits_writes:
+            self.wait(self.usage.charge(QuotaKey.PRODUCER_BYTE_RATE, limits.client, size_bytes))
+
+    def measure(self, client: QuotaClient, handle: Callable[[], T]) -> T:
+        """Return `handle()`, and charge its time. If that puts the client above its quota, the client's wait begins."""
         began_s = perf_counter()
         answer = handle()
-        if not self.is_exempt:
-            usage, took_s = self.usage, perf_counter() - began_s
-            wait_ms = usage.charge(QuotaKey.REQUEST_PERCENTAGE, client, PERCENT * took_s)
-            if api_key == ApiKey.PRODUCE:
-                wait_ms = max(wait_ms, usage.charge(QuotaKey.PRODUCER_BYTE_RATE, client, size_bytes))
-            self.wait(wait_ms)
+        if not self.is_exempt:  # a follower's first fetch makes its connection exempt
+            took_s = perf_counter() - began_s
+            self.wait(self.usage.charge(QuotaKey.REQUEST_PERCENTAGE, client, PERCENT * took_s))
         return answer
 
     def may_fetch(self, client: QuotaClient, size_bytes: int) -> bool:
@@ -73,8 +111,10 @@ class Throttle:
 
     def wait(self, wait_ms: int) -> None:
         """Make the client wait for `wait_ms` from this moment, unless it already has to wait longer."""
+        if wait_ms <= 0:
+            return
         until_s = self._loop.time() + wait_ms / 1000
-        if wait_ms <= 0 or (self.is_on and until_s <= self._until_s):
+        if self.is_on and until_s <= self._until_s:
             return
         self._until_s = until_s
         if self._timer is not None:

@@ -38,7 +38,7 @@ async def answer_long_request(caller: Caller, handle: Handler, rule: ListRule, f
             f"{frame.api.name} has more than {ENTRIES_MAX} entries in its lists: let the client send fewer at once"
         ) from None
     await pace.pause_if_due()
-    if caller.throttle.usage.is_active and not caller.identity.is_node:
+    if caller.throttle.limits_of(caller.identity, header.client_id).limits_time:
         handle = partial(_measured, handle)
     return await rule.answer(handle, caller, header, request)
 
@@ -46,7 +46,7 @@ async def answer_long_request(caller: Caller, handle: Handler, rule: ListRule, f
 def _measured(handle: Handler, caller: Caller, header: RequestHeader, request: Message) -> Answer:
     """Handle a request or a part of it, and charge the time that this takes to the client's request quota."""
     client = quota_client(caller.identity, header.client_id)
-    return caller.throttle.measure(client, header.api_key, 0, partial(handle, caller, header, request))
+    return caller.throttle.measure(client, partial(handle, caller, header, request))
 
 
 def is_long_answer(answer: Message) -> bool:

@@ -25,13 +25,13 @@ from uuid import UUID
 
 from api.kafka.context import Caller, KafkaContext
 from api.kafka.declaration import kafka_api
+from api.kafka.flow.throttle import ClientLimits
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from api.kafka.lists.list_rule import ListRule
 from api.kafka.order.request_scope import Scope, State
 from api.kafka.records.plain_fetch_answer import PLAIN_SINCE, encode_plain, is_plain
 from api.kafka.rights.rights import Rights
 from broker.access.identity import UNPROVEN_FOLLOWER, Identity, node_principal
-from broker.access.quota_usage import quota_client
 from broker.fetches.fetch_sessions import (
     FINAL_EPOCH,
     FULL_EPOCH,
@@ -218,9 +218,8 @@ class _Fetch:
             self.fetched.set_isolation(committed_only=request.isolation_level == READ_COMMITTED)
             self.fetched.rack_reader = self._rack_reader() if request.rack_id else None
             max_bytes = min(max_bytes, context.bytes_in_flight.answer_bytes_max)
-            if context.node.quota_usage.is_active:
-                client = quota_client(self._caller.identity, self._header.client_id)
-                max_bytes = min(max_bytes, context.node.quota_usage.burst(QuotaKey.CONSUMER_BYTE_RATE, client))
+            if context.node.quota_usage.is_active and (limits := self._limits()).limits_reads:
+                max_bytes = min(max_bytes, context.node.quota_usage.burst(QuotaKey.CONSUMER_BYTE_RATE, limits.client))
         bounds = FetchBounds(
             max_bytes=max(0, max_bytes),
             min_bytes=min(request.min_bytes, max_bytes),
@@ -280,14 +279,15 @@ class _Fetch:
         asyncio.get_running_loop().call_soon(memory.answers.change, -size_bytes)
         return answer
 
-    def _is_above_quota(self, answers: Answers) -> bool:
+    def _limits(self) -> ClientLimits:
+        return self._caller.throttle.limits_of(self._caller.identity, self._header.client_id)
+
+    def _is_above_quota(self, limits: ClientLimits, answers: Answers) -> bool:
         """Return whether the client's quota forbids sending these records. If it does not, charge them to the quota."""
-        throttle = self._caller.throttle
-        if not throttle.usage.is_active or self.fetched.follower is not None:
+        if not limits.limits_reads:
             return False
         size_bytes = sum(len(one.fetched.slice.data) for one in answers.values() if one.fetched is not None)
-        client = quota_client(self._caller.identity, self._header.client_id)
-        return size_bytes > 0 and not throttle.may_fetch(client, size_bytes)
+        return size_bytes > 0 and not self._caller.throttle.may_fetch(limits.client, size_bytes)
 
     def _answer_without_records(self) -> FetchResponse:
         """Return the empty answer for a client above its quota.
@@ -301,10 +301,13 @@ class _Fetch:
         return FetchResponse()
 
     def answer(self, answers: Answers) -> Message:
-        if self._context.node.quota_usage.is_active:  # the connection may have to put a throttle time into the message
-            if self._is_above_quota(answers):
+        may_announce_wait = False  # the connection can't put a throttle time into an encoded response
+        if self._context.node.quota_usage.is_active and self.fetched.follower is None:
+            limits = self._limits()
+            if self._is_above_quota(limits, answers):
                 return self._answer_without_records()
-        elif self._version >= PLAIN_SINCE and is_plain(answers):
+            may_announce_wait = limits.limits_time or self._caller.throttle.is_on
+        if not may_announce_wait and self._version >= PLAIN_SINCE and is_plain(answers):
             return self._plain_answer(answers)
         by_topic: dict[TopicKey, list[PartitionData]] = {}
         return self._response(by_topic, has_refusals=self._add_answers(by_topic, answers))
@@ -350,7 +353,7 @@ class _Fetch:
 
     async def _answer_in_steps(self, read: Answers | asyncio.Future[Answers]) -> Message:
         answers = read if isinstance(read, dict) else await read
-        if self._is_above_quota(answers):
+        if self._is_above_quota(self._limits(), answers):
             return self._answer_without_records()
         by_topic: dict[TopicKey, list[PartitionData]] = {}
         has_refusals, pace = False, Pace()

@@ -12,6 +12,7 @@ from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES
 from broker.replication.replica import Replica
 from metadata.image import Topic
 from wire.codec import encode
+from wire.compression import Compression
 from wire.connection import RequestFrame, ServerConnection
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
@@ -22,7 +23,7 @@ from wire.messages.produce import (
     ProduceResponse,
     TopicProduceResponse,
 )
-from wire.record_batch import HEADER_BYTES, LENGTH_END
+from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_END
 
 BATCH_BYTES_MAX: Final = LOOP_WEIGHT_MAX * PLAIN_BYTES
 """The largest batch for the fast path. A larger batch goes to `produce.handle`, which checks it in a thread."""
@@ -34,7 +35,9 @@ four bytes.
 """
 TAGS_BYTES: Final = 3
 NO_TAGS: Final = bytes(TAGS_BYTES)
-OFFSETS_BYTES: Final = 24
+NUMBER_BYTES: Final = 8
+LOG_START_SINCE: Final = 5
+"""The first version whose response has the log start offset."""
 CORRELATION_ID_END: Final = 8
 
 _LENGTH: Final = Struct(">i")
@@ -71,14 +74,15 @@ class Destination:
         self.topic = topic
         self.replica = replica
         self.timeout_ms = timeout_ms
-        # To find the three numbers in the answer, encode it once with zeros and once with -1. After the correlation id,
+        # To find the numbers in the answer, encode it once with zeros and once with -1. After the correlation id,
         # the first byte that differs is the start of the base offset.
         low, high = self._encoded(0), self._encoded(-1)
         start = next(at for at in range(CORRELATION_ID_END, len(low)) if low[at] != high[at])
         self._size = low[: CORRELATION_ID_END - _LENGTH.size]
         self._before = low[CORRELATION_ID_END:start]
-        self._after = low[start + OFFSETS_BYTES :]
-        self._pack = Struct(f">{len(self._size)}si{len(self._before)}sqqq{len(self._after)}s").pack
+        numbers = 3 if version >= LOG_START_SINCE else 2
+        self._after = low[start + numbers * NUMBER_BYTES :]
+        self._pack = Struct(f">{len(self._size)}si{len(self._before)}s{numbers}q{len(self._after)}s").pack
 
     def is_named_by(self, frame: RequestFrame) -> bool:
         return frame.header.api_key == produce.API_KEY and frame.body[: len(self.name)].tobytes() == self.name
@@ -90,6 +94,8 @@ class Destination:
         records = _only_batch(frame.body, len(self.name), is_flexible=self.is_flexible)
         if records is None or (self.in_transaction and not _continues_transaction(self.replica, records)):
             return None
+        if self.version < produce.ZSTD_SINCE and records[ATTRIBUTES_AT + 1] & CODEC_MASK == Compression.ZSTD:
+            return None  # `produce.handle` refuses it
         return records
 
     def _encoded(self, number: int) -> bytes:
@@ -104,6 +110,8 @@ class Destination:
 
     def encoded(self, correlation_id: int, base_offset: int, timestamp_ms: int, log_start_offset: int) -> bytes:
         """Return the encoded answer with these numbers. The bytes equal `ServerConnection.respond` of `response`."""
+        if self.version < LOG_START_SINCE:
+            return self._pack(self._size, correlation_id, self._before, base_offset, timestamp_ms, self._after)
         return self._pack(
             self._size, correlation_id, self._before, base_offset, timestamp_ms, log_start_offset, self._after
         )

@@ -51,6 +51,8 @@ class ProduceSeries:
             bytes_left -= frame.size_bytes
             if bytes_left < 0 or len(self.headers) >= count_max or not destination.is_named_by(frame):
                 return
+            if self.headers and frame.header.client_id != self.headers[0].client_id:
+                return  # the other client id may have a quota of time
             if (batch := destination.batch_of(frame)) is None:
                 return
             if not self._reads_all and needs_walk(batch, config, destination.version, self._clock):

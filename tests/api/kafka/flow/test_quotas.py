@@ -1,16 +1,20 @@
 """Clients above a quota get their answer at once and wait afterwards (KIP-219); all else goes on."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
+from api.kafka.records.plain_fetch_answer import encode_plain
 from broker.replication.leader_connection import open_connection
+from logstore.append_rules import check_append
 from metadata import requests
 from metadata.access.client_quotas import QuotaEntity, QuotaKey
 from metadata.image import Endpoint
 from tests.api.kafka.harness.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.waiting import until
+from wire.connection import ClientConnection
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.alter_client_quotas import (
@@ -188,6 +192,80 @@ async def test_followers_are_not_slowed_down(three):
             produce(topic.topic_id, b"a" * KIB),
         )
         assert (offset, 0) == (produced(answer).base_offset, produced(answer).error_code)
+
+
+# -- the fast paths --------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def series_checks(monkeypatch) -> Mock:
+    """Is called when Produce requests are joined into a series."""
+    spy = Mock(wraps=check_append)
+    monkeypatch.setattr("api.kafka.records.produce_series.check_append", spy)
+    return spy
+
+
+async def write_together(client: RawClient, request, count: int) -> list:
+    for _ in range(count):
+        client.send(ApiKey.PRODUCE, request)
+    return [await client.answer() for _ in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("entity", "limits", "is_fast"),
+    [
+        (QuotaEntity("other"), {"producer_byte_rate": 1, "consumer_byte_rate": 1, "request_percentage": 1e-6}, True),
+        (ALL_CLIENTS, {"producer_byte_rate": 1e9, "consumer_byte_rate": 1e9}, True),
+        (ALL_CLIENTS, {"request_percentage": 1000}, False),
+    ],
+)
+async def test_only_a_clients_own_quota_of_time_turns_its_fast_paths_off(
+    cluster, client, monkeypatch, series_checks, entity, limits, is_fast
+):
+    plain_encodings = Mock(wraps=encode_plain)
+    monkeypatch.setattr("api.kafka.records.fetch.encode_plain", plain_encodings)
+    topic = await cluster.create("t")
+    await limit(cluster, entity, **limits)
+    await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
+    responses = await write_together(client, produce(topic.topic_id, b"v"), 5)
+    responses.append(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))
+    assert values(fetched(responses[-1])) == [b"v"] * 6
+    assert [response.throttle_time_ms for response in responses] == [0] * 6
+    assert (series_checks.called, plain_encodings.called) == (is_fast, is_fast)
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+async def test_a_series_is_charged_once_and_announces_its_wait(cluster, client, clock, series_checks, acks):
+    topic = await cluster.create("t")
+    await limit(cluster, producer_byte_rate=100)
+    request = produce(topic.topic_id, bytes(800), acks=acks)
+    size_bytes = sum(map(len, ClientConnection("raw").send(ApiKey.PRODUCE, 13, request)[1]))
+    assert (await client.ask(ApiKey.PRODUCE, request)).throttle_time_ms == 0
+    responses = await write_together(client, request, 5)
+    assert series_checks.called
+    assert [produced(response).base_offset for response in responses] == [1, 2, 3, 4, 5]
+    wait_s = 6 * size_bytes / 100 - 10  # a client may use the quota of 10 s at once
+    assert responses[-1].throttle_time_ms / 1000 == pytest.approx(wait_s, abs=3)
+
+
+@pytest.mark.parametrize("limits", [{"producer_byte_rate": 1}, {"request_percentage": 1e-6}])
+async def test_a_client_id_keeps_its_quota_behind_the_requests_of_another(cluster, client, clock, limits):
+    await cluster.create("t")
+    await limit(cluster, QuotaEntity(client_id="low"), **limits)
+    request = produce("t", b"v", acks=1)
+    assert (await client.ask(ApiKey.PRODUCE, request, 11)).throttle_time_ms == 0
+    for client_id in (b"raw", b"raw", b"low"):
+        client.send(ApiKey.PRODUCE, request, 11, instead=(b"raw", client_id))
+    responses = [await client.answer() for _ in range(3)]
+    assert responses[-1].throttle_time_ms > 0
+
+
+async def test_a_new_quota_applies_to_a_connection_that_had_none(cluster, client, clock):
+    topic = await cluster.create("t")
+    await limit(cluster, QuotaEntity("other"), producer_byte_rate=1)
+    assert (await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).throttle_time_ms == 0
+    await limit(cluster, producer_byte_rate=1)
+    assert (await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).throttle_time_ms > 0
 
 
 # -- creating and deleting partitions --------------------------------------------------------------------------------

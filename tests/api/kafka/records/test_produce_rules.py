@@ -23,7 +23,7 @@ KNOWN = {
         "_begin_validation": 15,
     },
     "it calls the same `append_now`, and `batch_of` declines the first batch of a transaction": {"append_all": 48},
-    "`batch_of` declines all but one whole batch, and `learn` the versions without zstd": {
+    "`batch_of` declines all but one whole batch, and zstd in the versions without it": {
         "_mutable_batch": 27,
         "_has_batch": 7,
     },

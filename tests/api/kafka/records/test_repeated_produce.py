@@ -170,6 +170,28 @@ async def test_client_and_log_get_the_same_bytes_as_without_the_short_way(cluste
     assert results[0] == results[1]
 
 
+@pytest.mark.parametrize("version", [3, 4, 5, 6])
+async def test_old_versions_take_the_short_way_but_not_with_zstd(cluster, client, version):
+    await cluster.create("t")
+    await known(client, produce("t", b"v"), version)
+    zstd = [PartitionProduceData(0, batch(bytes(500), compression=Compression.ZSTD))]
+    client.send(ApiKey.PRODUCE, produce("t", b"v"), version)
+    client.send(
+        ApiKey.PRODUCE,
+        structs.replace(produce("t", b"v"), topic_data=[TopicProduceData("t", partition_data=zstd)]),
+        version,
+    )
+    assert produced(await client.answer()).base_offset == 3
+    assert produced(await client.answer()).error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
+
+
+async def test_an_unsupported_version_is_refused_however_often_it_is_repeated(cluster, client):
+    await cluster.create("t")
+    for _ in range(3):
+        response = await client.ask(ApiKey.PRODUCE, produce("t", b"v"), 2)
+        assert produced(response).error_code == ErrorCode.UNSUPPORTED_VERSION
+
+
 # -- where the short way ends ----------------------------------------------------------------------------------------
 
 
