@@ -40,21 +40,22 @@ PACKED_BYTES: Final = 24
 
 
 class Rests:
-    """Makes a check that runs in a thread pause regularly, so that the node's loop can run.
+    """Makes work that runs in a thread pause regularly, so that the node's loop can run.
 
     The pauses are timed by the clock and not by a count of records, because compiled code is many times as fast.
     """
 
-    __slots__ = ("_due_s",)
+    __slots__ = ("_due_s", "_work_s")
 
-    def __init__(self) -> None:
+    def __init__(self, work_s: float = WORK_S) -> None:
+        self._work_s = work_s
         self._due_s = 0.0
 
     def rest_if_due(self) -> None:
         if time.perf_counter() >= self._due_s:
             if self._due_s:  # the first call only starts the clock, because most checks end with it
                 time.sleep(REST_S)
-            self._due_s = time.perf_counter() + WORK_S
+            self._due_s = time.perf_counter() + self._work_s
 
 
 def weight_of_batch(batch: Buffer) -> int:

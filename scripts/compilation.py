@@ -82,6 +82,8 @@ MODULES: Final = (
     "broker.shares.job_batch",
     "broker.shares.key_order",
     "logstore.append_rules",
+    "logstore.compaction.key_filter",
+    "logstore.compaction.offset_map",
     "logstore.files.checked_slices",
     "logstore.files.disk",
     "logstore.files.open_files",
@@ -122,9 +124,10 @@ MODULES: Final = (
     "wire.record_batch",
     "wire.record_check",
     "wire.record_prefixes",
+    "wire.record_spans",
     "wire.records",
 )
-"""What a produce, a fetch, a restore, a follower's round and each ordered job run through.
+"""What a produce, a fetch, a restore, a follower's round, each ordered job and each cleaned record run through.
 
 Each further module makes the build slower.
 """

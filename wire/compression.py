@@ -38,6 +38,7 @@ RATIO_ALWAYS_ALLOWED: Final = 16
 DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
 DECOMPRESSED_BYTES_ALWAYS_ALLOWED: Final = 8 * 1024 * 1024
 _FIRST_GUESS_BYTES: Final = 64 * 1024
+_GUESSED_RATIO: Final = 16
 _LARGE_BYTES: Final = 1024 * 1024
 _PIECE_BYTES: Final = 256 * 1024
 _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
@@ -57,7 +58,13 @@ def decompressed_bytes_cap(compressed_bytes: int) -> int:
 
 
 DEFAULT_LEVELS: Final = {Compression.GZIP: 6, Compression.LZ4: 9, Compression.ZSTD: 3}
-"""The default compression levels of Kafka's clients. Snappy has no levels."""
+"""The default compression levels of Kafka's clients. Snappy has no levels.
+
+As in Kafka, the default level of lz4 stands for its fast compressor, and not for that level of the slow one.
+"""
+LZ4_DENSE_LEVEL: Final = 10
+"""A level of lz4's slow compressor, for records that the fast one leaves too large."""
+_LZ4_FAST_LEVEL: Final = 0
 
 
 def compress(codec: Compression, data: bytes, *, level: int | None = None) -> bytes:
@@ -72,6 +79,8 @@ def compress(codec: Compression, data: bytes, *, level: int | None = None) -> by
     if codec is Compression.GZIP:
         return bytes(cramjam.gzip.compress(data, level=level))
     if codec is Compression.LZ4:
+        if level == DEFAULT_LEVELS[codec]:
+            level = _LZ4_FAST_LEVEL
         compressor = cramjam.lz4.Compressor(level=level, content_checksum=False, block_linked=False)
         compressor.compress(data)
         return bytes(compressor.finish())
@@ -145,7 +154,9 @@ def _decompress_frames(codec: Compression, data: bytes, limit: int) -> bytes:
     import cramjam  # noqa: PLC0415 - see the module's docstring
 
     decompress_into = getattr(cramjam, codec.name.lower()).decompress_into
-    size = min(limit, max(_FIRST_GUESS_BYTES, len(data) * 4))
+    # A guess that is too low costs a second decompression, so it is generous as long as the buffer stays small.
+    generous_bytes = min(len(data) * _GUESSED_RATIO, _LARGE_BYTES - 1)
+    size = min(limit, max(_FIRST_GUESS_BYTES, generous_bytes, len(data) * 4))
     while True:
         output = _make_output(size)
         try:

@@ -8,23 +8,20 @@ A bit in the attributes marks such a batch, and its base timestamp then holds th
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from operator import le
-from typing import Final, NamedTuple, Protocol, TypeVar
+from itertools import chain
+from typing import Final, Protocol, TypeVar
 
-from wire.compression import compress, copy_bytes, decompress, decompress_stored
+from wire.compression import LZ4_DENSE_LEVEL, Compression, compress, copy_bytes, decompress, decompress_stored
 from wire.record_batch import CODEC_MASK, HEADER_BYTES, RecordBatch, rebuild_batch
-from wire.records import RECORD_BYTES_MIN, invalid, read_varint, varint
+from wire.record_spans import RecordSpan, join_records, join_shifted_records, parse_spans, timestamp_delta_range
+from wire.records import RECORD_BYTES_MIN, invalid, read_varint
 
 DELETE_HORIZON_BIT: Final = 0x40
 NO_TIMESTAMP: Final = -1
-REACH_BYTES: Final = 160
-"""Records that start this close to the end of the data are parsed field by field, not inline.
-
-The inline parser may read 143 bytes beyond a record that it misreads, so the value must be at least that.
-"""
+RUN_RECORDS: Final = 2_000
+"""The most records that a compiled loop handles before another thread can get the interpreter's lock."""
 
 __all__ = [
-    "RecordSpan",
     "delete_horizon_ms",
     "empty_batch",
     "filtered_batch",
@@ -33,21 +30,6 @@ __all__ = [
     "record_spans",
     "record_timestamps",
 ]
-
-
-class RecordSpan(NamedTuple):
-    """Where one record is in a batch's uncompressed records, with the fields that compaction needs.
-
-    `rest_at` is the position after the record's timestamp delta.
-    """
-
-    start: int
-    end: int
-    rest_at: int
-    timestamp_delta: int
-    offset_delta: int
-    key: bytes | None
-    is_tombstone: bool
 
 
 Item = TypeVar("Item")
@@ -59,8 +41,11 @@ class Paced(Protocol):
     def __call__(self, items: Sequence[Item], /) -> Iterable[Item]: ...
 
 
-def _at_once(items: Sequence[Item]) -> Iterable[Item]:
-    return items
+def _in_runs(items: Sequence[Item]) -> Iterable[Item]:
+    """Iterate without pauses, but return to the interpreter after each run, because only it switches threads."""
+    if len(items) <= RUN_RECORDS:
+        return items
+    return chain.from_iterable(items[first : first + RUN_RECORDS] for first in range(0, len(items), RUN_RECORDS))
 
 
 def delete_horizon_ms(batch: RecordBatch) -> int | None:
@@ -120,99 +105,21 @@ def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:
         raise invalid("the records end inside a record") from None
 
 
-def record_spans(batch: RecordBatch, data: bytes, *, paced: Paced = _at_once) -> list[RecordSpan]:
+def record_spans(batch: RecordBatch, data: bytes, *, paced: Paced = _in_runs) -> list[RecordSpan]:
     """Return the span of each record in `data`, which holds the uncompressed records of `batch`."""
     count = batch.record_count
     if count < 0 or count * RECORD_BYTES_MIN > len(data):
         raise invalid(f"the batch announces {count} records in {len(data)} bytes")
     try:
-        spans = _spans(data, paced(range(count)))
+        spans = parse_spans(data, paced(range(count)))
     except IndexError:
         raise invalid("the records end inside a record") from None
     end = spans[-1].end if spans else 0
     if end != len(data):
         raise invalid(f"{len(data) - end} bytes remain after the last of {count} records")
-    deltas = [span.offset_delta for span in spans]
-    if deltas and not 0 <= deltas[0] <= deltas[-1] <= batch.last_offset_delta:
-        raise invalid(f"the offsets of the records lie outside of their batch: {deltas[0]} to {deltas[-1]}")
-    if any(map(le, deltas[1:], deltas)):
-        raise invalid("the offsets of the records do not rise")
+    if spans and spans[-1].offset_delta > batch.last_offset_delta:
+        raise invalid(f"the offset delta {spans[-1].offset_delta} of a record lies outside of its batch")
     return spans
-
-
-def _spans(data: bytes, indexes: Iterable[int]) -> list[RecordSpan]:
-    """Return a record's span for each index. For speed, common records are parsed inline, as in wire/records.py."""
-    spans: list[RecordSpan] = []
-    add, make = spans.append, RecordSpan._make
-    position, last_safe_position = 0, len(data) - REACH_BYTES
-    for _ in indexes:
-        if position > last_safe_position:
-            add(_span_at(data, position))
-            position = spans[-1].end
-            continue
-        at = position + 1
-        length = data[position]
-        if length > 0x7F:
-            length = length & 0x7F | data[at] << 7
-            at += 1
-        end = at + (length >> 1)
-        timestamp = data[at + 1]  # after the unused attributes
-        at += 2
-        if timestamp > 0x7F:
-            timestamp = timestamp & 0x7F | data[at] << 7
-            at += 1
-        rest_at = at
-        offset = data[at]
-        at += 1
-        if offset > 0x7F:
-            offset = offset & 0x7F | data[at] << 7
-            at += 1
-        key_size = data[at]
-        at += 1
-        key = None
-        if key_size != 1:
-            key = data[at : at + (key_size >> 1)]
-            at += key_size >> 1
-        value_size = data[at]
-        at += 1
-        if value_size > 0x7F:
-            value_size = value_size & 0x7F | data[at] << 7
-            at += 1
-        # A record with a longer varint, a negative number or a wrong length is parsed field by field.
-        if (
-            (length | offset) & ~0x3FFE
-            or timestamp > 0x3FFF
-            or (key_size & ~0x7E and key_size != 1)
-            or (value_size & ~0x3FFE and value_size != 1)
-            or at + (value_size >> 1) >= end
-            or end > len(data)
-        ):
-            span = _span_at(data, position)
-        else:
-            delta = (timestamp >> 1) ^ -(timestamp & 1)
-            span = make((position, end, rest_at, delta, offset >> 1, key, value_size == 1))
-        add(span)
-        position = span.end
-    return spans
-
-
-def _span_at(data: bytes, start: int) -> RecordSpan:
-    """Parse the record at `start` field by field, and return its span. Raise IndexError if `data` ends in a varint."""
-    length, at = read_varint(data, start)
-    end = at + length
-    if length < RECORD_BYTES_MIN - 1 or end > len(data):
-        raise invalid(f"a record claims {length} bytes, {len(data) - at} are left")
-    timestamp_delta, rest_at = read_varint(data, at + 1, bytes_max=10)
-    offset_delta, at = read_varint(data, rest_at)
-    key_bytes, at = read_varint(data, at)
-    key = data[at : at + key_bytes] if key_bytes >= 0 else None
-    at += max(0, key_bytes)
-    if key_bytes < -1 or at >= end:
-        raise invalid(f"a record's key claims {key_bytes} bytes, too many")
-    value_bytes, at = read_varint(data, at)
-    if value_bytes < -1 or at + max(0, value_bytes) >= end:
-        raise invalid(f"a record's value claims {value_bytes} bytes, too many")
-    return RecordSpan(start, end, rest_at, timestamp_delta, offset_delta, key, value_bytes < 0)
 
 
 def filtered_batch(
@@ -221,7 +128,7 @@ def filtered_batch(
     kept: Sequence[RecordSpan],
     *,
     horizon_ms: int | None = None,
-    paced: Paced = _at_once,
+    paced: Paced = _in_runs,
 ) -> bytearray:
     """Build a copy of `batch` that has only the records in `kept`, which must not be empty.
 
@@ -231,17 +138,18 @@ def filtered_batch(
     assert kept, "a batch without records is an empty_batch"
     old_base, base_timestamp, attributes = batch.base_timestamp, batch.base_timestamp, batch.attributes
     if horizon_ms is None or (horizon_ms == old_base and attributes & DELETE_HORIZON_BIT):
-        payload = b"".join([data[span.start : span.end] for span in paced(kept)])
+        payload = join_records(data, paced(kept))
     else:
         # The horizon replaces the base timestamp, so each record needs a new delta to keep its timestamp.
         base_timestamp, attributes = horizon_ms, attributes | DELETE_HORIZON_BIT
-        payload = b"".join([_with_timestamp(data, span, old_base - horizon_ms) for span in paced(kept)])
+        payload = join_shifted_records(data, paced(kept), old_base - horizon_ms)
     max_timestamp = batch.max_timestamp
     if not batch.is_log_append_time:
-        max_timestamp = old_base + max(span.timestamp_delta for span in kept)
+        _, newest_delta = timestamp_delta_range(kept)
+        max_timestamp = old_base + newest_delta
     return rebuild_batch(
         batch,
-        compress(batch.compression, payload),
+        _compress_again(batch, payload),
         attributes=attributes,
         base_timestamp=base_timestamp,
         max_timestamp=max_timestamp,
@@ -249,14 +157,16 @@ def filtered_batch(
     )
 
 
-def _with_timestamp(data: bytes, span: RecordSpan, shift_ms: int) -> bytes:
-    """Return the bytes of a record with `shift_ms` added to its timestamp delta.
+def _compress_again(batch: RecordBatch, payload: bytes) -> bytes:
+    """Compress the remaining records of `batch` with its codec.
 
-    The record then keeps its timestamp in a batch whose base timestamp is `shift_ms` earlier.
+    The producer may have used lz4's slow compressor. The fast one could then make the batch exceed the limits of
+    messages and segments, so its result is used only if the batch does not grow.
     """
-    body = data[span.rest_at : span.end]
-    timestamp = varint(span.timestamp_delta + shift_ms)
-    return b"".join((varint(1 + len(timestamp) + len(body)), b"\x00", timestamp, body))
+    compressed = compress(batch.compression, payload)
+    if batch.compression is Compression.LZ4 and HEADER_BYTES + len(compressed) > batch.size_bytes:
+        return compress(Compression.LZ4, payload, level=LZ4_DENSE_LEVEL)
+    return compressed
 
 
 def empty_batch(batch: RecordBatch) -> bytearray:

@@ -17,15 +17,16 @@ SLOT_BYTES: Final = 24
 LOAD_MAX: Final = 0.75
 """The share of the slots that may be used. It is lower than Kafka's 0.9, because a probe costs more in Python."""
 SLOTS_MIN: Final = 8
-HASH_BYTES: Final = 16
+_SLOT_WORDS: Final = 3
 
-_hash_of = Struct("<QQ").unpack
+_split_digest: Final = Struct("<qqI12x").unpack
+"""Returns the two words of a key's hash, and a number that selects the first slot to try."""
 
 
 class OffsetMap:
     """A map from each record key to its last offset, with a fixed capacity. It is not thread-safe."""
 
-    __slots__ = ("_ends", "_first", "_keys_max", "_second", "_slots", "keys")
+    __slots__ = ("_keys_max", "_slots", "_words", "keys")
 
     def __init__(self, *, buffer_bytes: int, keys_max: int) -> None:
         """Allocate a table that is large enough for `keys_max` keys, but at most `buffer_bytes` large."""
@@ -33,36 +34,36 @@ class OffsetMap:
         self._keys_max = max(1, int(self._slots * LOAD_MAX))
         self.keys = 0
         # The kernel supplies these zeroed pages as they are used. Filling a large table would hold the interpreter.
-        self._first, self._second, self._ends = (aligned_buffer(8 * self._slots).cast("Q") for _ in range(3))
+        self._words = aligned_buffer(SLOT_BYTES * self._slots).cast("q")
+        """For each slot, the offset plus one and then the hash. As neighbours, they mostly share a cache line."""
 
     def put(self, key: bytes, offset: int) -> bool:
         """Set the last offset of `key`; returns False if the key is new and the map is full."""
-        first, second = _hash_of(blake2s(key, digest_size=HASH_BYTES).digest())
-        slot = first % self._slots
-        ends, firsts, seconds = self._ends, self._first, self._second
-        while ends[slot]:
-            if firsts[slot] == first and seconds[slot] == second:
-                ends[slot] = offset + 1
-                return True
-            slot += 1
-            if slot == self._slots:
-                slot = 0
-        if self.keys >= self._keys_max:
-            return False
-        firsts[slot], seconds[slot], ends[slot] = first, second, offset + 1
-        self.keys += 1
+        first, second, start = _split_digest(blake2s(key).digest())
+        at, last_offset = self._find(first, second, start)
+        if last_offset == NO_OFFSET:
+            if self.keys >= self._keys_max:
+                return False
+            self._words[at + 1] = first
+            self._words[at + 2] = second
+            self.keys += 1
+        self._words[at] = offset + 1
         return True
 
     def last_offset(self, key: bytes) -> int:
         """Return the last offset of `key`, or NO_OFFSET if the key is not in the map."""
-        first, second = _hash_of(blake2s(key, digest_size=HASH_BYTES).digest())
-        slot = first % self._slots
-        ends, firsts, seconds = self._ends, self._first, self._second
-        while ends[slot]:
-            if firsts[slot] == first and seconds[slot] == second:
-                found: int = ends[slot] - 1
-                return found
-            slot += 1
-            if slot == self._slots:
-                slot = 0
-        return NO_OFFSET
+        first, second, start = _split_digest(blake2s(key).digest())
+        _, last_offset = self._find(first, second, start)
+        return last_offset
+
+    def _find(self, first: int, second: int, start: int) -> tuple[int, int]:
+        """Return the position and the offset of the slot with this hash, or a free slot's position and NO_OFFSET."""
+        words = self._words
+        at = start % self._slots * _SLOT_WORDS
+        while next_offset := words[at]:
+            if words[at + 1] == first and words[at + 2] == second:
+                return at, next_offset - 1
+            at += _SLOT_WORDS
+            if at == self._slots * _SLOT_WORDS:
+                at = 0
+        return at, NO_OFFSET

@@ -1,4 +1,4 @@
-"""Decide when the cleaner's thread pauses, so that the node's loop gets the interpreter.
+"""Decide when the cleaner's thread may pause, so that the node's loop gets the interpreter.
 
 The cleaner's time goes into bytes and into records. A batch may have thousands of records, even in few bytes if it is
 compressed, so the pauses also fall within a batch.
@@ -9,15 +9,15 @@ from itertools import chain
 from typing import Final, TypeVar
 
 REST_BYTES: Final = 32 << 10
-"""The most bytes between two pauses, unless one batch is larger."""
+"""The most bytes between two calls of `rest`, unless one batch is larger."""
 REST_RECORDS: Final = 400
-"""About how many records are parsed, looked up or copied between two pauses, which takes up to a millisecond."""
+"""About how many records are parsed, looked up or copied between two calls, which takes up to a millisecond."""
 
 Item = TypeVar("Item")
 
 
 class Rests:
-    """Counts the work of one cleaning, and calls `rest` whenever a pause is due."""
+    """Counts the work of one cleaning, and calls `rest` regularly, which decides by the clock whether to pause."""
 
     def __init__(self, rest: Callable[[], object]) -> None:
         self._rest = rest

@@ -1,6 +1,6 @@
 """The cost of compaction: MB/s read by the cleaner, and the delay of the event loop meanwhile.
 
-python -m scripts.bench.compaction [--megabytes 64] [--value-bytes 100 1000] [--compression none zstd]
+python -m scripts.bench.compaction [--megabytes 64] [--value-bytes 100 1000] [--compression none lz4 zstd]
 
 Half of all records are superseded. MB are those of the log before it is cleaned; the copy is written and synced too.
 The loop's delay is how late a timer of 1 ms fires while the cleaner's thread works, as in a node.
@@ -13,11 +13,16 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 from uuid import UUID
 
-from broker.disks.log_cleaning import REST_S
+from kraft_bundle import compiled_modules
+
+if __name__ == "__main__":  # as in a node, and before the first of these modules is imported
+    compiled_modules.use(str(Path(__file__).resolve().parents[2]))
+
+from broker.batch_checks import Rests
+from broker.disks.log_cleaning import WORK_S
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import complete, find_cleanable, plan_cleaning, replace_segments
 from logstore.compaction.cleaning import Cleaning
@@ -97,7 +102,7 @@ def measure(path: Path, *, size_bytes: int, value_bytes: int, compression: Compr
             bench.take_in()
         before_bytes = log.size_bytes
         began_s, began_cpu_s = time.perf_counter(), time.process_time()
-        late_ms = asyncio.run(clean(log, partial(time.sleep, REST_S)))
+        late_ms = asyncio.run(clean(log, Rests(WORK_S).rest_if_due))
         seconds, cpu_s = time.perf_counter() - began_s, time.process_time() - began_cpu_s
         late = f"{late_ms[len(late_ms) // 2]:.1f} / {late_ms[int(len(late_ms) * 0.99)]:.1f} / {late_ms[-1]:.1f}"
         sizes = f"{before_bytes / 1e6:.0f} -> {log.size_bytes / 1e6:.0f} MB"
@@ -110,8 +115,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--megabytes", type=int, default=64)
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 1000])
-    parser.add_argument("--compression", nargs="+", default=["none", "zstd"])
+    parser.add_argument("--compression", nargs="+", default=["none", "lz4", "zstd"])
     arguments = parser.parse_args()
+    print(f"The modules are {compiled_modules.in_use()}.\n")
     print(
         "| records | size | cleaned | MB and records a CPU second | loop late, p50 / p99 / max |\n|---|---|---|---|---|"
     )

@@ -1,5 +1,8 @@
 """Compaction removes records from a batch and keeps the others unchanged; malformed batches are refused."""
 
+import random
+
+import lz4.frame
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -74,3 +77,39 @@ def test_a_batch_that_ends_inside_a_record_is_refused():
     for size_bytes in range(len(data)):
         with pytest.raises(RefusedError):
             record_spans(batch, data[:size_bytes])
+
+
+@pytest.mark.parametrize("offset_deltas", [(-1, 0), (1, 1), (1, 0), (0, 2)])
+def test_offsets_that_do_not_rise_within_their_batch_are_refused(offset_deltas):
+    batch = view(build_batch([(None, None, (), 1)] * 2))
+    zigzag = {-1: 1, 0: 0, 1: 2, 2: 4}
+    data = b"".join(bytes([12, 0, 0, zigzag[delta], 1, 1, 0]) for delta in offset_deltas)
+    with pytest.raises(RefusedError, match="offset"):
+        record_spans(batch, data)
+
+
+def lz4_batch(level):
+    """Return a batch of text, which lz4's slow compressor makes much smaller than its fast one does."""
+    chance = random.Random(1)
+    words = [chance.randbytes(4).hex().encode() for _ in range(12)]
+    records = [(b"%d" % key, b" ".join(chance.choices(words, k=20)), (), 1) for key in range(200)]
+    return view(build_batch(records, compression=Compression.LZ4, compression_level=level))
+
+
+@pytest.mark.parametrize("level", [None, 9])
+def test_the_default_level_of_lz4_is_its_fast_compressor(level):
+    batch = lz4_batch(level)
+    data = uncompressed_records(batch)
+    fast_bytes = len(lz4.frame.compress(data, compression_level=0))
+    assert len(lz4.frame.compress(data, compression_level=9)) < 0.8 * fast_bytes
+    assert batch.size_bytes - HEADER_BYTES == pytest.approx(fast_bytes, rel=0.05)
+
+
+@pytest.mark.parametrize("level", [None, 3, 12])
+@pytest.mark.parametrize("removed", [5, 20, 150])
+def test_an_lz4_batch_does_not_grow_when_it_loses_records(level, removed):
+    batch = lz4_batch(level)
+    data = uncompressed_records(batch)
+    cleaned = view(filtered_batch(batch, data, record_spans(batch, data)[removed:]))
+    assert cleaned.records() == batch.records()[removed:]
+    assert cleaned.size_bytes <= batch.size_bytes

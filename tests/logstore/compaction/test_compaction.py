@@ -18,7 +18,7 @@ from tests.logstore.harness.cleaning_harness import (
 )
 from tests.logstore.harness.owner import Owner
 from tests.logstore.harness.simulated_storage import SimulatedStorage
-from wire import record_filter
+from wire import record_spans
 from wire.compression import Compression
 from wire.record_filter import delete_horizon_ms
 
@@ -243,8 +243,8 @@ def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
 
     count_calls(offset_map.OffsetMap, "put")
     count_calls(offset_map.OffsetMap, "last_offset")
-    count_calls(record_filter.RecordSpan, "_make")
-    count_calls(record_filter, "_with_timestamp")
+    count_calls(record_spans, "RecordSpan")
+    count_calls(record_spans, "_with_timestamp")
     clean(log, buffer_bytes=1 << 20, rest=lambda: works.append(0))
     assert sum(works) > 14_000
     assert max(works) <= 2 * rests.REST_RECORDS
