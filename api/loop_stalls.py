@@ -28,7 +28,8 @@ HANG_S: Final = 5.0
 QUIET_S: Final = 60.0
 """For this time after a line, only a stall that is twice as long gets another line."""
 FRAMES_MAX: Final = 12
-_RUN_CALLBACK: Final = asyncio.Handle._run.__code__  # noqa: SLF001 - asyncio has no hook
+_RUN_CALLBACK: Final = getattr(getattr(asyncio.Handle, "_run", None), "__code__", None)
+"""The private code that runs each callback. If a Python lacks it, a stall is logged with only its stack."""
 
 
 class _Location(NamedTuple):
@@ -107,6 +108,8 @@ def _location_of(frame: FrameType | None) -> _Location:
         if len(stack) < FRAMES_MAX:
             stack.append(f"{frame.f_globals.get('__name__')}:{frame.f_lineno} {code.co_qualname}")
         frame = frame.f_back
+    if _RUN_CALLBACK is None:
+        return _Location("unknown", tuple(stack))
     return _Location(None, tuple(stack[:1]))
 
 

@@ -1,6 +1,9 @@
 """A stall of the event loop is logged with the code that caused it."""
 
+import asyncio
+import inspect
 import json
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -127,3 +130,13 @@ def test_the_report_of_a_hang_is_retried_if_it_got_no_thread(monkeypatch):
     for _ in range(3):
         watch._on_alarm(0, None)
     assert start_thread.call_count == 2
+
+
+@pytest.mark.parametrize("members", [{}, {"_run": len}], ids=["removed", "written in C"])
+def test_a_stall_keeps_its_stack_without_asyncios_private_method(monkeypatch, members):
+    monkeypatch.setattr(asyncio, "Handle", type("Handle", (), members))
+    module = runpy.run_path(str(PROJECT / "api/loop_stalls.py"))
+    location = module["_location_of"](inspect.currentframe())
+    assert location.callback == "unknown"
+    assert "test_a_stall_keeps_its_stack" in location.stack[0]
+    assert len(location.stack) > 1
