@@ -19,6 +19,7 @@ from kraft_log.celery.application import Application, Envelope, warn_once
 from kraft_log.celery.batches import PublishBatch
 from kraft_log.celery.bindings import MAILBOXES, Binding, Bindings
 from kraft_log.celery.feed import Delivery, Feed, acquire_one
+from kraft_log.celery.private_parts import check_channel
 from kraft_log.celery.private_queues import Mailbox, PrivateQueues, has_only_mailboxes
 from kraft_log.celery.settings import Settings
 from kraft_log.celery.share_group import Enlistment
@@ -77,6 +78,7 @@ class Channel(virtual.Channel):
 
     def __init__(self, connection: virtual.Transport, **options: Any) -> None:
         super().__init__(connection, **options)
+        check_channel(self)
         self._shared: Callable[[], ProcessState] = connection.process_state
         self._wake: Callable[[], None] = connection.wake
         self.supports_batch_publish: bool = connection.supports_batch_publish

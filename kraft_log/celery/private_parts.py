@@ -1,4 +1,4 @@
-"""The private parts of Celery that the transport uses. A new release may drop any of them.
+"""The private parts of Celery and kombu that the transport uses. A new release may drop any of them.
 
 docs/internals/decisions/0036-private-parts-of-celery.md says why Celery has no upper bound all the same.
 """
@@ -8,6 +8,7 @@ import pkgutil
 from typing import Final, NamedTuple
 
 import celery
+import kombu
 
 from kraft_log.celery.application import warn_once
 
@@ -44,6 +45,19 @@ START_CHECK: Final = Refinement(
     ),
 )
 SHARED_BURSTS: Final = Refinement("one worker may prefetch a whole burst", ("celery.worker.state:reserved_requests",))
+
+CHANNEL_PARTS: Final = ("_consumers", "_delivery_tags", "_inplace_augment_message", "_tag_to_queue")
+"""What the transport's channel inherits from kombu's. It can't work without them, so they are no refinement."""
+
+
+def check_channel(channel: object) -> None:
+    """Raise RuntimeError if kombu has not given a new channel all the private parts that the transport needs."""
+    for part in CHANNEL_PARTS:
+        if not hasattr(channel, part):
+            raise RuntimeError(
+                f"kombu {kombu.__version__} lacks Channel.{part}, which kraft:// needs: "
+                "upgrade Kraft's client, or use an older kombu"
+            )
 
 
 @functools.cache
