@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
+CHEAT_SHEET = PROJECT / "docs/start/cheat-sheet.md"
+"""Its examples are alternatives to each other, so it has a test of its own."""
 RUNNABLE_LANGUAGES = ("sh", "python")
 
 _BLOCK = re.compile(
@@ -33,8 +35,8 @@ class Block:
 def pages_that_run() -> list[Path]:
     """The pages whose commands and programs a newcomer types."""
     patterns = ("README.md", "docs/start/*.md", "docs/guides/*.md", "docs/operate/partition-moves.md")
-    index = PROJECT / "docs/guides/README.md"
-    return [page for pattern in patterns for page in sorted(PROJECT.glob(pattern)) if page != index]
+    left_out = (PROJECT / "docs/guides/README.md", CHEAT_SHEET)
+    return [page for pattern in patterns for page in sorted(PROJECT.glob(pattern)) if page not in left_out]
 
 
 def blocks_of(page: Path) -> list[Block]:

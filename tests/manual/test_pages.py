@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tests.manual import cheat_sheet
 from tests.manual.blocks import PROJECT, RUNNABLE_LANGUAGES, blocks_of, pages_that_run
 from tests.manual.newcomer import IMITATION_VARIABLE, NAMESPACES
 
@@ -35,6 +36,24 @@ def follow():
 def test_a_newcomer_can_follow_the_page(page, follow):
     result = follow(page)
     assert 0 == result.returncode, result.stderr
+
+
+@pytest.mark.regression
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("tool", cheat_sheet.TOOLS)
+def test_the_cheat_sheets_examples_do_what_their_headings_say(tool, follow, tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text(cheat_sheet.page_for(tool))
+    result = follow(page)
+    assert result.returncode == 0, result.stderr
+
+
+def test_each_task_of_the_cheat_sheet_has_a_check_and_all_tools():
+    tasks = cheat_sheet.tasks()
+    assert list(tasks) == list(cheat_sheet.CHECKS)
+    for heading, examples in tasks.items():
+        missing = set(cheat_sheet.TOOLS) - examples.keys()
+        assert missing == ({"kafka"} if heading in cheat_sheet.JOB_CHECKS else set()), heading
 
 
 @pytest.mark.regression
