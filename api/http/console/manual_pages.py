@@ -2,12 +2,15 @@
 
 A page is plain HTML at the path of its Markdown file. So the browser itself follows the links between pages and finds
 their headings, also behind a proxy, and a runbook opens without a login and while the cluster has no quorum.
+The search runs in the browser (`assets/manual_search.js`), on a list of all headings that it fetches at its first use.
 """
 
 from __future__ import annotations
 
+import json
 import posixpath
 import re
+from collections import Counter
 from functools import cache, partial
 from html import escape
 from typing import TYPE_CHECKING, Final
@@ -34,6 +37,7 @@ SERVED_AS: Final = {
     ".json": TEXT,
     ".yml": TEXT,
 }
+HEADINGS_FILE: Final = "headings.json"
 FRAME: Final = """<!doctype html>
 <html lang="en" class="manual">
 <head>
@@ -43,11 +47,16 @@ FRAME: Final = """<!doctype html>
 <link rel="icon" href="{root}console/icon.svg">
 <link rel="stylesheet" href="{root}console/console.css">
 <script src="{root}console/theme.js"></script>
+<script type="module" src="{root}console/manual_search.js"></script>
 </head>
 <body>
 <header class="bar">
   <a class="brand" href="{root}console"><img src="{root}console/icon.svg" alt="" width="20" height="20">Kraft</a>
   <nav><a href="{root}console">Console</a><a href="{root}console/manual/README.md">Manual</a></nav>
+  <div role="search">
+    <input type="search" aria-label="Search the manual's headings" placeholder="Search headings" autocomplete="off">
+    <div class="found-headings" tabindex="-1" hidden><p class="muted" role="status"></p><ul></ul></div>
+  </div>
 </header>
 <article>
 {content}</article>
@@ -61,6 +70,8 @@ _FILES: Final = {media_type.partition(";")[0]: bytes for media_type in SERVED_AS
 async def get_manual_file(request: web.Request) -> web.Response:
     """Get a page or an image of the manual."""
     name = request.match_info["path"]
+    if name == HEADINGS_FILE:
+        return reply_from(await kept_document(request, MANUAL / name, _headings_reply), request)
     if name not in _files():
         raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
     return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
@@ -79,6 +90,28 @@ def _reply(name: str) -> KeptReply:
     return keep(render(name, path.read_text(encoding="utf-8")).encode(), SERVED_AS[".md"], PAGE_HEADERS)
 
 
+def _headings_reply() -> KeptReply:
+    pages = {name: path for name, path in sorted(_files().items()) if path.suffix == ".md"}
+    headings = {name: headings_of(path.read_text(encoding="utf-8")) for name, path in pages.items()}
+    return keep(json.dumps(headings).encode(), SERVED_AS[".json"])
+
+
+def headings_of(markdown: str) -> list[dict[str, str]]:
+    """Return the text and the anchor of each heading. It uses patterns, because parsing all pages takes seconds."""
+    prose = re.sub(r"(?ms)^ *(`{3,}).*?^ *\1$", "", markdown)
+    used = Counter[str]()
+    headings = re.findall(r"(?m)^#{1,6} (.+)", prose)
+    return [{"text": heading.replace("`", ""), "anchor": _next_anchor(heading, used)} for heading in headings]
+
+
+def _next_anchor(heading: str, used: Counter[str]) -> str:
+    """Return the anchor of a page's next heading. GitHub makes the same, and the manual's links are written for it."""
+    anchor = re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+    earlier_count = used[anchor]
+    used[anchor] += 1
+    return f"{anchor}-{earlier_count}" if earlier_count else anchor
+
+
 def render(name: str, markdown: str) -> str:
     """Return the HTML of the page at the path `name`. HTML in the Markdown becomes text, and comments are left out."""
     from markdown_it import MarkdownIt  # noqa: PLC0415 - most nodes never show a page
@@ -90,11 +123,11 @@ def render(name: str, markdown: str) -> str:
     parser.add_render_rule("html_block", as_text)
     parser.add_render_rule("html_inline", as_text)
     tokens = parser.parse(markdown)
+    used_anchors = Counter[str]()
     for index, token in enumerate(tokens):
         token.attrs.pop("style", None)  # the alignment of a column, which the content security policy forbids
         if token.type == "heading_open":
-            # GitHub makes the same anchors, and the manual's links are written for those.
-            token.attrs["id"] = re.sub(r"[^\w\- ]", "", tokens[index + 1].content.lower()).replace(" ", "-")
+            token.attrs["id"] = _next_anchor(tokens[index + 1].content, used_anchors)
         for part in token.children or ():
             if part.type == "link_open" and not _leads_somewhere(name, str(part.attrs["href"])):
                 del part.attrs["href"]

@@ -7,6 +7,7 @@ from urllib.parse import urljoin
 import pytest
 
 from api.http.console.console_files import ASSETS
+from api.http.console.manual_pages import FRAME
 from tests.api.http.conftest import quick
 
 TOPICS = "/v3/clusters/-/topics"
@@ -36,7 +37,7 @@ def test_no_script_forgets_the_path_of_a_proxy():
 
 
 def test_every_file_is_named_by_another_one_and_exists():
-    page = (ASSETS / "index.html").read_text()
+    page = (ASSETS / "index.html").read_text() + FRAME.replace("{root}", "/")
     named = set(re.findall(r'"/console/([a-z_.]+)"', page))
     named = {name if "." in name else f"{name}.js" for name in named}
     for path in files(".js"):

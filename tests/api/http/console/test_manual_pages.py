@@ -1,11 +1,12 @@
 """A node serves the manual, so that every condition leads to its runbook."""
 
+import json
 import re
 from urllib.parse import urljoin
 
 import pytest
 
-from api.http.console.manual_pages import render
+from api.http.console.manual_pages import headings_of, render
 from broker.health.conditions import Condition
 
 
@@ -68,3 +69,23 @@ def test_a_table_has_no_inline_styles():
     table = article("| a |\n|--:|\n| 1 |")
     assert "<td>1</td>" in table
     assert "style" not in table
+
+
+def test_headings_leave_out_comments_in_code_and_number_repeated_anchors():
+    markdown = "# A `b`\n\n```sh\n# comment\n```\n\n## Limits\n\n### Limits\n"
+    assert headings_of(markdown) == [
+        {"text": "A b", "anchor": "a-b"},
+        {"text": "Limits", "anchor": "limits"},
+        {"text": "Limits", "anchor": "limits-1"},
+    ]
+    assert '<h3 id="limits-1">' in article(markdown)
+
+
+@pytest.mark.regression
+async def test_the_search_has_every_heading_of_every_page_without_a_login(api):
+    api.cluster.apply_acls("alice")
+    pages = json.loads((await api("GET", "/console/manual/headings.json")).body)
+    assert len(pages) > 100
+    for name, headings in pages.items():
+        html = (await api("GET", f"/console/manual/{name}")).body.decode()
+        assert [heading["anchor"] for heading in headings] == re.findall(r'<h\d id="([^"]*)"', html), name

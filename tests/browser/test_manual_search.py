@@ -1,0 +1,48 @@
+"""The search in the manual that a node serves."""
+
+import pytest
+from playwright.async_api import expect
+
+from tests.browser.proxy import proxy_of
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+@pytest.mark.regression
+async def test_the_search_leads_to_a_heading_also_behind_a_proxy(tab, cluster):
+    field = tab.get_by_role("searchbox")
+    results = tab.get_by_role("search").get_by_role("link")
+    async with proxy_of(cluster[1].port) as (proxy, _):
+        await tab.goto(f"{proxy}/console/manual/operate/backup.md")
+        await tab.keyboard.press("/")
+        await tab.keyboard.type("How to DELETE topics")
+        await tab.keyboard.press("Enter")
+        await expect(tab).to_have_url(f"{proxy}/console/manual/start/cheat-sheet.md#delete-a-topic-with-its-records")
+        await expect(tab.locator("article :target")).to_be_in_viewport()
+        await field.fill("backups")
+        await expect(results.first).to_contain_text("Back")
+        await field.press("Escape")
+        await expect(results).to_have_count(0)
+
+        await tab.set_viewport_size({"width": 390, "height": 800})
+        await field.fill("cheat lag")  # a word of the page's title, and one of the heading
+        await expect(results).to_have_count(1)
+        await expect(results).to_be_in_viewport(ratio=1)
+        await field.press("ArrowDown")
+        await expect(results).to_be_focused()
+        await tab.emulate_media(color_scheme="dark")
+        await results.click()
+        await expect(tab.locator("article :target")).to_have_text("Show a group's lag")
+        await expect(results).to_have_count(0)
+        assert await tab.evaluate("document.documentElement.scrollWidth <= innerWidth")
+        await tab.goto("about:blank")
+
+
+async def test_the_search_says_why_it_has_no_results_and_retries_a_failed_download(tab, cluster):
+    await tab.route("**/headings.json", lambda route: route.fulfill(status=502))
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/manual/README.md")
+    await tab.get_by_role("searchbox").fill("<b>(zebra")
+    await expect(tab.get_by_role("status")).to_contain_text("Could not load the headings (status 502)")
+    await tab.unroute_all(behavior="wait")
+    await tab.keyboard.press("Enter")
+    await expect(tab.get_by_role("status")).to_contain_text("No heading has these words")
