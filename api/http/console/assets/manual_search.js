@@ -62,7 +62,8 @@ function summary(count) {
 }
 
 function resultItem({ text, title, folder, address }) {
-  return element("li", {}, element("a", { href: address, onclick: close }, text, element("small", {}, `${folder} › ${title}`)));
+  const source = text === title ? folder : `${folder} › ${title}`;
+  return element("li", {}, element("a", { href: address, onclick: close }, text, element("small", {}, source)));
 }
 
 async function update() {
