@@ -475,3 +475,16 @@ async def test_dialogs_mention_a_protection_first_and_settings_take_units(tab, c
     await dialog.get_by_label("Value").fill("6M")
     await button(dialog, "Save").click()
     await expect(dialog).to_contain_text("can't be '6M'")
+
+
+async def test_the_dialog_that_deletes_a_queue_counts_its_dead_letters(tab, cluster):
+    create(cluster, "refunds")
+    write(cluster, "refunds", 1)
+    path = "/share-groups/refunders"
+    (job,) = ask(cluster, "POST", f"{path}/records:acquire", {"topics": ["refunds"], "timeout": 30_000})["records"]
+    ask(cluster, "POST", f"{path}/records:acknowledge", {"reject": [job["receipt"]]})
+    await until(lambda: ask(cluster, "GET", path)["dead_count"])
+    await tab.goto(address(cluster, "/console/queues?queue=refunders"))
+    await tab.get_by_role("link", name="Settings").click()
+    await button(tab, "Delete queue").click()
+    await expect(tab.get_by_role("dialog")).to_contain_text("has 1 dead letter, which can't be retried or resent")
