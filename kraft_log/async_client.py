@@ -86,7 +86,7 @@ class AsyncClient(BaseClient):
 
     @property
     def api(self) -> AsyncApi:
-        """A typed method for each route of the HTTP API, such as `await kraft.api.list_topics()`."""
+        """A typed method for each route of the HTTP API, such as `await kraft.api.list_brokers()`."""
         return AsyncApi(lambda call, options: self._parts.session.ask(call, **options))
 
     async def create_topic(
@@ -100,6 +100,14 @@ class AsyncClient(BaseClient):
     ) -> None:
         """Create a topic; see `Client.create_topic`."""
         await self._parts.session.create_topic(name, partitions, replicas, configs or {}, exist_ok=exist_ok)
+
+    async def list_topics(self, *, internal: bool = False) -> list[str]:
+        """Return the sorted names of the topics; see `Client.list_topics`."""
+        return await self._parts.session.list_topics(internal=internal)
+
+    async def delete_topic(self, name: str, *, missing_ok: bool = False) -> None:
+        """Delete a topic with all its records; see `Client.delete_topic`."""
+        await self._parts.session.delete_topic(name, missing_ok=missing_ok)
 
     async def send(
         self,

@@ -69,7 +69,7 @@ class Client(BaseClient):
 
     @property
     def api(self) -> Api:
-        """A typed method for each route of the HTTP API, such as `kraft.api.list_topics()`."""
+        """A typed method for each route of the HTTP API, such as `kraft.api.list_brokers()`."""
         return Api(lambda call, options: run(self._parts.session.ask(call, **options)))
 
     def create_topic(
@@ -90,6 +90,26 @@ class Client(BaseClient):
         It then logs a warning for each setting that differs from `configs`.
         """
         run(self._parts.session.create_topic(name, partitions, replicas, configs or {}, exist_ok=exist_ok))
+
+    def list_topics(self, *, internal: bool = False) -> list[str]:
+        """Return the sorted names of the topics that you may see.
+
+            print("orders" in kraft.list_topics())  # True
+
+        With `internal`, the list includes the cluster's own topics, such as `__consumer_offsets`.
+        """
+        return run(self._parts.session.list_topics(internal=internal))
+
+    def delete_topic(self, name: str, *, missing_ok: bool = False) -> None:
+        """Delete a topic with all its records, including the unfinished jobs of its queues. This can't be undone.
+
+            kraft.delete_topic("orders")
+            print("orders" in kraft.list_topics())  # False
+
+        If the topic does not exist, the call raises `Refused`, unless `missing_ok` is set. The client retries after a
+        lost response, and that retry never deletes a newer topic of the same name.
+        """
+        run(self._parts.session.delete_topic(name, missing_ok=missing_ok))
 
     def send(
         self,

@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import Server
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
+from kraft_log.core.access.search import usual_http_port
 from kraft_log.core.access.tokens import LastToken
 from kraft_log.core.links.quota_queue import QuotaQueue
-from kraft_log.core.protocol.retries import WRITE_ATTEMPT_S
+from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.protocol.retries import WRITE_ATTEMPT_S, NoAnswerError
 from kraft_log.core.protocol.routes import Routes
 from kraft_log.core.requests.cluster_check import ClusterCheck
 from kraft_log.core.requests.requester import Requester
@@ -107,7 +109,11 @@ class Session:
 
     async def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
         """Make a call and return its answer; raises KraftError."""
-        return await self._requester.ask(call, await self._prepare(options))
+        try:
+            return await self._requester.ask(call, await self._prepare(options))
+        except KraftError as error:
+            self._add_port_hint(error)
+            raise
 
     async def request(
         self,
@@ -125,10 +131,28 @@ class Session:
         # The cached leader is removed now and stored again only after a success, so that a leader which has failed is
         # not asked first again.
         leader = None if leader_of is None else self._usable_leader(self._leaders.pop(leader_of, -1))
-        answer = await self._requester.request(call, options, leader, early)
+        try:
+            answer = await self._requester.request(call, options, leader, early)
+        except KraftError as error:
+            self._add_port_hint(error)
+            raise
         if leader_of is not None and (leader_id := answer.headers.get("x-leader-id", "")).isdecimal():
             self._leaders[leader_of] = int(leader_id)
         return answer
+
+    def _add_port_hint(self, error: KraftError) -> None:
+        """Name the HTTP port in the error if no node has ever responded, and an address has a default Kafka port."""
+        if self._requester.has_connected or self._has_adopted_nodes or not isinstance(error.__cause__, NoAnswerError):
+            return
+        for server in self._settings.servers:
+            if (http_port := usual_http_port(server.port)) is not None:
+                message = (
+                    f"{error}; {server.port} is by default a port for Kafka clients or other nodes, "
+                    f"and this client needs the HTTP port: use {server._replace(port=http_port)}"
+                )
+                error.args = (message,)
+                error.details["message"] = message
+                return
 
     async def send_early(
         self, call: Call[Any], leader_of: tuple[str, int] | None = None, *, may_connect: bool = False
@@ -225,6 +249,26 @@ class Session:
             self._sizes.clear()
         else:
             self._sizes.pop(topic, None)
+
+    async def list_topics(self, *, internal: bool) -> list[str]:
+        """Return the names of the topics. This implements `Client.list_topics`."""
+        topics = (await self.ask(CALLS.list_topics()))["data"]
+        return [topic["topic_name"] for topic in topics if internal or not topic["is_internal"]]
+
+    async def delete_topic(self, name: str, *, missing_ok: bool) -> None:
+        """Delete the topic that has this name now. The request names its id, so a retry spares a newer topic (P4)."""
+        try:
+            topic_id = (await self.ask(CALLS.get_topic(name)))["topic_id"]
+            await self.ask(CALLS.delete_topic(name, topic_id=topic_id), repeatable=True)
+        except OutcomeUnknown as error:
+            # If a retry finds no topic, the attempt whose response was lost has deleted it.
+            if error.code != TOPIC_NOT_FOUND:
+                raise
+        except Refused as error:
+            if error.code != TOPIC_NOT_FOUND or not missing_ok:
+                raise
+        finally:
+            self.forget_size(name)
 
     async def create_topic(
         self, name: str, partitions: int | None, replicas: int | None, settings: Mapping[str, object], *, exist_ok: bool
