@@ -66,6 +66,7 @@ def routes() -> list[Route]:
     from api.http.groups import consumer_groups, group_configs, group_lags, group_listing, group_offsets, topic_lags
     from api.http.metrics import broker_rates, rack_reads, topic_rates
     from api.http.openapi import served_documents
+    from api.http.previews import job_losses, retention_preview
     from api.http.schedules import changes, owners, views
     from api.http.schemas import registry_copies, registry_settings, subjects
     from api.http.shares import (
@@ -79,7 +80,7 @@ def routes() -> list[Route]:
         restore,
         share_groups,
     )
-    from api.http.topics import job_losses, retention_preview, topic_summaries
+    from api.http.topics import topic_summaries
     from api.http.transactions import hanging_transactions, transactional_ids
 
     other_routes = routes_in(

@@ -9,10 +9,10 @@ from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, safe_presets
 from broker.groups.share.state import SharedPartition
 from broker.health.conditions import Finding
-from broker.health.missing_queues import MissingQueues
 from broker.node_context import NodeContext
 from broker.shares import calls
 from broker.shares.context import ShareContext
+from broker.shares.missing_queues import MissingQueues
 from metadata.broker_reports import QueueTrouble
 from metadata.delta import Delta
 from metadata.image import Image

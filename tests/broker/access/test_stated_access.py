@@ -12,9 +12,9 @@ from broker.health.differing_access import access_notices
 from cli.client.access_settings import copied_access
 from metadata.access.access_state import AccessControl, AccessState
 from metadata.access.acl_set import AclSet
+from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.file_access import acl_settings, acl_settings_in_force, as_statement
 from metadata.image import Configs
-from tests.broker.access.test_authorizer import ALICE_WRITES
 from tests.broker.configuration.setting_classes import ACCESS, SECURE
 from tests.broker.configuration.stated_files import config_of, image_of
 
@@ -22,6 +22,8 @@ ON = "authorizer.class.name=any"
 EVERYONE = "allow.everyone.if.no.acl.found=true"
 KEYS = "sasl.oauthbearer.jwks.endpoint.url="
 ISSUER = "sasl.oauthbearer.expected.issuer="
+ORDERS = ResourcePattern(ResourceType.TOPIC, "orders", PatternType.LITERAL)
+ALICE_WRITES = Acl(ORDERS, AclEntry("User:alice", "*", Operation.WRITE, Permission.ALLOW))
 WITH_ACL = AccessState(acls=AclSet([ALICE_WRITES]))
 STORED = structs.replace(WITH_ACL, control=AccessControl.ON)
 

@@ -1,4 +1,4 @@
-"""What a node states from its file, and how a difference between the files is shown (S32)."""
+"""What a node states from its file, and how a difference between the files is shown (S32, S35)."""
 
 import pytest
 

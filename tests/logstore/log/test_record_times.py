@@ -1,4 +1,4 @@
-"""Records with wrong timestamps: which ones are refused, and how old their segments are for retention (S20)."""
+"""Records with wrong timestamps: which ones are refused, and how old their segments are for retention (S20, E2)."""
 
 from dataclasses import replace
 

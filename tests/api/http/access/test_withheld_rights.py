@@ -238,7 +238,7 @@ async def test_a_preview_of_retention_counts_no_records_of_a_hidden_topic(api, n
 
 
 async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_topic(api, node, monkeypatch):
-    monkeypatch.setattr("api.http.topics.job_losses.COUNTING_S", 60)  # for a busy machine
+    monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 60)  # for a busy machine
     queue = await HttpQueue(api).create("job")
     await queue.acquire(timeout=30_000)
     planned = {"topics": [queue.name]}

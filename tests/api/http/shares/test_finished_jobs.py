@@ -8,10 +8,10 @@ import pytest
 import pytest_asyncio
 
 from broker.controller.controller_session import ControllerSession
-from broker.health.missing_queues import MissingQueues
 from broker.replication.replica import ACKS_ALL
 from broker.shares import finished_jobs
 from broker.shares.admin.letter_review import JobReader
+from broker.shares.missing_queues import MissingQueues
 from broker.shares.state_writer import StateWriter
 from tests.api.http.harness.queues import HttpQueue, outcome, retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
@@ -371,7 +371,7 @@ async def test_the_setting_warns_of_a_queue_that_is_missing_or_has_no_dead_lette
 
 
 async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_it_could_not(nodes, monkeypatch):
-    monkeypatch.setattr("api.http.topics.job_losses.COUNTING_S", 60)
+    monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 60)
     queue = await HttpQueue(nodes).create(*"abcde", share_retry_delays_ms=3_600_000)
     await finish(queue, "accept", "release", "accept")
 
@@ -390,7 +390,7 @@ async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_
 
     monkeypatch.setattr(queue.at_leader(), "loaded_progress", no_progress)
     assert "an unknown number of unfinished jobs" in (await preview(5))["warning"]
-    monkeypatch.setattr("api.http.topics.job_losses.COUNTING_S", 0)
+    monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 0)
     uncounted = await preview(5)
     assert not uncounted["is_complete"]
     assert uncounted["warning"].startswith("Could not count")

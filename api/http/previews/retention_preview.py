@@ -10,12 +10,12 @@ from aiohttp import web
 
 from api.http.access.needs import DESCRIBE_CONFIGS, DESCRIBE_TOPIC_CONFIGS
 from api.http.access.rights import client_rights
+from api.http.previews.job_losses import NewStart, NewStarts, count_lost_jobs
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, TOPIC
-from api.http.topics.job_losses import NewStart, NewStarts, count_lost_jobs
 from broker.node import Node
 from broker.record_counts import CountedLog, RecordCounts
 from broker.steps import Pace
