@@ -21,7 +21,7 @@ from kraft_bundle.node_imports import import_node, run_node
 
 import_node()
 
-# ruff: noqa: E402 - `import_node` must come first, because it chooses between compiled modules and their sources
+# ruff: noqa: E402 - the call of `import_node` comes first: it chooses between compiled modules and their sources
 from api.http.routes import STAGES
 from api.http.routing.route import ROUTES, new_router
 from api.kafka.login.login import Login

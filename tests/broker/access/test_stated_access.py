@@ -22,7 +22,7 @@ ON = "authorizer.class.name=any"
 EVERYONE = "allow.everyone.if.no.acl.found=true"
 KEYS = "sasl.oauthbearer.jwks.endpoint.url="
 ISSUER = "sasl.oauthbearer.expected.issuer="
-ORDERS = ResourcePattern(ResourceType.TOPIC, "orders", PatternType.LITERAL)
+ORDERS = ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, "orders")
 ALICE_WRITES = Acl(ORDERS, AclEntry("User:alice", "*", Operation.WRITE, Permission.ALLOW))
 WITH_ACL = AccessState(acls=AclSet([ALICE_WRITES]))
 STORED = structs.replace(WITH_ACL, control=AccessControl.ON)
