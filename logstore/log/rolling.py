@@ -3,6 +3,10 @@
 A segment is full when it reaches its size, its age by the records' timestamps, the size of its index, or 2^31 offsets,
 as in Kafka's LogSegment.shouldRoll.
 
+A segment that begins without a timestamp ages by its file's time (E2), which each append renews. So it also ends before
+the first append that has a timestamp. The next segment begins with that append, so alternating producers cause no
+further rolls.
+
 The old segment is synced before the new segment gets a byte. Otherwise a power failure could tear the old segment and
 keep the new one, which recovery would take for damage (S18) although no acknowledged record was lost.
 """
@@ -35,10 +39,13 @@ def must_roll(segment: Segment, config: LogConfig, size_bytes: int, timestamp_ms
     if segment.size_bytes + size_bytes > config.roll_bytes or next_offset - segment.base_offset >= OFFSET_SPAN:
         return True
     try:
-        if NO_TIMESTAMP < segment.first_timestamp_ms < timestamp_ms - config.roll_ms:
-            return True
+        first_ms = segment.first_timestamp_ms
     except OSError as error:
         raise read_refusal(segment.file.path, error) from error
+    is_old = NO_TIMESTAMP < first_ms < timestamp_ms - config.roll_ms
+    begins_timed_batches = first_ms <= NO_TIMESTAMP < timestamp_ms
+    if is_old or begins_timed_batches:
+        return True
     index_entries_max = config.segment_index_bytes // segment.offset_index.ENTRY.size
     # Count the entries only if the segment is large enough to fill its index, because counting may need the disk.
     may_be_full = segment.size_bytes > index_entries_max * config.index_interval_bytes

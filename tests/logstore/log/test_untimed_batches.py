@@ -116,6 +116,23 @@ def test_a_full_disk_frees_old_batches_only_up_to_an_untimed_one(layout, offset,
     assert find_shortening_point(log, NOW_MS).offset == offset
 
 
+def test_timed_appends_do_not_renew_a_segment_that_begins_untimed():
+    owner, log = stored("uu")
+    later_ms = NOW_MS + DAY_MS + 1
+    log.disk.storage.now_ms = later_ms
+    write(log, "nnn")
+    log.append_replicated(with_max_timestamp([later_ms], later_ms, base_offset=5, leader_epoch=1), now_ms=later_ms)
+    commit(owner, log)
+    expire(log, later_ms)
+    assert log.log_start_offset == 2
+    assert find_shortening_point(log, later_ms).offset == 5
+
+
+def test_alternating_timed_and_untimed_batches_roll_the_log_once():
+    _, log = stored("uunununun", restarts=False)
+    assert [segment.base_offset for segment in log.segments] == [0, 2]
+
+
 def test_the_compaction_lag_protects_an_untimed_batch():
     _, log = stored("oo|ou|n", config=replace(CONFIG, cleanup_policy="compact", min_compaction_lag_ms=DAY_MS))
     assert find_cleanable(log, NOW_MS + DAY_MS - 1, drops_tombstones=True).segments == 1
