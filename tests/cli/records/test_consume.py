@@ -252,6 +252,29 @@ def test_a_trim_refuses_digits_that_would_delete_everything(kraft, cluster, text
     assert cluster.requests == []
 
 
+@pytest.mark.parametrize(
+    ("status", "code", "trims_count", "message"), [(403, 0, 1, "without READ"), (500, 1, 0, "Trim by offset")]
+)
+def test_a_trim_by_time_skips_its_check_only_if_reads_are_denied(kraft, cluster, *, status, code, trims_count, message):
+    trims = []
+
+    def respond(_, target):
+        if "/offset?" in target:
+            return 200, {"topic_name": "a", "partition_id": 0, "earliest_offset": 0, "latest_offset": 9, "offset": 5}
+        if "/records?" in target:
+            return status, {"error_code": status, "message": "no"}
+        if "/records:trim" in target:
+            trims.append(target)
+            return 200, {"topic_name": "a", "partition_id": 0, "log_start_offset": 5, "high_watermark": 9}
+        return None
+
+    cluster.rules.append(respond)
+    ended = kraft("topic", "trim", "a", "-p", "0", "-o", "@-1h", "-y")
+    assert message in ended.err
+    assert ended.code == code
+    assert len(trims) == trims_count
+
+
 def test_two_start_options_are_a_usage_error(kraft, cluster):
     fill(cluster)
     assert 2 == kraft("consume", "a", "-o", "1", "--from-beginning").code
