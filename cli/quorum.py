@@ -226,7 +226,8 @@ def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
     if more := plan["unknown_topics_count"] - len(plan["unknown_topics"]):
         yield f"And {count(more, 'more topic')}."
     yield "An old retention or cleanup.policy can delete newer records at once. To correct it before it acts:"
-    yield "  1. Free space on nearly full disks, where retention can't be paused."
+    yield "  1. Free space for the whole pause. A node applies retention to all its topics in spite of it"
+    yield "     as soon as one of its disks is nearly full, or a topic has used up its share of a disk."
     yield "  2. Pause deletions, unless you have done so: restart the nodes with the settings"
     yield "     log.retention.check.interval.ms=9000000000000 and log.cleaner.enable=false"
     yield "  3. Recover, and check each topic's settings with `kraft topic config TOPIC`."
