@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from logstore.files.checkpoints import RECOVERY_POINT_FILE, parse_checkpoint, render_checkpoint
+from logstore.shortening import CLOCK_SLACK_MS, is_retained
 from tests.logstore.damage.four_segments import CONFIGS, RETENTION_MS, Four, each_config
 from tests.logstore.harness.cleaning_harness import commit
 from tests.logstore.harness.damaged_logs import records_around_damage
@@ -99,6 +100,21 @@ def test_the_mark_of_an_unstored_start_stays_until_a_checkpoint_has_that_start()
     assert four.storage.paths(".start") == []
 
 
+def test_a_log_that_is_emptied_loses_its_marks():
+    four = Four()
+    expire_without_space(four)
+    four.storage.forget_faults(errno.ENOSPC)
+    four.log.truncate_fully_and_start_at(0)
+    assert four.storage.paths(".start") == []
+
+
+def test_a_backdated_batch_counts_as_retained_while_an_earlier_record_does():
+    four = Four()
+    four.append(0)
+    assert is_retained(four.log, 20, RETENTION_MS - CLOCK_SLACK_MS + 19_000)
+    assert not is_retained(four.log, 20, RETENTION_MS - CLOCK_SLACK_MS + 19_001)
+
+
 def test_a_checkpoint_of_0_11_0_expects_nothing_because_that_release_leaves_no_mark():
     four = Four()
     four.stop("crash")
@@ -136,6 +152,9 @@ def test_s19_a_false_gap_stops_neither_writes_nor_the_freeing_of_a_full_disk():
     four.append(22)
     commit(four.owner, four.log)
     four.log.disk.is_full = True
+    four.owner.expire(21_001 + RETENTION_MS)
+    assert four.log.log_start_offset == 0, "another replica may have these records"
+    four.log.note_lost(four.log.gaps[0], is_lost=True)
     four.owner.expire(21_000 + RETENTION_MS)
     assert four.log.log_start_offset == 0
     four.owner.expire(21_001 + RETENTION_MS)

@@ -11,6 +11,7 @@ from logstore.inspection import Severity, list_logs, verify_log
 from logstore.log_config import LogConfig
 from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage
+from tests.logstore.damage.four_segments import Four
 from tests.logstore.harness.cleaning_harness import commit
 from tests.logstore.harness.owner import Owner, append, read_all
 from tests.logstore.harness.simulated_storage import BLOCK_BYTES, SimulatedStorage
@@ -135,6 +136,19 @@ def test_an_unreadable_block_of_any_other_file_of_a_log_costs_nothing(stop, suff
         logs.log.roll()
         logs.assert_other_log_works()
         assert logs.log.damaged_from is None
+
+
+def test_s30_the_deletion_of_one_unreadable_segment_stores_no_gap_of_another():
+    four = Four()
+    four.stop("crash")
+    four.force_scan("no recovery points")
+    for index in (0, 2):
+        four.storage.file(four.paths[index]).unreadable_position = 0
+    four.start()
+    four.log.delete_records_before(5)
+    assert four.lost_offsets() == list(range(10, 15))
+    assert four.log.stopped_from is not None
+    assert four.storage.paths("damaged-ranges") == []
 
 
 def test_a_truncation_that_cannot_read_the_tail_leaves_the_directory_online():
