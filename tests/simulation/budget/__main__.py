@@ -15,9 +15,14 @@ from typing import Any, Final
 from api.http.app import create_app
 from api.http.listener import HttpListener
 from api.http.settings import HttpSettings
+from api.kafka.context import KafkaContext
+from api.kafka.listener import KafkaListener
 from broker import event_log
+from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from broker.configuration.config_values import Listener
+from tests.simulation.budget.conditions import CONDITIONS
 from tests.simulation.budget.counter import CLIENT, Calls, counting
-from tests.simulation.budget.main_requests import REQUESTS, Clients, Send, produce
+from tests.simulation.budget.main_requests import REQUESTS, Clients, Send, login_port_of, produce
 from tests.simulation.budget.recording import RECORDED, RECORDED_PYTHON, as_table
 from tests.simulation.everything.system import simulated_system
 from tests.simulation.harness.machines.cluster import SimulatedCluster
@@ -44,6 +49,11 @@ IDLE_PARTITIONS: Final = 30
 
 
 class HttpProcess(SimulatedProcess):
+    def _further_listeners(self, context: KafkaContext, /) -> list[KafkaListener]:
+        address = Listener("USERS", "127.0.0.1", login_port_of(self.node.broker_id))
+        security = ListenerSecurity(mechanisms=(SaslMechanism.PLAIN,))
+        return [KafkaListener(context, address, is_replication=False, security=security)]
+
     def _new_http_listeners(self) -> tuple[Any, ...]:
         return (HttpListener(create_app(self.node, HttpSettings()), None, http_port_of(self.node.broker_id)),)
 
@@ -84,6 +94,10 @@ async def count_all(cluster: SimulatedCluster) -> dict[str, Calls]:
     await cluster.run_for(2)  # each node takes its redo log into use at the first tick after a write
     for name, prepare in REQUESTS.items():
         counts[name] = await count_request(await prepare(clients))
+    for condition in CONDITIONS:
+        await condition.establish(clients)
+        for name, prepare in condition.requests.items():
+            counts[f"{name}, {condition.name}"] = await count_request(await prepare(clients))
     cluster.check()
     return counts
 

@@ -4,6 +4,7 @@ Each function prepares its topic or group, and returns what sends the request on
 """
 
 import asyncio
+import base64
 import itertools
 import json
 from collections.abc import Awaitable, Callable
@@ -16,7 +17,7 @@ from metadata.group_configs import SHARE_START
 from metadata.image import Topic
 from metadata.requests import AlterGroupConfigsRequest, ConfigChange, CreateTopicRequest
 from tests.api.kafka.harness.messages import fetch, fetched, values
-from tests.simulation.harness.clients.client_connection import connect
+from tests.simulation.harness.clients.client_connection import PipelinedConnection, connect
 from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.harness.machines.process import http_port_of, port_of
 from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
@@ -28,22 +29,48 @@ from wire.messages.heartbeat import HeartbeatRequest
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from wire.messages.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from wire.messages.sasl_authenticate import SaslAuthenticateRequest
+from wire.messages.sasl_handshake import SaslHandshakeRequest
 from wire.messages.share_acknowledge import AcknowledgementBatch, AcknowledgePartition, AcknowledgeTopic
 from wire.messages.share_fetch import ShareFetchRequest
 from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from wire.messages.sync_group import SyncGroupRequest
 from wire.record_batch import build_batch
+from wire.schema import Buffer
 
 Send = Callable[[], Awaitable[object]]
 VALUE: Final = b"x" * 100
 STORED_RECORDS: Final = 200
 ACCEPT: Final = 1
 SETTLE_S: Final = 0.1
+USER: Final = "alice"
+PASSWORD: Final = "secret"
 V3: Final = "/v3/clusters/-"
+
+
+def login_port_of(node_id: int) -> int:
+    return 9_700 + node_id
 
 
 def _batch(records: int = 1, **producer: int) -> bytes:
     return bytes(build_batch([(None, VALUE, (), MACHINE_EPOCH_MS)] * records, **producer))
+
+
+class JoiningConnection(PipelinedConnection):
+    """Sends the requests of one loop iteration in one packet, so that the node reads them together."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._unsent: list[Buffer] = []
+
+    def _write(self, transport: asyncio.Transport, buffers: list[Buffer]) -> None:
+        if not self._unsent:
+            asyncio.get_running_loop().call_soon(self._flush, transport)
+        self._unsent += buffers
+
+    def _flush(self, transport: asyncio.Transport) -> None:
+        transport.write(b"".join(self._unsent))
+        self._unsent.clear()
 
 
 class Clients:
@@ -51,6 +78,8 @@ class Clients:
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster
+        self.logs_in = False
+        """Whether new connections log in as `USER`."""
         self._numbers = itertools.count()
 
     async def topic(self, *, partitions: int = 1, replicas: int = 3, configs: tuple[ConfigChange, ...] = ()) -> Topic:
@@ -77,7 +106,12 @@ class Clients:
         return topic
 
     async def kafka(self, node_id: int) -> Callable[..., Awaitable[Any]]:
-        return (await connect(port_of(node_id))).send
+        if not self.logs_in:
+            return (await connect(port_of(node_id), JoiningConnection)).send
+        ask = (await connect(login_port_of(node_id), JoiningConnection)).send
+        await _succeed(ask, ApiKey.SASL_HANDSHAKE, 1, SaslHandshakeRequest("PLAIN"))
+        await _succeed(ask, ApiKey.SASL_AUTHENTICATE, 2, SaslAuthenticateRequest(f"\0{USER}\0{PASSWORD}".encode()))
+        return ask
 
     async def coordinator(self) -> Callable[..., Awaitable[Any]]:
         """A connection to the coordinator of all groups."""
@@ -105,6 +139,8 @@ class Clients:
             is_json = isinstance(document, dict)
             body, kind = (json.dumps(document).encode(), JSON) if is_json else (document, RECORD_BATCH)
             head = f"{'POST' if body else 'GET'} {V3}{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}"
+            if self.logs_in:
+                head += "\r\nAuthorization: Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
             writer.write(f"{head}\r\nContent-Type: {kind}\r\n\r\n".encode() + body)
             answer = await reader.readuntil(b"\r\n\r\n")
             content = await reader.readexactly(int(answer.lower().partition(b"content-length:")[2].split()[0]))

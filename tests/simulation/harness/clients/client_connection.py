@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from wire.connection import ClientConnection
 from wire.messages import ApiKey
+from wire.schema import Buffer
 
 CONNECT_TIMEOUT_S: Final = 1.0
 ANSWER_TIMEOUT_S: Final = 3.0
@@ -33,8 +34,11 @@ class PipelinedConnection(asyncio.Protocol):
         correlation_id, buffers = self._wire.send(api_key, version, request)
         self._awaited[correlation_id] = answer
         answer.add_done_callback(error_of)
-        self._transport.writelines(buffers)
+        self._write(self._transport, buffers)
         return answer
+
+    def _write(self, transport: asyncio.Transport, buffers: list[Buffer]) -> None:
+        transport.writelines(buffers)
 
     def close(self) -> None:
         if self._transport is not None:

@@ -103,6 +103,7 @@ class SimulatedProcess:
         listeners = {
             KafkaListener(context, at, is_replication=True): at,
             KafkaListener(context, over_tls, is_replication=False, tls=tls): None,
+            **dict.fromkeys(self._further_listeners(context)),
         }
         http = Listener("http", "127.0.0.1", http_port_of(node_id))
         await self._served.start(listeners, self._new_http_listeners, advertised_http=http)
@@ -118,6 +119,10 @@ class SimulatedProcess:
         ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]), cluster.store)
         identity = MetaProperties(cluster.cluster_id, node_id, ports.new_id())
         return Node(cluster.config_of(node_id), identity, None, ports)
+
+    def _further_listeners(self, _context: KafkaContext, /) -> list[KafkaListener]:
+        """Return more Kafka listeners, which are not advertised."""
+        return []
 
     def _new_http_listeners(self) -> tuple[Any, ...]:
         """None in most kinds of runs."""
