@@ -71,6 +71,22 @@ def test_a_ratio_is_that_of_the_medians_shown_and_above_1_where_kraft_is_better(
     assert heading.count("|") == rule.count("|") == cells.count("|")
 
 
+def test_work_that_a_server_finishes_after_its_load_counts_as_its_cpu_time(monkeypatch):
+    monkeypatch.setattr(comparison, "SETTLE_S", 1e-6)
+    monkeypatch.setattr(os, "sync", lambda: None)
+    spent_s = []
+    monkeypatch.setattr(Server, "cpu_seconds", lambda _: sum(spent_s))
+
+    def run(_seconds):
+        spent_s.append(1)
+        return Measured(100, 100)
+
+    server = Server(name="Kraft", version="", pids=[os.getpid()], port=0)
+    sides = [Side(server=server, run=run, finish=lambda: spent_s.append(3)), Side(server=server, run=run)]
+    (line,) = compare(Row(title="write", unit="/s", sides=sides, warms_up=False), rounds=1, seconds=0)
+    assert (line["ratio"], line["for the same CPU"]) == ("**1**", "**0.25**")
+
+
 @pytest.mark.parametrize(("warm_up_s", "runs", "beside"), [(600, 5 + 10 + 1, "Kafka"), (0, 2, "Kafka (JIT 50%)")])
 def test_a_jvm_gets_the_load_until_it_stops_compiling_or_is_marked(monkeypatch, warm_up_s, runs, beside):
     monkeypatch.setattr(comparison, "SETTLE_S", 0)

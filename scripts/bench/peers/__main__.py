@@ -25,7 +25,7 @@ from typing import Final
 
 from scripts.bench.nodes import KRAFT
 from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, Row, compare, markdown
-from scripts.bench.peers.rows import ONE_NODE, THREE_NODES
+from scripts.bench.peers.rows import ONE_NODE, ROW_NAMES, SECURE_NODES, THREE_NODES
 from scripts.bench.peers.servers import SERVERS, Servers
 
 LEGEND: Final = """\
@@ -36,7 +36,7 @@ the share of its CPU time that still went into compiling."""
 
 
 def options() -> argparse.Namespace:
-    text = (__doc__ or "").format(rows=textwrap.fill(", ".join([*ONE_NODE, *THREE_NODES]), 110, break_on_hyphens=False))
+    text = (__doc__ or "").format(rows=textwrap.fill(", ".join(ROW_NAMES), 110, break_on_hyphens=False))
     parser = argparse.ArgumentParser(
         prog="python -m scripts.bench.peers", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -54,9 +54,9 @@ def options() -> argparse.Namespace:
         parser.error(f"{chosen.against} has no .venv/bin/kraft: run scripts/build there")
     if chosen.seconds <= 0 or chosen.rounds < 1:
         parser.error("--seconds and --rounds must be above 0")
-    chosen.rows = [*ONE_NODE, *THREE_NODES] if chosen.rows is None else chosen.rows.split(",")
-    if unknown := [name for name in chosen.rows if name not in {*ONE_NODE, *THREE_NODES}]:
-        parser.error(f"there is no row {unknown[0]!r}: there are {', '.join([*ONE_NODE, *THREE_NODES])}")
+    chosen.rows = ROW_NAMES if chosen.rows is None else chosen.rows.split(",")
+    if unknown := [name for name in chosen.rows if name not in ROW_NAMES]:
+        parser.error(f"there is no row {unknown[0]!r}: there are {', '.join(ROW_NAMES)}")
     chosen.servers = SERVERS if chosen.servers is None else chosen.servers.split(",")
     if unknown := [name for name in chosen.servers if name not in SERVERS]:
         parser.error(f"there is no server {unknown[0]!r}: there are {', '.join(SERVERS)}")
@@ -90,6 +90,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: ended by a signal"))  # so that the servers end too
     absent: dict[str, str] = {}
     lines = measure(ONE_NODE, 1, chosen, absent) + measure(THREE_NODES, 3, chosen, absent)
+    lines += measure(SECURE_NODES, 3, chosen, absent)
     for name, way in absent.items():
         print(f"bench: {name} is not on this machine. To get it: {way}", file=sys.stderr)
     if not lines:

@@ -41,6 +41,8 @@ class Side:
     """Runs the load for so many seconds."""
     prepare: Callable[[], None] | None = None
     """Runs before each load, and is not measured."""
+    finish: Callable[[], None] = lambda: None
+    """Waits for the work that a load has left to the server. Its CPU time counts, and it can't slow the next side."""
     syncs: bool = False
     """Whether records are on disk (`fdatasync`, `fsync`) before they are acknowledged."""
 
@@ -88,6 +90,7 @@ def _warm_up(side: Side, seconds: float, limit_s: float) -> None:
     taken = [_take(side, seconds, settle_s=0)]
     while time.monotonic() < deadline_s and not all(_is_warm([one]) for one in taken[-WARM_LOADS:]):
         taken.append(_take(side, seconds, settle_s=0))
+    side.finish()
 
 
 def _is_warm(taken: Sequence[_Taken]) -> bool:
@@ -105,7 +108,9 @@ def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:
         time.sleep(SETTLE_S)
     before_s, jit_before_s = server.cpu_seconds(), server.exact_cpu_seconds(named=JIT_THREADS)
     measured = side.run(seconds)
-    time.sleep(settle_s)
+    if settle_s:
+        time.sleep(settle_s)
+        side.finish()
     jit_s = server.exact_cpu_seconds(named=JIT_THREADS) - jit_before_s
     return _Taken(measured, server.cpu_seconds() - before_s, jit_s, server.memory_bytes())
 

@@ -3,11 +3,13 @@
 import base64
 import os
 import re
+import secrets
 import subprocess
 import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +31,9 @@ JVM_OPTIONS: Final = (
 """Those of Kafka's own start script."""
 RETENTION_CHECK_MS: Final = 5000
 """For both. With the default of five minutes a run would leave tens of gigabytes on the disk."""
+CLEANER_BACKOFF_MS: Final = 200
+"""For both secure clusters. With the default of 15 s, a round's records would be compacted during another round."""
+MECHANISM: Final = "SCRAM-SHA-512"
 
 
 @contextmanager
@@ -73,10 +78,53 @@ def kafka_with_tls(folder: Path) -> Iterator[Server]:
         yield Server(name="Kafka", version=version(), pids=pids, port=port, tls_port=tls_port, authority=authority)
 
 
+@contextmanager
+def secure_kraft(folder: Path, *, nodes: int, checkout: Path | None = None) -> Iterator[Server]:
+    """Start `kraft up --secure`, which has TLS on all connections, logins and ACLs."""
+    settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}", f"log.cleaner.backoff.ms={CLEANER_BACKOFF_MS}"]
+    options = ["--secure", "--host", "localhost"]
+    with cluster(nodes, directory=str(folder), settings=settings, kraft=_command(checkout), options=options) as made:
+        yield Server(
+            name="Kraft",
+            version="" if checkout is None else f"in {checkout}",
+            pids=[node.pid for node in made.nodes],
+            port=kafka_port(made.nodes[0].directory),
+            authority=made.directory / "security/ca.pem",
+            admin_password=(made.directory / "security/admin-password").read_text(encoding="utf-8").strip(),
+        )
+
+
+@contextmanager
+def secure_kafka(folder: Path, *, nodes: int) -> Iterator[Server]:
+    """Start Kafka as securely as `secure_kraft`: TLS, SCRAM for clients and followers, certificates in the quorum."""
+    authority, chain = _write_certificates(folder)
+    password = secrets.token_hex(16)
+    login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="{password}";'
+    settings = {
+        "listener.security.protocol.map": "CONTROLLER:SSL,PLAINTEXT:SASL_SSL",  # the listener only keeps its name
+        "inter.broker.listener.name": "PLAINTEXT",
+        "sasl.enabled.mechanisms": MECHANISM,
+        "sasl.mechanism.inter.broker.protocol": MECHANISM,
+        f"listener.name.plaintext.{MECHANISM.lower()}.sasl.jaas.config": login,
+        "listener.name.controller.ssl.client.auth": "required",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": chain,
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": authority,
+        "ssl.principal.mapping.rules": "RULE:^.*$/node/",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin;User:node",
+        "log.cleaner.backoff.ms": CLEANER_BACKOFF_MS,
+    }
+    first_user = ["--add-scram", f"{MECHANISM}=[name=admin,password={password}]"]
+    with kafka(folder, nodes=nodes, settings=settings, format_options=first_user) as server:
+        yield replace(server, authority=authority, admin_password=password)
+
+
 def _write_certificates(folder: Path) -> tuple[Path, Path]:
     """Return the file of a new authority's certificate, and a file with a node's key and certificates."""
     authority, authority_file, chain_file = Authority.create("bench"), folder / "authority.pem", folder / "node.pem"
-    node = authority.certify_node(1, ["127.0.0.1"])
+    node = authority.certify_node(1, ["127.0.0.1", "localhost"])
     authority_file.write_bytes(authority.certificate)
     chain_file.touch(mode=0o600)
     chain_file.write_bytes(node.key + node.chain)
@@ -95,9 +143,11 @@ def _command(checkout: Path | None) -> str:
 
 
 @contextmanager
-def kafka(folder: Path, *, nodes: int, settings: Mapping[str, object] | None = None) -> Iterator[Server]:
+def kafka(
+    folder: Path, *, nodes: int, settings: Mapping[str, object] | None = None, format_options: Sequence[str] = ()
+) -> Iterator[Server]:
     """Kafka's nodes, each broker and controller, with Kafka's defaults but for `settings`."""
-    folders = _formatted(folder, nodes)
+    folders = _formatted(folder, nodes, format_options)
     for one in folders:
         with (one / "server.properties").open("a", encoding="utf-8") as file:
             file.writelines(f"{key}={value}\n" for key, value in (settings or {}).items())
@@ -125,7 +175,7 @@ def kafka_start_s(folder: Path) -> float:
         return time.perf_counter() - began_s
 
 
-def _formatted(folder: Path, nodes: int) -> list[Path]:
+def _formatted(folder: Path, nodes: int, options: Sequence[str] = ()) -> list[Path]:
     version()
     ports = free_ports(2 * nodes)
     voters = ",".join(f"{index + 1}@127.0.0.1:{ports[2 * index + 1]}" for index in range(nodes))
@@ -136,7 +186,7 @@ def _formatted(folder: Path, nodes: int) -> list[Path]:
         one.mkdir()
         folders.append(one)
         _write_settings(one, index + 1, ports=ports[2 * index : 2 * index + 2], voters=voters, nodes=nodes)
-        command = _java("kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", "server.properties")
+        command = _java("kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", "server.properties", *options)
         subprocess.run(command, cwd=one, check=True, capture_output=True, timeout=120)
     return folders
 

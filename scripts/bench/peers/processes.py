@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -38,6 +38,8 @@ class Server:
     """The port of a Kafka listener with TLS, which the minimal client then uses."""
     authority: Path | None = None
     """The file with the certificate that a client must trust for that listener."""
+    admin_password: str = field(default="", repr=False)
+    """If set, `port` needs TLS and a login, and this is the password of the superuser `admin`."""
 
     def cpu_seconds(self) -> float:
         """User and system time of all processes, with that of their ended children."""

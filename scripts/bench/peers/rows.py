@@ -17,6 +17,7 @@ from scripts.bench.peers import (
     rabbitmq,
     reader_loads,
     redis,
+    secure_loads,
 )
 from scripts.bench.peers.comparison import Measured, Row, Side
 from scripts.bench.peers.kafka_loads import KEPT_BYTES, MIB, NEVER, batch_of, compressed_batch_of, create_topic
@@ -379,6 +380,19 @@ def keyed(servers: Servers, *, partitions: int, by_java: bool, per_s: int | None
     return Row(title=title, unit="ms" if per_s else "/s", sides=sides, lower_is_better=bool(per_s))
 
 
+def log_lines(servers: Servers, *, is_compacted: bool) -> Row:
+    sides = []
+    for server in servers.secure():
+        writer = servers.of_row.enter_context(secure_loads.log_writer(server, is_compacted=is_compacted))
+        side = Side(server=server, run=_per_s(writer.write), syncs=server.name == "Kraft")
+        if is_compacted:
+            side = replace(side, finish=partial(secure_loads.wait_for_cleaners, server))
+        sides.append(side)
+    kind = "compacted" if is_compacted else "plain"
+    title = f"three secure nodes: keyed log lines in lz4 to a {kind} topic, librdkafka, `acks=all`"
+    return Row(title=title, unit="/s", sides=sides)
+
+
 ONE_NODE: Final[Mapping[str, Callable[[Servers], Row]]] = {
     "start": start,
     "idle": idle,
@@ -418,3 +432,9 @@ THREE_NODES: Final[Mapping[str, Callable[[Servers], Row]]] = {
         for figure, per_s in (("", steady_per_s), ("-highest", None))
     },
 }
+SECURE_NODES: Final[Mapping[str, Callable[[Servers], Row]]] = {
+    "secure": partial(log_lines, is_compacted=False),
+    "secure-compacted": partial(log_lines, is_compacted=True),
+}
+"""These rows start three nodes of their own, after those of `THREE_NODES` have ended."""
+ROW_NAMES: Final = (*ONE_NODE, *THREE_NODES, *SECURE_NODES)

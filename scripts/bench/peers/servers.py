@@ -86,6 +86,15 @@ class Servers:
             starters["Checkout"] = partial(kafka_servers.kraft_with_tls, checkout=self.against)
         return list(self._started(starters, kind="-tls"))
 
+    def secure(self) -> list[Server]:
+        """Return the same servers as `kafka_protocol` does, but as further clusters with TLS, logins and ACLs."""
+        starters: dict[str, Starter] = {"Kraft": partial(kafka_servers.secure_kraft, nodes=self.nodes)}
+        if self.against is None:
+            starters["Kafka"] = partial(kafka_servers.secure_kafka, nodes=self.nodes)
+        else:
+            starters["Checkout"] = partial(kafka_servers.secure_kraft, nodes=self.nodes, checkout=self.against)
+        return list(self._started(starters, kind="-secure"))
+
     @cached_property
     def backlogs(self) -> list[reader_loads.Backlog]:
         """A backlog on each server of `kafka_protocol`. Rows share them, because each has half a GB."""
