@@ -7,7 +7,6 @@ import click
 from broker.health.conditions import Condition
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.terminal.advice import START_AND_STOP
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -25,7 +24,7 @@ REPLICAS_ADVICE: Final = (
 )
 
 
-@click.group(cls=LazyGroup, lazy=COMMANDS, advice=START_AND_STOP)
+@click.group(cls=LazyGroup, lazy=COMMANDS)
 def cluster() -> None:
     """Complete an upgrade, or confirm that data directories were moved."""
 

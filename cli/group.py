@@ -14,6 +14,7 @@ from cli.client.concurrent_requests import ask_each
 from cli.client.configs import change_or_show
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
+from cli.terminal.advice import SETTING
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -359,7 +360,7 @@ def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | No
 # -- config -----------------------------------------------------------------------------------------------------------
 
 
-@command()
+@command(argument_advice=SETTING)
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 @click.option(
     *("-c", "--config", "settings"),
@@ -399,7 +400,7 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
 )
 
 
-@command()
+@command(argument_advice="Name the position with --to, and topics with -t.")
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 @click.option(
     *("--to", "to_text"),

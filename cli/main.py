@@ -10,6 +10,7 @@ import click
 
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.installation import KEY, Installation, installation
+from cli.terminal.invocation import KraftCommand
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import open_missing, outlet
 from kraft_log.core.release import VERSION
@@ -62,15 +63,6 @@ SECTIONS = {
     },
 }
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-ADVICE = {
-    "start": "To start a cluster, run: kraft up",
-    "stop": "To stop the cluster, run: kraft down",
-    "restart": "To restart the cluster, run: kraft down && kraft up",
-    "logs": "A node of kraft up logs to a file such as kraft-data/node-1/kraft.log. Under systemd: journalctl -u kraft",
-    "console": "To open the web console, run: kraft open",
-    "queue": "A queue is a group: kraft work runs its jobs, and kraft group manages it.",
-}
-"""What to say about words that newcomers try, and for which the most similar command would be the wrong one."""
 EPILOG = """\b
 A first cluster:
   kraft up -n 3
@@ -79,6 +71,10 @@ A first cluster:
   kraft consume events --from-beginning -n 1
 
 For the options of a command, run: kraft COMMAND --help
+
+\b
+Every node serves a cheat sheet of common tasks (docs/start/cheat-sheet.md):
+  http://127.0.0.1:8082/console/manual/start/cheat-sheet.md
 
 \b
 Exit codes: 1 failure, 2 usage error, 3 not found, 4 already exists,
@@ -109,7 +105,7 @@ class _Root(LazyGroup):
         return super().resolve_command(ctx, args)
 
 
-@click.group(name="kraft", cls=_Root, lazy=COMMANDS, sections=SECTIONS, advice=ADVICE, epilog=EPILOG)
+@click.group(name="kraft", cls=_Root, lazy=COMMANDS, sections=SECTIONS, epilog=EPILOG)
 @click.option(
     "--version",
     is_flag=True,
@@ -153,7 +149,7 @@ def _report_error(error: BaseException) -> ExitCode:
         case Failure():
             code, message = error.exit_code, error.message
         case click.UsageError():
-            error.show()
+            _with_option_hint(error).show()
             code = ExitCode.USAGE
         case click.ClickException():
             message = error.format_message()
@@ -168,6 +164,18 @@ def _report_error(error: BaseException) -> ExitCode:
     if message:
         click.echo(f"kraft: {message}", err=True)
     return code
+
+
+def _with_option_hint(error: click.UsageError) -> click.UsageError:
+    """Replace click's guess about an unknown option, which goes by letters alone. Kafka's tools keep their errors."""
+    context = error.ctx
+    if not isinstance(error, click.NoSuchOption) or context is None:
+        return error
+    if not isinstance(context.command, KraftCommand | LazyGroup):
+        return error
+    from cli.terminal.suggestions import option_hint  # noqa: PLC0415 - only a mistake needs it
+
+    return click.UsageError(f"No such option: {error.option_name}. {option_hint(context, error.option_name)}", context)
 
 
 def _os_error_text(error: OSError) -> str:

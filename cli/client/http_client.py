@@ -6,6 +6,7 @@ only to the server that it is meant for.
 
 import http.client
 import os
+import re
 import ssl
 import sys
 from collections.abc import Sequence
@@ -51,6 +52,8 @@ They are X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 """
 _WRONG_TIMES: Final = frozenset({9, 10})
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+_MISSING_TOPIC: Final = re.compile(r"topic '(\w[\w.-]*)' does not exist: create it, or check its name", re.ASCII)
+_MISSING_TOPIC_WITH_COMMANDS: Final = r"topic '\1' does not exist: see kraft topic list, or run kraft topic create \1"
 EXIT_CODES: Final = {
     401: ExitCode.DENIED,
     403: ExitCode.DENIED,
@@ -71,7 +74,8 @@ class RequestFailure(Failure):
 
     def __init__(self, error: errors.KraftError) -> None:
         assert error.status is not None, "a node has answered"
-        super().__init__(str(error), EXIT_CODES.get(error.status, ExitCode.FAILURE))
+        message = _MISSING_TOPIC.sub(_MISSING_TOPIC_WITH_COMMANDS, str(error))
+        super().__init__(message, EXIT_CODES.get(error.status, ExitCode.FAILURE))
         if self.exit_code is ExitCode.NOT_FOUND and not is_from_node(error):
             self.exit_code = ExitCode.FAILURE  # a proxy's 404 does not say that a topic or a group is missing
         self.status = error.status

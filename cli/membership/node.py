@@ -8,7 +8,6 @@ import click
 
 from cli.local import node_process
 from cli.local.data_directory import LocalNode, read_cluster
-from cli.terminal.advice import START_AND_STOP
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.lazy_group import LazyGroup
@@ -27,7 +26,6 @@ COMMANDS = {
 @click.group(
     cls=LazyGroup,
     lazy=COMMANDS,
-    advice=START_AND_STOP,
     has_shared_options=False,
     invoke_without_command=True,
     subcommand_metavar="[COMMAND]",

@@ -1,7 +1,7 @@
-"""What several commands say to a user who has guessed how to start or stop nodes."""
+"""What several commands say to a user who has guessed their arguments."""
 
 from typing import Final
 
 START: Final = "To start the cluster, run: kraft up. For one node: kraft up --node 1"
 STOP: Final = "To stop the cluster, run: kraft down. For one node: kraft down --node 1"
-START_AND_STOP: Final = {"start": START, "up": START, "stop": STOP, "down": STOP}
+SETTING: Final = "To change a setting, write -c before it: -c KEY=VALUE"

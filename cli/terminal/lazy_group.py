@@ -17,8 +17,7 @@ class LazyGroup(click.Group):
     """A click group that imports a subcommand's module only when that subcommand is used.
 
     `lazy` maps each subcommand's name to a pair: its location as `module:attribute`, and its line in the group's help.
-    `sections` maps each heading of the help to the names below it. `advice` maps a word that is no command to the text
-    that a user who types it gets.
+    `sections` maps each heading of the help to the names below it.
     """
 
     context_class = Context
@@ -28,7 +27,6 @@ class LazyGroup(click.Group):
         *arguments: Any,
         lazy: Mapping[str, tuple[str, str]],
         sections: Mapping[str, Iterable[str]] | None = None,
-        advice: Mapping[str, str] | None = None,
         has_shared_options: bool = True,
         **keywords: Any,
     ) -> None:
@@ -36,7 +34,6 @@ class LazyGroup(click.Group):
         super().__init__(*arguments, **keywords)
         self.lazy = lazy
         self._sections = sections or {"Commands": lazy}
-        self._advice = advice or {}
         if has_shared_options:
             self.params.extend(shared_options())
 
@@ -60,14 +57,10 @@ class LazyGroup(click.Group):
         if args and args[0] not in self.lazy and not args[0].startswith("-") and not ctx.resilient_parsing:
             if args[0] == "help":
                 _show_help(ctx, args[1:])
-            ctx.fail(f"No such command: {args[0]}. {self._advice.get(args[0]) or self._suggestion(args[0])}")
+            from cli.terminal.suggestions import command_hint  # noqa: PLC0415 - only a mistake needs it
+
+            ctx.fail(f"No such command: {args[0]}. {command_hint(ctx, args)}")
         return super().resolve_command(ctx, args)
-
-    def _suggestion(self, word: str) -> str:
-        import difflib  # noqa: PLC0415 - only a typo needs it
-
-        close = difflib.get_close_matches(word, self.lazy, n=1, cutoff=0.5)
-        return f"Did you mean {close[0]}?" if close else f"The commands are {', '.join(self.lazy)}."
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list["CompletionItem"]:
         """Complete a command's name without importing any command. Leave the completion of options to click."""
