@@ -6,6 +6,7 @@ All routes share these folders:
 - `routing/` declares routes, and brings each request to its handler.
 - `forwarding/` brings a request to the node that must serve it.
 - `protocol/` has bodies, query parameters, media types and errors.
+- `hints/` adds the request that works to the error about a guessed URL or body.
 - `access/` has logins, permissions and quotas.
 - `dialects/` has what differs between the REST proxies whose v2 routes Kraft serves.
 - `openapi/` describes the routes for clients.

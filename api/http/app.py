@@ -74,7 +74,7 @@ _log: Final = logger(api="http")
 FATAL_PACKAGES: Final = ("broker", "logstore")
 """The packages in which a failed assertion stops the node, because the node's state may then be wrong."""
 _POSITION: Final = re.compile(r"[0-9a-z,]*")
-_TOPIC_RECORDS: Final = re.compile(r"(?P<topic>/v3/clusters/[^/]{1,64}/topics/[^/]{1,249})/records/?")
+CHEAT_SHEET: Final = "/console/manual/start/cheat-sheet.md"
 
 
 def create_app(node: Node, settings: HttpSettings) -> web.Application:
@@ -171,6 +171,12 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
         from api.http.writes.webhook import note_refusal  # noqa: PLC0415 - an idle node does not need it
 
         note_refusal(request, error)
+    # The hint comes after the note above, because other users can read that note, and a hint may repeat the body.
+    if route is None and error.status in (404, 405):
+        from api.http.hints.guessed_routes import route_hint  # noqa: PLC0415 - an idle node does not need it
+
+        if hint := await route_hint(request):
+            error.message += f". {hint}"
     if request.writer.output_size > 0:
         raise ConnectionResetError("a response has begun: another one cannot follow it")
     # The forwarding node learns from this field that nothing was done, so that it may retry at another node.
@@ -211,11 +217,10 @@ def _from_aiohttp(request: web.Request, error: web.HTTPException | web.RequestPa
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed = ", ".join(sorted(error.allowed_methods - {"HEAD"}))
         message = f"{request.method} is not a method of {request.path[:200]}: use {allowed}"
-        if request.method == "GET" and (found := _TOPIC_RECORDS.fullmatch(request.path)):
-            message += f" to write. To read, use GET {found['topic']}/partitions/0/records?offset=earliest"
         return ApiError(405, METHOD_NOT_ALLOWED, message, headers={"Allow": allowed})
     if isinstance(error, web.HTTPNotFound):
-        return ApiError(404, NOT_FOUND, f"there is nothing at {request.path[:200]!r}: /docs lists the routes")
+        pages = f"/docs lists the routes, and {CHEAT_SHEET} has the common requests"
+        return ApiError(404, NOT_FOUND, f"there is nothing at {request.path[:200]!r}: {pages}")
     return ApiError(error.status, error.status, error.text or error.reason)
 
 

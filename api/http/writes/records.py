@@ -13,6 +13,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from api.http.access.needs import WRITE_TOPIC
 from api.http.access.quotas import WRITES
+from api.http.hints.guessed_bodies import add_write_hint, small_body
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, bad_request, from_refusal
@@ -180,13 +181,19 @@ def _post(produce: Produce, media_type: str, partition: int | None, key: bytes |
         return _post_octets(produce, partition, key)
     post = _POSTS.get(media_type)
     if post is None:
-        raise media_type_error(media_type, *_POSTS, OCTET_STREAM)
+        return _refuse_media_type(produce.request, media_type)
     if key is not None:
         raise bad_request(
             f"key in the query can't be combined with {media_type}: it is for {OCTET_STREAM}, whose body is one "
             "record; in JSON, MessagePack and record batches each record has its own key"
         )
     return post(produce, partition)
+
+
+async def _refuse_media_type(request: web.Request, media_type: str) -> web.StreamResponse:
+    error = media_type_error(media_type, *_POSTS, OCTET_STREAM)
+    body = await small_body(request)
+    raise add_write_hint(error, request, body) if body else error
 
 
 async def _post_json(produce: Produce, partition: int | None) -> web.StreamResponse:
@@ -203,7 +210,7 @@ async def _post_json(produce: Produce, partition: int | None) -> web.StreamRespo
         # The body may be several documents in a row. If it is not, the error for a single document is the right one.
         documents = await split_documents(body, count_max=context.settings.batch_records_max)
         if len(documents) < 2:
-            raise error from None
+            raise add_write_hint(error, request, body) from None
         if (refusal := await error_if_no_record(documents)) is not None:
             raise refusal from None
         if is_idempotent:

@@ -130,14 +130,13 @@ async def test_a_refusal_of_bad_msgpack_names_the_mistake(api, body):
         assert (400, 40002) == (answer.status, answer.body["error_code"]), answer
 
 
-async def test_the_errors_about_a_first_write_and_read_show_requests_that_work(api):
+async def test_the_error_about_an_untyped_value_has_an_example_that_works(api):
     await api.topic()
     message = (await api("POST", RECORDS, json={"value": "hello"})).body["message"]
     assert message.startswith("value must be an object or null, not a string. For example: ")
-    example = message.partition("For example: ")[2]
+    example = message.partition("For example: ")[2].partition(". To write")[0]
     assert 200 == (await api("POST", RECORDS, json={"value": json.loads(example)})).status
-    path = (await api("GET", RECORDS)).body["message"].partition("To read, use GET ")[2]
-    assert "hello" == (await api("GET", path)).body["records"][-1]["value"]["data"]
+    assert (await api.values())[-1] == "hello"
 
 
 def test_a_wrong_type_is_explained_to_a_person():

@@ -67,7 +67,8 @@ async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_
 async def test_the_listed_fields_are_those_of_the_object_that_has_the_unknown_field(api, path, body, name, valid):
     await api.topic()
     answer = await api("POST", path, json=body)
-    assert (400, f"{name} is not a field of this request: {valid}") == (answer.status, answer.body["message"])
+    problem = answer.body["message"].partition(". To store the body")[0]
+    assert (answer.status, problem) == (400, f"{name} is not a field of this request: {valid}")
 
 
 async def test_a_long_name_that_looks_like_a_path_is_shortened_and_not_followed(api):
