@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
+from kraft_log._hints import lists_keywords
 from kraft_log.api import AsyncApi
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.batch import OpenBatch, check_commit
@@ -89,6 +90,7 @@ class AsyncClient(BaseClient):
         """A typed method for each route of the HTTP API, such as `await kraft.api.list_brokers()`."""
         return AsyncApi(lambda call, options: self._parts.session.ask(call, **options))
 
+    @lists_keywords
     async def create_topic(
         self,
         name: str,
@@ -175,6 +177,7 @@ class AsyncClient(BaseClient):
         """Return an async iterator over a topic's pending schedules, the next one first."""
         return _Items(scheduler.ScheduleReader(self._parts.session, topic))
 
+    @lists_keywords
     def read(
         self,
         topic: str,
@@ -194,6 +197,7 @@ class AsyncClient(BaseClient):
         session = self._parts.lasting_session()
         return _Items(Reader(session, topic, start, partition, others=other_partitions, follow=follow, schema=schema))
 
+    @lists_keywords
     def consume(
         self,
         topics: str | Sequence[str],

@@ -8,6 +8,7 @@ import sys
 from typing import TYPE_CHECKING, ClassVar, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
+from kraft_log._hints import lists_keywords
 from kraft_log.api import Api
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.batch import OpenBatch, check_commit
@@ -72,6 +73,7 @@ class Client(BaseClient):
         """A typed method for each route of the HTTP API, such as `kraft.api.list_brokers()`."""
         return Api(lambda call, options: run(self._parts.session.ask(call, **options)))
 
+    @lists_keywords
     def create_topic(
         self,
         name: str,
@@ -220,6 +222,7 @@ class Client(BaseClient):
         """
         return _Items(scheduler.ScheduleReader(self._parts.session, topic))
 
+    @lists_keywords
     def read(
         self,
         topic: str,
@@ -252,6 +255,7 @@ class Client(BaseClient):
         session = self._parts.lasting_session()
         return _Items(Reader(session, topic, start, partition, others=other_partitions, follow=follow, schema=schema))
 
+    @lists_keywords
     def consume(
         self,
         topics: str | Sequence[str],

@@ -115,7 +115,8 @@ SYNONYMS: Final[dict[str, dict[str, str]]] = {
             "--property --print-key --print-keys --show-keys --key --keys --headers -K -k"
         ),
         "--format ndjson": "--json --output -J",
-        "--from-beginning": "--earliest --beginning --from-start --all --exit -e",
+        "--from-beginning": "--earliest --beginning --from-start --all",
+        "To exit at the end of the topic, read a range, as in: -o start:end or -o -5:end": "--exit -e",
         "--offset": "--from --start --from-offset --latest",
         "--follow": "--watch -w",
     },

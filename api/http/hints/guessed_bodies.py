@@ -50,9 +50,12 @@ def write_hint(request: web.Request, path: str, body: bytes) -> str:
     """
     beginning = body[:BODY_BYTES_MAX]
     fields = fields_in(body)
+    target = with_query(request, path)
+    if beginning.lstrip().startswith(b"[") and _TYPED_DATA.search(beginning):
+        command = curl(request, target, data_option(b" ".join(_elements_in(body))))
+        return f"To write several records, one after another without an array, run: {command}"
     if _TYPED_DATA.search(beginning) or fields.keys() & {"records", "entries"}:
         return ""
-    target = with_query(request, path)
     if "value" in fields and fields.keys() <= {"key", "value"}:
         record = {name: _typed(data) for name, data in fields.items()}
         option = data_option(msgspec.json.encode(record))
@@ -93,6 +96,16 @@ def fields_in(body: bytes) -> dict[str, msgspec.Raw]:
         return msgspec.json.decode(body, type=dict[str, msgspec.Raw])
     except (msgspec.DecodeError, ValueError, RecursionError):
         return {}
+
+
+def _elements_in(body: bytes) -> list[bytes]:
+    """Return the text of each element of a small JSON array. Any other body has no elements."""
+    if len(body) > BODY_BYTES_MAX:
+        return []
+    try:
+        return [bytes(element) for element in msgspec.json.decode(body, type=list[msgspec.Raw])]
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return []
 
 
 async def small_body(request: web.Request) -> bytes:

@@ -40,6 +40,10 @@ _SYNONYMS: Final = {
 """Other words for the segments of paths. A segment also matches its singular, and its part after a colon."""
 
 _PREFIX: Final = re.compile(r"(/api|/kafka)?(/v\d)?(/clusters/(?!topics/)(?P<cluster_id>[^/]+)|/clusters?)?(?=/|$)")
+_ONE_RECORD: Final = re.compile(
+    r"(?P<cluster>/v3/clusters/[^/]+)?(?P<topic>/topics/[^/]+)(/partitions/(?P<partition>\d+))?"
+    r"/(records|messages|offsets)/(?P<offset>\d+)"
+)
 _TOPICS: Final = CLUSTER + "/topics"
 _RECORDS: Final = TOPIC + "/records"
 _STREAM: Final = TOPIC + "/records:stream"
@@ -69,6 +73,10 @@ async def route_hint(request: web.Request) -> str:
     """Return a sentence that ends with the command for the request that the client has probably meant, or ""."""
     if len(request.raw_path) > URL_LENGTH_MAX:
         return ""
+    if request.method == "GET" and (found := _ONE_RECORD.fullmatch(request.rel_url.raw_path)):
+        partition = f"{found['cluster'] or '/v3/clusters/-'}{found['topic']}/partitions/{found['partition'] or 0}"
+        command = curl(request, f"{partition}/records?offset={found['offset']}&max_records=1")
+        return f"To read one record of a partition, run: {command}"
     routes = {(route.method, route.path): route for route in routes_of(request.app)}
     method = "GET" if request.method in READING_METHODS else request.method
     match = _match_path(request.rel_url.raw_path, [template for _, template in routes])

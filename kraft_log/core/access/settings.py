@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
 from kraft_log._durations import in_seconds
+from kraft_log._hints import CLIENT_METHODS, lists_keywords, missing_attribute
 from kraft_log.core.access import redirection
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server
 from kraft_log.core.access.client_properties import ClientProperties, read_client_properties
@@ -53,6 +54,7 @@ class BaseClient:
     _finds_nodes = True
     _can_await = False
 
+    @lists_keywords
     def __init__(
         self,
         servers: str | Sequence[str] | None = None,
@@ -101,6 +103,12 @@ class BaseClient:
         self._names_cluster = servers is not None or bool(config_file)
         self._test_settings: dict[str, Settings] = {}
         self._has_warned_test = False
+
+    if not TYPE_CHECKING:  # a type checker would accept every name
+
+        def __getattr__(self, name: str) -> object:
+            """Name the right method in the error about a method of another library."""
+            return missing_attribute(self, name, CLIENT_METHODS)
 
     def _present_settings(self) -> Settings:
         """Return the client's own settings, or those for the cluster to which the running test redirects it."""

@@ -35,6 +35,7 @@ GUESSES = {
     "topic list -o json": "Did you mean --format json?",
     "topic config a retention.ms=30d": "-c KEY=VALUE",
     "consume a --last 2": "use -o -N",
+    "consume a -e": "-o start:end",
     "consume a --json": "Did you mean --format ndjson?",
     "consume a --max-messages 1": "Did you mean --num?",
     "consume a --from-begining": "Did you mean --from-beginning?",

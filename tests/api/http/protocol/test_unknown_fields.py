@@ -14,7 +14,7 @@ DATA_FIELDS = "data, type, schema_id, subject, schema_version, schema, subject_n
 
 
 def listed(answer):
-    return set(answer.body["message"].partition(" takes ")[2].split(", "))
+    return set(answer.body["message"].partition(". To store the body")[0].partition(" takes ")[2].split(", "))
 
 
 @pytest.mark.ci

@@ -89,6 +89,10 @@ async def test_pasted_command_does_what_was_meant(api, tmp_path, monkeypatch, is
     await paste("PUT", RECORDS, '{"value": {"type": "STRING", "data": "cake"}}')
     assert await api.values() == ['say "$(touch a)" `touch b`; ü', "@file", "tea", "cake"]
     assert "cake" in await paste("GET", RECORDS)
+    await paste("POST", RECORDS, json.dumps([{"value": {"type": "STRING", "data": text}} for text in "ab"]))
+    assert (await api.values())[4:] == ["a", "b"]
+    read = json.loads(await paste("GET", f"{C}/topics/t/partitions/0/records/2"))
+    assert [record["value"]["data"] for record in read["records"]] == ["tea"]
     await paste("PUT", "/topics/t/config", '{"retention.ms": 86400000}')
     assert (await api("GET", f"{C}/topics/t/configs/retention.ms")).body["value"] == "86400000"
     assert "t';$(>c)" in await paste("DELETE", "/topics/t';$(>c)")
