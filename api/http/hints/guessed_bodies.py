@@ -19,7 +19,9 @@ BODY_WAIT_S: Final = 1.0
 """How long a hint waits for the request's body. It is short, because the client need not have logged in."""
 _RECORD_FIELD: Final = re.compile(rb'"(key|value|headers|partition_id|timestamp|records|entries)"\s*:')
 _RECORD_FIELDS: Final = frozenset({"key", "value", "headers", "partition_id", "timestamp"})
-_TYPED_DATA: Final = re.compile(rb'"(key|value)"\s*:\s*\{\s*"(type|data|schema|subject)')
+_TYPED_DATA: Final = re.compile(
+    rb'"(key|value)"\s*:\s*\{\s*"(type|data|schema|subject)|"type"\s*:\s*"(STRING|JSON|BINARY)"'
+)
 _TOPIC_FIELDS: Final = {
     "name": "topic_name",
     "topic": "topic_name",

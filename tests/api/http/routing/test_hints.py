@@ -45,7 +45,12 @@ async def test_guess_gets_the_request_that_was_meant(api):
 
 async def test_faulty_record_is_not_offered_to_be_stored_as_it_is(api):
     await api.topic()
-    for body in ('{"value":{"type":"STRING","data":"a"},"partition":0}', '{"value": "a"', '{"partition_id":"a"}'):
+    for body in (
+        '{"value":{"type":"STRING","data":"a"},"partition":0}',
+        '{"valeu":{"type":"STRING","data":"a"}}',
+        '{"value": "a"',
+        '{"partition_id":"a"}',
+    ):
         assert await command_for(api, "POST", RECORDS, body) == ""
 
 
