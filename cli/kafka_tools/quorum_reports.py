@@ -35,7 +35,7 @@ def status_lines(quorum: QuorumData) -> list[str]:
         "LeaderEpoch": quorum["term"],
         "HighWatermark": quorum["commit_index"] + 1,
         "MaxFollowerLag": lag,
-        "MaxFollowerLagTimeMs": UNKNOWN if lag else max(voter["last_heard_ms"] or 0 for voter in quorum["voters"]),
+        "MaxFollowerLagTimeMs": _longest_silence_ms(quorum),
         "CurrentVoters": json.dumps(voters),
         "CurrentObservers": json.dumps([_identity(observer) for observer in quorum["observers"]]),
     }
@@ -51,7 +51,7 @@ def replication_lines(quorum: QuorumData, *, now_ms: int, is_human_readable: boo
         return f"{ago_ms} ms ago" if is_human_readable else str(now_ms - ago_ms)
 
     def row_of(node: VoterData | ObserverData, status: str) -> tuple[object, ...]:
-        lag = _end_offset(leader) - _end_offset(node)
+        lag = max(0, _end_offset(leader) - _end_offset(node))  # a follower's fsync may end before the leader's
         heard = time_text(0 if node is leader else node["last_heard_ms"])
         return *_identity(node).values(), _end_offset(node), lag, heard, UNKNOWN if lag else heard, status
 
@@ -68,6 +68,12 @@ def _leader(quorum: QuorumData) -> VoterData:
         if voter["node_id"] == quorum["leader_id"] and voter["match_index"] is not None:
             return voter
     raise Failure("the leader of the metadata quorum does not respond: retry", ExitCode.UNAVAILABLE)
+
+
+def _longest_silence_ms(quorum: QuorumData) -> int:
+    """Return a lower bound of the time by which a voter lags, so that an alert with a threshold sees a dead voter."""
+    known = [voter["last_heard_ms"] for voter in quorum["voters"] if voter["last_heard_ms"] is not None]
+    return max(known) if len(known) == len(quorum["voters"]) else UNKNOWN
 
 
 def _end_offset(node: VoterData | ObserverData) -> int:

@@ -50,10 +50,7 @@ def kafka_server_start(*, config_file: str, settings: tuple[str, ...], is_daemon
             f"{config_file}: no such configuration file; `kraft up` starts a node without one", ExitCode.NOT_FOUND
         )
     overrides = [argument for setting in settings for argument in ("--set", setting)]
-    try:
-        node_id = load_config(path, os.environ, settings)[0].node_id
-    except ConfigError:
-        node_id = None  # the node reports the error
+    node_id = _configured_node_id(path, settings)
     if is_daemon:
         _start_detached(path, overrides, node_id)
         return None
@@ -90,6 +87,15 @@ def kafka_server_stop(*, node_id: int | None) -> None:
 def zookeeper_server_start(*, ignored: Sequence[str]) -> None:  # noqa: ARG001 - accepted and ignored
     """Do nothing, since no ZooKeeper is needed."""
     click.echo("kraft: ZooKeeper is not needed; nothing was done.", err=True)
+
+
+def _configured_node_id(config_file: Path, settings: Sequence[str]) -> int | None:
+    if not config_file.is_file():
+        return None  # a pipe can be read only once, and the node would get an empty configuration
+    try:
+        return load_config(config_file, os.environ, settings)[0].node_id
+    except ConfigError:
+        return None  # the node reports the error
 
 
 def _node_arguments(config_file: Path, overrides: Sequence[str]) -> list[str]:

@@ -2,11 +2,14 @@
 
 import asyncio
 import json
+import os
 import re
 
 import click
 import pytest
 
+from cli.kafka_tools.quorum_reports import replication_lines, status_lines
+from cli.kafka_tools.server import kafka_server_start
 from cli.kafka_tools.shims import run_shim
 from cli.main import root
 from cli.terminal.failure import Failure
@@ -42,6 +45,34 @@ def run(api, monkeypatch):
 
 def topics_in(lines):
     return [re.match(r"\t?Topic: (\S+)\t", line)[1] for line in lines]
+
+
+def quorum_with_follower(**progress):
+    leader = {"node_id": 1, "host": "h", "port": 1, "directory_id": None, "match_index": 10, "last_heard_ms": 0}
+    voters = [leader, leader | {"node_id": 2} | progress]
+    return {"cluster_id": "c", "leader_id": 1, "term": 1, "commit_index": 7, "voters": voters, "observers": []}
+
+
+@pytest.mark.parametrize(("match_index", "silent_ms", "expected"), [(7, 60_000, "60000"), (None, None, "-1")])
+def test_a_silent_voter_lags_for_as_long_as_it_has_been_silent(match_index, silent_ms, expected):
+    lines = status_lines(quorum_with_follower(match_index=match_index, last_heard_ms=silent_ms))
+    assert dict(line.split(maxsplit=1) for line in lines)["MaxFollowerLagTimeMs:"] == expected
+
+
+def test_a_voter_with_a_faster_disk_than_the_leader_is_caught_up():
+    quorum = quorum_with_follower(match_index=11, last_heard_ms=5)
+    follower = replication_lines(quorum, now_ms=1000, is_human_readable=False)[2]
+    assert follower.split()[3:] == ["0", "995", "995", "Follower"]
+
+
+def test_server_start_leaves_a_piped_configuration_for_the_node(away, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(away))
+    reading, writing = os.pipe()
+    os.write(writing, b"node.id=7\n")
+    os.close(writing)
+    with os.fdopen(reading) as pipe:
+        kafka_server_start.main([f"/dev/fd/{reading}"], standalone_mode=False)
+        assert pipe.read() == "node.id=7\n"
 
 
 async def test_topics_are_selected_by_id_by_overrides_and_by_their_partitions(api, run):
