@@ -116,7 +116,7 @@ def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
         cluster.add_record("a", 0, "x")
     code, screen = terminal("topic", "trim", "a", "-o", "-1", typed="\n")
     assert 1 == code
-    assert "Delete the oldest 2 records of topic a on cluster " in screen
+    assert "Delete up to 2 records from the start of topic a on cluster " in screen
     assert [] == [target for _, target in cluster.requests if ":trim" in target]
 
 
