@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
+CONSTRAINTS = "scripts/constraints.txt"
 
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
     copy = tmp_path / "a checkout"  # a path with a space in it
     (copy / "scripts").mkdir(parents=True)
-    for name in ("scripts/environment.sh", "scripts/build-constraints.txt", "pyproject.toml"):
+    for name in ("scripts/environment.sh", "scripts/build-constraints.txt", CONSTRAINTS, "pyproject.toml"):
         shutil.copy(PROJECT / name, copy / name)
     return copy
 
@@ -94,19 +95,78 @@ def test_a_finished_environment_is_not_touched_again(checkout, tmp_path):
         ("global.index-url='file:///index'", 0, ["pip"]),
         ("install.extra-index-url='file:///index'", 0, ["pip"]),
         (":env:.find-links='/wheels'", 0, ["pip"]),
+        ("global.uploaded-prior-to='2026-01-01'", 0, ["pip"]),
         (":env:.no-index='1'", 0, ["pip"]),
         (":env:.constraint='own.txt'", 0, ["pip"]),
         (":env:.build-constraint='own.txt'", 0, ["pip"]),
     ],
 )
 def test_uv_installs_unless_it_fails_or_pip_has_other_sources(checkout, tmp_path, pip_settings, uv_code, installers):
-    python = 'case "$3" in config) echo "$SETTINGS";; install) echo pip "$@" >>calls;; esac'
+    python = 'case "$3" in config) [ $PIP_QUIET = 1 ] || echo "$SETTINGS";; install) echo pip "$@" >>calls;; esac'
     path = only_tools(tmp_path / "bin", uv=f'echo uv "$@" $UV_NO_EDITABLE >>calls; exit {uv_code}', python=python)
     (checkout / ".venv/bin").mkdir(parents=True)
     shutil.copy(tmp_path / "bin/python", checkout / ".venv/bin")
-    assert 0 == environment(checkout, path, SETTINGS=pip_settings, UV_NO_EDITABLE="1").returncode
+    assert 0 == environment(checkout, path, SETTINGS=pip_settings, UV_NO_EDITABLE="1", PIP_QUIET="1").returncode
     calls = (checkout / "calls").read_text().splitlines()
     assert installers == [call.split()[0] for call in calls]
     assert all(call.endswith("--editable .[protobuf,s3]") for call in calls)
     wanted = "--no-python-downloads --compile-bytecode --build-constraint scripts/build-constraints.txt"
     assert all(wanted in call for call in calls if call.startswith("uv"))
+
+
+FAKE_PYTHON = """
+case "$*" in
+    *%d.%d*) echo "${VERSION:-3.11}" ;;
+    *sys.executable*) echo "$0" ;;
+    "-m venv --clear "*) rm -r "$4" && "$0" -m venv "$4" ;;
+    "-m venv "*) mkdir -p "$3/bin" && /bin/ln -s "$0" "$3/bin/python" ;;
+    "-m pip install "*)
+        echo pip $PIP_CONSTRAINT $PIP_BUILD_CONSTRAINT >>calls
+        case "$PIP_CONSTRAINT" in */constraints.txt*) exit "${CONSTRAINED_CODE:-0}" ;; esac ;;
+esac
+"""
+
+
+def installations(checkout: Path) -> list[str]:
+    return (checkout / "calls").read_text().splitlines()
+
+
+@pytest.mark.parametrize("tools", [{}, {"uv": 'echo uv "$@" >>calls'}], ids=["pip", "uv"])
+def test_constraints_apply_to_the_installation_and_to_its_builds(checkout, tmp_path, tools):
+    ended = environment(checkout, only_tools(tmp_path / "bin", python3=FAKE_PYTHON, **tools))
+    assert ended.returncode == 0
+    assert "installing without" not in ended.stderr
+    assert [call.count(CONSTRAINTS) for call in installations(checkout)] == [2]
+
+
+@pytest.mark.parametrize(
+    ("variables", "reason", "are_constrained"),
+    [
+        ({"CONSTRAINED_CODE": "1"}, "could not install the tested versions", [True, False]),
+        ({"VERSION": "3.99"}, "newer than Kraft supports", [False]),
+    ],
+)
+def test_scripts_say_why_they_install_without_the_constraints(checkout, tmp_path, variables, reason, are_constrained):
+    path = only_tools(tmp_path / "bin", python3=FAKE_PYTHON)
+    ended = environment(checkout, path, PIP_CONSTRAINT="own.txt", **variables)
+    assert ended.returncode == 0
+    assert reason in ended.stderr
+    assert [CONSTRAINTS in call for call in installations(checkout)] == are_constrained
+    assert all("own.txt" in call and "build-constraints.txt" in call for call in installations(checkout))
+
+
+def test_changed_constraints_are_installed(checkout, tmp_path):
+    path = only_tools(tmp_path / "bin", python3=FAKE_PYTHON)
+    environment(checkout, path)
+    (checkout / CONSTRAINTS).write_text("click==99\n")
+    environment(checkout, path)
+    assert len(installations(checkout)) == 2
+
+
+def test_environment_whose_python_is_gone_is_recreated(checkout, tmp_path):
+    assert environment(checkout, only_tools(tmp_path / "old", python3=FAKE_PYTHON)).returncode == 0
+    shutil.rmtree(tmp_path / "old")
+    ended = environment(checkout, only_tools(tmp_path / "new", python3=FAKE_PYTHON))
+    assert ended.returncode == 0, ended.stderr
+    assert (checkout / ".venv/bin/python").readlink() == tmp_path / "new/python3"
+    assert len(installations(checkout)) == 2

@@ -1,4 +1,4 @@
-"""The lock files of the container image agree with pyproject.toml. These tests need no index of packages."""
+"""The image's lock files and the scripts' constraints agree with pyproject.toml. These tests need no index."""
 
 import re
 import tomllib
@@ -7,7 +7,16 @@ import pytest
 from packaging.requirements import Requirement  # comes with pytest
 from packaging.utils import canonicalize_name
 
-from scripts.container.lock import BUILD_LOCK, EXTRAS, PROJECT, RUN_LOCK, build_tools, image_python
+from scripts.container.lock import (
+    BUILD_LOCK,
+    CONSTRAINTS,
+    EXTRAS,
+    PROJECT,
+    RUN_LOCK,
+    build_tools,
+    image_python,
+    supported_pythons,
+)
 
 RENEW = "run `python3 -m scripts.container.lock`"
 
@@ -23,14 +32,28 @@ def dependencies() -> list[str]:
     return [*project["dependencies"], *(one for extra in EXTRAS for one in project["optional-dependencies"][extra])]
 
 
+def needs_of_the_scripts() -> list[str]:
+    groups = tomllib.loads((PROJECT / "pyproject.toml").read_text())["dependency-groups"]
+    tools = [entry for entry in groups["test"] + groups["dev"] if isinstance(entry, str)]
+    setuptools = (PROJECT / "scripts/build-constraints.txt").read_text().splitlines()[-1]
+    return [*dependencies(), *build_tools(), *tools, setuptools]
+
+
 @pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
-@pytest.mark.parametrize(("lock", "needed"), [(RUN_LOCK, dependencies), (BUILD_LOCK, build_tools)])
-def test_every_requirement_has_a_locked_version_that_fits(lock, needed, machine):
-    image = {"sys_platform": "linux", "platform_system": "Linux", "platform_machine": machine}
-    image |= {"python_version": image_python(), "python_full_version": f"{image_python()}.0"}
+@pytest.mark.parametrize(
+    ("lock", "needed", "python"),
+    [
+        (RUN_LOCK, dependencies, image_python()),
+        (BUILD_LOCK, build_tools, image_python()),
+        *((CONSTRAINTS, needs_of_the_scripts, python) for python in supported_pythons()),
+    ],
+)
+def test_every_requirement_has_a_locked_version_that_fits(lock, needed, python, machine):
+    host = {"sys_platform": "linux", "platform_system": "Linux", "platform_machine": machine}
+    host |= {"python_version": python, "python_full_version": f"{python}.0"}
 
     def applies(requirement: Requirement) -> bool:
-        return requirement.marker is None or requirement.marker.evaluate(image)
+        return requirement.marker is None or requirement.marker.evaluate(host)
 
     versions = {pin.name: next(iter(pin.specifier)).version for pin, _ in entries(lock) if applies(pin)}
     for requirement in filter(applies, map(Requirement, needed())):
@@ -57,3 +80,9 @@ def test_no_step_of_the_image_downloads_tools_to_build_a_package():
     assert steps
     assert [] == [step for step in steps if not re.search("--no-build-isolation|--no-index|--only-binary :all:", step)]
     assert "setuptools" in {pin.name for pin, _ in entries(BUILD_LOCK)}, "it builds pysyncobj"
+
+
+def test_constraints_have_only_versions_and_markers():
+    """pip refuses extras in constraints, and an index or a folder would work on only one machine."""
+    lines = (PROJECT / CONSTRAINTS).read_text().splitlines()
+    assert [line for line in lines if not re.fullmatch(r"#[^/]*|[\w-]+==[\w.]+( ; [^/]+)?", line)] == []
