@@ -192,6 +192,7 @@ class FakeCluster:
         log = self.topics[name][index]
         gone = index in self.leaderless
         return {
+            "topic_name": name,
             "partition_id": index,
             "leader_id": None if gone else 1,
             "leader_epoch": 0,

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from api.http.consumers.consumer_instances import InstanceOffsets
 from api.http.protocol.query import LenientQuery, fields_of
 from api.http.routes import routes
 from api.http.routing.route import by_media_type
@@ -20,7 +21,8 @@ def listed(answer):
 @pytest.mark.ci
 async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_path):
     """The routes of the schema registry and of webhooks have their own rules for what they do not know."""
-    async with group_cluster(tmp_path, replicas=1) as api:
+    # Only this dialect takes all media types.
+    async with group_cluster(tmp_path, replicas=1, proxy_dialect="strimzi") as api:
         await api.replicated("t", [[1]])
         await api.cluster.led("t", 1)
         assert 200 == (await api("POST", "/consumers/g", json={"name": "i"})).status
@@ -37,7 +39,8 @@ async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_
                     headers = {"Content-Type": media_type}
                     answer = await api(route.method, path, data=encode({"nonesuch": 1}), headers=headers)
                     bodies_count += 1
-                    if listed(answer) != set(kind.__struct_encode_fields__):
+                    of_dialects = {"partitions"} if kind is InstanceOffsets else set()
+                    if listed(answer) != set(kind.__struct_encode_fields__) | of_dialects:
                         wrong[name_of(route), media_type] = answer.body
     assert {} == wrong
     assert bodies_count > 50
