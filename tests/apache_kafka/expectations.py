@@ -54,6 +54,6 @@ def deviation(outcome: Outcome, expected: ExpectedFailure | None) -> str:
         return f"the test fails at {outcome.fails_at}" if outcome.fails_at else ""
     if not outcome.fails_at:
         return "" if expected.kind == TIMING else f"the test passes: remove it from {EXPECTED_FAILURES.name}"
-    if outcome.fails_at not in expected.locations:
+    if outcome.fails_at not in expected.locations and expected.locations != ["anywhere"]:
         return f"the test fails at {outcome.fails_at}, and not at {' or '.join(expected.locations)}"
     return ""

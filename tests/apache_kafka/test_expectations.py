@@ -12,6 +12,7 @@ LIST = """
 # A comment.
 differs: a reason
     A.known-1 10>20 30
+    A.random-1 anywhere
 timing: another reason
     A.racy-1 40
 """
@@ -28,6 +29,8 @@ timing: another reason
         ("A.known-1", Outcome("10"), "the test fails at 10, and not at 10>20 or 30"),
         ("A.known-1", Outcome(""), "the test passes: remove it from expected_failures.txt"),
         ("A.known-1", Outcome("30", problems=["a crash"]), "a crash"),
+        ("A.random-1", Outcome("50"), ""),
+        ("A.random-1", Outcome(""), "the test passes: remove it from expected_failures.txt"),
         ("A.racy-1", Outcome(""), ""),
         ("A.racy-1", Outcome("41"), "the test fails at 41, and not at 40"),
     ],

@@ -147,9 +147,14 @@ class KraftNode {
         awaitReady();
     }
 
+    /** A node always hands over its partitions at SIGTERM, so it is killed if the test wants no controlled shutdown. */
     void stop() throws InterruptedException {
         markStopped();
-        process.destroy();
+        if ("false".equals(testSettings.get("controlled.shutdown.enable"))) {
+            process.destroyForcibly();
+        } else {
+            process.destroy();
+        }
         awaitExit();
     }
 
