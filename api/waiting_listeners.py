@@ -16,6 +16,7 @@ from api.http.protocol.errors import RETRIABLE
 from broker.configuration.config_values import Listener
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
+from runtime.tls.connections import create_server
 
 CONNECTION_S: Final = 5.0
 CONNECTIONS_MAX: Final = 100
@@ -30,16 +31,17 @@ async def answering(listeners: Iterable[Listener], tls: ssl.SSLContext | None, r
 
     `reasons` returns what the node is waiting for, which goes into the 503 answers.
     """
-    loop, servers, transports = asyncio.get_running_loop(), list[asyncio.Server](), set[asyncio.Transport]()
+    servers: list[asyncio.Server] = []
+    transports: set[asyncio.Transport] = set()
     try:
         for at in listeners:
             try:
-                server = await loop.create_server(
+                server = await create_server(
                     lambda: _Connection(transports, reasons),
                     await addresses_to_bind(at.host) or None,
                     at.port,
-                    ssl=tls if at.tls else None,
-                    ssl_handshake_timeout=CONNECTION_S if at.tls else None,
+                    tls=tls if at.tls else None,
+                    handshake_timeout_s=CONNECTION_S,
                 )
             except OSError as error:
                 raise StartError(cannot_listen("HTTP", str(at), error)) from error

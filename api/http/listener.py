@@ -34,7 +34,7 @@ from runtime.background.timer import Timer
 from runtime.sockets.acceptor import REQUEST_BYTES, Acceptor, Refusals
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
-from runtime.sockets.unsent_bytes import can_send
+from runtime.tls.connections import create_server
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -160,7 +160,7 @@ class GuardedConnection(PinnedConnection):
     def _abort(self, transport: asyncio.Transport) -> None:
         """Close the connection at once. An overflow connection whose request is unread first gets a refusal."""
         is_unread = self._payload is None and not self._head_bytes and not transport.get_extra_info("ssl_object")
-        if self.overflow is not None and is_unread and can_send(transport):
+        if self.overflow is not None and is_unread and not transport.is_closing():
             with suppress(OSError):
                 received = os.read(transport.get_extra_info("socket").fileno(), REQUEST_BYTES)
                 transport.write(encode_refusal(self.overflow.refusal(), received))
@@ -270,16 +270,16 @@ class HttpListener:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
         self._app.freeze()
         self._connections = GuardedServer(self._app, self._count)
-        create_server: Callable[..., Awaitable[asyncio.Server]] = asyncio.get_running_loop().create_server
+        listen: Callable[..., Awaitable[asyncio.Server]] = create_server
         if self._acceptor is not None:
             refusals = Refusals(partial(encode_refusal, overloaded()), is_exempt)
-            create_server = partial(self._acceptor.create_server, refusals=refusals)
-        self._server = await create_server(
+            listen = partial(self._acceptor.create_server, refusals=refusals)
+        self._server = await listen(
             self._connections,
             await addresses_to_bind(self.address.host) or None,
             self.address.port,
-            ssl=self._ssl_context,
-            ssl_handshake_timeout=self._settings.header_deadline_s if self._ssl_context else None,
+            tls=self._ssl_context,
+            handshake_timeout_s=self._settings.header_deadline_s,
             backlog=self._settings.backlog,
         )
         self._app[CONTEXT].listeners += 1

@@ -19,6 +19,7 @@ from runtime.background.timer import Timer
 from runtime.sockets.acceptor import Acceptor
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
+from runtime.tls.connections import create_server
 from wire.connection import ReceiveBuffers
 
 CHECK_S: Final = 1.0
@@ -71,12 +72,13 @@ class KafkaListener:
 
     async def start(self) -> None:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
-        self._server = await (self._acceptor or asyncio.get_running_loop()).create_server(
+        listen = create_server if self._acceptor is None else self._acceptor.create_server
+        self._server = await listen(
             self._connect,
             await addresses_to_bind(self.address.host) or None,
             self.address.port,
-            ssl=self._tls,
-            ssl_handshake_timeout=HANDSHAKE_DEADLINE_S if self._tls else None,
+            tls=self._tls,
+            handshake_timeout_s=HANDSHAKE_DEADLINE_S,
             backlog=self._context.settings.backlog,
         )
         self._context.on_serving(self._serve)

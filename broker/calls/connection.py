@@ -9,7 +9,6 @@ import msgspec
 from broker.calls.messages import FRAME_BYTES_MAX, Reply, Request, frame
 from broker.event_log import logger
 from runtime.sockets.dead_peers import watch_for_dead_peer
-from runtime.sockets.unsent_bytes import can_send
 from wire.frames import KEPT_BYTES_MIN, FrameLengthError, Frames, ReceiveBuffers
 
 Received = TypeVar("Received", bound=Request | Reply)
@@ -37,7 +36,7 @@ class CallConnection(asyncio.BufferedProtocol, Generic[Received]):
             watch_for_dead_peer(sock)
 
     def send(self, message: Request | Reply) -> None:
-        if can_send(self._transport):
+        if not self._transport.is_closing():
             self._transport.write(frame(message))
 
     def close(self) -> None:

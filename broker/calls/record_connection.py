@@ -7,7 +7,6 @@ from typing import Any, Final
 from msgspec import msgpack
 
 from broker.calls.connection import CallConnection, Received
-from runtime.sockets.unsent_bytes import can_send
 from wire.frames import LENGTH_BYTES, ReceiveBuffers
 
 WRITE_BYTES_MAX: Final = 256 * 1024
@@ -63,7 +62,7 @@ class RecordConnection(CallConnection[Received]):
 
     def flush(self) -> None:
         queued, self._queued = self._queued, bytearray()
-        if queued and can_send(self._transport):
+        if queued and not self._transport.is_closing():
             self._transport.write(queued)
             if not self.is_writable.is_set():
                 self._set_backlog(self._transport.get_write_buffer_size())

@@ -25,7 +25,6 @@ from kraft.peers.frames import (
     encode_frame,
 )
 from runtime.sockets.dead_peers import watch_for_dead_peer
-from runtime.sockets.unsent_bytes import can_send, unsent_bytes
 
 HELLO_TIMEOUT_S: Final = 5.0
 # With more unsent bytes than this a peer gets no more entries.
@@ -62,6 +61,7 @@ class PeerConnection(asyncio.Protocol):
         self.refused = False
         self.closed = False
         self.finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._is_lost = False
         self._owner = owner
         self._reader = FrameReader(MAX_HELLO_FRAME_BYTES)
         self._transport: asyncio.Transport | None = None
@@ -92,7 +92,7 @@ class PeerConnection(asyncio.Protocol):
     @property
     def queued_bytes(self) -> int:
         """The number of written bytes that the kernel has not accepted yet."""
-        return unsent_bytes(self._transport) if self._transport else 0
+        return self._transport.get_write_buffer_size() if self._transport else 0
 
     @property
     def is_slow(self) -> bool:
@@ -128,7 +128,7 @@ class PeerConnection(asyncio.Protocol):
 
     def send(self, frame: bytes | bytearray) -> None:
         """Queue whole frames; closes the connection if the peer reads too slowly."""
-        if self.closed or self._transport is None or not can_send(self._transport):
+        if self.closed or self._transport is None or self._transport.is_closing():
             return
         self._transport.write(frame)
         if self.queued_bytes > MAX_QUEUED_BYTES:
@@ -143,13 +143,14 @@ class PeerConnection(asyncio.Protocol):
         self.closed = True
         if self._deadline is not None:
             self._deadline.cancel()
-        if self._transport is not None:
+        if self._transport is not None and not self._is_lost:  # asyncio could report the loss twice, and then fail
             self._transport.abort()
         if self.hello is not None:
             self._owner.on_lost(self)
 
     def connection_lost(self, _error: Exception | None) -> None:
         """Close this side and complete `finished`. asyncio calls this when the socket is closed."""
+        self._is_lost = True
         self.close()
         if not self.finished.done():
             self.finished.set_result(None)

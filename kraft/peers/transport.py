@@ -53,6 +53,7 @@ from runtime.background.backoff import Backoff
 from runtime.background.tasks import Tasks, raise_bug
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind, connect, refuses
+from runtime.tls.connections import create_server
 
 DIAL_TIMEOUT_S: Final = 2.0
 FIRST_RETRY_S: Final = 0.02
@@ -127,12 +128,12 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     async def start(self) -> None:
         """Bind the configured address and start dialing; raises OSError."""
         host, port = self._config.listen
-        self._server = await asyncio.get_running_loop().create_server(
+        self._server = await create_server(
             lambda: PeerConnection(self, expected_node_id=None),
             await addresses_to_bind(host),
             port,
-            ssl=self._server_tls,
-            ssl_handshake_timeout=DIAL_TIMEOUT_S if self._server_tls else None,
+            tls=self._server_tls,
+            handshake_timeout_s=DIAL_TIMEOUT_S,
             backlog=LISTEN_BACKLOG,
         )
         self._update_dialers()

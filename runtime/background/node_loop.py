@@ -6,13 +6,16 @@ iteration reads (L9). It uses only public names of asyncio.
 
 import asyncio
 import selectors
+import ssl
 from concurrent.futures import Executor
+from functools import partial
 from time import perf_counter
-from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Final, TypeVar, TypeVarTuple
 
 from runtime.background.slots import Slots
 from runtime.background.thread_pool import ThreadPool
 from runtime.background.work_queue import ITERATION_S, WorkQueue
+from runtime.tls.connections import HANDSHAKE_TIMEOUT_S, open_connection
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -99,6 +102,20 @@ class NodeLoop(asyncio.SelectorEventLoop):
     ) -> asyncio.Future[Result]:
         """Use a `ThreadPool` by default, which `set_default_executor` would not accept."""
         return super().run_in_executor(executor or self._default_pool, func, *args)
+
+    async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:
+        """Use `TlsTransport` for aiohttp's client too. asyncio would keep 256 KiB for each pooled connection."""
+        has_tls = isinstance(options.get("ssl"), ssl.SSLContext) and options.get("server_hostname")
+        if not has_tls:
+            return await super().create_connection(protocol_factory, host, port, **options)
+        tls = options.pop("ssl")
+        name = options.pop("server_hostname")
+        timeout_s = options.pop("ssl_handshake_timeout", None) or HANDSHAKE_TIMEOUT_S
+        options.pop("ssl_shutdown_timeout", None)  # a close does not wait for the peer
+        open_plain = partial(super().create_connection, host=host, port=port, **options)
+        return await open_connection(
+            open_plain, protocol_factory, tls=tls, server_hostname=name, handshake_timeout_s=timeout_s
+        )
 
     def close(self) -> None:
         for pool in (self.check_thread.executor, self.computation_thread.executor, self._default_pool):

@@ -11,6 +11,7 @@ As in the queue, a constant names the flood of `scripts.bench.overload` that nee
 
 import asyncio
 import socket
+import ssl
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import ExitStack, suppress
@@ -20,6 +21,7 @@ from typing import Any, Final, NamedTuple
 from runtime.background.tasks import Tasks
 from runtime.background.timer import Timer
 from runtime.background.work_queue import LATE_S, Admission, Flow, WorkQueue
+from runtime.tls.connections import create_server, open_connection
 
 SOCKETS_AT_ONCE: Final = 128
 """How many sockets one step accepts or turns away. Both must keep up with the reconnects of `http-writes`."""
@@ -107,13 +109,22 @@ class Acceptor:
         *,
         backlog: int,
         refusals: Refusals | None = None,
-        **tls: Any,
+        tls: ssl.SSLContext | None = None,
+        handshake_timeout_s: float = HANDSHAKE_WAIT_S,
     ) -> asyncio.Server:
         """Listen as `loop.create_server` does. Without `refusals`, or with TLS, a refused connection is just closed."""
         loop = asyncio.get_running_loop()
-        server = await loop.create_server(new_protocol, host, port, backlog=backlog, **tls)
-        connect = partial(loop.connect_accepted_socket, new_protocol, **tls)
-        hello_timeout_s = (tls.get("ssl_handshake_timeout") or HANDSHAKE_WAIT_S) if tls.get("ssl") else None
+        server = await create_server(
+            new_protocol, host, port, tls=tls, handshake_timeout_s=handshake_timeout_s, backlog=backlog
+        )
+
+        def connect(sock: socket.socket) -> Awaitable[object]:
+            accept = partial(loop.connect_accepted_socket, sock=sock)
+            return open_connection(
+                accept, new_protocol, tls=tls, server_hostname=None, handshake_timeout_s=handshake_timeout_s
+            )
+
+        hello_timeout_s = None if tls is None else handshake_timeout_s
         for listening in server.sockets:
             _Port(self, server, listening.fileno(), connect, refusals, hello_timeout_s=hello_timeout_s).watch()
         return server

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from runtime.system.threads import NoThreadError, start_thread
+from runtime.tls.connections import open_connection
 
 LOOKUP_TIMEOUT_S: Final = 12.0
 """The wait for a name without a known address. With glibc's defaults, each dead name server costs 5 s."""
@@ -119,23 +120,23 @@ async def connect(
     `timeout_s` begins after the look-up. TLS gets `host` as the server's name, not the address.
     """
     loop, addresses = asyncio.get_running_loop(), await addresses_of(host)
-    name = None if tls is None else host
+
+    async def connect_to(address: str) -> tuple[asyncio.Transport, Connection]:
+        open_plain = partial(loop.create_connection, host=address, port=port)
+        return await open_connection(open_plain, factory, tls=tls, server_hostname=host)
+
     try:
         async with asyncio.timeout(timeout_s):
             for address in addresses[:-1]:
                 try:
-                    return await loop.create_connection(factory, address, port, ssl=tls, server_hostname=name)
+                    return await connect_to(address)
                 except ssl.SSLError:
                     raise  # the node was reached, and the refusal of its other address would hide this reason
                 except OSError:
                     continue
-            return await loop.create_connection(factory, addresses[-1], port, ssl=tls, server_hostname=name)
+            return await connect_to(addresses[-1])
     except TimeoutError:
         raise TimeoutError(f"no connection within {timeout_s:g} s") from None
-    except OSError as error:
-        if not str(error):  # asyncio raises it so when the peer closes during the TLS handshake
-            error.args = ("the peer closed the connection",)
-        raise
 
 
 async def refuses(host: str, port: int, *, timeout_s: float) -> bool:

@@ -1,4 +1,4 @@
-"""Logs why TLS handshakes were refused, and sends the client the TLS alert with the reason. asyncio does neither.
+"""Logs why TLS handshakes were refused, and sends the client the TLS alert with the reason.
 
 Each reason is logged at most once a minute for a link, with the number of times that were left out. Peers that do not
 speak TLS or just hang up, such as port scanners and health checks, are not logged.
@@ -56,7 +56,7 @@ class _Connection(ssl.SSLObject):
     def do_handshake(self) -> None:
         """Continue the handshake, and log it if this side refuses the peer.
 
-        A server raises its refusal only at the next call, so that asyncio sends OpenSSL's alert before it closes. The
+        A server raises its refusal only at the next call, so that no reset overtakes OpenSSL's alert. The
         client then knows the reason and hangs up. Without a reason, Kafka's clients would try again without end.
         """
         if self._refusal is not None:

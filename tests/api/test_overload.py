@@ -252,7 +252,8 @@ async def test_the_last_writes_of_a_tls_producer_that_closes_at_once_are_kept(ap
         client.settimeout(0)
         with contextlib.suppress(ssl.SSLWantReadError):
             client.unwrap()  # the loop has not run meanwhile, so the node gets this with the requests
-        await until(lambda: not listener.connections)
+        await until(lambda: any(connection._is_queued for connection in listener._connections))
+    await until(lambda: not listener.connections)
     await listener.stop()
     assert 2 == node.replica(node.image.topic("t").topic_id, 0).log.log_end_offset
 

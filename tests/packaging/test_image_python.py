@@ -16,6 +16,7 @@ from tests.packaging.pythons import environment_of_image
 from tests.packaging.wheels import PROJECT, run
 
 TLS_TESTS = (
+    "tests/runtime/test_tls_transport.py",
     "tests/api/test_trust.py",
     "tests/api/test_certificate_renewal.py",
     "tests/api/test_tls.py",

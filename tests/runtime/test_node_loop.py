@@ -219,7 +219,7 @@ async def test_late_webhooks_are_served_although_the_room_has_shrunk_meanwhile(p
 
 
 async def test_the_handshake_of_a_late_tls_hello_waits_in_the_queue(port, tmp_path):
-    server = await port.listen(ssl=server_tls(tmp_path))
+    server = await port.listen(tls=server_tls(tmp_path))
     with held(port.queue, is_crowded=False) as hold:
         client = port.connect(server, b"")
         await until(lambda: port.tasks.count)
@@ -233,6 +233,6 @@ async def test_the_handshake_of_a_late_tls_hello_waits_in_the_queue(port, tmp_pa
 
 
 async def test_a_tls_client_that_sends_no_hello_is_disconnected(port, tmp_path):
-    server = await port.listen(ssl=server_tls(tmp_path), ssl_handshake_timeout=0.01)
+    server = await port.listen(tls=server_tls(tmp_path), handshake_timeout_s=0.01)
     assert b"" == await asyncio.to_thread(port.connect(server, b"").recv, 1)
     close_port(server)

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from runtime.tls.connections import create_server
 from tests.simulation.harness.machines.network import Network
 from tests.simulation.harness.machines.tls import PlainTls
 from tests.simulation.harness.machines.virtual_loop import OsProcess, virtual_loop
@@ -53,7 +54,8 @@ class Connected:
         self.os_processes = OsProcess(1), OsProcess(2)
 
     async def begin(self, tls=None):
-        self.os_processes[0].context.run(self.network.listen, lambda: self.server, "", PORT, tls)
+        listening = create_server(lambda: self.server, "", PORT, tls=tls)
+        await self.loop.create_task(listening, context=self.os_processes[0].context)
         connecting = self.network.connect(lambda: self.client, "", PORT)
         self.reader, _ = await self.loop.create_task(connecting, context=self.os_processes[1].context)
         self.reader.pause_reading()
@@ -136,16 +138,12 @@ def test_bytes_written_to_the_descriptor_overtake_what_lies_in_the_buffer():
     run(scenario)
 
 
-def test_over_tls_the_servers_marks_count_only_its_own_layer():
+def test_over_tls_the_servers_marks_count_the_encrypted_bytes():
     async def scenario(connected):
         await connected.write(bytes(50_000))
-        assert 0 == connected.server.transport.get_write_buffer_size()
-        assert 49_000 == connected.reader.peer.get_write_buffer_size()
-        await connected.write(bytes(50_000))
-        await connected.write(bytes(5_000))
-        assert [("pause", 5_000)] == connected.server.calls
+        assert connected.server.transport.get_write_buffer_size() == 49_000
         await connected.read()
-        assert [("pause", 5_000), ("resume", 0)] == connected.server.calls
-        assert 105_000 == len(connected.client.received)
+        assert connected.server.calls == [("pause", 49_000), ("resume", 0)]
+        assert len(connected.client.received) == 50_000
 
     run(scenario, tls=PlainTls())

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES
 from runtime.background.client_tasks import pause
-from runtime.sockets.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
+from runtime.sockets.unsent_bytes import unacknowledged_bytes
 
 if TYPE_CHECKING:
     import asyncio
@@ -26,8 +26,6 @@ A smaller answer counts only until it is built.
 """
 PIECE_BYTES: Final = 256 * 1024
 """How much is written to a connection at a time. Encrypting it blocks the event loop for about 0.25 ms."""
-TLS_HIGH_WATER_BYTES: Final = 64 * 1024
-"""The limit of a TLS connection's write buffer. By default, aiohttp would buffer half a MiB for each connection."""
 PRESSED_DEADLINE_S: Final = 5.0
 """How long a client may read nothing before it is disconnected, while answers use most of their memory limit."""
 
@@ -56,11 +54,8 @@ async def send(request: web.Request, response: web.Response) -> None:
 
 
 def check_connected(request: web.Request) -> None:
-    """Raise ConnectionError if the client has closed the connection.
-
-    With TLS, aiohttp itself would notice that only in the next iteration of the event loop.
-    """
-    if request.transport is None or not can_send(request.transport):
+    """Raise ConnectionError if the client has closed the connection."""
+    if request.transport is None or request.transport.is_closing():
         raise ConnectionResetError("the client has closed the connection")
 
 
@@ -78,8 +73,6 @@ class UnsentAnswers:
         """The bytes that were in the transport or unacknowledged in the kernel at the last check."""
         self._taken_s = 0.0
         """When a check last found that `_left_bytes` had changed."""
-        if transport.get_extra_info("ssl_object") is not None:
-            transport.set_write_buffer_limits(high=TLS_HIGH_WATER_BYTES)
 
     def check_progress(self, now_s: float) -> None:
         """Update the count of unsent bytes, and abort the connection if the client has read nothing for too long."""
@@ -97,7 +90,7 @@ class UnsentAnswers:
 
     def count(self) -> int:
         """Return how many bytes the transport has not sent yet, and count them as the node's bytes in flight."""
-        unsent = unsent_bytes(self._transport)
+        unsent = self._transport.get_write_buffer_size()
         self._hold(unsent)
         return unsent
 

@@ -1,8 +1,8 @@
 """The outgoing side of a connection, which sends answers, counts unsent bytes, and notices clients that do not read.
 
 Bytes that the socket accepts at once are written without a copy. The rest waits in a queue, from which the transport
-gets one piece at a time. So the progress of every piece is known, even over TLS, where asyncio does not report what it
-has encrypted. A large answer is sent in steps, so that a client that reads fast can't keep the loop to itself.
+gets one piece at a time. Over TLS all bytes take that way, so a slow client never has more than one piece encrypted in
+advance. A large answer is sent in steps, so that a client that reads fast can't keep the loop to itself.
 
 Invariants:
 - Bytes leave in the order in which they were passed to `write`.
@@ -21,7 +21,8 @@ from api.kafka.flow.bytes_in_flight import KafkaBytesInFlight
 from broker.fetches.large_batches import Turn
 from broker.steps import STEP_BYTES
 from runtime.background.work_queue import Flow
-from runtime.sockets.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
+from runtime.sockets.unsent_bytes import unacknowledged_bytes
+from runtime.tls.transport import PIECE_BYTES as TLS_PIECE_BYTES
 from wire.schema import Buffer
 
 PIECE_BYTES: Final = 64 * 1024
@@ -47,9 +48,11 @@ class OutgoingAnswers:
         "_kept_bytes",
         "_loop",
         "_on_taken",
+        "_piece_bytes",
         "_queue",
         "_sent_of_first",
         "_socket_fd",
+        "_step_bytes_max",
         "_taken_bytes",
         "_taken_s",
         "_transport",
@@ -75,6 +78,9 @@ class OutgoingAnswers:
         is_encrypted = transport.get_extra_info("ssl_object") is not None
         self._socket_fd: int | None = None if socket is None else socket.fileno()
         self._writes_directly = socket is not None and not is_encrypted
+        # Without TLS, only the bytes of a slow client are sent in pieces. With TLS, a step replaces a direct write.
+        self._piece_bytes = TLS_PIECE_BYTES if is_encrypted else PIECE_BYTES
+        self._step_bytes_max = WRITE_BYTES_MAX if is_encrypted else STEP_BYTES
         self._queue: deque[Buffer] = deque()
         self._sent_of_first = 0
         self.queued_bytes = 0
@@ -98,8 +104,7 @@ class OutgoingAnswers:
 
         asyncio may make the first such call before this method returns.
         """
-        # With a limit of 0, asyncio's TLS transport would report an empty buffer as full.
-        self._transport.set_write_buffer_limits(high=0 if self._writes_directly else 1, low=0)
+        self._transport.set_write_buffer_limits(high=0, low=0)
 
     def stalled_s(self, now_s: float) -> float:
         """Return for how many seconds the client has read none of its answers, or has kept a closing connection open.
@@ -158,7 +163,7 @@ class OutgoingAnswers:
 
     def _next_step(self) -> None:
         self._is_step_due = False
-        if not self._is_paused and self._queue and can_send(self._transport):
+        if not self._is_paused and self._queue and not self._transport.is_closing():
             self._taken_s = self._loop.time()
             self._send_more()
 
@@ -178,7 +183,7 @@ class OutgoingAnswers:
         """
         if self._held_bytes <= self._kept_bytes:
             return
-        left_bytes = self.queued_bytes - self._sent_of_first + unsent_bytes(self._transport)
+        left_bytes = self.queued_bytes - self._sent_of_first + self._transport.get_write_buffer_size()
         taken_bytes = self._given_bytes - left_bytes - unacknowledged_bytes(self._transport)
         if taken_bytes > self._taken_bytes:
             self._taken_s = now_s
@@ -202,16 +207,18 @@ class OutgoingAnswers:
     def _feed(self) -> None:
         """Pass pieces of the queue to the transport until it has to buffer bytes, or the queue or the step ends."""
         queue, step_bytes = self._queue, 0
-        while queue and not self._is_paused and not self._is_step_due and can_send(self._transport):
-            if step_bytes >= STEP_BYTES:
+        while queue and not self._is_paused and not self._is_step_due and not self._transport.is_closing():
+            if step_bytes >= self._step_bytes_max:
                 self._end_step()
                 break
-            step_bytes += PIECE_BYTES
+            step_bytes += self._piece_bytes
             first, start = queue[0], self._sent_of_first
-            end = start + PIECE_BYTES
+            end = start + self._piece_bytes
             if end < len(first):
                 self._sent_of_first = end
-                self._transport.write(bytes(memoryview(first)[start:end]))
+                piece = memoryview(first)[start:end]
+                # A plain transport may keep a view, and with it the whole buffer. TLS keeps only what it has encrypted.
+                self._transport.write(bytes(piece) if self._writes_directly else piece)
                 continue
             self.queued_bytes -= len(queue.popleft())
             self._sent_of_first = 0
@@ -235,7 +242,7 @@ class OutgoingAnswers:
         Joining saves slow writes, because an answer may have two buffers for each partition.
         """
         queue, parts, size_bytes = self._queue, [first], len(first)
-        while queue and size_bytes + len(queue[0]) <= PIECE_BYTES:
+        while queue and size_bytes + len(queue[0]) <= self._piece_bytes:
             parts.append(queue.popleft())
             size_bytes += len(parts[-1])
         self.queued_bytes -= size_bytes - len(first)
@@ -244,8 +251,7 @@ class OutgoingAnswers:
     def _end(self) -> None:
         """Close the transport, and restart the time that `stalled_s` measures.
 
-        The close needs that deadline, because over TLS it may never finish if the client closed its side while some of
-        its requests were unread.
+        The close needs that deadline, because it never finishes if the client does not read the last bytes.
         """
         self._taken_s = self._loop.time()
         self._transport.close()
@@ -287,7 +293,7 @@ class OutgoingAnswers:
         return len(buffers), 0
 
     def _note(self) -> None:
-        self._hold(self._kept_bytes + self.queued_bytes + unsent_bytes(self._transport))
+        self._hold(self._kept_bytes + self.queued_bytes + self._transport.get_write_buffer_size())
 
     def _hold(self, held_bytes: int) -> None:
         self._held_bytes = held_bytes

@@ -488,7 +488,8 @@ def slow_replicas_always_leave() -> Iterator[None]:
 @mutant("answers that a client has read still count as memory until its buffer was full", "L1", "memory")
 def answers_that_were_read_stay_counted() -> Iterator[None]:
     def start(outgoing: OutgoingAnswers) -> None:
-        outgoing._transport.set_write_buffer_limits(high=1 << 20)
+        # A direct write would overtake the buffered bytes, and that is another bug.
+        outgoing._transport.set_write_buffer_limits(high=0 if outgoing._writes_directly else 1 << 20)
 
     with (
         patch.object(OutgoingAnswers, "start", start),
@@ -499,7 +500,7 @@ def answers_that_were_read_stay_counted() -> Iterator[None]:
 
 @mutant("encrypted unsent data does not count as memory", "L1", "memory")
 def encrypted_answers_are_not_counted() -> Iterator[None]:
-    with patch("api.kafka.flow.outgoing.unsent_bytes", lambda transport: transport.get_write_buffer_size()):
+    with patch("runtime.tls.transport.TlsTransport.get_write_buffer_size", lambda _: 0):
         yield
 
 

@@ -19,7 +19,6 @@ from random import Random
 from typing import Any, Final
 from unittest.mock import patch
 
-from tests.simulation.harness.machines.tls import PlainTls, TlsProtocol
 from tests.simulation.harness.machines.transport import Transport
 from tests.simulation.harness.machines.virtual_loop import OsProcess, VirtualLoop, current_process
 
@@ -132,19 +131,16 @@ class Network:
         for connection in sorted(self._connections, key=lambda one: one.number):
             connection.flush()
 
-    def listen(self, factory: Callable[[], Any], host: str, port: int, tls: PlainTls | None) -> "Server":
+    def listen(self, factory: Callable[[], Any], host: str, port: int) -> "Server":
         del host
         if not port:
             self._next_port += 1
             port = self._next_port
         os_process = current_process()
         assert port not in self._listeners, port
-        self._listeners[port] = Listener(factory if tls is None else self._over(tls, factory), os_process)
+        self._listeners[port] = Listener(factory, os_process)
         os_process.on_killed.append(lambda: self.close(port))
         return Server(self, port)
-
-    def _over(self, tls: PlainTls, factory: Callable[[], Any]) -> Callable[[], Any]:
-        return lambda: TlsProtocol(self.loop, factory(), tls, None, server_side=True)
 
     def close(self, port: int) -> None:
         self._listeners.pop(port, None)
@@ -216,10 +212,10 @@ class Network:
         ]
 
     def unsent_bytes(self) -> dict[OsProcess, int]:
-        """The bytes in the write buffers of each server process, including TLS."""
+        """The bytes in the write buffers of each server process."""
         unsent: Counter[OsProcess] = Counter()
         for connection in self._connections:
-            unsent[connection.server.os_process] += connection.server.unsent_bytes()
+            unsent[connection.server.os_process] += connection.server.get_write_buffer_size()
         return unsent
 
     def listens(self, address: int) -> bool:

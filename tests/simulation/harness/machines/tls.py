@@ -1,11 +1,6 @@
-"""asyncio's own TLS layer above a simulated connection, with a cipher that changes nothing.
-
-As in a real process, its buffers are separate from those of the transport and have another size. Only servers use it;
-clients read the data as it is.
-"""
+"""A cipher that changes nothing, for the nodes' TLS layer. Only servers use it; clients read the data as it is."""
 
 import ssl
-from asyncio.sslproto import SSLProtocol, _SSLProtocolTransport
 from types import SimpleNamespace
 from typing import Any
 
@@ -28,7 +23,8 @@ class PlainText:
     def getpeercert(self) -> None:
         return None
 
-    cipher = compression = getpeercert
+    def pending(self) -> int:
+        return 0
 
     def write(self, data: Any) -> int:
         return self._outgoing.write(data)
@@ -48,17 +44,3 @@ class PlainTls:
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **_: object) -> PlainText:
         return PlainText(incoming, outgoing)
-
-
-class TlsTransport(_SSLProtocolTransport):
-    def __del__(self) -> None:
-        """Without effect: asyncio would warn about a connection that is open at the end of a run."""
-
-
-class TlsProtocol(SSLProtocol):
-    """The protocol of the transport; the server's own protocol runs above it."""
-
-    def _get_app_transport(self) -> TlsTransport:
-        if self._app_transport is None:
-            self._app_transport = TlsTransport(self._loop, self)
-        return self._app_transport

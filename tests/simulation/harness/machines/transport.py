@@ -8,7 +8,6 @@ slow receiver fills first them and then the buffer. Code that writes to the sock
 import asyncio
 import errno
 import socket
-from asyncio.sslproto import SSLProtocol
 from asyncio.transports import _FlowControlMixin
 from collections import deque
 from collections.abc import Iterable
@@ -115,7 +114,6 @@ class Transport(_FlowControlMixin):
         self._force_close(None)
 
     def _force_close(self, error: Exception | None) -> None:
-        """Called by asyncio's TLS layer too, also during `close`."""
         if not self._is_lost:
             self._is_closing = True
             self._drop_sent()
@@ -142,11 +140,6 @@ class Transport(_FlowControlMixin):
 
     def get_write_buffer_size(self) -> int:
         return len(self._buffer)
-
-    def unsent_bytes(self) -> int:
-        """The bytes in this buffer and in the TLS layer above."""
-        above = self._protocol._get_write_buffer_size() if isinstance(self._protocol, SSLProtocol) else 0
-        return len(self._buffer) + above
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol = protocol

@@ -188,10 +188,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
     async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
         return await self.network.connect(protocol_factory, host, port)
 
-    async def create_server(
-        self, protocol_factory: Any, host: Any = None, port: Any = None, *, ssl: Any = None, **_: Any
-    ) -> Any:
-        return self.network.listen(protocol_factory, host, port, ssl)
+    async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
+        return self.network.listen(protocol_factory, host, port)
 
     def remove_reader(self, fd: Any) -> bool:
         """Nothing to do before a server closes: here an accepted connection has its transport at once."""
