@@ -239,7 +239,8 @@ class TestStrangers:
             last = await crowd.enter_async_context(sending(one))
             assert b"" == await is_closed_by_peer(last)
         two = await start(configs[2])
-        await until(lambda: one.linked == [2] and two.linked == [1])
+        # Both nodes may dial by now, so a first link may be replaced.
+        await until(lambda: 2 in one.transport.connected_ids() and 1 in two.transport.connected_ids())
 
     async def test_raft_messages_of_a_non_voter_are_refused(self, start, tmp_path):
         one = await start(quorum_configs(tmp_path, voters=3)[1])
