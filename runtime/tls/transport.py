@@ -87,6 +87,8 @@ class TlsTransport(asyncio.Transport, asyncio.BufferedProtocol):
         self._is_writing_paused = False
         self._is_plain_full = False
         self._is_client = server_hostname is not None
+        self._protocol: Any = None
+        """The application's protocol, or None once the connection is lost."""
         self.set_protocol(protocol)
 
     # ---- the protocol of the plain transport
@@ -313,7 +315,7 @@ class TlsTransport(asyncio.Transport, asyncio.BufferedProtocol):
         return self._plain.get_write_buffer_size()
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        self._protocol: Any = protocol
+        self._protocol = protocol
         self._is_buffered = isinstance(protocol, asyncio.BufferedProtocol)
 
     def get_protocol(self) -> Any:
