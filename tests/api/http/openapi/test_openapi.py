@@ -13,6 +13,8 @@ from api.http.protocol.answers import Error
 from api.http.routes import routes
 
 RECORD_DATA = {
+    "PolledProxyRecord.key",
+    "PolledProxyRecord.value",
     "FetchedData.data", "ProduceRequestData.data",
     *(f"{kind}.{part}" for kind in ("JsonFetchedRecordV2", "JsonRecord", "PackedRecord") for part in ("key", "value")),
 }  # fmt: skip

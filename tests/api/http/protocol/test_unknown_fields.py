@@ -39,7 +39,7 @@ async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_
                     headers = {"Content-Type": media_type}
                     answer = await api(route.method, path, data=encode({"nonesuch": 1}), headers=headers)
                     bodies_count += 1
-                    of_dialects = {"partitions"} if kind is InstanceOffsets else set()
+                    of_dialects = {"partitions"} if kind is InstanceOffsets and path.endswith("/offsets") else set()
                     if listed(answer) != set(kind.__struct_encode_fields__) | of_dialects:
                         wrong[name_of(route), media_type] = answer.body
     assert {} == wrong
