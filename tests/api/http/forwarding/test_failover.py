@@ -9,6 +9,7 @@ from api.http.forwarding.forwarder import forwarder_of
 from broker.errors import OutcomeUnknownError
 from metadata.requests import Heartbeat
 from tests.api.http.conftest import Api, quick
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 RECORDS = "/v3/clusters/-/topics/t/partitions/0/records"
@@ -182,6 +183,7 @@ async def test_an_idempotent_write_survives_the_death_of_its_leader_in_the_middl
     ]
     headers = {"Content-Type": "application/octet-stream", **IDEMPOTENT}
     writing = asyncio.create_task(api("POST", RECORDS, node=node, data=b"a", headers=headers))
+    await until(lambda: not api.cluster.nodes[0].append_failures)
     await asyncio.wait([writing], timeout=0.3)
     assert not writing.done()
     api.cluster.fence(1)
