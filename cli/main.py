@@ -73,8 +73,8 @@ A first cluster:
 For the options of a command, run: kraft COMMAND --help
 
 \b
-Every node serves a cheat sheet of common tasks (docs/start/cheat-sheet.md):
-  http://127.0.0.1:8082/console/manual/start/cheat-sheet.md
+The cheat sheet docs/start/cheat-sheet.md has the common tasks. Every node
+serves it on its HTTP port, at /console/manual/start/cheat-sheet.md
 
 \b
 Exit codes: 1 failure, 2 usage error, 3 not found, 4 already exists,
