@@ -94,7 +94,7 @@ class Types:
         self.definitions: dict[str, str] = {}
         self._in_bodies = in_bodies
 
-    def annotation(self, kind: inspect.Type, *, prefix: str = "", is_input: bool = False) -> str:  # noqa: PLR0911 - a table
+    def annotation(self, kind: inspect.Type, *, prefix: str = "", is_input: bool = False) -> str:
         def of(part: inspect.Type) -> str:
             return self.annotation(part, prefix=prefix, is_input=is_input)
 

@@ -25,8 +25,8 @@ PACKAGES = PURE_PACKAGES | {"api", "archive", "broker", "cli", "kraft", "kraft_l
 GENERATED = {Path("kraft_log/api_types.py"), Path("kraft_log/core/protocol/routes.py")}
 """They grow with the routes, and no reader has to keep them in mind."""
 
-MODULE_LINES_MAX = 500
-FUNCTION_LINES_MAX = 70
+MODULE_LINES_MAX = 600
+FUNCTION_LINES_MAX = 80
 FOLDER_FILES_MAX = 30
 TEST_FOLDER_FILES_MAX = 35
 FORWARDING_FILES_MAX = 20

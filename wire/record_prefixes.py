@@ -11,7 +11,7 @@ HEADERS_MAX: Final = 20_000
 """The most headers that are read in one batch. A batch of one MiB could have half a million headers."""
 
 
-def prefixes_of(  # noqa: C901, PLR0911, PLR0912, PLR0915 - a call for each varint would double its cost
+def prefixes_of(  # noqa: C901, PLR0912 - a call for each varint would double its cost
     data: bytes, count: int, size_bytes: int, *, of_keys: bool, header: bytes
 ) -> tuple[set[bytes], set[bytes]] | None:
     """Return the distinct first `size_bytes` bytes of the records' values, or of their keys if `of_keys` is set.

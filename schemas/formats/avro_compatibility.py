@@ -78,7 +78,7 @@ def _has_default(field: AvroField, outer: tuple[AvroField, ...]) -> bool:
     return _is_default_for(field.type, default, (*outer, field))
 
 
-def _is_default_for(kind: AvroType, value: Any, outer: tuple[AvroField, ...]) -> bool:  # noqa: PLR0911 - one for each kind
+def _is_default_for(kind: AvroType, value: Any, outer: tuple[AvroField, ...]) -> bool:
     """Return whether Java's reader can use `value` as the default of a field of the type `kind`.
 
     Java is lenient in two ways: it pads or truncates the value of a fixed, and it skips the unknown keys of a record.

@@ -40,7 +40,7 @@ _WANTED: Final = {
 }
 
 
-def to_json(kind: AvroType, value: Any, converter: JsonConverter) -> Any:  # noqa: C901, PLR0911 - a line for each kind of type
+def to_json(kind: AvroType, value: Any, converter: JsonConverter) -> Any:
     """Convert a value that `AvroPayloads` has read into JSON, which `converter` turns back into the same value.
 
     Raise MismatchError if an int or the index of an enum is out of range.
@@ -119,7 +119,7 @@ class JsonConverter:
     def _defaults(self) -> JsonConverter:
         return _DefaultConverter(self._names, is_v2=True)
 
-    def convert(self, kind: AvroType, value: Any) -> Any:  # noqa: C901, PLR0911, PLR0912 - a line for each kind of type
+    def convert(self, kind: AvroType, value: Any) -> Any:
         if not self.is_v2 and "logicalType" in kind.attributes and (plain := from_logical(kind, value)) is not None:
             value = plain
         match kind.kind, value:

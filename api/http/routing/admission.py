@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from api.http.routing.route import Handler
 
 
-async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:  # noqa: C901 - saves a call
+async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Check that the client may send this request, then run the handler and return its answer.
 
     No resource is looked up before the checks have passed. A GET or HEAD request, which may wait for a long time, is

@@ -187,7 +187,7 @@ class _Produce:
 
     # -- appending
 
-    def append_all(self) -> Steps:  # noqa: C901 - a helper would cost a call for each batch
+    def append_all(self) -> Steps:
         """Append the batch of each partition, and note each outcome.
 
         This generator is run by `RecordChecks`. It yields a future whenever it must wait, for the verification of the
