@@ -19,7 +19,8 @@ async def admin_for_client(
     node: Node, request: AdminRequest, *, timeout_s: float, late_code: ErrorCode, fail_fast: bool = False
 ) -> AdminAnswer:
     """Call `Node.admin` with a slot. Raise RefusedError(`late_code`) if there is none within half of the timeout."""
-    flow, loop = Flow(type(request).__name__, ""), asyncio.get_running_loop()
+    flow = Flow(type(request).__name__, "")
+    loop = asyncio.get_running_loop()
     if (client := REQUESTER.get()) is not None:
         flow = flow._replace(address=client.host, principal=client.principal)
     deadline_s = loop.time() + timeout_s

@@ -129,7 +129,8 @@ class ConnectionCount:
 
     def findings(self, node_id: int) -> list[Finding]:
         """Return the limit that turns clients away, for health. Only clients that may describe the cluster see it."""
-        since_s, address = self._now_s() - REPORTED_S, self._limited_address
+        since_s = self._now_s() - REPORTED_S
+        address = self._limited_address
         put = f"PUT /v3/clusters/-/brokers/{node_id}/configs"  # a value for all brokers would not replace this node's
         if len(self._clients) >= self.connections_max or self._full_s > since_s:
             most = ", ".join(f"{one} has {count}" for one, count in self._by_address.most_common(ADDRESSES_NAMED))
@@ -139,7 +140,8 @@ class ConnectionCount:
                 f"with {put}/max.connections" if self.can_grow else "of open files (ulimit -Hn) and restart the node"
             )
         elif address is not None and (self._is_at_limit(address) or self._limited_s > since_s):
-            condition, what = Condition.ADDRESS_AT_LIMIT, f"from {address} at {self._setting_of(address)}"
+            condition = Condition.ADDRESS_AT_LIMIT
+            what = f"from {address} at {self._setting_of(address)}"
             raising = f"with {put}/max.connections.per.ip"
             if address in self._overrides:
                 raising = "in the node's configuration file and restart the node"

@@ -76,7 +76,8 @@ class GarbageCollection:
         if is_above and self._was_above:
             if GROWTH * await count_reachable() + GARBAGE_MIN < gc.get_freeze_count():
                 collect_all()
-            self._blocks_max, is_above = GROWTH * sys.getallocatedblocks(), False
+            self._blocks_max = GROWTH * sys.getallocatedblocks()
+            is_above = False
         self._was_above = is_above
 
 
@@ -90,11 +91,13 @@ async def count_reachable() -> int:
     # One byte for every 16 bytes of memory says whether the object there was counted. A set of ids would take six times
     # as much memory, and would stop the loop whenever it grows.
     marks = defaultdict[int, bytearray](lambda: bytearray(1 << 12))
-    count, step_ends_s = 0, thread_time() + STEP_S
+    count = 0
+    step_ends_s = thread_time() + STEP_S
     while waiting:
         for _ in range(min(len(waiting), 500)):
             address = id(found := waiting.pop())
-            page, index = marks[address >> 16], address >> 4 & 0xFFF
+            page = marks[address >> 16]
+            index = address >> 4 & 0xFFF
             if not page[index]:
                 page[index], count = 1, count + 1
                 # In early releases of Python 3.12, the module `_asyncio` lists freed objects among its referents, and a

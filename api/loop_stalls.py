@@ -59,7 +59,8 @@ class LoopStalls:
         try:
             while True:
                 self._due_s = self._sampled_s = monotonic() + CHECK_S
-                self._cpu_s, self._is_hang_logged = thread_time(), False
+                self._cpu_s = thread_time()
+                self._is_hang_logged = False
                 self._locations.clear()
                 signal.setitimer(signal.ITIMER_REAL, CHECK_S + SAMPLE_S, SAMPLE_S)
                 await asyncio.sleep(CHECK_S)
@@ -91,12 +92,15 @@ class LoopStalls:
             self._left_out += 1
             return
         logger().warning("event loop stalled", **self._fields(now_s), left_out=self._left_out)
-        self._quiet_until_s, self._logged_s, self._left_out = now_s + QUIET_S, late_s, 0
+        self._quiet_until_s = now_s + QUIET_S
+        self._logged_s = late_s
+        self._left_out = 0
 
     def _fields(self, now_s: float) -> dict[str, object]:
         """Return the stall's length, and the location at which it has spent most of its time."""
         ((location, _),) = self._locations.most_common(1)
-        late_ms, cpu_ms = round(1000 * (now_s - self._due_s)), round(1000 * (thread_time() - self._cpu_s))
+        late_ms = round(1000 * (now_s - self._due_s))
+        cpu_ms = round(1000 * (thread_time() - self._cpu_s))
         return {"late_ms": late_ms, "cpu_ms": cpu_ms, "callback": location.callback, "stack": list(location.stack)}
 
 

@@ -41,7 +41,8 @@ def continues(later: Checkpoint, earlier: Checkpoint) -> bool:
         return False
     if later.history is None or earlier.history is None:
         return later.quorum_id == earlier.quorum_id
-    timelines, last_id = later.history.timelines, earlier.history.timelines[-1].timeline_id
+    timelines = later.history.timelines
+    last_id = earlier.history.timelines[-1].timeline_id
     last_indexes = (*(timeline.after_index for timeline in timelines[1:]), later.history.index)
     return any(
         timeline.timeline_id == last_id and earlier.history.index <= last_index

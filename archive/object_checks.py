@@ -32,7 +32,8 @@ async def find_damaged_objects(
 
     All objects of a small copy are due in every backup.
     """
-    damaged, is_small = {}, manifest.size_bytes <= LARGE_COPY_BYTES
+    damaged = {}
+    is_small = manifest.size_bytes <= LARGE_COPY_BYTES
     async for entry in files.objects_from(manifest, offset):
         if is_small or is_due(entry.name, since_ms=since_ms, now_ms=now_ms):
             try:
@@ -57,7 +58,8 @@ async def replace_object(
         found = await read_log(offset)
         if found is None or not found.head.base_offset == offset < found.head.end_offset:
             return False
-        head, batches = found.head, found.batches
+        head = found.head
+        batches = found.batches
         size_bytes = sum(one.size_bytes for one in iterate_batches(batches) if one.next_offset <= entry.end_offset)
         parts.append(batches[:size_bytes])
         for producer_id, first_offset, marker_offset in map(astuple, head.aborts):

@@ -154,7 +154,9 @@ def build_object(
 
 def shorten_object(whole: ArchiveObject, start_offset: int) -> ArchiveObject:
     """Return the object from `start_offset` on. The batch with that offset stays whole. Call this in a thread."""
-    head, batches, at = whole.head, whole.batches, 0
+    head = whole.head
+    batches = whole.batches
+    at = 0
     while at < len(batches):
         offset, length, _, last_offset_delta, _ = _BATCH.unpack_from(batches, at)
         if offset + last_offset_delta >= start_offset:
@@ -199,7 +201,8 @@ def decode_object(data: Buffer, *, label: str) -> ArchiveObject:
 
 def check_blocks(blocks: Sequence[Block], data: Buffer, *, label: str) -> None:
     """Raise DamagedFileError unless `data` has exactly the size and the CRCs of these consecutive blocks."""
-    view, expected_bytes = memoryview(data), sum(block.size_bytes for block in blocks)
+    view = memoryview(data)
+    expected_bytes = sum(block.size_bytes for block in blocks)
     if len(view) != expected_bytes:
         raise damaged_file(label, f"it has {len(view)} bytes of batches, not {expected_bytes}")
     for block in blocks:

@@ -47,10 +47,12 @@ class S3RequestError(Exception):
         elif wrong_setting := _wrong_setting(text):
             cause = wrong_setting
         elif isinstance(error, TimeoutError) or re.search(r"TimedOut|kind: Timeout", text):
-            cause, self.is_unanswered = _NO_ANSWER_IN_TIME, True
+            cause = _NO_ANSWER_IN_TIME
+            self.is_unanswered = True
         elif "HttpError" in text:
             reason = _search(r'(?s).*(?:message|error): "([^"\n]+)"', text) or "the connection has ended"
-            cause, self.is_unanswered = f"the server cannot be reached ({reason})", True
+            cause = f"the server cannot be reached ({reason})"
+            self.is_unanswered = True
         else:
             cause = text.partition("\n")[0] or type(error).__name__
         super().__init__(cause[:_CAUSE_CHARACTERS_MAX])

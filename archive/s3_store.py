@@ -74,7 +74,9 @@ class UploadWatch:
     async def limit(self, size_bytes: int) -> AsyncIterator[None]:
         """Limit the time of the upload in the `async with` block, and raise TimeoutError if it takes too long."""
         loop = asyncio.get_running_loop()
-        began_s, timeout, allowed_s = loop.time(), asyncio.timeout(None), 0.0
+        began_s = loop.time()
+        timeout = asyncio.timeout(None)
+        allowed_s = 0.0
         timer = Timer(loop)
 
         def check() -> None:
@@ -168,7 +170,8 @@ class S3Store:
         Raises StoreError if the server refuses conditional writes altogether. The test's file stays in the store, so
         that simultaneous tests do not disturb each other, and a later test is one request that stores nothing.
         """
-        key, text = CONDITION_TEST, _CONDITION_TEST_TEXT
+        key = CONDITION_TEST
+        text = _CONDITION_TEST_TEXT
 
         async def is_created() -> bool:
             return await self._request("write", key, lambda: self._write(key, text, "create"))
@@ -283,7 +286,8 @@ class S3Store:
 
     async def _request(self, verb: str, key: str, attempt: Callable[[], Awaitable[T]], *, end: int | None = None) -> T:
         """Run `attempt`, and retry it while the server is busy or unreachable, up to the store's retry limit."""
-        loop, backoff = asyncio.get_running_loop(), Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
         first_failure_s = None
         while True:
             try:
@@ -295,7 +299,8 @@ class S3Store:
                 if not (failure.is_busy or failure.is_unanswered):
                     raise error from None
             else:
-                self._has_answered, self._has_given_up = True, False
+                self._has_answered = True
+                self._has_given_up = False
                 return result
             now_s = loop.time()
             first_failure_s = now_s if first_failure_s is None else first_failure_s

@@ -60,7 +60,8 @@ def schedules_count_of(checkpoint: Checkpoint) -> int:
 
 async def read_schedules(store: Store, checkpoint: Checkpoint) -> list[SchedulePage]:
     """Return the pending schedules of the checkpoint's topics, also those in files. Raises StoreError."""
-    pages, topic_ids = schedule_pages_of(checkpoint), {topic.topic_id for topic in checkpoint.topics}
+    pages = schedule_pages_of(checkpoint)
+    topic_ids = {topic.topic_id for topic in checkpoint.topics}
     for file in schedule_files_of(checkpoint):
         if not topic_ids.isdisjoint(file.counts):
             pages += decode_export(await store.read(file.key), label=f"{file.key} in {store.url}").pages

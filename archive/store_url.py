@@ -76,7 +76,8 @@ def _parse_s3(rest: str) -> S3Url:
         )
     if options.get("credentials", "instance") != "instance":
         raise ValueError(f"the only value of credentials is instance; keys belong in {KEY_VARIABLES}")
-    region, endpoint = options.get("region"), options.get("endpoint")
+    region = options.get("region")
+    endpoint = options.get("endpoint")
     if region is not None:
         region = checked_region(region)
     if endpoint is not None:

@@ -75,7 +75,8 @@ class ClockCheck:
         A clock that is ahead is replaced only when it `is_surely_wrong`. Until then the majority's time may be what is
         behind, because the monotonic clock stands still while a machine is suspended.
         """
-        wall_ms, at_zero_ms = self._clock.wall_ms(), self._majority_at_zero_ms
+        wall_ms = self._clock.wall_ms()
+        at_zero_ms = self._majority_at_zero_ms
         if at_zero_ms is None:
             return wall_ms
         ahead_ms = wall_ms - at_zero_ms - self.monotonic_ms()
@@ -106,7 +107,8 @@ class ClockCheck:
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
         """Learn the majority's time from a heartbeat's answer. If the answer has none, keep the last known time."""
-        now_ms, is_first = self.monotonic_ms(), self._majority_at_zero_ms is None
+        now_ms = self.monotonic_ms()
+        is_first = self._majority_at_zero_ms is None
         self._first_answer_ms = min(self._first_answer_ms, now_ms)
         if answer.majority_ms is not UNSET:
             self._majority_at_zero_ms = answer.majority_ms - now_ms
@@ -114,7 +116,8 @@ class ClockCheck:
         if wrong is None:
             if self._wrong_since_ms is not None:
                 logger().info("clock agrees with the majority's again")
-            self._wrong_since_ms, self.is_surely_wrong = None, False
+            self._wrong_since_ms = None
+            self.is_surely_wrong = False
             return
         if self._wrong_since_ms is None:
             logger().error("clock far from the majority's: nothing is deleted by time", ahead_ms=wrong.ahead_ms)

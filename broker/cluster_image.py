@@ -99,7 +99,8 @@ class ClusterImage:
 
     def _notify_observers(self) -> None:
         with self._lock:
-            image, delta = self._applied, self._unobserved
+            image = self._applied
+            delta = self._unobserved
             self._unobserved = None
         assert delta is not None
         self.image = image

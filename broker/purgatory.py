@@ -79,7 +79,8 @@ class Purgatory:
     ) -> Waiter:
         """Call `complete` once, when `advance(key, value)` reaches `threshold`, on `fail`, or at the deadline."""
         waiter = self.wait_until(deadline_ms, complete)
-        waiter.key, order = key, self._order
+        waiter.key = key
+        order = self._order
         waiters = self._by_key.get(key)
         if waiters is None:
             self._by_key[key] = [(threshold, order, waiter)]

@@ -64,7 +64,8 @@ class WebhookRefusals:
             return
         refusals.recent = refusals.recent + 1 if now_ms < refusals.last_ms + NOTICE_MS else 1
         # The reason may quote bytes of the request that are not text, and a heartbeat could not carry those.
-        refusals.reason, refusals.last_ms = reason[:REASON_CHARACTERS_MAX].encode(errors="replace").decode(), now_ms
+        refusals.reason = reason[:REASON_CHARACTERS_MAX].encode(errors="replace").decode()
+        refusals.last_ms = now_ms
         if now_ms >= refusals.logged_ms + LOG_GAP_MS:
             refusals.logged_ms = now_ms
             logger().warning(

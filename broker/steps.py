@@ -58,7 +58,8 @@ class _Step:
         loop = asyncio.get_running_loop()
         if not isinstance(loop, NodeLoop):
             return perf_counter() + step_s
-        iteration_began_s, task_id = loop.iterations.began_s, id(asyncio.current_task(loop))
+        iteration_began_s = loop.iterations.began_s
+        task_id = id(asyncio.current_task(loop))
         if task_id != self.task_id or iteration_began_s != self.iteration_began_s:
             self.task_id, self.iteration_began_s, self.began_s = task_id, iteration_began_s, perf_counter()
         is_crowded = self.began_s - iteration_began_s >= 4 * STEP_S
@@ -143,7 +144,8 @@ async def keep(is_kept: Callable[[Item], object], items: Iterable[Item]) -> list
 
 async def sort(items: Iterable[Item], *, key: Callable[[Item], Any] | None = None) -> list[Item]:
     """Return the items in sorted order, as `sorted` does, but with pauses for other requests."""
-    pace, by = Pace(), key or _itself
+    pace = Pace()
+    by = key or _itself
     parts = await pace.collect(sorted(run, key=by) for run in runs(await pace.collect(items), SORTED_AT_ONCE))
     return parts[0] if len(parts) == 1 else await pace.collect(heapq.merge(*parts, key=by))
 

@@ -105,7 +105,8 @@ class TrafficHistory:
 
     async def end_span(self) -> None:
         """End the current span: read the counters, and record how much they have grown."""
-        now_ms, ended_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
+        now_ms = self._clock.monotonic_ms()
+        ended_ms = self._clock.wall_ms()
         number = round(ended_ms / SPAN_MS)
         before, self._totals = self._totals, self._read_totals()
         changes = (now - then for now, then in zip(self._totals, before, strict=True))
@@ -129,13 +130,16 @@ class TrafficHistory:
         return _between(mark, await self._read_topics(), self._clock.wall_ms())
 
     def _read_totals(self) -> tuple[int, ...]:
-        total, internal = self._counts.total, self._counts.internal(self._is_internal)
+        total = self._counts.total
+        internal = self._counts.internal(self._is_internal)
         traffic = total("messages_in"), total("bytes_in"), total("bytes_out")
         return *traffic, self._counts.client_requests, internal.messages_in, internal.bytes_in
 
     async def _read_topics(self) -> _Mark:
-        at_ms, last = self._clock.monotonic_ms(), self._marks[-1].topics
-        counted, found = list(self._counts.by_topic(self._existing_topics()).items()), dict[str, TopicTraffic]()
+        at_ms = self._clock.monotonic_ms()
+        last = self._marks[-1].topics
+        counted = list(self._counts.by_topic(self._existing_topics()).items())
+        found = dict[str, TopicTraffic]()
         for start in range(0, len(counted), AT_ONCE):
             for name, counts in counted[start : start + AT_ONCE]:
                 if counts.is_used:

@@ -217,7 +217,8 @@ def _print_all(
     ends: bool,
 ) -> None:
     """Print the consumers' records until all consumers have finished, or until `limit` records are printed."""
-    printed, found_any = 0, True
+    printed = 0
+    found_any = True
     last_record_s = time.monotonic()
     while waiting := [consumer for consumer in consumers if not consumer.is_finished]:
         # After a round that found records, poll every topic again without waiting. With several topics each wait is
@@ -232,7 +233,8 @@ def _print_all(
                 records = pulled if limit is None else pulled[: limit - printed]
                 printer.write(records)
                 printed += len(records)
-                found_any, last_record_s = True, time.monotonic()
+                found_any = True
+                last_record_s = time.monotonic()
                 if limit is not None and printed >= limit:
                     return
         silent_s = time.monotonic() - last_record_s
@@ -310,7 +312,8 @@ class Printer:
         *,
         json_values: bool = False,
     ) -> None:
-        is_csv, table = invocation.format == "csv", table or TableOptions()
+        is_csv = invocation.format == "csv"
+        table = table or TableOptions()
         if template_text is not None and (is_csv or json_values):
             raise click.UsageError("-f can't be combined with --format csv or --json-values.")
         if json_values and not (is_csv or invocation.is_machine_readable):

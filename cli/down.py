@@ -57,7 +57,8 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
     with exclusive(cluster.directory):
         timeout_s = invocation.timeout_s or TIMEOUT_S
         wanted = nodes_of(cluster, node_ids)
-        stopped, killed = list[LocalNode](), list[LocalNode]()
+        stopped = list[LocalNode]()
+        killed = list[LocalNode]()
         for is_voter in (False, True):  # observers first: they need the quorum to sign off
             nodes = [node for node in wanted if node.is_voter is is_voter]
             gone, forced = node_process.stop(nodes, timeout_s=timeout_s)

@@ -203,7 +203,8 @@ def _verify_replicas(topics: Sequence[str]) -> None:
 
 def _compare_if_running(data_directory: Path, logs: Sequence[InspectedLog]) -> list[ReplicaComparisonData]:
     """Have the cluster in `data_directory` compare the replicas of these logs. Print why if it can't."""
-    invocation, cluster = current(), read_cluster(data_directory)
+    invocation = current()
+    cluster = read_cluster(data_directory)
     if cluster is None or not any(running_pid(node) for node in cluster.nodes):
         if cluster is not None and len(cluster.nodes) > 1:
             invocation.notice("The replicas were not compared, because the cluster does not run.")

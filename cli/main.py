@@ -144,10 +144,12 @@ def run(arguments: list[str], installed: Installation | None = None) -> int:
 
 
 def _report_error(error: BaseException) -> ExitCode:
-    code, message = ExitCode.FAILURE, ""
+    code = ExitCode.FAILURE
+    message = ""
     match error:
         case Failure():
-            code, message = error.exit_code, error.message
+            code = error.exit_code
+            message = error.message
         case click.UsageError():
             _with_option_hint(error).show()
             code = ExitCode.USAGE
@@ -156,7 +158,8 @@ def _report_error(error: BaseException) -> ExitCode:
         case BrokenPipeError():  # the reader has left, as in `kraft ... | head`
             code = ExitCode.OK
         case PermissionError():
-            code, message = ExitCode.DENIED, _os_error_text(error)
+            code = ExitCode.DENIED
+            message = _os_error_text(error)
         case OSError():
             message = _os_error_text(error)
         case _:

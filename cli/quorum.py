@@ -124,7 +124,8 @@ def keep(wanted: str | None) -> None:
     if wanted is not None:
         keep_voters(client, 0 if wanted == "off" else int(wanted))
     found = client.api.get_quorum()
-    number, ids = found.get("wanted_voters", 0), voter_ids(found)
+    number = found.get("wanted_voters", 0)
+    ids = voter_ids(found)
     if wanted is not None and number:
         ids = wait_for_voters(client, number, timeout_s=invocation.timeout_s or VOTERS_TIMEOUT_S)
     kept = f"The cluster keeps {count(number, 'voter')}" if number else "The voters change only on request"
@@ -153,7 +154,8 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
     """
     invocation = current()
     lost = None if lost_text is None else list(parse_broker_ids(lost_text, "--lost"))
-    lost_ids, client = lost if dry_run else lost or [], HttpClient.of(invocation)
+    lost_ids = lost if dry_run else lost or []
+    client = HttpClient.of(invocation)
     document = client.api.using(repeatable=True).recover_quorum({"lost_node_ids": lost_ids, "dry_run": True})
     lines = list(_recovery_lines(document))
     if document["was_done"]:

@@ -104,7 +104,8 @@ def create(
         raise click.UsageError("--deduplication-id does not go with --id, --every or --cron: leave it out.")
     if schedule_id is None and (every, cron) != (None, None):
         raise click.UsageError("A recurring schedule needs --id, so that a retry does not create a second schedule.")
-    invocation, key_bytes = current(), None if key is None else os.fsencode(key)
+    invocation = current()
+    key_bytes = None if key is None else os.fsencode(key)
     entry = entry_of(key_bytes, os.fsencode(value), [*map(parse_header, headers)], partition, schema=schema)
     given = {"id": schedule_id, "every_s": every, "cron": cron, "timezone": timezone}
     given["deduplication_id"] = deduplication_id
@@ -179,10 +180,13 @@ def list_schedules(*, topic: str | None, limit: int) -> None:
     columns: Columns[Any]
     if topic is None:
         rows = cast("list[Any]", client.api.count_schedules()["data"])
-        columns, has_more, name = _COUNT_COLUMNS, len(rows) > limit, "topic_name"
+        columns = _COUNT_COLUMNS
+        has_more = len(rows) > limit
+        name = "topic_name"
     else:
         rows, has_more = _read_pages(client, topic, limit)
-        columns, name = _COLUMNS, "id"
+        columns = _COLUMNS
+        name = "id"
     rows = rows[:limit]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
@@ -202,7 +206,8 @@ def list_schedules(*, topic: str | None, limit: int) -> None:
 def _read_pages(client: HttpClient, topic: str, limit: int) -> tuple[list[Any], bool]:
     """Return at least `limit` schedules if the topic has so many, and whether it has more than `limit`."""
     rows: dict[str, ScheduleData] = {}  # by id, because a schedule that fires meanwhile comes again on a later page
-    api, after = client.api.using(first_page=True), None
+    api = client.api.using(first_page=True)
+    after = None
     while True:
         page = api.list_schedules(topic, limit=min(limit, PAGE_MAX), after=after)
         for row in page["data"]:
@@ -256,8 +261,10 @@ def cancel(*, topic: str, schedule_ids: tuple[str, ...]) -> None:
 
     The exit code is 3 if a schedule was not pending, because its record was written already or it never existed.
     """
-    invocation, ids = current(), [*dict.fromkeys(map(_checked_id, schedule_ids))]
-    client, missing = HttpClient.of(invocation), []
+    invocation = current()
+    ids = [*dict.fromkeys(map(_checked_id, schedule_ids))]
+    client = HttpClient.of(invocation)
+    missing = []
     for schedule_id in ids:
         if not ask_once(client, CALLS.cancel_schedule(topic, schedule_id))["is_cancelled"]:
             missing.append(schedule_id)
@@ -284,7 +291,8 @@ def transfer(*, owner: str, new_owner: str, topic: str | None) -> None:
     A schedule writes its record with its owner's permissions. Its times and its record do not change.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    client, total = HttpClient.of(invocation), 0
+    client = HttpClient.of(invocation)
+    total = 0
     if topic is not None:
         client.api.get_topic(topic)  # a misspelt name must not look like a topic without schedules
     after: str | None = ""
@@ -292,7 +300,8 @@ def transfer(*, owner: str, new_owner: str, topic: str | None) -> None:
         answer = client.api.transfer_schedules(
             {"owner": principal_of(owner), "new_owner": principal_of(new_owner), "topic_name": topic, "after": after}
         )
-        total, after = total + answer["transferred_count"], answer["after"]
+        total = total + answer["transferred_count"]
+        after = answer["after"]
     text = f"Transferred {count(total, 'schedule')} of {owner} to {new_owner}."
     print_document(invocation, {"transferred_count": total}, [printable(text)])
     warn_of_stranded_schedules(client)

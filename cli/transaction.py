@@ -83,12 +83,14 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
     rows: Sequence[object]
     if hanging:
         listed = client.api.list_hanging_transactions()
-        total, unanswered = listed["total_count"], sorted(listed["unanswered"])
+        total = listed["total_count"]
+        unanswered = sorted(listed["unanswered"])
         rows = stuck = [*map(without_links, listed["data"])][:limit]
         show = partial(_print_hanging, invocation, stuck)
     else:
         ids, total, unanswered = _read_pages(client, text, only_open=only_open, limit=limit)
-        rows, show = ids, partial(_print_ids, invocation, ids)
+        rows = ids
+        show = partial(_print_ids, invocation, ids)
     if rows or invocation.is_machine_readable:
         show()
     elif not unanswered:
@@ -110,7 +112,8 @@ def _read_pages(
     """Return up to `limit` transactions, the total number of matches, and reasons why some may be missing."""
     rows: list[TransactionData] = []
     unanswered: set[str] = set()
-    api, after = client.api.using(first_page=True), None
+    api = client.api.using(first_page=True)
+    after = None
     while True:
         page = api.list_transactions(
             limit=min(limit, PAGE_MAX), state="open" if only_open else None, contains=text or None, after=after
@@ -198,7 +201,8 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
 
 
 def _abort_by_id(invocation: Invocation, name: str) -> None:
-    shown, client = printable(_checked(name)), HttpClient.of(invocation)
+    shown = printable(_checked(name))
+    client = HttpClient.of(invocation)
     confirm_loss(client, f"Abort the transaction of '{shown}'?")
     found = without_links(client.api.abort_transaction(name))
     lines = [f"The transaction of '{shown}' is aborted."]

@@ -59,7 +59,8 @@ async def deliver(job: Job) -> None:
 
 def signed_headers(secret: str, event_id: str, body: bytes) -> dict[str, str]:
     """Each attempt is signed with its own time, because receivers refuse a signature that is a few minutes old."""
-    timestamp, key = str(int(time.time())), base64.b64decode(secret.removeprefix("whsec_"))
+    timestamp = str(int(time.time()))
+    key = base64.b64decode(secret.removeprefix("whsec_"))
     signature = hmac.digest(key, f"{event_id}.{timestamp}.".encode() + body, "sha256")
     return {
         "content-type": "application/json",

@@ -137,7 +137,8 @@ class Elections(PinnedSyncObj):
             self.campaign_at = min(self.campaign_at, self.now())
 
     def _candidacy(self, kind: str, term: int) -> dict[str, Any]:
-        last_index, last_term = self.journal.last_index, self.journal.last_term
+        last_index = self.journal.last_index
+        last_term = self.journal.last_term
         return {"type": kind, "term": term, "last_log_index": last_index, "last_log_term": last_term}
 
     def _campaign_if_winnable(self) -> None:
@@ -173,7 +174,8 @@ class Elections(PinnedSyncObj):
         if self._resigned_term == self.current_term:
             return False
         if self.state == LEADER:
-            voters, contacts = self.voters, self.last_response_at.copy()
+            voters = self.voters
+            contacts = self.last_response_at.copy()
             loyal = (voter for voter, at in contacts.items() if at > since and voter in self.connected)
             return voters.is_majority(1 + sum(voter.id in voters.members for voter in loyal))
         return self.leader_contact_at > since and self._hurries_until == -math.inf

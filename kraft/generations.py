@@ -81,7 +81,8 @@ def best_standing(survivors: Iterable[Standing]) -> Standing:
     """
     survivors = list(survivors)
     latest = max(survivors, key=lambda one: (one.commit_index, one.term_ends[0]))
-    index, term = latest.commit_index, latest.term_at(latest.commit_index)
+    index = latest.commit_index
+    term = latest.term_at(latest.commit_index)
     complete = (one for one in survivors if one.commit_index == index or one.term_at(index) == term)
     return max(complete, key=lambda one: (one.term_ends[-1], one.may_vote, -one.node_id))
 

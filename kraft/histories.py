@@ -55,7 +55,8 @@ def _differs_in_term(journal: DurableJournal, commit_index: int, index: int, ter
 
 def _differs_before(message: RaftMessage, journal: DurableJournal, commit_index: int) -> bool:
     """Whether the leader's entries up to `prev_log_index` contradict the journal, judged by their term and digest."""
-    index, term = message["prev_log_index"], message["prev_log_term"]
+    index = message["prev_log_index"]
+    term = message["prev_log_term"]
     if journal.term_at(index) != term:
         return _differs_in_term(journal, commit_index, index, term)
     first, digest = message.get("digest", (0, 0))

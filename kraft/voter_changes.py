@@ -121,7 +121,8 @@ class VoterChanges(Replication):
             self._append_voters(self.voters.members, Lineage(0, self._first_quorum_id.bytes))
             return
         for voter in self.others:
-            match_index, committed = self.progress[voter].match_index, self.directories.get(voter.id)
+            match_index = self.progress[voter].match_index
+            committed = self.directories.get(voter.id)
             change = self.newcomers.next_change(voter.id, match_index=match_index, committed=committed)
             if change is not None:
                 self._directories_index = self.append(EntryKind.VOTER_DIRECTORIES, encode_changes([change]), None)
@@ -161,7 +162,8 @@ class VoterChanges(Replication):
 
         Raises RefusedError if the change is not allowed, or not allowed yet.
         """
-        node_id, voters = request.node_id, self.voters
+        node_id = request.node_id
+        voters = self.voters
         if not (voters.is_logged and self.may_change_voters()):
             raise _not_now("another change of the voters is not committed yet")
         if (node_id in voters.members) == request.is_voter:
@@ -176,7 +178,8 @@ class VoterChanges(Replication):
 
     def _new_voter(self, request: _Request) -> VoterRecord:
         node_id = request.node_id
-        peer, progress = self.peer(node_id), self.progress.get(Voter(node_id))
+        peer = self.peer(node_id)
+        progress = self.progress.get(Voter(node_id))
         if len(self.voters.members) >= VOTERS_MAX:
             raise RefusedError(ErrorCode.INVALID_REQUEST, f"a quorum has at most {VOTERS_MAX} voters: remove one first")
         if peer is None or progress is None or progress.answered_at < request.since_s:
@@ -218,7 +221,8 @@ class VoterChanges(Replication):
     def _corrected(self, node_id: int, record: VoterRecord) -> VoterRecord:
         if node_id == self.config.node_id:
             return VoterRecord(record.directory, self.config.address)
-        peer, progress = self.peer(node_id), self.progress[Voter(node_id)]
+        peer = self.peer(node_id)
+        progress = self.progress[Voter(node_id)]
         if peer is None or progress.directory is None:
             return record
         if progress.directory == record.directory:

@@ -60,7 +60,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def _wanted(marker: pytest.Mark) -> _Wanted:
-    nodes, settings = marker.kwargs.get("nodes", 1), marker.kwargs.get("settings", {})
+    nodes = marker.kwargs.get("nodes", 1)
+    settings = marker.kwargs.get("settings", {})
     is_valid = isinstance(settings, Mapping) and all(
         isinstance(key, str) and isinstance(value, str | int | float) for key, value in settings.items()
     )
@@ -78,7 +79,8 @@ def _wanted(marker: pytest.Mark) -> _Wanted:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Choose the cluster where pytest has no parameters: in `unittest.TestCase`, and for `getfixturevalue`."""
-    stash, marker = item.config.stash, item.get_closest_marker("kraft")
+    stash = item.config.stash
+    marker = item.get_closest_marker("kraft")
     wanted = _Wanted() if marker is None else _wanted(marker)
     if wanted != stash.get(_WANTED, _Wanted()) and _END_CHOICE in stash:
         stash[_END_CHOICE]()
@@ -113,7 +115,8 @@ def pytest_fixture_setup(
 
 def _test_servers(stash: pytest.Stash) -> str | None:
     """Return the HTTP listeners of the running test's `kraft_cluster`, or None if the test does not use one."""
-    item, clusters = stash.get(_TEST, None), stash[_CLUSTERS][-1:]
+    item = stash.get(_TEST, None)
+    clusters = stash[_CLUSTERS][-1:]
     # Only the request knows the fixtures of `getfixturevalue`. Between two tests, the former test still counts.
     if not clusters or "kraft_cluster" not in getattr(getattr(item, "_request", None) or item, "fixturenames", ()):
         return None

@@ -50,7 +50,8 @@ def declares_tasks(module_name: str) -> bool:
         return False
     if (tree := _parse(source)) is None:
         return bool(_IMPORTS_TASKS.search(source))  # the import then reports the error
-    nodes, origins = list(ast.walk(tree)), _origins(tree, module_name)
+    nodes = list(ast.walk(tree))
+    origins = _origins(tree, module_name)
     if _DECORATORS & _paths_of(nodes, origins, module_name):
         return True
     decorators = (decorator for node in nodes if isinstance(node, _Function) for decorator in node.decorator_list)
@@ -78,7 +79,8 @@ def _references(module_name: str) -> dict[str, set[str]]:
     """
     if (tree := _parse(source := _source_of(module_name))) is None:
         return {}
-    origins, references = _origins(tree, module_name), _origins(tree, module_name)
+    origins = _origins(tree, module_name)
+    references = _origins(tree, module_name)
     for node in ast.walk(tree) if _IMPORTS_TASKS.search(source) else ():
         if isinstance(node, _Function | ast.ClassDef):  # without its decorators, because a task is no wrapper
             used = (part for statement in node.body for part in ast.walk(statement))
@@ -94,7 +96,8 @@ def _paths_of(nodes: Iterable[ast.AST], origins: dict[str, set[str]], module_nam
     """Return the dotted paths that these expressions may stand for. A call stands for its function."""
     paths = set[str]()
     for node in nodes:
-        start, attributes = node, ""
+        start = node
+        attributes = ""
         while isinstance(start, ast.Attribute | ast.Call):
             if isinstance(start, ast.Attribute):
                 attributes = f".{start.attr}{attributes}"

@@ -73,7 +73,8 @@ class AsyncClient(BaseClient):
     def _parts(self) -> Parts:
         settings = self._present_settings()
         # A forked child keeps its parent's parts untouched: closing them would change the parent's selector too.
-        owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop(), settings)
+        owned = self._parts_by_owner
+        owner = (os.getpid(), asyncio.get_running_loop(), settings)
         parts: Parts | None = owned.get(owner)
         if parts is None:
             from kraft_log.core.runtimes.async_runtime import AsyncRuntime  # noqa: PLC0415 - see above

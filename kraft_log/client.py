@@ -64,7 +64,8 @@ class Client(BaseClient):
     @property
     def _parts(self) -> Parts:
         settings = self._present_settings()
-        owned, owner = self._parts_by_owner, (*_owner(), settings)
+        owned = self._parts_by_owner
+        owner = (*_owner(), settings)
         parts: Parts = owned.get(owner) or owned.setdefault(owner, Parts(settings, BlockingRuntime()))
         return parts
 

@@ -148,7 +148,8 @@ def configured_imports() -> list[str]:
 
 def _check_path(task: Task) -> None:
     """Raise InvalidTask if a worker can't find the task by its path. Warn once if workers do not import its module."""
-    path, module_name = task.module_path, task.func.__module__
+    path = task.module_path
+    module_name = task.func.__module__
     if module_name in ("__main__", "__mp_main__"):
         raise InvalidTask(f"A worker can't import the task {path}: move it to a module of an installed application.")
     if (found := declared_task(path)) is None or found.func is not task.func:

@@ -112,7 +112,8 @@ def _attempt(running: TaskResult, *, is_last: bool) -> None:
     try:
         value = running.task.call(*context, *running.args, **running.kwargs)
     except BaseException as error:
-        path, trace = f"{type(error).__module__}.{type(error).__qualname__}", "".join(format_exception(error))
+        path = f"{type(error).__module__}.{type(error).__qualname__}"
+        trace = "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]
         # Django logs FAILED as an error. READY is its status for a task that is to run again.
         runs_again = isinstance(cause := deciding_error(error), Retry) and not (is_last and cause.uses_delivery)

@@ -145,7 +145,8 @@ def _check_each_timestamp(batches: list[RecordBatch], config: LogConfig, now_ms:
 
     As in Kafka, that refusal also lists the records without a key, whose indexes are in `keyless`.
     """
-    ahead_max_ms, behind_max_ms = config.message_timestamp_after_max_ms, config.message_timestamp_before_max_ms
+    ahead_max_ms = config.message_timestamp_after_max_ms
+    behind_max_ms = config.message_timestamp_before_max_ms
     times = [time for batch in batches for time in record_timestamps(batch)]
     without_key = set(keyless)
     wrong = [
@@ -164,9 +165,11 @@ def _check_each_timestamp(batches: list[RecordBatch], config: LogConfig, now_ms:
 
 def _timestamp_fault(time_ms: int, now_ms: int, config: LogConfig) -> str:
     if time_ms > now_ms:
-        side, bound = "ahead of", f"after.max.ms={config.message_timestamp_after_max_ms}"
+        side = "ahead of"
+        bound = f"after.max.ms={config.message_timestamp_after_max_ms}"
     else:
-        side, bound = "behind", f"before.max.ms={config.message_timestamp_before_max_ms}"
+        side = "behind"
+        bound = f"before.max.ms={config.message_timestamp_before_max_ms}"
     return (
         f"the timestamp {time_ms} is {abs(time_ms - now_ms)} ms {side} the broker's clock, more than"
         f" message.timestamp.{bound}: give milliseconds since 1970"

@@ -305,7 +305,8 @@ class Flusher:
 
     def _fill_queue(self) -> None:
         """Begin as many small syncs as the queue has slots for, and leave the other syncs to the threads."""
-        queue, waiting = self._queue, self._waiting_for_queue
+        queue = self._queue
+        waiting = self._waiting_for_queue
         assert queue is not None
         syncs: list[Sync] = []
         while waiting and (slots_count := queue.free_slots() - len(syncs)) > 0:
@@ -320,7 +321,8 @@ class Flusher:
         if not syncs:
             return
         handles = [sync.handle for sync in syncs]
-        began_ms, begun_count = self.now_ms(), queue.begin(handles)
+        began_ms = self.now_ms()
+        begun_count = queue.begin(handles)
         for at in range(begun_count):
             self._in_queue[handles[at]] = syncs[at], began_ms
         if begun_count < len(syncs):
@@ -337,7 +339,8 @@ class Flusher:
 
     def _collect_from_queue(self, *, waits: bool) -> None:
         assert self._queue is not None
-        results, now_ms = self._queue.take_results(waits=waits), self.now_ms()
+        results = self._queue.take_results(waits=waits)
+        now_ms = self.now_ms()
         for handle, error_number in results:
             sync, began_ms = self._in_queue.pop(handle)
             sync.end(error_number)

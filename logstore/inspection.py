@@ -160,7 +160,8 @@ def iterate_segment(
     If `may_have_holes` is false, the topic was never compacted, so missing offsets count as damage.
     """
     with _SegmentFile(storage, path) as segment:
-        position, expected = 0, segment_base_offset(path)
+        position = 0
+        expected = segment_base_offset(path)
         while position < segment.size_bytes:
             try:
                 for at, batch in segment.batches(position, expected, may_have_holes=may_have_holes):
@@ -269,9 +270,11 @@ def _log_end(storage: Storage, paths: list[str], sizes: list[int], point: tuple[
     if not paths:
         return point[0] if point else 0
     base_offset = segment_base_offset(paths[-1])
-    position, offset = 0, base_offset
+    position = 0
+    offset = base_offset
     if len(point) >= POINT_NUMBERS and point[1] == base_offset and point[2] <= sizes[-1]:
-        position, offset = point[2], point[0]
+        position = point[2]
+        offset = point[0]
     with _SegmentFile(storage, paths[-1]) as segment:
         try:
             for _, batch in segment.batches(position, offset, may_have_holes=True):
@@ -288,7 +291,8 @@ def verify_log(storage: Storage, log: InspectedLog) -> VerifiedLog:
     """Read all segments of a partition and check CRCs, offsets, epochs, markers, indexes and the recovery point."""
     findings: list[Finding] = []
     batches = records = 0
-    expected, epoch = -1, -1
+    expected = -1
+    epoch = -1
     transactions = _TransactionCheck()
     paths = segment_paths(storage, log.folder)
     for path in paths:
@@ -387,8 +391,10 @@ def _verify_indexes(storage: Storage, path: str, positions: dict[int, tuple[int,
 
     `positions` maps the position of each batch to the batch's first and last offset.
     """
-    stem, base_offset = path.removesuffix(LOG_SUFFIX), segment_base_offset(path)
-    offset_index, time_index = OffsetIndex(storage, stem), TimeIndex(storage, stem)
+    stem = path.removesuffix(LOG_SUFFIX)
+    base_offset = segment_base_offset(path)
+    offset_index = OffsetIndex(storage, stem)
+    time_index = TimeIndex(storage, stem)
     for relative, position in offset_index.entries():
         if base_offset + relative not in positions.get(position, ()):
             message = f"the index has offset {base_offset + relative} at byte {position}, where the log does not"

@@ -79,7 +79,8 @@ class ProducerExpiry:
 
     def configure(self, *, expiration_ms: int, budget_bytes: int) -> None:
         self._disk.producer_bytes_left += YOUNG_BUDGETS * (budget_bytes - self._budget_bytes)
-        self.expiration_ms, self._budget_bytes = expiration_ms, budget_bytes
+        self.expiration_ms = expiration_ms
+        self._budget_bytes = budget_bytes
 
     @property
     def early_eviction_ms(self) -> int | None:

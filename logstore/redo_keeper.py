@@ -162,7 +162,8 @@ class RedoKeeper:
 
         The ring keeps its entries until `empty`. Raises OSError.
         """
-        storage, directory = self._disk.storage, self._disk.path
+        storage = self._disk.storage
+        directory = self._disk.path
         self.has_doubtful_frame = DOUBT_FILE in names
         if f"{FILE_NAME}.tmp" in names:
             unlink_all(storage, [f"{self.path}.tmp"])
@@ -190,7 +191,8 @@ class RedoKeeper:
         """Replay a ring. On a full disk, first free the parts of its file that no replay needs."""
         from logstore.redo import replay, ring_file  # noqa: PLC0415 - only a directory with a redo log pays for them
 
-        storage, directory = self._disk.storage, self._disk.path
+        storage = self._disk.storage
+        directory = self._disk.path
         plan = replay.plan_replay(storage, directory, ring, start_offsets)
         self._needed_bytes = plan.needed_bytes + START_BYTES
         if storage.free_bytes(directory) < self._needed_bytes and (status := storage.status(self.path)) is not None:
@@ -226,7 +228,8 @@ class RedoKeeper:
         from logstore.redo import frames, ring_file  # noqa: PLC0415 - only a directory with a redo log pays for them
 
         storage, (first, second) = self._disk.storage, self._headers
-        header, status = first or second, storage.status(self.path)
+        header = first or second
+        status = storage.status(self.path)
         # A killed process may have left the unsynced deletion of a log, which must not return without its entries.
         storage.fsync_directory(self._disk.path)
         self._size_bytes = frames.RING_START
@@ -285,7 +288,8 @@ class RedoKeeper:
         """Overwrite a ring that is not in use. This runs in another thread."""
         from logstore.redo import ring_file  # noqa: PLC0415 - only a directory with a redo log pays for it
 
-        storage, size_bytes = self._disk.storage, wipe.header.size_bytes
+        storage = self._disk.storage
+        size_bytes = wipe.header.size_bytes
         try:
             if self._salt:  # a ring with a salt and no frame would count as damaged
                 ring_file.end_use(storage, self.path, size_bytes)
@@ -318,7 +322,9 @@ class RedoKeeper:
             if error.errno in TRANSIENT_ERRORS:
                 return  # the next tick tries again
             raise
-        self._size_bytes, self._salt, self._is_lost = frames.RING_START, b"", False
+        self._size_bytes = frames.RING_START
+        self._salt = b""
+        self._is_lost = False
         self.on_replaced()
 
     def _prepare_if_worthwhile(self) -> None:
@@ -341,7 +347,8 @@ class RedoKeeper:
         """Create the file if necessary, mark the directory and begin to use the ring. This runs in another thread."""
         from logstore.redo import redo_log, ring_file  # noqa: F401, PLC0415 - so the node's loop need not load them
 
-        storage, header = self._disk.storage, preparation.header
+        storage = self._disk.storage
+        header = preparation.header
         try:
             exists = self._size_bytes == header.size_bytes
             if not exists and self._may_create(header.size_bytes, is_automatic=is_automatic):
@@ -356,7 +363,8 @@ class RedoKeeper:
         self._flusher.post(partial(self._on_prepared, preparation))
 
     def _may_create(self, size_bytes: int, *, is_automatic: bool) -> bool:
-        storage, path = self._disk.storage, self._disk.path
+        storage = self._disk.storage
+        path = self._disk.path
         if storage.free_bytes(path) < self._disk.reserved_bytes + (4 if is_automatic else 1) * size_bytes:
             return False
         is_large = storage.total_bytes(path) >= AUTOMATIC_DISK_BYTES_MIN
@@ -373,7 +381,8 @@ class RedoKeeper:
             return
         from logstore.redo.redo_log import RedoLog  # noqa: PLC0415 - only a directory with a redo log pays for it
 
-        disk, queue = self._disk, self._settings.queue
+        disk = self._disk
+        queue = self._settings.queue
         self._in_use = RedoLog(disk, self._flusher, file=preparation.file, header=preparation.header, queue=queue)
         disk.redo = self._in_use
 
@@ -386,7 +395,8 @@ class RedoKeeper:
             preparation.is_cancelled = True
             preparation.job.result()
             self._on_prepared(preparation)
-        disk, was_in_use = self._disk, self._in_use is not None
+        disk = self._disk
+        was_in_use = self._in_use is not None
         is_drained = self._in_use is None or self._in_use.drain()
         disk.redo = self._in_use = None
         is_lost = self._notices_loss()
@@ -402,7 +412,8 @@ class RedoKeeper:
 
 
 def _unreadable_message(path: str, position: int) -> str:
-    old, new = shlex.quote(path), shlex.quote(f"{path}.new")
+    old = shlex.quote(path)
+    new = shlex.quote(f"{path}.new")
     return (
         f"the disk can't read {path} at byte {position}, and acknowledged records may be there. Repair the disk, then "
         "start the node again. Do not delete the file. To give up only its unreadable parts, run "

@@ -64,13 +64,15 @@ class RedoneStorage:
         return notes
 
     def status(self, path: str) -> FileStatus | None:
-        found, patches = self._storage.status(path), self._patches_of(path)
+        found = self._storage.status(path)
+        patches = self._patches_of(path)
         if found is None or not patches:
             return found
         return found._replace(size_bytes=max(found.size_bytes, *(at + len(content) for at, content in patches)))
 
     def open_read_only(self, path: str) -> int:
-        patches, handle = self._patches_of(path), self._storage.open_read_only(path)
+        patches = self._patches_of(path)
+        handle = self._storage.open_read_only(path)
         self._patches[handle] = patches
         self._paths[handle] = path
         return handle
@@ -84,7 +86,8 @@ class RedoneStorage:
         unreadable = self._unreadable_blocks.setdefault(self._paths[handle], set())
         data = read_with_zeros(self._storage, handle, size_bytes, position, unreadable)
         for at, content in self._patches.get(handle, ()):
-            start, end = max(at, position), min(at + len(content), position + size_bytes)
+            start = max(at, position)
+            end = min(at + len(content), position + size_bytes)
             if start < end:
                 data = data[: start - position] + content[start - at : end - at] + data[end - position :]
         return data

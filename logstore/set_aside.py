@@ -109,9 +109,11 @@ def count_records(storage: Storage, file: SegmentFile) -> Iterator[int]:
     Only the headers are read, but after a damaged header the count continues at the next intact batch. Raises OSError.
     """
     stem = file.path.rpartition("/")[2].removesuffix(LOG_SUFFIX)
-    position, base_offset = 0, int(stem) if stem.isdecimal() else 0
+    position = 0
+    base_offset = int(stem) if stem.isdecimal() else 0
     while position < file.size_bytes:
-        handle, records_count = storage.open_read_only(file.path), 0
+        handle = storage.open_read_only(file.path)
+        records_count = 0
         try:
             for _ in range(COUNTED_AT_ONCE):
                 header = storage.pread(handle, HEADER_BYTES, position)

@@ -90,7 +90,8 @@ def producers_before(log: PartitionLog, offset: int) -> Generator[None, None, by
     was truncated or its start has moved meanwhile.
     """
     first = log.segments[0]
-    mark, start_offset = LogMark(log, first), log.log_start_offset
+    mark = LogMark(log, first)
+    start_offset = log.log_start_offset
     try:
         for state in log.producers.replay_in_steps(log.segments, offset):
             last = state

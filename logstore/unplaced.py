@@ -41,7 +41,8 @@ class UnplacedRun(NamedTuple):
 
 def store_run(storage: Storage, directory: str, name: PartitionName, batches: bytes) -> None:
     """Write a run durably. Its path depends only on its content, so a repeated replay makes no second copy."""
-    base_offset, folder = RecordBatch(batches, 0).base_offset, directory
+    base_offset = RecordBatch(batches, 0).base_offset
+    folder = directory
     for part in (UNPLACED, f"{base_offset}-{crc32c(batches):08x}", folder_name(*name)):
         with contextlib.suppress(FileExistsError):
             storage.make_directory(f"{folder}/{part}")

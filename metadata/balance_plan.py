@@ -90,10 +90,12 @@ def plan_balance(partitions: Sequence[PartitionLoad], brokers: Mapping[int, Brok
         planner.move_leaders()
         if planner.is_balanced(planner.loads()) or not planner.move_replicas():
             break
-    after, moves = planner.loads(), planner.moves()
+    after = planner.loads()
+    moves = planner.moves()
     distances = zip(planner.distances(before), planner.distances(after), strict=True)
     if not any(old > TOLERANCE and old - new > PROGRESS_MIN for old, new in distances):
-        after, moves = before, []
+        after = before
+        moves = []
     hot = [one for one in partitions if planner.traffic.excess(one.leader_bytes_per_s) > TOLERANCE]
     return BalancePlan(moves, before, after, planner.is_balanced(after), hot)
 
@@ -118,12 +120,14 @@ class _Measure:
 
     def slope(self, donor: int, receiver: int) -> float:
         """Return how urgently load should go from `donor` to `receiver`. It is 0 if their loads are nearly equal."""
-        more, less = self.loads[donor], self.loads[receiver]
+        more = self.loads[donor]
+        less = self.loads[receiver]
         return self._outside(more) - self._outside(less) if more - less > BAND * self.scale else 0
 
     def gain(self, donor: int, receiver: int, amount: float) -> float:
         """Return by how much the cost falls if `amount` goes from `donor` to `receiver`."""
-        more, less = self._outside(self.loads[donor] - amount), self._outside(self.loads[receiver] + amount)
+        more = self._outside(self.loads[donor] - amount)
+        less = self._outside(self.loads[receiver] + amount)
         return self._costs[donor] + self._costs[receiver] - more * more - less * less
 
     def gain_per_byte(self, donor: int, receiver: int) -> float:
@@ -207,29 +211,35 @@ class _Planner:
 
     def move_leaders(self) -> None:
         """Hand leaderships to less busy followers, the heaviest first, until no such step helps."""
-        traffic, has_moved = self.traffic, True
+        traffic = self.traffic
+        has_moved = True
         while has_moved:
             has_moved = False
             for draft in self._drafts:
-                leader, idlest = draft.replicas[0], min(draft.replicas, key=traffic.loads.__getitem__)
+                leader = draft.replicas[0]
+                idlest = min(draft.replicas, key=traffic.loads.__getitem__)
                 slope = traffic.slope(leader, idlest)
                 if slope and traffic.gain(leader, idlest, draft.leading) > self._gain_min(slope):
                     traffic.shift(leader, idlest, draft.leading)
-                    draft.replicas, has_moved = (idlest, *(one for one in draft.replicas if one != idlest)), True
+                    draft.replicas = (idlest, *(one for one in draft.replicas if one != idlest))
+                    has_moved = True
 
     def move_replicas(self) -> bool:
         """Move replicas between the most unequal brokers, until no such step helps. Return whether any has moved."""
-        pairs, has_moved = list(permutations(self._brokers, 2)), False
+        pairs = list(permutations(self._brokers, 2))
+        has_moved = False
         while pairs := [pair for pair in pairs if self._slope(*pair)]:
             # Each broker is in one pair of a round, and a pair that finds no step is not tried again.
-            busy, spent = set[int](), set[tuple[int, ...]]()
+            busy = set[int]()
+            spent = set[tuple[int, ...]]()
             for pair in sorted(pairs, key=lambda pair: -self._slope(*pair)):
                 if busy.isdisjoint(pair):
                     if self._pass_replicas(*pair):
                         busy.update(pair)
                     else:
                         spent.add(pair)
-            pairs, has_moved = [pair for pair in pairs if pair not in spent], has_moved or bool(busy)
+            pairs = [pair for pair in pairs if pair not in spent]
+            has_moved = has_moved or bool(busy)
         return has_moved
 
     def _slope(self, donor: int, receiver: int) -> float:
@@ -237,7 +247,8 @@ class _Planner:
 
     def _pass_replicas(self, donor: int, receiver: int) -> bool:
         """Move the best replicas of `donor`, about one `TOLERANCE` of load in all. Return whether any has moved."""
-        gain_min, passed = self._gain_min(self._slope(donor, receiver)), 0.0
+        gain_min = self._gain_min(self._slope(donor, receiver))
+        passed = 0.0
         # Each move also has a price of its own. Otherwise the plan would prefer a thousand tiny moves to a large one.
         price_bytes = self.disk.scale * self._replica_share / 4
         ranked = sorted(
@@ -271,10 +282,12 @@ class _Planner:
             drafts = [draft for draft in drafts if donor not in draft.rack_reads]
         for neighbours in self._neighbours:
             # The spread stays if the partition is new to the receiver's location, or keeps a replica in the donor's.
-            there, here = neighbours[receiver] - {donor}, neighbours[donor] - {donor}
+            there = neighbours[receiver] - {donor}
+            here = neighbours[donor] - {donor}
             if there and receiver not in here:
                 drafts = [one for one in drafts if there.isdisjoint(one.replicas) or not here.isdisjoint(one.replicas)]
-        traffic, disk = self.traffic.gain_per_byte(donor, receiver), self.disk.gain_per_byte(donor, receiver)
+        traffic = self.traffic.gain_per_byte(donor, receiver)
+        disk = self.disk.gain_per_byte(donor, receiver)
         return [one for one in drafts if one.traffic_at(donor) * traffic + one.load.size_bytes * disk > gain_min]
 
     def _move(self, draft: _Draft, donor: int, receiver: int) -> None:

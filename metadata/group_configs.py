@@ -165,7 +165,8 @@ def find_config(name: str) -> TopicConfig:
 
 def validate(name: str, text: str) -> str:
     """The value in canonical text; raises RefusedError(INVALID_CONFIG) that names the key and the allowed values."""
-    value, allowed = validate_value(find_config(name), text), None
+    value = validate_value(find_config(name), text)
+    allowed = None
     if name == SHARE_START and value not in ("earliest", "latest") and _duration_ms(value) is None:
         allowed = "earliest, latest, or by_duration: and a duration such as PT1H or P2D"
     elif (

@@ -87,7 +87,8 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
         size_bytes += _take(version_key, versions, schemas, taken)
         if len(taken) >= PART_ENTRIES or size_bytes >= PART_BYTES:
             yield part_with(taken.values())
-            taken, size_bytes = {}, 0
+            taken = {}
+            size_bytes = 0
     if taken:
         yield part_with(taken.values())
     others: list[Entry] = [*copy.retired, *copy.settings]  # last, since a mode may forbid further changes
@@ -130,7 +131,8 @@ def _take(
     Return the size in bytes of the schemas that were added. In `taken`, a version's key is its `VersionKey`, and a
     schema's key is its id.
     """
-    waiting, size_bytes = [version_key], 0
+    waiting = [version_key]
+    size_bytes = 0
     while waiting:
         if (at := waiting.pop()) not in taken and at in versions:
             version = taken[at] = versions[at]

@@ -160,12 +160,15 @@ def delete(registry: Registry, subject: str, number: int | None, *, permanent: b
     check_writable(registry, subject)
     if number is None:
         versions = list(registry.newest_first(subject, deleted=permanent))
-        name, deleted_code, live_code = f"Subject {subject!r}", Code.SUBJECT_SOFT_DELETED, Code.SUBJECT_NOT_SOFT_DELETED
+        name = f"Subject {subject!r}"
+        deleted_code = Code.SUBJECT_SOFT_DELETED
+        live_code = Code.SUBJECT_NOT_SOFT_DELETED
     else:
         # A version that is named by its number is found even if it is soft-deleted, so that the error can say so.
         versions = [registry.version(subject, number, deleted=permanent or number != LATEST)]
         name = f"Subject {subject!r} version {versions[0].version}"
-        deleted_code, live_code = Code.VERSION_SOFT_DELETED, Code.VERSION_NOT_SOFT_DELETED
+        deleted_code = Code.VERSION_SOFT_DELETED
+        live_code = Code.VERSION_NOT_SOFT_DELETED
     are_deleted = all(version.is_deleted for version in versions)
     if are_deleted and not permanent:
         raise RegistryError(deleted_code, f"{name} was soft deleted: set permanent=true to delete it permanently")

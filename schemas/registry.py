@@ -118,7 +118,8 @@ class Registry:
 
     def _put_version(self, version: StoredVersion, *, is_kept: bool) -> StoredVersion | None:
         """Store the version, or remove it unless `is_kept`. Return the entry that it replaces, if any."""
-        subject, number = version.subject, version.version
+        subject = version.subject
+        number = version.version
         if subject not in self._versions:
             self._versions[subject] = {}
             insort(self._subjects, subject)
@@ -243,7 +244,9 @@ class Registry:
 
     def subjects_using(self, schema_id: int) -> set[str]:
         """Return the subjects that have this schema, or have a schema that refers to it, directly or indirectly."""
-        subjects, waiting, seen = set[str](), [schema_id], {schema_id}
+        subjects = set[str]()
+        waiting = [schema_id]
+        seen = {schema_id}
         while waiting:
             for subject, numbers in self._uses.get(waiting.pop(), {}).items():
                 subjects.add(subject)

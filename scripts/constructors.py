@@ -46,7 +46,8 @@ def _constructor(node: ast.ClassDef) -> str | None:
 
 def _parameter(field: ast.AnnAssign) -> str | None:
     """Return the parameter for a field, or None if the field needs more than an assignment."""
-    parameter, default = f"{ast.unparse(field.target)}: {ast.unparse(field.annotation)}", field.value
+    parameter = f"{ast.unparse(field.target)}: {ast.unparse(field.annotation)}"
+    default = field.value
     if SPECIAL_TYPES.search(parameter):
         return None
     if isinstance(default, ast.Call):

@@ -118,7 +118,8 @@ class Types:
         return SIMPLE[type(kind)]
 
     def _define(self, kind: inspect.StructType) -> str:
-        name, is_input = kind.cls.__name__, kind.cls in self._in_bodies
+        name = kind.cls.__name__
+        is_input = kind.cls in self._in_bodies
         if name in self.definitions:
             return name
         fields = {} if kind.tag_field is None else {kind.tag_field: f"Literal[{kind.tag!r}]"}

@@ -123,7 +123,9 @@ def check_lz4(data: bytes) -> None:
     The caller must already have decompressed `data` successfully, because this function trusts the lengths in it.
     """
     # The shortest frame header has 7 bytes: the magic number, the flags, the largest block size and a checksum.
-    flags, position, end = data[4], 7, len(data)
+    flags = data[4]
+    position = 7
+    end = len(data)
     if not flags & _LZ4_INDEPENDENT:
         raise RefusedError(
             ErrorCode.INVALID_RECORD, "lz4: the blocks depend on each other, which Java clients cannot read"
@@ -206,7 +208,9 @@ def _decompress_snappy(data: bytes, limit: int) -> bytes:
     if not data.startswith(_XERIAL_MAGIC):
         return _decompress_raw_snappy(data, left=limit, limit=limit)
     parts: list[bytes] = []
-    position, end, left = len(_XERIAL_HEADER), len(data), limit
+    position = len(_XERIAL_HEADER)
+    end = len(data)
+    left = limit
     while position < end:
         if end - position < _LENGTH.size:
             raise RefusedError(ErrorCode.INVALID_RECORD, "a xerial snappy stream ends inside a block length")

@@ -150,7 +150,8 @@ class ServerConnection:
 
         This saves decoding, because the headers of one client mostly differ only in the correlation id.
         """
-        client, last = self._client, self._header
+        client = self._client
+        last = self._header
         if client and len(frame) >= _REQUEST_IDS.size:
             ids: tuple[int, int, int] = _REQUEST_IDS.unpack_from(frame)
             api_key, version, correlation_id = ids

@@ -126,8 +126,10 @@ class _EncoderWriter:
 
     def records(self, target: str, *, flexible: bool) -> None:
         """Generate the code that ends the current buffer, and adds record batches as buffers without copying them."""
-        line, block = self.source.line, self.source.block
-        size, is_in_parts = self.source.local("size"), self.source.local("is_in_parts")
+        line = self.source.line
+        block = self.source.block
+        size = self.source.local("size")
+        is_in_parts = self.source.local("is_in_parts")
         line(f"{is_in_parts} = isinstance({target}, (list, tuple))")
         line(f"{size} = sum(map(len, {target})) if {is_in_parts} else len({target})")
         self.length(size, flexible=flexible, code="i")

@@ -118,12 +118,15 @@ class Frames:
                 return buffers.shared
             lent[:have] = self._received
             self._received = bytearray()
-            self._lent, self._start, self._end = lent, 0, have
+            self._lent = lent
+            self._start = 0
+            self._end = have
         return memoryview(self._lent)[self._end :]
 
     def received(self, count: int) -> list[memoryview]:
         """Return the complete frames like `receive`, after the caller has read `count` bytes into `space()`."""
-        buffers, lent = self._buffers, self._lent
+        buffers = self._buffers
+        lent = self._lent
         assert buffers is not None, "made without buffers"
         if lent is None:
             return self.receive(buffers.shared[:count])

@@ -57,7 +57,8 @@ def partitions_for_keys(keys: Sequence[bytes], partitions: int) -> list[int]:
 
 def _murmur2_of_many(keys: Sequence[bytes]) -> Sequence[int]:
     """Hash keys that all have the same length. The lower 32 bits of each returned number are that key's `murmur2`."""
-    count, length = len(keys), len(keys[0])
+    count = len(keys)
+    length = len(keys[0])
     joined = b"".join(keys)
     ones = int.from_bytes(b"\1".ljust(_LANE_BYTES, b"\0") * count, "little")
     mask = ones * _MASK

@@ -212,7 +212,8 @@ class RecordBatch:
 
     def parse_runs(self, data: bytes, start_offset: int, count_max: int) -> Iterator[list[Record]]:
         """Do what `record_runs` does, for a caller that has the batch's `plain_records` as `data` already."""
-        count, skipped = self.record_count, start_offset - self.base_offset
+        count = self.record_count
+        skipped = start_offset - self.base_offset
         if (skipped > 0 or count_max < count) and (part := self._parse_part(data, skipped, count_max)) is not None:
             yield part
             return
@@ -232,7 +233,8 @@ class RecordBatch:
 
         The records are not parsed. For an invalid batch, the runs may be malformed, or IndexError may be raised.
         """
-        count, skipped = self.record_count, start_offset - self.base_offset
+        count = self.record_count
+        skipped = start_offset - self.base_offset
         if skipped > 0 or count_max < count:
             offsets = self.last_offset_delta + 1
             if part := slice_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max):
@@ -258,7 +260,8 @@ class RecordBatch:
         Return None if these records are large or invalid. The caller then parses the batch in runs, which bounds the
         work of each step and reports what is invalid.
         """
-        count, offsets = self.record_count, self.last_offset_delta + 1
+        count = self.record_count
+        offsets = self.last_offset_delta + 1
         try:
             part = slice_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max)
             return None if part is None else self._parse(*part)
@@ -386,7 +389,8 @@ def _check_batch(batch: RecordBatch, max_batch_bytes: int, *, has_sequences: boo
 
 
 def _invalid_reason(batch: RecordBatch, *, has_sequences: bool) -> str | None:
-    count, attributes = batch.record_count, batch.attributes
+    count = batch.record_count
+    attributes = batch.attributes
     reason = None
     if count <= 0 or batch.last_offset_delta != count - 1:
         reason = f"record_count {count} does not fit last_offset_delta {batch.last_offset_delta}"
@@ -465,7 +469,8 @@ def build_batch(
     """
     assert records, "a record batch has at least one record"
     timestamps = {record[3] for record in records}
-    base_timestamp, max_timestamp = records[0][3], max(timestamps)
+    base_timestamp = records[0][3]
+    max_timestamp = max(timestamps)
     if max_timestamp > TIMESTAMP_MAX or min(timestamps) < -TIMESTAMP_MAX:
         raise RefusedError(ErrorCode.INVALID_TIMESTAMP, "a record's timestamp is out of range: give milliseconds")
     return assemble_batch(
@@ -508,7 +513,8 @@ def assemble_batch(
         if len(packed) < len(plain):
             parts = [packed]
         else:
-            compression, parts = Compression.NONE, [plain]
+            compression = Compression.NONE
+            parts = [plain]
     buffer = bytearray().join([bytes(HEADER_BYTES), *parts])
     _HEADER.pack_into(
         buffer,

@@ -54,7 +54,8 @@ def check_records(
     `first_index` is the number of records in the earlier batches of the same write, so that an error gives the right
     index. `rest` is called at intervals, so that a thread which checks a large batch can let other threads run.
     """
-    data, count = sent_records(batch), batch.record_count
+    data = sent_records(batch)
+    count = batch.record_count
     if batch.compression:
         compressed, data = data, decompress(batch.compression, data)
         if batch.compression is Compression.LZ4:
@@ -86,7 +87,9 @@ def malformed_reason(batch: RecordBatch, *, rest: Callable[[], object] = lambda:
     copied, however large they are.
     """
     try:
-        source, start, end = batch.source, batch.position + HEADER_BYTES, batch.position + batch.size_bytes
+        source = batch.source
+        start = batch.position + HEADER_BYTES
+        end = batch.position + batch.size_bytes
         if isinstance(source, bytes) and not batch.compression:
             _check_stored(batch, source, start, end, rest)
         elif not batch.compression or end - start <= DECOMPRESSED_BYTES_MAX:
@@ -106,7 +109,8 @@ def _check_stored(batch: RecordBatch, data: bytes, position: int, end: int, rest
 
     Raise RefusedError for an invalid record, and IndexError if `data` ends inside a record.
     """
-    count, former_delta = batch.record_count, -1
+    count = batch.record_count
+    former_delta = -1
     if count * RECORD_BYTES_MIN > end - position:
         raise invalid(f"the batch announces {count} records in {end - position} bytes")
     summary = RecordSummary()
@@ -235,7 +239,8 @@ def _end_of_bytes(data: bytes, at: int, end: int, index: int, field: str, *, siz
     """Check a field that consists of a size and that many bytes, and return the position after it. Size -1 is null."""
     size = data[at]
     if size <= 0x7F:
-        size, at = (size >> 1) ^ -(size & 1), at + 1
+        size = (size >> 1) ^ -(size & 1)
+        at = at + 1
     else:
         size, at = read_varint(data, at)
     if size < size_min or at + size > end:

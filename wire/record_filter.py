@@ -85,7 +85,9 @@ def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:
 
     Raise RefusedError(INVALID_RECORD) on reaching a record with a wrong length, timestamp or offset.
     """
-    data, position, last_delta = uncompressed_records(batch), 0, -1
+    data = uncompressed_records(batch)
+    position = 0
+    last_delta = -1
     append_time_ms = batch.max_timestamp if batch.is_log_append_time else None
     try:
         for _ in range(batch.record_count):
@@ -136,12 +138,15 @@ def filtered_batch(
     of `batch` stays as it is.
     """
     assert kept, "a batch without records is an empty_batch"
-    old_base, base_timestamp, attributes = batch.base_timestamp, batch.base_timestamp, batch.attributes
+    old_base = batch.base_timestamp
+    base_timestamp = batch.base_timestamp
+    attributes = batch.attributes
     if horizon_ms is None or (horizon_ms == old_base and attributes & DELETE_HORIZON_BIT):
         payload = join_records(data, paced(kept))
     else:
         # The horizon replaces the base timestamp, so each record needs a new delta to keep its timestamp.
-        base_timestamp, attributes = horizon_ms, attributes | DELETE_HORIZON_BIT
+        base_timestamp = horizon_ms
+        attributes = attributes | DELETE_HORIZON_BIT
         payload = join_shifted_records(data, paced(kept), old_base - horizon_ms)
     max_timestamp = batch.max_timestamp
     if not batch.is_log_append_time:

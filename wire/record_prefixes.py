@@ -71,7 +71,8 @@ def prefixes_of(  # noqa: C901, PLR0912 - a call for each varint would double it
             if length & ~0x1FFFFE or offset != index << 1 or offset > 0x3FFF:
                 return None
             if of_keys:
-                at, size = key_at, key_size
+                at = key_at
+                size = key_size
             if data[end] or end + 1 != position:
                 headers_count += data[end] >> 1
                 if headers_count > HEADERS_MAX or (named := _header_in(data, end, position, header)) is None:
@@ -92,7 +93,8 @@ def _header_in(data: bytes, at: int, end: int, name: bytes) -> bytes | None:
     `at` is the position of the header count. Return None unless the headers end exactly at `end`, are fewer than 64,
     and have names below 64 bytes and values below 8 KiB. Raise IndexError if `data` ends inside the headers.
     """
-    found, count = b"", data[at]
+    found = b""
+    count = data[at]
     if count & ~0x7E:
         return None
     at += 1

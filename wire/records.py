@@ -113,7 +113,8 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
     """Encode records with the offset deltas 0, 1, 2 and so on. Return pieces of bytes, which the caller joins."""
     pieces, encoded_count = _encode_plain_records(records, base_timestamp)
     add = pieces.extend
-    varints, table_size = _VARINTS, _TABLE_SIZE
+    varints = _VARINTS
+    table_size = _TABLE_SIZE
     others = islice(records, encoded_count, None)
     for offset_delta, (key, value, headers, timestamp_ms) in enumerate(others, encoded_count):
         delta = timestamp_ms - base_timestamp
@@ -148,7 +149,9 @@ def _encode_plain_records(records: Sequence[RecordFields], base_timestamp: int) 
     all their varints can be taken from tables.
     """
     pieces: list[bytes] = []
-    add, varints, count = pieces.extend, _VARINTS, 0
+    add = pieces.extend
+    varints = _VARINTS
+    count = 0
     for prefix, (key, value, headers, timestamp_ms) in zip(_PLAIN_PREFIXES, records, strict=False):
         if key is not None or value is None or headers or timestamp_ms != base_timestamp:
             break
@@ -270,7 +273,8 @@ def slice_records(data: bytes, *, count: int, offsets: int, skipped: int, count_
         return None
     position = _skip_records(data, 0, passed)
     while passed < min(count, skipped) and _offset_delta_at(data, position) < skipped:
-        position, passed = _skip_records(data, position, 1), passed + 1
+        position = _skip_records(data, position, 1)
+        passed = passed + 1
     taken = min(count_max, count - passed)
     end = len(data) if passed + taken == count else _skip_records(data, position, taken)
     return (data[position:end], taken) if end - position <= WHOLE_BYTES_MAX else None
@@ -387,7 +391,8 @@ def _parse_common_records(
     The function stops early within `_REACH_BYTES` of the end of `data`, because the inline code reads ahead before it
     checks the lengths. The caller must parse the remaining records.
     """
-    add, make = records.append, _new_record
+    add = records.append
+    make = _new_record
     last_safe_position = len(data) - _REACH_BYTES
     for _ in range(count - len(records)):
         if position > last_safe_position:

@@ -17,7 +17,8 @@ _SURROGATE_LEAD: Final = 0xED
 
 def _replace(error: UnicodeError) -> tuple[str, int]:
     assert isinstance(error, UnicodeDecodeError), error
-    data, start = error.object, error.start
+    data = error.object
+    start = error.start
     if data[start] != _SURROGATE_LEAD or not 0xA0 <= next(iter(data[start + 1 : start + 2]), 0) <= 0xBF:
         return REPLACEMENT, error.end
     has_third = 0x80 <= next(iter(data[start + 2 : start + 3]), 0) <= 0xBF

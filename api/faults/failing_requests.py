@@ -64,7 +64,8 @@ class FailingRequests:
 
         `api` is a name such as `produce` or `OffsetCommit`. Raise ValueError for an unknown API or error.
         """
-        key, code = _api_key(api), _error_code(error)
+        key = _api_key(api)
+        code = _error_code(error)
         fault = Fault(RefusedError(code, f"{code.name}: a test asked for this error"), pipe)
         self._faults.setdefault(key, deque()).append(fault)
 

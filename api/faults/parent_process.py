@@ -79,14 +79,16 @@ class ParentProcess:
         except BlockingIOError:
             return
         except OSError:
-            content, pipes = b"", []
+            content = b""
+            pipes = []
         if not content:
             os._exit(0)  # the parent has ended, and with it the purpose of this node
         self._line += content
         self._pipes += pipes
         if content.endswith(b"\n"):
             self._node.tasks.start(self._answer(json.loads(self._line), self._pipes), "order of the parent process")
-            self._line, self._pipes = b"", []
+            self._line = b""
+            self._pipes = []
 
     async def _answer(self, order: dict[str, Any], pipes: list[int]) -> None:
         answer = {}
@@ -132,9 +134,13 @@ class ParentProcess:
 
     async def _deliver(self, *, brokers: list[int]) -> None:
         """Wait until this node has written the schedules that are due, unless the test's own faults prevent that."""
-        schedules, loop, until_ms = self._node.coordinators.schedules, self._node.loop, self._clock.wall_ms()
-        fewest_count, deadline_s = math.inf, math.inf
+        schedules = self._node.coordinators.schedules
+        loop = self._node.loop
+        until_ms = self._clock.wall_ms()
+        fewest_count = math.inf
+        deadline_s = math.inf
         while not schedules.hurry(until_ms, brokers) and loop.time() < deadline_s:
             if (pending_count := sum(shard.core.count for shard in schedules.loaded_shards())) < fewest_count:
-                fewest_count, deadline_s = pending_count, loop.time() + DELIVERY_S
+                fewest_count = pending_count
+                deadline_s = loop.time() + DELIVERY_S
             await asyncio.sleep(POLL_S)

@@ -113,7 +113,8 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
 async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Run the handler of a request and finish its answer. Every request of the application passes through here."""
     context = context_of(request)
-    request_bytes, task = count_request_bytes(context.in_flight), current_task()
+    request_bytes = count_request_bytes(context.in_flight)
+    task = current_task()
     CLIENT_TASKS[task] = ClientRequest(context.node.work_queue, partial(flow_of, request))
     try:
         response = await _handle(request, handler)
@@ -162,7 +163,8 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
     except ConnectionError:
         raise  # the client has closed the connection
     except Exception as failure:  # noqa: BLE001 - every failure of a handler is answered or logged here
-        node, route = context_of(request).node, route_of(request)
+        node = context_of(request).node
+        route = route_of(request)
         has_password = request.headers.get("Authorization", "").lower().startswith("basic ")
         error = doubt_absence(node, route, _as_api_error(request, failure))
         error = doubt_login(node, route, error, has_password=has_password)

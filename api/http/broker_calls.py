@@ -100,7 +100,8 @@ async def _commit_consumed(context: Context, instances: Instances, asked: Commit
 async def answer_fetch(context: Context, call: FetchRecords) -> FetchedBatches | RelayedError:
     """Fetch from a partition that this node leads, for another node. An ApiError is returned as a `RelayedError`."""
     topic = check_led_here(context.node, call.topic_id, call.partition, (call.client,), Operation.READ)
-    held, size_bytes = count_request_bytes(context.in_flight, context.in_flight.forwarded), 0
+    held = count_request_bytes(context.in_flight, context.in_flight.forwarded)
+    size_bytes = 0
     try:
         found = await fetch_batches(context, topic, call.partition, call.wanted, may_forward=False)
         held.reserve_answer(size_bytes := len(found.data))

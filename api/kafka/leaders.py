@@ -62,7 +62,8 @@ def led_replica(caller: Caller, topic: Topic, partition: int, *, current_leader_
     If the client has sent a `current_leader_epoch`, also raise unless that is the replica's leader epoch (S7).
     """
     replica = caller.listener.context.node.replica(topic.topic_id, partition)
-    name, epoch = f"{topic.name}-{partition}", replica.leader_epoch
+    name = f"{topic.name}-{partition}"
+    epoch = replica.leader_epoch
     if not replica.is_leader:
         raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker does not lead {name}")
     if NO_EPOCH != current_leader_epoch < epoch:

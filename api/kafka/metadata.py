@@ -68,7 +68,8 @@ def _needs(rights: Rights, version: int, request: MetadataRequest) -> Remainder:
     its id, the refusal does not reveal its name.
     """
     if request.topics is None or (version == 0 and not request.topics):
-        allowed, refusals = [MetadataRequestTopic(name=name) for name in rights.described_topics()], []
+        allowed = [MetadataRequestTopic(name=name) for name in rights.described_topics()]
+        refusals = []
     else:
         allowed, refused = divide(request.topics, lambda topic: _refusal(rights, version, request, topic))
         refusals = [_without_description(version, *one) for one in refused]
@@ -95,7 +96,8 @@ class CreatingAtFirst(InParts):
         super().__init__({"topics": "topics"}, at_once=250, drops_repeats=True)
 
     async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
-        loop, node = asyncio.get_running_loop(), caller.listener.context.node
+        loop = asyncio.get_running_loop()
+        node = caller.listener.context.node
         deadline_s = math.inf
 
         def handle_part(_caller: Caller, _header: RequestHeader, part: MetadataRequest) -> Answer:
@@ -225,7 +227,8 @@ class _TopicDescriptions:
     async def _requested_topic(
         self, version: int, requested: MetadataRequestTopic, failures: Failures
     ) -> MetadataResponseTopic:
-        image, name = self._image, requested.name
+        image = self._image
+        name = requested.name
         await self._pace.pause_if_due()
         if requested.topic_id != NO_UUID and version >= IDS_SINCE:
             found = image.topics.get(requested.topic_id)

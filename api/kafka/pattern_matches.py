@@ -69,7 +69,8 @@ class PatternMatches:
         return asyncio.ensure_future(self._match(pattern, entry, client))
 
     def _entry(self, pattern: str) -> _Pattern:
-        now_s, patterns = asyncio.get_running_loop().time(), self._patterns
+        now_s = asyncio.get_running_loop().time()
+        patterns = self._patterns
         entry = patterns.pop(pattern, None) or _Pattern()
         while patterns and (len(patterns) >= PATTERNS_MAX or next(iter(patterns.values())).used_s < now_s - IDLE_S):
             del patterns[next(iter(patterns))]
@@ -78,14 +79,18 @@ class PatternMatches:
 
     def _present_version(self) -> int:
         """Return a number that grows whenever the topics or the rights have changed, and so outdates cached matches."""
-        topics, rights = self._image().topic_ids, self._authorizer.changes
+        topics = self._image().topic_ids
+        rights = self._authorizer.changes
         if topics is not self._topics or rights != self._rights:
-            self._version, self._topics, self._rights = self._version + 1, topics, rights
+            self._version = self._version + 1
+            self._topics = topics
+            self._rights = rights
         return self._version
 
     async def _match(self, pattern: str, entry: _Pattern, client: Identity | None) -> Matches:
         async with entry.matching:
-            version, topics = self._present_version(), self._image().topic_ids
+            version = self._present_version()
+            topics = self._image().topic_ids
             known = entry.by_client.get(client)
             # Another heartbeat may have computed the matches while this call waited for the lock.
             if known is not None and known.version == version:

@@ -34,7 +34,9 @@ async def matching_names(pattern: str, names: Iterable[str]) -> set[str]:
     costly, or if RE2 is not installed.
     """
     matches = await in_thread(partial(_compile, pattern))
-    rest, found, cpu_s = iter(names), set[str](), 0.0
+    rest = iter(names)
+    found = set[str]()
+    cpu_s = 0.0
     while (step_s := await in_thread(partial(_match_some, matches, rest, found))) is not None:
         cpu_s += step_s
         if cpu_s > TOTAL_CPU_S:

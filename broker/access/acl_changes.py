@@ -45,7 +45,8 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
     # The barrier brings this node's image up to date, so the filters see every ACL that any node has acknowledged.
     await ask(BARRIER)
     acls = current()
-    found, matches_left = list[list[Acl]](), len(acls) + REPEATED_MATCHES_MAX
+    found = list[list[Acl]]()
+    matches_left = len(acls) + REPEATED_MATCHES_MAX
     for one in filters:
         found.append(await select_acls(one, acls))
         matches_left -= len(found[-1])
@@ -60,13 +61,15 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
 
 def commands_of(acls: Iterable[Acl]) -> Iterator[tuple[Acl, ...]]:
     """Split the ACLs into groups that each fit into one command, both by their number and by their size."""
-    some, size = list[Acl](), 0
+    some = list[Acl]()
+    size = 0
     for acl in acls:
         names = acl.pattern.name, acl.entry.principal, acl.entry.host
         acl_bytes = _BYTES_BESIDES_NAMES + sum(len(name.encode()) for name in names)
         if some and (len(some) == MAX_ACLS_PER_COMMAND or size + acl_bytes > _BYTES_MAX):
             yield tuple(some)
-            some, size = [], 0
+            some = []
+            size = 0
         some.append(acl)
         size += acl_bytes
     if some:

@@ -131,7 +131,9 @@ class Authorizer:
         if control is AccessControl.OFF or identity.is_node or identity.principal in self._super_users:
             return True
         if name == self._guarded_topic and operation is Operation.READ and resource_type is ResourceType.TOPIC:
-            operation, resource_type, name = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
+            operation = Operation.ALTER
+            resource_type = ResourceType.CLUSTER
+            name = CLUSTER_NAME
         rules = self._rules if self._rules.acls is state.acls else self._current_rules()
         if rules.allows(identity.principal, identity.host, operation, resource_type, name):
             return True
@@ -157,7 +159,9 @@ class Authorizer:
         if self.is_super_user(identity):
             return Decision(is_allowed=True)
         if name == self._guarded_topic and operation is Operation.READ and resource_type is ResourceType.TOPIC:
-            operation, resource_type, name = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
+            operation = Operation.ALTER
+            resource_type = ResourceType.CLUSTER
+            name = CLUSTER_NAME
         return self._current_rules().decide(identity.principal, identity.host, operation, resource_type, name)
 
     def could_switch_off(self, identity: Identity) -> bool:
@@ -181,8 +185,10 @@ class Authorizer:
         return [one for one in self._audit.refusals() if one.is_enforced is is_enforced and self._is_missing(one)]
 
     def _is_missing(self, refusal: Refusal) -> bool:
-        operation, resource_type = Operation[refusal.operation], ResourceType[refusal.resource_type]
-        who, rules = (refusal.principal, refusal.host), self._current_rules()
+        operation = Operation[refusal.operation]
+        resource_type = ResourceType[refusal.resource_type]
+        who = (refusal.principal, refusal.host)
+        rules = self._current_rules()
         if refusal.name == ANY_NAME:
             return not rules.allows_on_any(*who, operation, resource_type)
         return not rules.allows(*who, operation, resource_type, refusal.name)

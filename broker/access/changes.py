@@ -100,7 +100,8 @@ def change_of(request: AdminRequest, image: Image) -> Fields | None:
 
 def old_fields(entries: Iterable[tuple[str, object]], count: int) -> Fields:
     """Return the fields `old` and `old_count` for `count` old values. `old` has as many `entries` as fit."""
-    old, length = dict[str, object](), 0
+    old = dict[str, object]()
+    length = 0
     for name, value in entries:
         if (length := length + len(name) + len(str(value)) + len('"": , ')) > OLD_CHARACTERS_MAX:
             break
@@ -129,7 +130,8 @@ def _old_settings(request: AdminRequest, image: Image) -> Fields:
         case AlterConfigsRequest():
             own = {} if (topic := image.topic(request.name)) is None else topic.configs
         case AlterGroupConfigsRequest():
-            own, declared = image.group_configs.get(request.group_id, {}), GROUP_CONFIGS
+            own = image.group_configs.get(request.group_id, {})
+            declared = GROUP_CONFIGS
         case AlterBrokerConfigsRequest():
             own = image.broker_configs.get(request.broker_id, {})
             declared = {name: setting.config for name, setting in DYNAMIC_SETTINGS.items()}
@@ -160,7 +162,8 @@ def _shown(config: TopicConfig, value: str | None) -> str | None:
 
 def acl_text(acl: Acl) -> str:
     """Return an ACL as one line of text, for example `ALLOW User:alice WRITE TOPIC orders-* from 10.0.0.1`."""
-    pattern, entry = acl.pattern, acl.entry
+    pattern = acl.pattern
+    entry = acl.entry
     suffix = "*" if pattern.pattern_type is PatternType.PREFIXED else ""
     origin = "" if entry.host == ANY_NAME else f" from {entry.host}"
     action = f"{entry.permission.name} {entry.principal} {entry.operation.name}"

@@ -23,7 +23,12 @@ VERSION_TAG: Final = 0xA0
 SUBJECT_FIELD: Final = 4
 """The subject's index among a certificate's fields. Serial number, signature, issuer and validity come before it, and
 the optional version is not counted."""
-UTF8_STRING, PRINTABLE_STRING, T61_STRING, IA5_STRING, GENERAL_STRING, BMP_STRING = 12, 19, 20, 22, 27, 30
+UTF8_STRING = 12
+PRINTABLE_STRING = 19
+T61_STRING = 20
+IA5_STRING = 22
+GENERAL_STRING = 27
+BMP_STRING = 30
 TEXT_TAGS: Final = frozenset({UTF8_STRING, PRINTABLE_STRING, T61_STRING, IA5_STRING, GENERAL_STRING, BMP_STRING})
 
 
@@ -53,7 +58,9 @@ def _elements(encoded: bytes) -> Iterator[_Element]:
     """Yield the DER elements that follow each other in `encoded`. Each is a tag, a length and the content."""
     at = 0
     while at < len(encoded):
-        start, tag, size = at, encoded[at], encoded[at + 1]
+        start = at
+        tag = encoded[at]
+        size = encoded[at + 1]
         at += 2
         # In DER's long form, the low seven bits say how many of the following bytes hold the length.
         if size & 0x80:
@@ -76,7 +83,8 @@ def _attribute(attribute: _Element) -> str:
 
 
 def _oid(encoded: bytes) -> str:
-    numbers, number = [], 0
+    numbers = []
+    number = 0
     for byte in encoded:
         number = number << 7 | byte & 0x7F
         if not byte & 0x80:
@@ -91,5 +99,6 @@ def _escape(text: str) -> str:
     escaped = "".join("\\" + char if char in ESCAPED else "\\00" if char == "\0" else char for char in text)
     inner = escaped.strip(" \r")
     start = len(escaped) - len(escaped.lstrip(" \r"))
-    leading, trailing = escaped[:start], escaped[start + len(inner) :]
+    leading = escaped[:start]
+    trailing = escaped[start + len(inner) :]
     return "".join(f"\\{char}" for char in leading) + inner + "".join(f"\\{char}" for char in trailing)

@@ -24,7 +24,8 @@ def follower_answer(secret: bytes, challenge: bytes, node_id: int, *, nonce: byt
 
 def node_that_answered(secret: bytes, challenge: bytes, answer: bytes) -> int | None:
     """Check a follower's answer to the challenge. Return its node id, or None if it does not prove the secret."""
-    claim, proof = answer[:-_PROOF_BYTES], answer[-_PROOF_BYTES:]
+    claim = answer[:-_PROOF_BYTES]
+    proof = answer[-_PROOF_BYTES:]
     if not secret or len(claim) != _ID_BYTES + CHALLENGE_BYTES:
         return None
     if not hmac.compare_digest(proof, _proof(secret, b"follower", challenge + claim)):

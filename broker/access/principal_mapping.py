@@ -99,7 +99,8 @@ def _compile(pattern: str) -> re.Pattern[str]:
 
     As in Java, classes such as digits match only ASCII, and a dot matches no end of a line.
     """
-    translated, in_class = [], False
+    translated = []
+    in_class = False
     for match in _PIECE.finditer(pattern):
         piece = match[0]
         if _JAVA_ONLY.match(pattern, match.start()) or (in_class and piece[0] in "[&"):
@@ -119,9 +120,11 @@ def _replacement(text: str, pattern: re.Pattern[str]) -> Iterator[str | int]:
     pattern, so `$12` is group 1 and a "2" unless there are twelve groups. A first digit that names no group is literal
     text together with its `$`, or raises ValueError if the pattern has no groups at all.
     """
-    groups, at = pattern.groups, 0
+    groups = pattern.groups
+    at = 0
     while at < len(text):
-        char, following = text[at], text[at + 1 : at + 2]
+        char = text[at]
+        following = text[at + 1 : at + 2]
         at += 1
         if char == "\\":
             yield following

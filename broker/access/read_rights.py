@@ -31,7 +31,8 @@ class ReadRights:
         """
         if self._authorizer.is_off:
             return
-        allowed, key = self._allowed.of(identity), topic if isinstance(topic, str) else topic.int
+        allowed = self._allowed.of(identity)
+        key = topic if isinstance(topic, str) else topic.int
         if key in allowed:
             return
         name = topic

@@ -139,7 +139,8 @@ class TokenKeys:
         return self._reading
 
     async def _read_keys(self) -> None:
-        settings, loop = self._settings, asyncio.get_running_loop()
+        settings = self._settings
+        loop = asyncio.get_running_loop()
         try:
             self._keys = parse_key_set(await loop.run_in_executor(self._executor, self._read, settings.keys_url))
         except Exception as error:  # noqa: BLE001 - whatever the provider sends, the next read must come

@@ -112,7 +112,8 @@ class Tokens:
         issuers = [self._settings.issuer] if self._settings.issuer else list(self._other_issuers())
         if issuers and claims.get("iss") not in issuers:
             raise TokenError("the token is of another issuer")
-        audience, expected = claims.get("aud"), self._settings.audiences
+        audience = claims.get("aud")
+        expected = self._settings.audiences
         audiences = audience if isinstance(audience, list) else [audience]
         if not expected and audience is not None:
             self._check_unexpected_audience(str(audience)[:200])
@@ -134,8 +135,10 @@ class Tokens:
             logger().warning("token accepted until the upgrade", audience=audience, reason=WITHOUT_AUDIENCE)
 
     def _lifetime_ms(self, claims: dict[str, Any]) -> int:
-        now_s, skew_s = self._clock.wall_ms() / 1000, self._settings.clock_skew_s
-        expires_s, issued_s = _time(claims, "exp"), _time(claims, "iat")
+        now_s = self._clock.wall_ms() / 1000
+        skew_s = self._settings.clock_skew_s
+        expires_s = _time(claims, "exp")
+        issued_s = _time(claims, "iat")
         valid_from_s = max(issued_s, _time(claims, "nbf") if "nbf" in claims else issued_s)
         if valid_from_s - skew_s > now_s:
             raise TokenError("the token is not valid yet")

@@ -45,11 +45,13 @@ async def wait_until_writable(host: AppendHost, partitions: Collection[Transacti
 
 def check_writable(host: AppendHost, partitions: Collection[TransactionPartition]) -> None:
     """Raise RefusedError unless each partition has a leader and enough in-sync replicas."""
-    image, defaults = host.image, host.topic_defaults
+    image = host.image
+    defaults = host.topic_defaults
     _by_leader(host, partitions)
     for one in partitions:
         topic = image.topics[one.topic_id]
-        state, wanted = topic.partitions[one.partition], min_in_sync_replicas(topic.configs, defaults)
+        state = topic.partitions[one.partition]
+        wanted = min_in_sync_replicas(topic.configs, defaults)
         if len(state.in_sync_replicas) < state.in_sync_replicas_needed(wanted):
             reason = f"{one.topic}-{one.partition} has fewer in-sync replicas than min.insync.replicas"
             raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)

@@ -79,7 +79,9 @@ async def append_records(
 ) -> Appended | _InvalidRecords | _UnexpectedOffset:
     """Handle `AppendRecords` as the partition's leader. Refusals with details are returned, so that they keep them."""
     topic = check_led_here(host, call.topic_id, call.partition, call.clients, Operation.WRITE)
-    replica, batches, now_ms = host.replica(call.topic_id, call.partition), call.batches, host.clock.wall_ms()
+    replica = host.replica(call.topic_id, call.partition)
+    batches = call.batches
+    now_ms = host.clock.wall_ms()
     held.reserve(size_bytes := len(batches))
     try:
         correct_timestamps(batches, iterate_batches(batches), sent_ms=call.sent_ms, now_ms=now_ms)

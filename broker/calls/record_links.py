@@ -264,7 +264,8 @@ class _Link:
 
         That reply may be this call's reply, or this call's reply may be queued behind it.
         """
-        connection, future = self._connection, self._waiting.get(number)
+        connection = self._connection
+        future = self._waiting.get(number)
         if connection is None or future is None or future.done():
             return
         if connection.is_within_message and connection.received_bytes > received_bytes:

@@ -225,7 +225,8 @@ def check_kafka_reach(config: NodeConfig, way_out: str, warnings: list[str]) -> 
     for listener in config.kafka_listeners:
         if listener.is_loopback:
             continue
-        mechanisms, tls = config.listener_security[listener.name].mechanisms, config.kafka_tls.get(listener.name)
+        mechanisms = config.listener_security[listener.name].mechanisms
+        tls = config.kafka_tls.get(listener.name)
         if not mechanisms and (tls is None or tls.client_auth is not ClientAuth.REQUIRED):
             raise ConfigError(
                 f"listeners={listener}: any client that reaches it could do anything; make it SASL_SSL, or SSL with "

@@ -86,7 +86,8 @@ def assemble(
 
 
 def _check_one_id(settings: Mapping[str, Setting]) -> None:
-    old, new = settings.get("broker.id"), settings.get("node.id")
+    old = settings.get("broker.id")
+    new = settings.get("node.id")
     if old is not None and new is not None and old.value != new.value:
         raise refuse(old, f"node.id={new.value} ({new.source}) differs; remove broker.id")
 
@@ -295,7 +296,8 @@ def _with_internal_replicas(config: NodeConfig, values: Mapping[str, Any]) -> No
     The offsets topic gets `default.replication.factor`, and the transactions' topic gets the factor of the offsets
     topic.
     """
-    groups, transactions = config.groups, config.transactions
+    groups = config.groups
+    transactions = config.transactions
     if "topic_replication_factor" not in values.get("groups", {}):
         groups = replace(groups, topic_replication_factor=config.default_replication_factor)
     if "topic_replication_factor" not in values.get("transactions", {}):
@@ -318,7 +320,8 @@ def _with_request_bounds(config: NodeConfig, values: Mapping[str, Any]) -> NodeC
     A default is lowered to `queued.max.request.bytes`, which all requests share. If only `socket.request.max.bytes` is
     set, it also limits HTTP bodies.
     """
-    queued_bytes, frame_bytes = config.queued_max_request_bytes, config.socket_request_max_bytes
+    queued_bytes = config.queued_max_request_bytes
+    frame_bytes = config.socket_request_max_bytes
     body_bytes = config.http_body_max_bytes
     if "http_body_max_bytes" not in values:
         body_bytes = frame_bytes if "socket_request_max_bytes" in values else min(body_bytes, queued_bytes)

@@ -66,7 +66,8 @@ def switch(name: str, meaning: str, *, default: bool) -> Any:
 def dynamic_setting(name: str, *, default_text: str = "") -> Any:
     """Return a dataclass field for a number that can change at run time, as `metadata.broker_settings` declares it."""
     config = DYNAMIC_SETTINGS[name].config
-    parse, default = Integer(config.minimum, config.maximum), int(config.default) if config.default else None
+    parse = Integer(config.minimum, config.maximum)
+    default = int(config.default) if config.default else None
     return setting(name, parse, default, config.documentation, default_text=default_text)
 
 

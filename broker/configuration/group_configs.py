@@ -18,7 +18,8 @@ PRESET_PREFIX: Final = "preset."
 def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig, image: Image) -> list[ConfigEntry]:
     """Describe all settings of a group, even if the group does not exist. `presets` come from `Shares.presets_of`."""
     own = image.group_configs.get(group_id, {})
-    entries, overruled = [], overruled_defaults(config, image)
+    entries = []
+    overruled = overruled_defaults(config, image)
     internal = [LAST_DECLARATION] if LAST_DECLARATION.name in own else []
     for setting in (*GROUP_CONFIGS.values(), *internal):
         synonyms = _defaults(setting, config, overruled)

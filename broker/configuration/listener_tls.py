@@ -95,7 +95,8 @@ def _client_auth(settings: ListenerSettings, protocol: str, *, is_replication: b
     replication listener with the protocol SSL requires them.
     """
     key = "ssl.client.auth"
-    own, common = settings.own.get(key), settings.common.get(key)
+    own = settings.own.get(key)
+    common = settings.common.get(key)
     if own is None and protocol == "SASL_SSL":
         return ClientAuth.NONE
     if own is None and common is None:
@@ -125,7 +126,8 @@ def _text(settings: Mapping[str, Setting], key: str) -> Pem | None:
 
 def _store(settings: Mapping[str, Setting], prefix: str) -> Pem | None:
     """Return the file of a key store or trust store, or None if none is set. Refuse a file that is not PEM."""
-    location, kind = settings.get(f"{prefix}.location"), settings.get(f"{prefix}.type")
+    location = settings.get(f"{prefix}.location")
+    kind = settings.get(f"{prefix}.type")
     if location is None or not location.value:
         return None
     path = Path(location.value).absolute()

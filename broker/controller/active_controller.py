@@ -196,7 +196,8 @@ class ActiveController:
     def _decide(
         self, request: DecidedRequest | RegistrationRequest | Heartbeat, command_id: CommandId | None
     ) -> Proposal | AdminAnswer:
-        image, now_ms = self._node.image, int(self._clock.monotonic_ms())
+        image = self._node.image
+        now_ms = int(self._clock.monotonic_ms())
         if isinstance(request, Heartbeat):
             self._soon.set()
             answer = self._controller.on_heartbeat(image, request, now_ms=now_ms)
@@ -250,7 +251,8 @@ class ActiveController:
         self._keeping_task = self._node.tasks.start(self._keeping.keep(), "keeping")
 
     def _tick(self) -> None:
-        image, now_ms = self._node.image, int(self._clock.monotonic_ms())
+        image = self._node.image
+        now_ms = int(self._clock.monotonic_ms())
         upgrade = self._controller.upgrade_new_cluster(image, now_ms, self._new_id)
         proposals = self._controller.tick(image, now_ms)
         for proposal in proposals if upgrade is None else [upgrade, *proposals]:
@@ -294,7 +296,8 @@ class ActiveController:
     async def _wait(self) -> None:
         is_alone = self.is_active and self._node.image.brokers.keys() == {self._node_id}
         pause_s = ALONE_TICK_S if is_alone else TICK_S
-        was_active, began_ms = self.is_active, self._clock.monotonic_ms()
+        was_active = self.is_active
+        began_ms = self._clock.monotonic_ms()
         await wait_for_event(self._soon, pause_s if self._quorum.is_leader else None)
         if was_active and self._clock.monotonic_ms() - began_ms > STALL_MS:
             # The brokers' heartbeats may still be waiting to be read, so a tick now would fence healthy brokers.

@@ -65,7 +65,8 @@ class AutomaticElections:
             await asyncio.sleep(RETRY_S)
 
     def _allowed_partitions(self) -> list[PartitionName]:
-        topics, defaults = self._node.image.topics, self._node.topic_defaults
+        topics = self._node.image.topics
+        defaults = self._node.topic_defaults
         return [
             PartitionName(name=topic.name, topic_id=topic_id, partition=index)
             for topic_id, index in sorted(self._leaderless)
@@ -74,7 +75,8 @@ class AutomaticElections:
 
     async def _elect(self, names: list[PartitionName]) -> None:
         node = self._node
-        choices, now_ms = await choose_leaders(node, names), node.clock.monotonic_ms()
+        choices = await choose_leaders(node, names)
+        now_ms = node.clock.monotonic_ms()
         since_ms = self._possible_since_ms = {name: self._possible_since_ms.get(name, now_ms) for name in choices}
         allowed = set(self._allowed_partitions())  # the setting may have changed while the replicas were asked
         due = [

@@ -87,7 +87,9 @@ class ClusterKeeping:
 
     async def keep(self) -> None:
         """Decide and take steps in rounds, for as long as this node stays the active controller of its present term."""
-        term, keeper, began_ms = self._active_term(), RedundancyKeeper(), self._clock.monotonic_ms()
+        term = self._active_term()
+        keeper = RedundancyKeeper()
+        began_ms = self._clock.monotonic_ms()
         self.notes, self._busy_until_ms = (), began_ms + BUSY_FOR_MS
         while term is not None and self._active_term() == term:
             self._soon.clear()
@@ -98,7 +100,8 @@ class ClusterKeeping:
             await wait_for_event(self._soon, BUSY_S if now_ms < self._busy_until_ms else IDLE_S, clears=False)
 
     def _may_keep(self, now_ms: float) -> bool:
-        image, controller = self._image(), self._controller
+        image = self._image()
+        controller = self._controller
         must_wait = controller.hold.broker_ids(int(now_ms)) or controller.awaited_brokers(image, int(now_ms))
         return image.cluster_metadata_version >= features.AUTOMATIC_REPAIR and not must_wait
 
@@ -112,7 +115,9 @@ class ClusterKeeping:
                 origin = dated_origin(origin, self._clock.wall_ms())
             await self._quorum.log_voters(origin)
         async with self._changing:
-            image, began_ms, controller = self._image(), self._clock.monotonic_ms(), self._controller
+            image = self._image()
+            began_ms = self._clock.monotonic_ms()
+            controller = self._controller
             keeping = keeper.decide(
                 controller.context(image, int(began_ms), new_id=UUID(int=0)),
                 controller.keeping_settings(image),
@@ -163,7 +168,8 @@ class ClusterKeeping:
                 name = image.topics[command.topic_id].name
                 self._log.info("topic has grown", topic=name, min_in_sync_replicas=command.minimum)
             case AlterTopicConfigs():
-                name, minimum = image.topics[command.topic_id].name, command.min_in_sync_replicas
+                name = image.topics[command.topic_id].name
+                minimum = command.min_in_sync_replicas
                 self._log.info("minimum restored after a recovery", topic=name, min_in_sync_replicas=minimum)
             case MarkBroker():
                 self._log.info("new broker has its share of replicas", broker_id=command.broker_id)
@@ -174,7 +180,8 @@ class ClusterKeeping:
         Raises the errors of `MetadataQuorum.change_voter`, or RefusedError(BROKER_ID_NOT_REGISTERED |
         UNSUPPORTED_VERSION).
         """
-        image, node_id = self._image(), request.node_id
+        image = self._image()
+        node_id = request.node_id
         check_version(image, features.MEMBERSHIP_CHANGES, "a change of the voters")
         self._controller.hold.check(int(self._clock.monotonic_ms()))
         if node_id not in image.brokers and node_id not in self._quorum.status().voter_ids:

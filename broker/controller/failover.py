@@ -56,7 +56,8 @@ class Failover:
 
         Such a broker was alive, so the quorum then ignores its signs of death for a while (L3).
         """
-        node, fence = self._node, self._early_fences.pop(broker_id, None)
+        node = self._node
+        fence = self._early_fences.pop(broker_id, None)
         if broker is None:
             return
         is_news = node.broker_epoch is not None  # a node that starts applies its log again, which may be weeks old

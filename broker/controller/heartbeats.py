@@ -155,7 +155,8 @@ class Heartbeats:
 
         With `delays_fence`, the broker stays unfenced, and so listed for clients, until a later call without the delay.
         """
-        self._wants_shutdown, self._delays_fence = True, delays_fence
+        self._wants_shutdown = True
+        self._delays_fence = delays_fence
         self._soon.set()
 
     def on_image_change(self, image: Image, _: Delta) -> None:
@@ -171,7 +172,8 @@ class Heartbeats:
 
         Only then set `broker_epoch`, which lets it serve (S3).
         """
-        mine, proofs = await self._registration.register(), self._registration.proofs
+        mine = await self._registration.register()
+        proofs = self._registration.proofs
         if proofs.has_stale:
             self._unreported += [("MISSING", replica) for replica in (*proofs.stale_logs(), *self._missing_replicas())]
         if mine.lost_directory_ids or mine.lost_everything:

@@ -51,7 +51,9 @@ class ReturningReplicas:
         A replica whose reads have failed counts as intact, because an outage of the storage fails reads too. So does
         one with inner gaps, because it knows what it lacks (S3).
         """
-        log, end_offset, last_epoch = self._directories.existing_log(key), 0, NO_EPOCH
+        log = self._directories.existing_log(key)
+        end_offset = 0
+        last_epoch = NO_EPOCH
         if log is not None:
             if log.stopped_from is not None and not log.is_only_unreadable:
                 return None
@@ -83,7 +85,8 @@ class ReturningReplicas:
                     yield topic.topic_id, index
 
     async def _report(self, keys: list[Key]) -> None:
-        node, image = self._node, self._node.image
+        node = self._node
+        image = self._node.image
         mine = image.brokers.get(node.broker_id)
         if mine is None or mine.epoch != node.broker_epoch or not mine.in_service:
             return
@@ -101,7 +104,8 @@ class ReturningReplicas:
 
     def _prepare(self, key: Key, end: SyncedEnd) -> bool:
         """Return whether a replica may lead again. Truncate what a failed sync has broken beyond its synced end."""
-        replica, heartbeats = self._node.replica(*key), self._heartbeats()
+        replica = self._node.replica(*key)
+        heartbeats = self._heartbeats()
         log = replica.log
         # A report of a loss that is still under way would take the partition from its new leader.
         if heartbeats is None or not (

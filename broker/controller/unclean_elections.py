@@ -77,7 +77,8 @@ async def choose_leaders(
 
     `leader` is the broker that the operator has named, or None to choose the best log.
     """
-    image, states = node.image, dict[PartitionName, tuple[UUID, Partition]]()
+    image = node.image
+    states = dict[PartitionName, tuple[UUID, Partition]]()
     for name in partitions:
         with suppress(RefusedError):  # the controller refuses an unknown partition
             topic, state = find_partition(image, name)
@@ -141,7 +142,8 @@ async def send_elections(
     by_leader: defaultdict[int, list[PartitionName]] = defaultdict(list)
     for name, leader in leaders.items():
         by_leader[leader].append(name)
-    changed, refusals = 0, list[PartitionRefusal]()
+    changed = 0
+    refusals = list[PartitionRefusal]()
     for leader, names in by_leader.items():
         try:
             answer = await send(ElectLeadersRequest(partitions=tuple(names), election="UNCLEAN", leader=leader))

@@ -21,7 +21,8 @@ class LimitedHost(CoordinatorHost[ShardType]):
         """Return the number of names in a loaded shard, and the estimate of their memory in bytes."""
 
     def state_use(self) -> StateUse:
-        node, sizes = self._node, [*map(self._size_of, self.loaded_shards())]
+        node = self._node
+        sizes = [*map(self._size_of, self.loaded_shards())]
         if not sizes or (topic := self._topic_in(node.image)) is None:
             return StateUse(self.kind, 0, 0.0)
         names_count, size_bytes = map(sum, zip(*sizes, strict=True))

@@ -150,12 +150,14 @@ class Shard(ABC, Generic[Core]):
         while offset < end_offset and self.leads:
             offset = await self._read_from(offset, latest)
             await asyncio.sleep(0)
-        records, size_bytes = [], 0
+        records = []
+        size_bytes = 0
         for key, value in latest.items():
             records.append((key, value))
             if (size_bytes := size_bytes + len(value)) >= LOAD_BYTES or len(records) >= LOAD_RECORDS:
                 self._load(records)
-                records, size_bytes = [], 0
+                records = []
+                size_bytes = 0
                 await asyncio.sleep(0)
         if records:
             self._load(records)
@@ -199,7 +201,8 @@ class Shard(ABC, Generic[Core]):
         try:
             return [] if batch.is_control else batch.records()
         except RefusedError as refused:
-            log, offset = self.replica.name, batch.base_offset
+            log = self.replica.name
+            offset = batch.base_offset
             logger().error(self.events.invalid_batch, log=log, offset=offset, reason=refused.message)
             self.has_lost_records = True
             return []
@@ -220,7 +223,8 @@ class Shard(ABC, Generic[Core]):
         callbacks of thousands of writes at once would block the loop. Raises RefusedError or OutcomeUnknownError if the
         leadership or the log is lost meanwhile.
         """
-        replica, purgatory = self.replica, self._node.purgatory
+        replica = self.replica
+        purgatory = self._node.purgatory
         end_offset = replica.log.log_end_offset
         while replica.high_watermark < end_offset and self.leads:
             await purgatory.wait_for(replica.high_watermark_key, end_offset, timeout_ms=WATERMARK_WAIT_MS)
@@ -344,7 +348,8 @@ class Shard(ABC, Generic[Core]):
             size_bytes += len(key) + len(value or b"")
             if size_bytes >= self.batch_bytes:
                 buffer += _build_batch(batch, write.producer)
-                batch, size_bytes = [], 0
+                batch = []
+                size_bytes = 0
         if batch:
             buffer += _build_batch(batch, write.producer)
         if write.producer is not None:
@@ -370,7 +375,8 @@ class Shard(ABC, Generic[Core]):
                 self.resign()
             self._carry_out()
 
-        key, threshold = self.replica.safe_key, appended.last_offset + 1
+        key = self.replica.safe_key
+        threshold = appended.last_offset + 1
         appended.waiter = self._node.purgatory.wait(key, threshold, timeout_ms=timeout_ms, complete=complete)
 
     def _advance(self) -> None:

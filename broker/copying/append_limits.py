@@ -24,7 +24,8 @@ def append_runs(batches: Iterable[RecordBatch], bytes_max: int | None = None) ->
             or batch.next_offset - run[0].base_offset > OFFSET_SPAN_MAX
         ):
             yield run
-            run, size_bytes = [], batch.size_bytes
+            run = []
+            size_bytes = batch.size_bytes
         run.append(batch)
     if run:
         yield run

@@ -44,7 +44,8 @@ def check_copied(
     `check_records`).
     """
     batches: list[RecordBatch] = []
-    offset, size_bytes = expected_offset, 0
+    offset = expected_offset
+    size_bytes = 0
     for batch in iterate_batches(buffer):
         batches.append(batch)
         if len(batches) > BATCHES_MAX or (len(batches) > 1 and len(buffer) > BYTES_MAX):
@@ -58,7 +59,8 @@ def check_copied(
             raise invalid(f"the batch at byte {batch.position} {reason}")
         if (reason := malformed_reason(batch, rest=rest)) is not None:
             raise invalid(f"the batch of offsets {batch.base_offset} to {batch.last_offset} is malformed: {reason}")
-        offset, size_bytes = batch.next_offset, size_bytes + batch.size_bytes
+        offset = batch.next_offset
+        size_bytes = size_bytes + batch.size_bytes
     if size_bytes < len(buffer):
         raise RefusedError(ErrorCode.CORRUPT_MESSAGE, f"the batch at byte {size_bytes} is incomplete")
     return batches
@@ -90,7 +92,8 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
         checked = await in_thread(
             partial(check_copied, batches, expected_offset=expected_offset, rest=rest), is_batch_check=True
         )
-    end_offset, start = expected_offset, 0
+    end_offset = expected_offset
+    start = 0
     while True:
         try:
             count = _count_for_segment(replica.log, checked)

@@ -73,8 +73,11 @@ async def read_next_object(
 
     An object ends before a gap. At the gap, `skips_damage` returns placeholders instead of the error.
     """
-    log, start_offset, end_offset = replica.log, replica.earliest_offset, replica.latest_offset(committed_only=True)
-    high_watermark, producer_id = replica.high_watermark, oldest_open_producer(replica)
+    log = replica.log
+    start_offset = replica.earliest_offset
+    end_offset = replica.latest_offset(committed_only=True)
+    high_watermark = replica.high_watermark
+    producer_id = oldest_open_producer(replica)
     offset = max(offset, start_offset)
     if offset > replica.high_watermark:
         return None
@@ -146,7 +149,8 @@ async def _read(
     """
     parts: list[Buffer] = []
     aborts: dict[tuple[int, int], int] = {}
-    size_bytes, leader_epoch = 0, replica.leader_epoch
+    size_bytes = 0
+    leader_epoch = replica.leader_epoch
     while offset < end_offset and size_bytes < max_bytes and replica.leader_epoch == leader_epoch:
         try:
             fetched = await replica.fetch(
@@ -165,12 +169,14 @@ async def _read(
             if replica.leader_epoch != leader_epoch:
                 break
             fetched = await replica.fetch(offset, max_bytes=1, committed_only=True)
-        data, next_offset = fetched.slice.data, fetched.slice.next_offset
+        data = fetched.slice.data
+        next_offset = fetched.slice.next_offset
         if next_offset == offset or fetched.slice.withheld_bytes or (size_bytes and size_bytes + len(data) > max_bytes):
             break
         parts.append(data)
         aborts |= dict.fromkeys(fetched.aborted, next_offset - 1)
-        offset, size_bytes = next_offset, size_bytes + len(data)
+        offset = next_offset
+        size_bytes = size_bytes + len(data)
         await asyncio.sleep(0)
     return parts, aborts, offset
 
@@ -185,7 +191,8 @@ def _survey(parts: list[Buffer], offset: int, aborts: dict[tuple[int, int], int]
     waiting: dict[int, list[int]] = {}
     for producer_id, first_offset in sorted(aborts, reverse=True):
         waiting.setdefault(producer_id, []).append(first_offset)
-    batch, records_count = None, 0
+    batch = None
+    records_count = 0
     for part in parts:
         for batch in iterate_batches(part):
             records_count += batch.records_at_least(offset)

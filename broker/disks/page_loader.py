@@ -49,7 +49,8 @@ class PageLoader:
         Other readers share that future, so do not cancel it. Return None if a load would not help, because these bytes
         have just been loaded. Then the disk can't read them or memory is very short, and the caller must read them.
         """
-        loop, wanted = asyncio.get_running_loop(), (missing.path, missing.position, missing.size_bytes)
+        loop = asyncio.get_running_loop()
+        wanted = (missing.path, missing.position, missing.size_bytes)
         self._forget_loaded(before_s=loop.time() - LOADED_S)
         if self._is_closed or wanted in self._loaded_s:
             return None

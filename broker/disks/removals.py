@@ -90,7 +90,8 @@ class Removals:
         return None
 
     def _free_in_steps(self, handle: int, folder: str) -> None:
-        storage, status = self._storage, os.fstat(handle)
+        storage = self._storage
+        status = os.fstat(handle)
         free_bytes_min = self._reserved_bytes + FREE_SHARE_MIN * storage.total_bytes(folder)
         free_bytes_before = storage.free_bytes(folder)
         if status.st_nlink or free_bytes_before < free_bytes_min:

@@ -44,7 +44,8 @@ class SetAsideCounts:
             for file, storage in list(self._due.items()):
                 total = None
                 with suppress(OSError):  # an operator may have deleted the file
-                    steps, records_count = count_records(storage, file), 0
+                    steps = count_records(storage, file)
+                    records_count = 0
                     while (more := await loop.run_in_executor(self._executor, next, steps, None)) is not None:
                         records_count += more
                     total = records_count

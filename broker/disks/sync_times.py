@@ -92,8 +92,10 @@ class SyncTimes:
             if not self.is_slow:
                 is_relapse = now_ms - self._unwell_ms < FORGIVEN_AFTER_MS
                 self._wait_ms = min(2 * self._wait_ms, WAIT_MS_MAX) if is_relapse else FIRST_WAIT_MS
-            self.is_slow, self.well_in_ms = True, 0
-            self._slow_ms, self._unwell_ms = median_high(samples_ms), now_ms
+            self.is_slow = True
+            self.well_in_ms = 0
+            self._slow_ms = median_high(samples_ms)
+            self._unwell_ms = now_ms
         elif self.is_slow:
             if slow_count > OUTLIERS_MAX:
                 self._unwell_ms = now_ms

@@ -82,7 +82,8 @@ class CatchUp:
 
     def on_answer(self, size_bytes: int, now_s: float) -> None:
         """Begin a round, whose answer has `size_bytes` of records of all partitions."""
-        self._size_bytes, self._answered_s = size_bytes, now_s
+        self._size_bytes = size_bytes
+        self._answered_s = now_s
 
     def on_fetch(self, now_s: float) -> None:
         """End a round, and size the next answer by its time."""
@@ -97,7 +98,10 @@ class CatchUp:
             self._resize(round_s)
             # If producers write more than the link carries, their records would make each round longer than the last.
             self._earlier_bytes_in = self._bytes_in if round_s * 1000 < JOINER_AWAITED_MS_MAX else {}
-            self._bytes_in, self._taken, self._backlog_bytes, self._is_limited = {}, {}, 0, False
+            self._bytes_in = {}
+            self._taken = {}
+            self._backlog_bytes = 0
+            self._is_limited = False
 
     def _resize(self, round_s: float) -> None:
         backlog_s = round_s * self._backlog_bytes / max(self._size_bytes, 1)
@@ -106,7 +110,8 @@ class CatchUp:
         wanted_s = max(BACKLOG_S_MIN, min(3 * self._shortest_round_s, self._shortest_round_s + ADDED_S_MAX))
         self._limited_count = self._limited_count + 1 if self._is_limited else 0
         if self._limited_count == PROBE_ROUNDS:
-            self._budget_bytes, self._limited_count = BUDGET_BYTES_MIN, 0
+            self._budget_bytes = BUDGET_BYTES_MIN
+            self._limited_count = 0
         elif backlog_s > wanted_s:
             used_bytes = min(self._budget_bytes, self._backlog_bytes)
             self._budget_bytes = max(int(used_bytes * wanted_s / backlog_s), BUDGET_BYTES_MIN)

@@ -87,7 +87,8 @@ class FetchedPartition:
         self, replica: Replica, max_bytes: int, *, at_least_one: bool, is_read_again: bool
     ) -> Fetched:
         """Count a follower's fetch and return its next records, within the budget if no write waits for it."""
-        follower, position = self._fetch_set.follower, self.position
+        follower = self._fetch_set.follower
+        position = self.position
         assert follower is not None
         catch_up = None if replica.waits_for(follower.broker_id) else self._fetch_set.catch_up
         paced_bytes = read_bytes = min(max_bytes, PARTITION_BYTES_MAX)
@@ -115,7 +116,8 @@ class FetchedPartition:
 
         Return whether the fetch was counted.
         """
-        replica, position = self.replica, self.position
+        replica = self.replica
+        position = self.position
         if (
             replica is None
             or not self.sent_high_watermark == replica.high_watermark == position.fetch_offset
@@ -152,7 +154,10 @@ class FetchedPartition:
         A waiting fetch is not woken, unless it is the wait of an idle follower, whose next answer would be seconds
         away, or of a follower with consumers.
         """
-        fetched, follower, replica, position = self._fetch_set, self._fetch_set.follower, self.replica, self.position
+        fetched = self._fetch_set
+        follower = self._fetch_set.follower
+        replica = self.replica
+        position = self.position
         if (
             follower is not None
             and replica is not None
@@ -216,7 +221,8 @@ class FetchSet:
 
     def add(self, topic: TopicKey, positions: Iterable[tuple[int, ReadPosition]]) -> None:
         """Add these partitions to the set, or give them new positions, and mark them as unread."""
-        partitions, unread = self._topics.setdefault(topic, {}), self.unread
+        partitions = self._topics.setdefault(topic, {})
+        unread = self.unread
         for index, position in positions:
             partition = partitions.get(index)
             if partition is None:
@@ -329,7 +335,8 @@ class FetchSet:
                 self._watch(partition)
 
     def _watch(self, partition: FetchedPartition) -> None:
-        replica, purgatory = partition.replica, self.purgatory
+        replica = partition.replica
+        purgatory = self.purgatory
         if replica is None:
             return
         if self.follower is None:
@@ -340,7 +347,8 @@ class FetchSet:
             purgatory.watch(replica.high_watermark_key, partition.on_quiet_change)
 
     def _unwatch(self, partition: FetchedPartition) -> None:
-        replica, purgatory = partition.replica, self.purgatory
+        replica = partition.replica
+        purgatory = self.purgatory
         if replica is None or not self._is_watching:
             return
         purgatory.unwatch(replica.high_watermark_key, partition.on_change)

@@ -48,7 +48,8 @@ class KeptFetchSet:
         No partition of the set is marked as unread. The caller must add the request's partitions, call
         `drop_all_but_unread`, and begin the fetch before the loop runs anything that could change the `conditions`.
         """
-        fetched, total = self._fetched, self._total
+        fetched = self._fetched
+        total = self._total
         if total.count - self._count + count > total.count_max:
             self.drop()
             return None
@@ -59,7 +60,8 @@ class KeptFetchSet:
         assert fetched.waiting is None
         fetched.unread.clear()
         total.count += count - self._count
-        self._count, self._is_used = count, True
+        self._count = count
+        self._is_used = True
         return fetched
 
     def drop_if_idle(self) -> None:
@@ -73,4 +75,6 @@ class KeptFetchSet:
         if self._fetched is not None:
             self._fetched.close()
             self._total.count -= self._count
-            self._fetched, self._conditions, self._count = None, None, 0
+            self._fetched = None
+            self._conditions = None
+            self._count = 0

@@ -123,7 +123,8 @@ class LargeBatches:
     def on_refused(self) -> None:
         """Note that a reader has not got its turn."""
         now_s = asyncio.get_running_loop().time()
-        self._blocked_since_s, self._refused_s = now_s - self.waited_s(now_s), now_s
+        self._blocked_since_s = now_s - self.waited_s(now_s)
+        self._refused_s = now_s
         self.downloads.has_refused = True
 
     def waited_s(self, now_s: float) -> float:
@@ -164,7 +165,8 @@ class Turn:
                     self._batches.on_refused()
                 return False
             self.held_bytes = size_bytes
-        self.used_bytes, self.subject = max(self.used_bytes, size_bytes), None
+        self.used_bytes = max(self.used_bytes, size_bytes)
+        self.subject = None
         if self.state is not TurnState.SENDING:
             self._enter(TurnState.BUILDING)
         return True
@@ -221,7 +223,8 @@ class Turn:
         self._enter(TurnState.CLOSED)
 
     def _become_slow(self, copies: int) -> None:
-        downloads, size_bytes = self._batches.downloads, copies * self.used_bytes
+        downloads = self._batches.downloads
+        size_bytes = copies * self.used_bytes
         if downloads.held_bytes + size_bytes > downloads.bytes_max:
             self._set_timer(SLOW_S, self._become_slow, copies)
             return
@@ -256,4 +259,6 @@ class Turn:
             self._timer.cancel()
         if self._wait is not None:
             self._wait.set_result(None)
-        self.state, self._timer, self._wait = state, None, None
+        self.state = state
+        self._timer = None
+        self._wait = None

@@ -169,10 +169,13 @@ class PartitionFetches:
         `is_read_again` says that the same request has read before and has been waiting since. `batch_bytes_max`
         limits the batch that a consumer gets because of `at_least_one`.
         """
-        follower, rack_reader = fetched.follower, fetched.rack_reader
+        follower = fetched.follower
+        rack_reader = fetched.rack_reader
         position = partition.position
-        offset, partition_max_bytes = position.fetch_offset, position.max_bytes
-        current_leader_epoch, last_fetched_epoch = position.current_leader_epoch, position.last_fetched_epoch
+        offset = position.fetch_offset
+        partition_max_bytes = position.max_bytes
+        current_leader_epoch = position.current_leader_epoch
+        last_fetched_epoch = position.last_fetched_epoch
         allowed_bytes = min(partition_max_bytes, max_bytes)
         read_bytes = min(allowed_bytes, PARTITION_BYTES_MAX)
         # `PARTITION_BYTES_MAX` must not keep a larger batch from a client whose own limits allow that batch.
@@ -354,7 +357,8 @@ class _Reading:
 
         One call is one step, and leaves the other partitions in `rest`. Without `takes_records`, it reads only offsets.
         """
-        fetched, max_bytes = self.fetched, self.bounds.max_bytes if takes_records else 0
+        fetched = self.fetched
+        max_bytes = self.bounds.max_bytes if takes_records else 0
         if fetched.follower is None:
             self._batch_bytes_max = self._fetches.memory.bound(ANY_SIZE)  # other answers have grown since the last step
             max_bytes = min(max_bytes, self._batch_bytes_max)
@@ -373,7 +377,8 @@ class _Reading:
 
     def _read_partition(self, partition: FetchedPartition, max_bytes: int, *, takes_records: bool) -> int:
         """Read one partition into an answer of at most `max_bytes`. Return how many bytes of the log that has read."""
-        fetched, is_follower = self.fetched, self.fetched.follower is not None
+        fetched = self.fetched
+        is_follower = self.fetched.follower is not None
         before = self.answers.get(partition)
         if before is not None and before.fetched is not None:
             self._size_bytes -= len(before.fetched.slice.data)
@@ -387,7 +392,8 @@ class _Reading:
             is_read_again=self._has_read,
             batch_bytes_max=self._batch_bytes_max,
         )
-        turn, found = self.bounds.turn, answered.fetched
+        turn = self.bounds.turn
+        found = answered.fetched
         if turn is not None and found is not None and (found.slice.withheld_bytes or turn.subject is not None):
             answered = self._read_in_turn(partition, found, turn, is_first=is_first)
         self.answers[partition] = answered
@@ -453,7 +459,8 @@ class _Reading:
         That is a diverging epoch, or an offset beyond the log's end. The consumer would give up its position, which a
         newer leader might have.
         """
-        replica, refused = partition.replica, answered.refused
+        replica = partition.replica
+        refused = answered.refused
         if replica is None or not (refused is None or refused.code is ErrorCode.OFFSET_OUT_OF_RANGE):
             return
         is_below_start = refused is not None and partition.position.fetch_offset < replica.earliest_offset
@@ -609,7 +616,8 @@ class _WaitingFetch(FetchWait):
         if bounds.min_bytes > 1 and bounds.max_wait_ms > READ_AGAIN_S * 1000:
             self._again = self._loop.call_later(READ_AGAIN_S, self._read_again)
         else:
-            self._again, self._is_woken = None, True
+            self._again = None
+            self._is_woken = True
             self._woken.add(self)
 
     def read_if_woken(self) -> None:
@@ -618,7 +626,9 @@ class _WaitingFetch(FetchWait):
 
     def _read_again(self) -> None:
         """Read the changed partitions, and answer or wait on. An error fails only this fetch, through its future."""
-        self._again, self._awaited_count, self._is_woken = None, 0, False
+        self._again = None
+        self._awaited_count = 0
+        self._is_woken = False
         if not self.future.done():
             try:
                 self._read_and_decide()

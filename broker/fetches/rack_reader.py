@@ -84,11 +84,14 @@ class RackReader:
         state = self._node.image.partition(*replica.key)
         if state is None or position.current_leader_epoch not in (NO_EPOCH, state.leader_epoch):
             return False
-        epoch, offset, epochs = position.last_fetched_epoch, position.fetch_offset, replica.log.leader_epochs
+        epoch = position.last_fetched_epoch
+        offset = position.fetch_offset
+        epochs = replica.log.leader_epochs
         return epoch == NO_EPOCH or epoch in (epochs.epoch_for(offset - 1), epochs.epoch_for(offset))
 
     def _name_follower(self, replica: Replica, offset: int) -> Fetched | None:
-        node, sent_ms = self._node, self._sent_away_ms.get(replica.safe_key)
+        node = self._node
+        sent_ms = self._sent_away_ms.get(replica.safe_key)
         has_come_back = sent_ms is not None and node.clock.monotonic_ms() - sent_ms < RETURN_MS
         if has_come_back or not replica.earliest_offset <= offset <= replica.high_watermark:
             return None
@@ -141,7 +144,8 @@ class RackReader:
 
     def _note_sent_away(self, key: str) -> None:
         """Note that the consumer was sent to a follower now, and forget the times that no longer matter."""
-        times_ms, now_ms = self._sent_away_ms, self._node.clock.monotonic_ms()
+        times_ms = self._sent_away_ms
+        now_ms = self._node.clock.monotonic_ms()
         for expired in list(takewhile(lambda one: now_ms - times_ms[one] >= RETURN_MS, times_ms)):
             del times_ms[expired]
         times_ms[key] = now_ms

@@ -53,7 +53,9 @@ class Refills:
 
     def on_answer(self, results: Iterable[FetchResult], size_bytes: int, now_s: float) -> None:
         """Note the answer that is being sent to the follower: these results, with `size_bytes` of records."""
-        self.expected_count, self._size_bytes, self._answered_s = _filled_count(results), size_bytes, now_s
+        self.expected_count = _filled_count(results)
+        self._size_bytes = size_bytes
+        self._answered_s = now_s
 
     def on_fetch(self, results: Iterable[FetchResult], size_bytes: int, full_windows: int, now_s: float) -> float:
         """Return how many seconds this fetch may wait for `expected_count` more appends, or 0 if it should not wait.

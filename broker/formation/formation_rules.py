@@ -67,7 +67,8 @@ def next_step(node_id: int, voters: frozenset[int], known: VoterDirectories, hel
     `known` has the voter's own directory id, or the whole list once the voter has one. It is empty if the voter has
     lost its metadata. `hellos` has the directory id from the hello of each connected voter.
     """
-    first, has_list = min(voters), known.keys() == voters
+    first = min(voters)
+    has_list = known.keys() == voters
     formatted = {voter for voter, directory_id in hellos.items() if is_formatted(directory_id)}
     if node_id != first and has_list and hellos.get(first) == unformatted(known[first]):
         return Format(known)

@@ -40,7 +40,8 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
     """
     from broker.groups.share.group import ShareGroup  # noqa: PLC0415 - only a node with groups needs it
 
-    shards, pace = groups.shards(), Pace()
+    shards = groups.shards()
+    pace = Pace()
     offsets: OffsetsByGroup = {}
     for shard, group in [(owner, group) for owner in shards for group in owner.groups.values()]:
         if isinstance(group, ShareGroup):

@@ -52,7 +52,8 @@ class GroupContext:
         The caller must write the new group's records to the journal. If the log refuses that write, the new group is
         removed and the former group goes on.
         """
-        group_id, former = group.group_id, self.groups.get(group.group_id)
+        group_id = group.group_id
+        former = self.groups.get(group.group_id)
         self.groups[group_id] = group
 
         def undo(now: Now) -> None:

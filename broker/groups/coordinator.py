@@ -37,7 +37,8 @@ class GroupCoordinator:
 
     def __init__(self, settings: GroupSettings, image: Callable[[], Image]) -> None:
         self.context = GroupContext(settings, image)
-        self.effects, self.groups = self.context.effects, self.context.groups
+        self.effects = self.context.effects
+        self.groups = self.context.groups
         self._loaded: dict[str, dict[int, list[KindRecord]]] = {}
         """The records that `load` keeps for `start_groups`, by group id and by the position of their kind in
         `KINDS`."""
@@ -67,7 +68,8 @@ class GroupCoordinator:
         self.offsets.remove_if_unused(group)
 
     def _join_error(self, joining: Joining, group: Group | None) -> ErrorCode:
-        request, settings = joining.request, self._settings
+        request = joining.request
+        settings = self._settings
         if not request.group_id:
             return ErrorCode.INVALID_GROUP_ID
         if not settings.session_timeout_ms_min <= request.session_timeout_ms <= settings.session_timeout_ms_max:
@@ -189,7 +191,8 @@ class GroupCoordinator:
                 loaded = self.groups[group_id] = KINDS[position].load(group_id, records, self.context, now())
                 # Loading an offset has created an empty classic group, which only served to hold the offsets.
                 loaded.offsets = loaded.offsets if group is None else group.offsets
-                loaded.stored_count, group = 1, loaded
+                loaded.stored_count = 1
+                group = loaded
                 yield from loaded.load_in_steps(records, now())
             self.groups[group_id].start_sessions(now())
             self.context.resized.add(group_id)

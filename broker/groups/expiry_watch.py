@@ -70,12 +70,14 @@ class ExpiryWatch:
                 self._left_out = 0
 
     async def _check(self, expired: list[tuple[str, Mapping[TopicPartition, int]]]) -> None:
-        ids, pace = self._node.image.topic_ids, Pace()
+        ids = self._node.image.topic_ids
+        pace = Pace()
         partitions = await pace.collect(one for _, offsets in expired for one in offsets if one.topic in ids)
         logs = dict(await pace.collect((one, CountedLog(ids[one.topic], one.partition)) for one in partitions))
         found = await self._counter.count(logs.values())
         for group_id, offsets in expired:
-            unread, is_known = Counter[str](), True
+            unread = Counter[str]()
+            is_known = True
             for one in offsets.keys() & logs.keys():
                 if (counts := found.get(logs[one])) is None:
                     is_known = False

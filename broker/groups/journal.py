@@ -90,7 +90,8 @@ class Journal:
         entry = self._open = _Entry(self._repairs.copy())
 
         def appended() -> None:
-            self._open, self._last = None, entry
+            self._open = None
+            self._last = entry
             entry.undos.clear()
             self._repairs.clear()
             _call_once(entry.on_append, ErrorCode.NONE)

@@ -63,7 +63,8 @@ class LogLossWatch:
         self._is_due = asyncio.Event()
         self._moved: dict[str, tuple[MovedGroup, float]] = {}
         """For each group whose commits were moved back: its report for health, and the time of the last move."""
-        groups.on_loss_due, groups.on_move = self._is_due.set, self._on_move
+        groups.on_loss_due = self._is_due.set
+        groups.on_move = self._on_move
         calls.incoming.serve(FindCuts, self._find_loss_offsets)
 
     async def run(self) -> None:
@@ -85,7 +86,8 @@ class LogLossWatch:
 
         A topic stays in `due_topics` until a pass finds no outdated commit in it, so that a failed attempt is repeated.
         """
-        pace, losses = Pace(), shard.offsets.log_losses
+        pace = Pace()
+        losses = shard.offsets.log_losses
         topics, losses.due_topics = losses.due_topics, {}
         outdated: dict[str, dict[LogLoss, None]] = {}
         for topic in topics:
@@ -107,7 +109,9 @@ class LogLossWatch:
 
     async def _ask_leaders(self, losses: Iterable[LogLoss]) -> dict[LogLoss, int]:
         """Ask the partitions' leaders for the offsets of these log losses. The result lacks the unanswered ones."""
-        image, by_leader, loss_offsets = self._node.image, dict[int, list[LogLoss]](), dict[LogLoss, int]()
+        image = self._node.image
+        by_leader = dict[int, list[LogLoss]]()
+        loss_offsets = dict[LogLoss, int]()
         for loss in losses:
             topic = image.topics.get(loss.topic_id)
             if topic is not None and (leader := image.leader_of(topic, loss.partition)) is not None:
@@ -124,7 +128,8 @@ class LogLossWatch:
         return loss_offsets
 
     async def _find_loss_offsets(self, call: FindCuts) -> list[int | None]:
-        pace, offsets = Pace(), list[int | None]()
+        pace = Pace()
+        offsets = list[int | None]()
         # The caller asks again for the losses that get no answer, and a download from the store goes on meanwhile.
         with suppress(TimeoutError):
             async with asyncio.timeout(SEARCH_S):
@@ -150,7 +155,8 @@ class LogLossWatch:
 
     def _on_move(self, move: Move) -> None:
         """Log that a commit was moved back, and note the group for health."""
-        group_id, partition = move.group_id, f"{move.partition.topic}-{move.partition.partition}"
+        group_id = move.group_id
+        partition = f"{move.partition.topic}-{move.partition.partition}"
         logger().warning(
             "commit moved back to a cut",
             group=group_id,

@@ -209,7 +209,8 @@ class Membership:
             self.member_id = NO_MEMBER
             return
         elif code not in _RETRIABLE:
-            self.member_id, self.refusal = NO_MEMBER, code
+            self.member_id = NO_MEMBER
+            self.refusal = code
         self._changed()
         if not self.is_over:
             await self._pause(RETRY_S)
@@ -235,7 +236,9 @@ class Membership:
             self.assignment = frozenset(decode_assignment(synced.assignment))
         except DecodeError:
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        self.generation_id, self.is_joined, self.refusal = joined.generation_id, True, None
+        self.generation_id = joined.generation_id
+        self.is_joined = True
+        self.refusal = None
         self._changed()
         return ErrorCode.NONE
 
@@ -299,7 +302,8 @@ class Membership:
             return refused.code
 
     def _ask_to_join(self) -> NowOrLater[JoinGroupResponse]:
-        identity, settings = self._identity, self._groups.settings
+        identity = self._identity
+        settings = self._groups.settings
         wanted_ms = SESSION_TIMEOUT_MS if self._claim is None else RESUME_TIMEOUT_MS
         session_ms = max(settings.session_timeout_ms_min, min(wanted_ms, settings.session_timeout_ms_max))
         subscription = encode_subscription(sorted(self.topics))

@@ -129,7 +129,8 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
     The usual values are packed directly instead of with the codec, which is slower. That matters because a commit can
     have 10,000 offsets.
     """
-    group, topic = group_id.encode(), partition.topic.encode()
+    group = group_id.encode()
+    topic = partition.topic.encode()
     start = _VERSION_AND_LENGTH.pack(OFFSET_KEY_VERSION, len(group))
     key = b"".join((start, group, _LENGTH.pack(len(topic)), topic, _PARTITION.pack(partition.partition)))
     if committed is None:

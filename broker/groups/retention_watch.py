@@ -79,14 +79,16 @@ class StartAnnouncer:
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         if delta.changed_brokers or image.topic_ids.get(OFFSETS_TOPIC) in delta.changed_partitions:
-            self._announced, self._coordinators_index = {}, image.applied_index
+            self._announced = {}
+            self._coordinators_index = image.applied_index
         # The start of a topic with remote storage is a part of the metadata.
         if delta.changed_brokers or delta.changed_partitions or delta.remote_changed or delta.metadata_version_changed:
             self._is_due.set()
 
     async def run(self) -> None:
         """Announce starts until cancelled, and repeat an announcement until its broker has taken it."""
-        backoff, is_done = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), True
+        backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
+        is_done = True
         while True:
             await wait_for_event(self._is_due, None if is_done else backoff.take_s())
             if is_done := not self._coordinator_ids() or await self._announce():
@@ -104,13 +106,17 @@ class StartAnnouncer:
     async def _announce(self) -> bool:
         """Send each coordinator the starts that it lacks, and return whether all have taken them."""
         await self._node.wait_for_roles()
-        pace, replicas, starts = Pace(), self._node.replicas(), list[LogStart]()
+        pace = Pace()
+        replicas = self._node.replicas()
+        starts = list[LogStart]()
         for replica in replicas:
             if replica.is_leader and replica.log.config.deletes_old_segments and (offset := replica.earliest_offset):
                 starts.append(LogStart(*replica.key, offset, replica.log.producers.has_transactions))
             await pace.pause_if_due()
         # If the coordinators change during the calls, `self._announced` is replaced, and these successes do not count.
-        announced, index, present = self._announced, self._coordinators_index, set(starts)
+        announced = self._announced
+        index = self._coordinators_index
+        present = set(starts)
 
         async def send(broker_id: int) -> bool:
             known = announced.get(broker_id, ())
@@ -148,7 +154,8 @@ class OvertakenGroups:
 
     async def _note_starts(self, call: NoteLogStarts) -> None:
         """Raises RefusedError while this broker has yet to load some of its groups, so that the leader asks again."""
-        pace, by_topic = Pace(), dict[UUID, list[LogStart]]()
+        pace = Pace()
+        by_topic = dict[UUID, list[LogStart]]()
         is_current = self._node.image.applied_index >= call.image_index
         for start in call.starts:
             by_topic.setdefault(start.topic_id, []).append(start)
@@ -168,7 +175,8 @@ class OvertakenGroups:
     def _count(
         self, group_id: str, topic: Topic, commits: Mapping[int, CommittedOffset], starts: list[LogStart]
     ) -> None:
-        key, count = (group_id, topic.topic_id), 0
+        key = (group_id, topic.topic_id)
+        count = 0
         tally = self._tallies.get(key) or _Tally()
         for _, partition, start_offset, has_transactions in starts:
             # A client that has read everything may have committed the offset of the last transaction's marker.
@@ -181,7 +189,8 @@ class OvertakenGroups:
         now_ms = self._node.clock.monotonic_ms()
         if self._tallies.pop(key, None) is None or now_ms - tally.last_ms >= NOTICE_MS:
             logger().warning("records removed before a group's commit", group=group_id, topic=topic.name, count=count)
-        tally.count, tally.last_ms = tally.count + count, now_ms
+        tally.count = tally.count + count
+        tally.last_ms = now_ms
         self._tallies[key] = tally
         if len(self._tallies) > TALLIES_MAX:
             del self._tallies[next(iter(self._tallies))]
@@ -195,7 +204,8 @@ class OvertakenGroups:
 
     def findings(self) -> list[Finding]:
         """Return a notice for each of the latest groups that have lost records within the last hour."""
-        since_ms, notices = self._node.clock.monotonic_ms() - NOTICE_MS, []
+        since_ms = self._node.clock.monotonic_ms() - NOTICE_MS
+        notices = []
         for (group_id, topic_id), tally in list(islice(reversed(self._tallies.items()), NOTICES_MAX)):
             if tally.last_ms <= since_ms:
                 break
@@ -212,7 +222,8 @@ class OvertakenGroups:
 
         Raises RefusedError if this broker does not coordinate the group.
         """
-        group, topic = self._groups.shard(group_id).groups.get(group_id), self._node.image.topics.get(topic_id)
+        group = self._groups.shard(group_id).groups.get(group_id)
+        topic = self._node.image.topics.get(topic_id)
         if group is not None and topic is not None and topic.name in group.offsets.by_topic:
             return topic
         self._tallies.pop((group_id, topic_id), None)

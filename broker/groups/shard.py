@@ -85,7 +85,8 @@ class GroupShard(Shard[GroupCoordinator]):
 
     def _batches_in(self, data: bytes | bytearray | memoryview) -> Iterator[RecordBatch]:
         """Leave out the markers that end nothing. Compaction keeps them for a day longer than their offsets."""
-        position, open_ids = 0, self._undecided.producer_ids
+        position = 0
+        open_ids = self._undecided.producer_ids
         while (batch := read_header(data, position if open_ids else skip_markers(data, position))) is not None:
             if not batch.is_control or batch.producer_id in open_ids:
                 yield batch

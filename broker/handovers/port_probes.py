@@ -154,11 +154,15 @@ class PortProbes:
         return {one.port.owner_id: one for one in failures if one is not None and self._is_current(one)}
 
     async def _probe(self, broker: Broker) -> _Failure | None:
-        node, owner_id = self._node, broker.broker_id
-        endpoint, progress = replication_endpoint(broker), self._fetchers.progress(owner_id)
+        node = self._node
+        owner_id = broker.broker_id
+        endpoint = replication_endpoint(broker)
+        progress = self._fetchers.progress(owner_id)
         if endpoint is None:
             return None
-        connection, has_logged_in, has_large_answer = None, False, False
+        connection = None
+        has_logged_in = False
+        has_large_answer = False
         try:
             async with _timeout_in_ticks():
                 connection = await open_connection(

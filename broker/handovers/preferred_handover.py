@@ -65,7 +65,8 @@ class PreferredHandover:
         image, due, self._attempts_left = self._node.image, self._attempts_left, {}
         successors: dict[int | None, list[Replica]] = {}
         for key, attempts_left in sorted(due.items()):
-            replica, state = self._reconciler.replicas.get(key), image.partition(*key)
+            replica = self._reconciler.replicas.get(key)
+            state = image.partition(*key)
             if state is None or state.leader != self._node.broker_id or state.leader == state.replicas[0]:
                 continue
             if attempts_left > 1:

@@ -56,7 +56,8 @@ class SlowDisks:
         """Learn the speeds of the cluster's disks from a heartbeat's answer."""
         if not (troubles.disk_speeds or self._reports or self._directories.are_compared):
             return
-        now_ms, named = self._node.clock.monotonic_ms(), dict[int, tuple[float, list[DiskSpeed]]]()
+        now_ms = self._node.clock.monotonic_ms()
+        named = dict[int, tuple[float, list[DiskSpeed]]]()
         for disk in troubles.disk_speeds or ():
             named.setdefault(disk.broker_id, (now_ms, []))[1].append(disk)
         recent = {by: report for by, report in self._reports.items() if now_ms - report[0] < REMEMBERED_MS}
@@ -70,7 +71,8 @@ class SlowDisks:
 
     async def give_quorum_up(self) -> None:
         """Resign as the quorum's leader if a majority of the voters is connected and has much faster disks."""
-        node, now_ms = self._node, self._node.clock.monotonic_ms()
+        node = self._node
+        now_ms = self._node.clock.monotonic_ms()
         if not node.quorum.is_leader or now_ms < self._resigns_at_ms:
             return
         voters = node.quorum.status().voter_ids

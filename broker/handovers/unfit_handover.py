@@ -78,10 +78,13 @@ class UnfitHandover:
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Learn the brokers' impairments from a heartbeat's answer, and wake `run` if there may be something to do."""
-        node, now_ms = self._node, self._node.clock.monotonic_ms()
+        node = self._node
+        now_ms = self._node.clock.monotonic_ms()
         is_in_time = now_ms - self._answered_ms <= node.config.broker_heartbeat_interval_ms + LATE_MS
         before = self._shown_since_ms if is_in_time else {}
-        self._troubles, self._answered_ms, self._shown_since_ms = troubles, now_ms, {}
+        self._troubles = troubles
+        self._answered_ms = now_ms
+        self._shown_since_ms = {}
         if troubles.unreached_ports:
             fitness = self._fitness(troubles)
             shown = {Impairment.UNREACHED: fitness.unreached_ids, Impairment.BLOCKED_LINKS: fitness.blocked_ids}
@@ -129,9 +132,12 @@ class UnfitHandover:
 
         The leaders that stay are made to go on without their slow and blocked followers.
         """
-        node, image, fitness = self._node, self._node.image, self._fitness(self._troubles)
+        node = self._node
+        image = self._node.image
+        fitness = self._fitness(self._troubles)
         own_disks = {disk.path: disk for disk in full_disks_of(self._troubles) if disk.broker_id == node.broker_id}
-        unconfirmed, failing_paths = self._unconfirmed(), self._failing_paths()
+        unconfirmed = self._unconfirmed()
+        failing_paths = self._failing_paths()
         ports = (self._troubles.unreached_ports or ()) if Impairment.UNREACHED not in unconfirmed else ()
         own_ports = {
             port.broker_id: port for port in ports if port.owner_id == node.broker_id and not port.spares_fetches

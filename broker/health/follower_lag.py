@@ -57,7 +57,8 @@ class FollowerLag:
 
     async def _sample(self) -> None:
         earlier, self._ends = self._ends, {}
-        lags_s, pace = dict[tuple[int, bool], float](), Pace()
+        lags_s = dict[tuple[int, bool], float]()
+        pace = Pace()
         for number, replica in enumerate(self._node.replicas()):
             if not number % SAMPLED_AT_ONCE:
                 await pace.pause_if_due()
@@ -91,7 +92,8 @@ class FollowerLag:
         ]
 
     def _cause(self, broker_id: int) -> str:
-        node, troubles = self._node, self._troubles
+        node = self._node
+        troubles = self._troubles
         if any(disk.is_slow and disk.broker_id == broker_id for disk in troubles.disk_speeds or ()):
             return ", whose disk is slow: take other load off that disk, or replace it"
         for busy_id in (broker_id, node.broker_id):

@@ -37,7 +37,8 @@ class NodeLoad:
         self._watch = OverloadWatch(node.broker_id)
         self._iterations = node.loop.iterations if isinstance(node.loop, NodeLoop) else None
         self._readings = deque([(self._now_s(), self.busy_s)], maxlen=BUSY_WINDOWS)
-        queue.on_bug, queue.on_waited = node.tasks.on_bug, self.queue_waits.add
+        queue.on_bug = node.tasks.on_bug
+        queue.on_waited = self.queue_waits.add
         if self._iterations is not None:
             self._iterations.on_delay = self.loop_delays.add
 

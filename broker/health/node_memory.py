@@ -48,7 +48,9 @@ class NodeMemory:
     def findings(self) -> Iterator[Finding]:
         """Yield the warnings. This also samples the memory, which needs no timer because each heartbeat calls it."""
         yield from (self._state_finding(use) for use in self.state_uses() if use.ratio >= STATE_WARNING_RATIO)
-        used_bytes, limit_bytes, now_s = self.used_bytes() or 0, own_bytes(self._node.config), self._node.loop.time()
+        used_bytes = self.used_bytes() or 0
+        limit_bytes = own_bytes(self._node.config)
+        now_s = self._node.loop.time()
         self._high_since_s = min(self._high_since_s, now_s) if used_bytes > HIGH_RATIO * limit_bytes else math.inf
         if now_s - self._high_since_s >= HIGH_S:
             advice = "give it more memory, or fewer partitions and clients"
@@ -84,11 +86,13 @@ class NodeMemory:
         )
 
     def _state_finding(self, use: StateUse) -> Finding:
-        condition, effect = Condition.STATE_NEARLY_FULL, "new ones are refused from 100%"
+        condition = Condition.STATE_NEARLY_FULL
+        effect = "new ones are refused from 100%"
         if self._node.image.cluster_metadata_version < features.STATE_LIMITS:
             effect += " after `kraft cluster upgrade`"
         elif use.ratio >= 1:
-            condition, effect = Condition.STATE_FULL, "new ones are refused"
+            condition = Condition.STATE_FULL
+            effect = "new ones are refused"
         return Finding(
             condition,
             f"{use.names_count:,} {use.kind.noun} take {int(100 * use.ratio)}% of the memory that node "

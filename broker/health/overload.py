@@ -50,8 +50,10 @@ class _Source(NamedTuple):
 class OverloadWatch:
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id
-        self._waiting, self._suffering = Spell(), Spell()
-        self._busiest, self._awaited = "", CORE
+        self._waiting = Spell()
+        self._suffering = Spell()
+        self._busiest = ""
+        self._awaited = CORE
         self._windows = deque[tuple[dict[_Source, float], float]](maxlen=JUDGED_WINDOWS)
         """For each window of this overload, the load of its largest sources and the loop's CPU time."""
 
@@ -81,7 +83,8 @@ class OverloadWatch:
                 f"for more than a minute, requests have been refused or have waited over a second for {self._awaited}"
             )
         else:
-            condition, effect = Condition.NODE_OVERLOADED_NOTICE, f"requests wait for {self._awaited}"
+            condition = Condition.NODE_OVERLOADED_NOTICE
+            effect = f"requests wait for {self._awaited}"
         advice = "set a quota, let clients send larger batches, balance the leaders, or add nodes"
         return [Finding(condition, f"node {self._node_id} is overloaded, and {effect}{self._busiest}: {advice}")]
 

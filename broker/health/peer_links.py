@@ -19,10 +19,13 @@ class PeerLinks:
 
     def observe(self, peers: Iterable[int], connected: Container[int], now_ms: float) -> LastingLinks:
         """Note which peers are connected now, and return those whose state has lasted for `LASTING_MS`."""
-        before, linked, unreached = self._states, list[int](), list[int]()
+        before = self._states
+        linked = list[int]()
+        unreached = list[int]()
         self._states = {}
         for peer in sorted(peers):
-            is_linked, state = peer in connected, before.get(peer)
+            is_linked = peer in connected
+            state = before.get(peer)
             self._states[peer] = state = state if state is not None and state[0] == is_linked else (is_linked, now_ms)
             if now_ms - state[1] >= LASTING_MS:
                 (linked if is_linked else unreached).append(peer)

@@ -203,7 +203,8 @@ def _expiry_cause(name: str, troubles: ClusterTroubles, image: Image) -> str:
     """Say why a queue has lost jobs. It is damage if the leader has a gap, or if one was given up within a day."""
     topic_name, _, number = name.rpartition("-")
     if (topic_id := image.topic_ids.get(topic_name)) is not None and number.isdecimal():
-        key, state = (topic_id, int(number)), image.partition(topic_id, int(number))
+        key = (topic_id, int(number))
+        state = image.partition(topic_id, int(number))
         reports = (one for one in troubles.damage or () if state is not None and one.broker_id == state.leader)
         given_up = ((one.partitions or {}).get(topic_id, ()) for one in image.losses if one.cause == "damage")
         if any(key in one.partitions for one in reports) or any(key[1] in indexes for indexes in given_up):
@@ -255,7 +256,8 @@ def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[Finding
 def _set_aside_advice(path: str, view: NodeView) -> str:
     if not view.is_in_kubernetes:
         return "`kraft log dirs` lists them; delete that folder when you no longer need them"
-    folder, log_directory = shlex.quote(path), shlex.quote(str(PurePosixPath(path).parent))
+    folder = shlex.quote(path)
+    log_directory = shlex.quote(str(PurePosixPath(path).parent))
     return (
         f"`kubectl exec POD -- kraft log dirs --log-dir {log_directory}` lists them in that node's pod; when you no "
         f"longer need them, delete them with `kubectl exec POD -- rm -r {folder}`"

@@ -108,7 +108,8 @@ def _inode_of(path: Path) -> tuple[int, bytes]:
     Two new disks give their first files the same inode numbers, but ext4, XFS and others give them different
     generations.
     """
-    number, generation = 0, b""
+    number = 0
+    generation = b""
     with contextlib.suppress(OSError), path.open("rb") as file:
         number = os.fstat(file.fileno()).st_ino
         generation = fcntl.ioctl(file, _FS_IOC_GETVERSION, bytes(8))

@@ -93,7 +93,8 @@ class LostMajority:
             return structs.replace(plan.report, silent_node_ids=tuple(silent), generation=generation)
 
     async def _store(self, image: Image, *, term: int, lost: Sequence[int]) -> None:
-        state, index = codec.encode_snapshot(image), image.applied_index
+        state = codec.encode_snapshot(image)
+        index = image.applied_index
         generation = await self._quorum.begin_generation(index=index, term=term, state=state, quorum_id=self._new_id())
         logger().warning("quorum recovered from a lost majority", generation=generation, lost=lost)
         restart = OtherHistoryError(f"this node begins the quorum's generation {generation}")

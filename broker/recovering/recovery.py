@@ -101,7 +101,8 @@ class Recovery:
         quorum = self._quorum
         if quorum.leader_id is None:
             return quorum.foreign_leader_id
-        voters, running = quorum.status().voter_ids, {self._broker_id, *quorum.connected_ids}
+        voters = quorum.status().voter_ids
+        running = {self._broker_id, *quorum.connected_ids}
         return quorum.leader_id if 2 * len(running.intersection(voters)) > len(voters) else None
 
     async def answer_peer(self, node_id: int, payload: bytes) -> bytes:
@@ -166,7 +167,8 @@ class Recovery:
         replica = self._node.replica(question.topic_id, question.partition)
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} does not lead this log")
-        log, offset = replica.log, question.offset
+        log = replica.log
+        offset = question.offset
         aborted: list[int] = []
         still_open: list[int] = []
         if question.with_transactions:

@@ -69,8 +69,10 @@ async def adoption_of(
 
 async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCopy) -> _Adopted:
     """Return what the metadata takes for one partition. A partition that exists is first compared with the copy."""
-    key, copy = (files.topic_id, files.partition), topic.partitions[files.partition]
-    state, own = context.image.partition(*key), context.uploaded(key)
+    key = (files.topic_id, files.partition)
+    copy = topic.partitions[files.partition]
+    state = context.image.partition(*key)
+    own = context.uploaded(key)
     uploaded = _as_uploaded(topic, files.partition, copy, has_log=state is not None)
     if state is None or copy.manifest is None or copy.manifest == own.manifest:
         return _Adopted(uploaded, copy.last_crc)
@@ -163,7 +165,8 @@ async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: i
                 return is_same_batch(uploaded, CopyEnd(own.next_offset, own.leader_epoch, own.crc))
         return True  # the store has no batch to compare, for example because the topic was once compacted
 
-    low, high = manifest.start_offset, manifest.end_offset - 1
+    low = manifest.start_offset
+    high = manifest.end_offset - 1
     if high < low or await is_shared(high):
         return None
     while low < high:
@@ -191,7 +194,8 @@ async def _has_other_outcome(context: RemoteContext, files: PartitionFiles, lead
     if disputed and min(disputed) >= start_offset:
         return True
     if undecided := aborted.keys() & answer.open_offsets:
-        name, producer_id = f"{context.image.topics[files.topic_id].name}-{files.partition}", aborted[min(undecided)]
+        name = f"{context.image.topics[files.topic_id].name}-{files.partition}"
+        producer_id = aborted[min(undecided)]
         raise StoreConflictError(
             f"the transaction of producer {producer_id} is still open in {name}, but remote storage has it as aborted. "
             "Run this again when it has ended. Its timeout ends it, and so does kraft transaction abort with the id "
@@ -281,7 +285,8 @@ async def _are_equal_up_to(files: PartitionFiles, first: Manifest, second: Manif
     with suppress(MissingFileError, DamagedFileError):
         if await _object_before(files, first, end_offset) == await _object_before(files, second, end_offset):
             return True
-        batch, other = await batch_before(files, first, end_offset), await batch_before(files, second, end_offset)
+        batch = await batch_before(files, first, end_offset)
+        other = await batch_before(files, second, end_offset)
         if batch is not None and other is not None and is_as_written(batch) and is_as_written(other):
             return is_same_batch(batch, CopyEnd(other.next_offset, other.partition_leader_epoch, other.crc))
     return True

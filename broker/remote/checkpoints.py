@@ -162,7 +162,8 @@ class Checkpoints:
             await wait_for_event(self._is_due, TICK_S if is_used() else None)
             if not (context.controller.is_active and is_used()):
                 self.troubles.clear()
-                self.foreign_count, self._listings = 0, {}
+                self.foreign_count = 0
+                self._listings = {}
                 continue
             may_begin = context.now_s >= self._retry_at_s and context.node.broker_epoch is not None
             if may_begin and (context.now_s >= self._due_s or not self._ownership.is_owner):
@@ -218,7 +219,8 @@ class Checkpoints:
 
         Raises StoreError if the store is neither this cluster's nor free.
         """
-        context, ownership = self._context, self._ownership
+        context = self._context
+        ownership = self._ownership
         if context.image.remote.checkpoint is None and isinstance(store := ownership.store, FolderStore):
             await asyncio.to_thread(store.make_folder)
         await ownership.find_newest_checkpoint()
@@ -251,7 +253,9 @@ class Checkpoints:
         logger().info("store claimed", url=store.url)
 
     async def _write(self) -> WrittenCheckpoint:
-        context, previous, before = self._context, self._ownership.token, self._context.image
+        context = self._context
+        previous = self._ownership.token
+        before = self._context.image
         assert previous is not None
         await self._losses.ask_leaders()
         # Read the offsets before the tails are uploaded, so that no group is ahead of the uploaded records (R5).
@@ -275,7 +279,8 @@ class Checkpoints:
         checkpoint = await self._with_schemas(checkpoint, previous.number)
         if not any(topic.has_records for topic in checkpoint.topics):
             # Checkpoints end after the last tiered topic, so no later sweep would delete these schedules (E1).
-            schedules, schedules_reason = {}, ""
+            schedules = {}
+            schedules_reason = ""
         sections = {**checkpoint.sections, **schedules}
         checkpoint = replace(checkpoint, sections=sections, earlier_schedules_reason=schedules_reason)
         await publish(context, self._ownership, checkpoint, is_new_store=False)

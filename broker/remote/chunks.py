@@ -65,7 +65,8 @@ class Chunk:
 
     def _index(self, data: Buffer) -> bytes:
         """Fill `positions` and `ends`, and return a copy of `data` without the batches that have no records."""
-        at, empty = 0, []
+        at = 0
+        empty = []
         while at < len(data):
             base_offset, length, last_offset_delta = _PREFIX.unpack_from(data, at)
             if LENGTH_END + length > HEADER_BYTES:
@@ -87,7 +88,8 @@ class Chunk:
 
         The limits work as in a read of a log. No further batch is added once the batches reach `enough_offset`.
         """
-        positions, ends = self.positions, self.ends
+        positions = self.positions
+        ends = self.ends
         first = bisect_right(ends, offset)
         fitting = max(bisect_right(positions, positions[first] + max_bytes) - 1, first + at_least_one)
         end = max(first, min(fitting, bisect_right(ends, upper_offset), bisect_left(ends, enough_offset) + 1))

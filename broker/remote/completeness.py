@@ -59,7 +59,8 @@ async def await_stable_offsets(
 
     First wait, for at most `call.wait_s`, until the transactions below these high watermarks have ended.
     """
-    deadline_s, pace = context.now_s + call.wait_s, Pace()
+    deadline_s = context.now_s + call.wait_s
+    pace = Pace()
     await context.reconciler.wait_until_idle()
     waiting = [replica for replica in context.reconciler.replicas.values() if replica.log.config.remote_storage_enable]
     # Confirm each leadership first (S23). A replaced leader has an outdated high watermark, with which a checkpoint

@@ -61,9 +61,13 @@ class ForgottenRecords:
         """Begin to check a log that this broker starts to lead. Return whether its readers must wait for the result."""
         image = self._context.image
         if image.quorum_id != self._quorum_id:
-            self._quorum_id, self._cleared, self._has_checked = image.quorum_id, set(), False
+            self._quorum_id = image.quorum_id
+            self._cleared = set()
+            self._has_checked = False
         if not self._has_checked and image.remote.checkpoint is None:
-            self._has_forgotten_store, self._check_failure, self._has_checked = None, None, True
+            self._has_forgotten_store = None
+            self._check_failure = None
+            self._has_checked = True
             self._is_due.set()
         if log.key in self._cleared or self._is_start_explained(log):
             self._doubts.pop(log.key, None)
@@ -103,7 +107,8 @@ class ForgottenRecords:
                 await self._check_store()
 
     async def _check_store(self) -> None:
-        ownership, image = self._ownership, self._context.image
+        ownership = self._ownership
+        image = self._context.image
         try:
             # The folder of `kraft up` is made when a topic first needs it, so its absence is no failure here.
             may_be_absent = image.remote.checkpoint is None
@@ -125,7 +130,8 @@ class ForgottenRecords:
 
     async def _check(self, doubt: _Doubt) -> None:
         """Search the store for the records before the log's start, and end the doubt if none are forgotten."""
-        log, start_offset = doubt.log, doubt.log.log_start_offset
+        log = doubt.log
+        start_offset = doubt.log.log_start_offset
         replica = self._context.reconciler.replicas.get(log.key)
         if replica is None or not replica.is_leader:
             if self._doubts.get(log.key) is doubt:

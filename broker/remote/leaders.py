@@ -120,13 +120,15 @@ class Leaders:
             if led.is_check_due or is_manifest_due(led, self._context.node.clock_check.deletion_ms()):
                 led.upload = self._tasks.start(self._upload(led), "upload")
             else:
-                led.failure, led.failures_count = None, 0
+                led.failure = None
+                led.failures_count = 0
         except (RefusedError, OSError) as error:
             self._on_failure(led, str(error))
 
     async def _upload(self, led: LedPartition) -> None:
         """Upload the partition's next manifest, or repair its files if a check is due, and commit the result."""
-        change, checks_done = None, led.checks_done
+        change = None
+        checks_done = led.checks_done
         if not self._uploads_count:
             self._progress_s = self._context.now_s
         self._uploads_count += 1
@@ -158,7 +160,8 @@ class Leaders:
             advice = f"abandon them with {trim_command(led.log, led.log.log_start_offset)}"
             self._on_failure(led, f"{gap_reason(led.log, led.uploaded)}; {advice}")
             return
-        led.failure, led.failures_count = None, 0
+        led.failure = None
+        led.failures_count = 0
         if change is not None:
             self._upload_if_due(led)
 
@@ -207,7 +210,8 @@ class Leaders:
         """
         if not led.is_current or not led.replica.knows_high_watermark:
             return None
-        led.retry_at_s, failures_count = 0.0, led.failures_count
+        led.retry_at_s = 0.0
+        failures_count = led.failures_count
         with suppress(RefusedError):
             led.wanted_offset = 0 if led.log.config.remote_log_copy_disable else storable_end(led.log)
             return led.wanted_offset, failures_count
@@ -218,7 +222,8 @@ class Leaders:
 
         A copy that is being replaced by a fresh copy does not count, however far it reaches.
         """
-        log, uploaded = led.log, led.uploaded
+        log = led.log
+        uploaded = led.uploaded
         if led.upload is None:
             self._upload_if_due(led)
         end_offset = max(uploaded.next_offset, 0 if uploaded.has_records else log.log_start_offset)
@@ -261,9 +266,11 @@ class Leaders:
 
     async def _move_starts(self) -> None:
         """Commit the start offsets that retention asks for, and then delete records from the logs accordingly."""
-        context, pace = self._context, Pace()
+        context = self._context
+        pace = Pace()
         unchecked, self._unchecked = self._unchecked, {}
-        is_full, with_same_store = bool(context.space.full_disks()), {*context.image.remote.brokers_with_same_store}
+        is_full = bool(context.space.full_disks())
+        with_same_store = {*context.image.remote.brokers_with_same_store}
         blind: set[int] = set()
         committing = []
         for led in list(self.partitions.values()):
@@ -289,7 +296,8 @@ class Leaders:
 
     async def _follow_image(self) -> None:
         """Delete the records below each partition's committed start, and begin to free the disks where that is due."""
-        due, pace = [], Pace()
+        due = []
+        pace = Pace()
         for led in list(self.partitions.values()):
             if led.is_current:
                 with suppress(RefusedError, OSError):

@@ -65,14 +65,16 @@ async def find_swept_records(context: RemoteContext, store: Store, checkpoint: C
     """
 
     async def is_swept(key: Key) -> bool:
-        own, files = context.uploaded(key), PartitionFiles(store, *key)
+        own = context.uploaded(key)
+        files = PartitionFiles(store, *key)
         try:
             await files.check_presence(await files.read_manifest(own.manifest or ""), own.start_offset)
         except (MissingFileError, DamagedFileError):
             return True
         return False
 
-    image, kept = context.image, {topic.topic_id for topic in checkpoint.topics if topic.has_records}
+    image = context.image
+    kept = {topic.topic_id for topic in checkpoint.topics if topic.has_records}
     doubted = [
         (topic_id, partition)
         for topic_id, partitions in image.remote.topics.items()
@@ -91,8 +93,10 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
 
     `other_name` is the partition's manifest in the other owner's checkpoint.
     """
-    image, files = context.image, PartitionFiles(store, *key)
-    own, state = context.uploaded(key), image.partition(*key)
+    image = context.image
+    files = PartitionFiles(store, *key)
+    own = context.uploaded(key)
+    state = image.partition(*key)
     if state is None or own.manifest is None or image.quorum_id is None:
         return None
     with suppress(MissingFileError, DamagedFileError):
@@ -100,7 +104,8 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
         return None
     last_crc = image.remote.last_crc(*key)
     if not own.is_freed:  # the disks have all records, so the leader just copies them again
-        draft, name = files.empty_manifest(number=own.number + 1, offset=own.start_offset), None
+        draft = files.empty_manifest(number=own.number + 1, offset=own.start_offset)
+        name = None
     elif other_name is not None and (part := await _own_part(files, other_name, own, last_crc)) is not None:
         draft = replace(part, number=own.number + 1, last_leader_epoch=own.last_leader_epoch, last_crc=last_crc)
         writer = Writer(image.quorum_id, lambda bits: context.node.machine.new_id().int % (1 << bits))

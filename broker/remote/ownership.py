@@ -81,7 +81,8 @@ class Ownership:
 
         That alone does not make this cluster the owner, because a copy of the cluster may have the token too.
         """
-        remote, token = self._context.image.remote, self.token
+        remote = self._context.image.remote
+        token = self.token
         return self._failure is None and token is not None and token in (remote.checkpoint, remote.announced)
 
     async def find_newest_checkpoint(self) -> None:
@@ -132,7 +133,8 @@ class Ownership:
             if self.locations.placement is Placement.SAME:
                 await self.locations.check()  # the voters of a node that stays may be replaced by copies
             if await self.confirm():
-                self._doubted_since_s, self._was_owner = None, True
+                self._doubted_since_s = None
+                self._was_owner = True
                 backoff.reset()
                 self._on_owned()
             elif self._doubted_since_s is None:
@@ -149,7 +151,8 @@ class Ownership:
         A store that only fails is not reported as unseen, because it may still be the right store. Return False if the
         report has failed and must be repeated.
         """
-        context, sees = self._context, self.is_owner
+        context = self._context
+        sees = self.is_owner
         has_result = self._failure is None or self._store is None
         is_known = sees == (context.node.broker_id in context.image.remote.brokers_with_same_store)
         if is_known or not (sees or (has_result and self.trouble)):
@@ -191,7 +194,9 @@ class Ownership:
         return misplaced or self._token_obstacle()
 
     def _token_obstacle(self) -> str:
-        image, url, newest = self._context.image, self.store.url, self.newest
+        image = self._context.image
+        url = self.store.url
+        newest = self.newest
         if newest is None and not image.remote.has_records:
             return f"{url} has no checkpoint of the controller yet: check that all nodes share the same remote storage"
         if newest is None:

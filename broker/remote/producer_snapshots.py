@@ -47,7 +47,8 @@ class ProducerSnapshots:
 
         If it does not, ask the leader for them in the background. Raises KAFKA_STORAGE_ERROR.
         """
-        log, key = replica.log, replica.key
+        log = replica.log
+        key = replica.key
         are_deleted = self._context.uploaded(key).start_offset >= log.log_start_offset
         if are_deleted or self._answered.get(key) == _state_of(replica) or not lacks_producers(log):
             return True
@@ -63,7 +64,8 @@ class ProducerSnapshots:
         self._asking = {key: asked for key, asked in self._asking.items() if not asked[1].done()}
 
     async def _ask(self, replica: Replica, leader_id: int) -> None:
-        log, asked_for = replica.log, _state_of(replica)
+        log = replica.log
+        asked_for = _state_of(replica)
         call = ProducersBefore(log.topic_id, log.partition, log.log_start_offset)
         try:
             snapshot = await self._context.coordinators.calls.call(leader_id, call, timeout_s=TIMEOUT_S)

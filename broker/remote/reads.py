@@ -72,7 +72,8 @@ def trim_command(log: PartitionLog, offset: int) -> str:
 
     A topic name that begins with a dash comes after `--`, so that it is not taken for an option.
     """
-    topic, options = log.topic_name, f"-p {log.partition} -o {offset}"
+    topic = log.topic_name
+    options = f"-p {log.partition} -o {offset}"
     arguments = f"{options} -- {topic}" if topic.startswith("-") else f"{topic} {options}"
     return f"`kraft topic trim {arguments}`"
 
@@ -98,7 +99,8 @@ class TieredReads:
 
         Raises StoreUnavailableError if that download has just failed.
         """
-        log, offset = wanted.log, wanted.offset
+        log = wanted.log
+        offset = wanted.offset
         source = log.topic_id, log.partition, wanted.leader_epoch
         while offset < log.log_start_offset:
             if (chunk := self.cache.find(source, offset)) is None:
@@ -116,7 +118,9 @@ class TieredReads:
         parts: list[memoryview] = []
         aborts: dict[tuple[int, int], None] = {}
         chunk: Chunk | None = first
-        left_bytes, enough_offset, start_offset = wanted.max_bytes, offset + wanted.max_offsets, offset
+        left_bytes = wanted.max_bytes
+        enough_offset = offset + wanted.max_offsets
+        start_offset = offset
         while chunk is not None and offset < enough_offset:
             data, offset = chunk.batches(
                 offset,
@@ -160,7 +164,8 @@ class TieredReads:
 
         A store that hangs gives no error (H2).
         """
-        node, name = self._context.node, download.log.name
+        node = self._context.node
+        name = download.log.name
         node.unserved.on_stall(
             f"store of {name}",
             f"remote storage does not deliver the older records of {name}: it hangs, or is too slow",
@@ -173,8 +178,10 @@ class TieredReads:
 
         Read-ahead stops when half of the budget is taken, so that it delays no reader that waits.
         """
-        budget, ahead = self.cache.budget, min(2 * chunk.ahead, AHEAD_MAX)
-        spare_bytes, distance_bytes = budget.limit_bytes // 2 - budget.taken_bytes, 0
+        budget = self.cache.budget
+        ahead = min(2 * chunk.ahead, AHEAD_MAX)
+        spare_bytes = budget.limit_bytes // 2 - budget.taken_bytes
+        distance_bytes = 0
         for offset, cost in zip(chunk.following[: chunk.ahead], chunk.following_costs, strict=False):
             distance_bytes += cost
             if offset >= wanted.log.log_start_offset or distance_bytes > AHEAD_BYTES_MAX:
@@ -212,7 +219,8 @@ class TieredReads:
         self._trouble = f"readers of {log.name} wait: {error}", self._context.now_s
 
     async def _download(self, source: Source, offset: int, download: _Download) -> None:
-        key, index = download.log.key, self._index
+        key = download.log.key
+        index = self._index
         uploaded = self._context.uploaded(key)
         if offset >= uploaded.next_offset:
             raise StoreError(gap_reason(download.log, uploaded))

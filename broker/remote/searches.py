@@ -35,7 +35,8 @@ class TieredSearches:
 
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
         """Return the first record at or after `timestamp_ms` among the records below the log's start, or None."""
-        key, end_offset = log.key, log.log_start_offset
+        key = log.key
+        end_offset = log.log_start_offset
         uploaded = self._context.uploaded(key)
         if uploaded.manifest is None:
             return None

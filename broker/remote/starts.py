@@ -22,21 +22,27 @@ def next_start(
     This looks only at the log on the disk. When uploaded objects expire, the next manifest moves the start instead.
     `may_free` allows the log's start to pass records that the store has. `is_full` says that a disk is full.
     """
-    log, uploaded = led.log, led.uploaded
-    start_offset, local_offset, newest_ms = uploaded.start_offset, 0, -1
+    log = led.log
+    uploaded = led.uploaded
+    start_offset = uploaded.start_offset
+    local_offset = 0
+    newest_ms = -1
     if not log.config.is_tiered:
         start_offset = log.log_start_offset if uploaded.has_records else start_offset
     elif is_retention_due and earliest_offset(log, uploaded) >= log.log_start_offset:
-        retention, end_offset = log.unless_suspended(log.config.total_retention), log.high_watermark
+        retention = log.unless_suspended(log.config.total_retention)
+        end_offset = log.high_watermark
         retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
         start_offset = retained if retained > log.log_start_offset else start_offset
     # S32: a topic can't be compacted any more once some of its records are only in the store.
     if log.config.is_tiered and uploaded.has_records and may_free and (is_full or not log.lacks_compaction):
-        retention, end_offset = log.config.local_retention, uploaded.end_offset
+        retention = log.config.local_retention
+        end_offset = uploaded.end_offset
         retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
         if max(uploaded.local_start_offset, uploaded.start_offset) < retained <= end_offset:
             is_known = freed_newest_ms(log, uploaded) is not None
-            local_offset, newest_ms = retained, newest_ms_below(log, retained) if is_known else UNKNOWN_NEWEST_MS
+            local_offset = retained
+            newest_ms = newest_ms_below(log, retained) if is_known else UNKNOWN_NEWEST_MS
     if start_offset <= uploaded.start_offset and not local_offset:
         return None
     return NewStart(
@@ -54,7 +60,8 @@ def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
 
     That is the partition's committed start. With `may_free`, the committed start of the local log counts too.
     """
-    log, uploaded = led.log, led.uploaded
+    log = led.log
+    uploaded = led.uploaded
     if not log.config.is_tiered:
         return log.log_start_offset
     return min(max(uploaded.start_offset, uploaded.local_start_offset if may_free else 0), log.high_watermark)
@@ -65,7 +72,8 @@ def follow_image(led: LedPartition, *, freeable_offset: int = 0) -> None:
 
     Also delete the records below `freeable_offset` that the image allows to leave the disk, since the store has them.
     """
-    log, freed_offset = led.log, min(deletable_offset(led, may_free=True), freeable_offset)
+    log = led.log
+    freed_offset = min(deletable_offset(led, may_free=True), freeable_offset)
     offset = max(deletable_offset(led, may_free=False), freed_offset)
     if offset > log.log_start_offset:
         log.begin_trim(offset, lambda _: None)  # the start moves at once, and the disk reports its own failures

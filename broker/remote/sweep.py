@@ -209,8 +209,11 @@ class Sweep:
 
         Raises MissingFileError or DamagedFileError if a kept copy can't be read, and deletes nothing then.
         """
-        partition, kept, retired = PartitionFiles(self._store, *key), self._kept[key], self._retired[key]
-        number, own_id = self._image.remote.partition(*key).number, self._image.quorum_id
+        partition = PartitionFiles(self._store, *key)
+        kept = self._kept[key]
+        retired = self._retired[key]
+        number = self._image.remote.partition(*key).number
+        own_id = self._image.quorum_id
         files = await _parsed(partition, await dropped_names(partition, kept, retired - kept))
         dropped = await keep(lambda one: one.writer_id != own_id or one.number <= number, files)
         await self._delete(partition, dropped)
@@ -222,7 +225,9 @@ class Sweep:
     async def _sweep_partition(self, key: Key) -> None:
         """List a partition, delete its files that are not needed, and note the result."""
         async with self._listing_large if self._requests_to_list(key) > 1 else nullcontext():
-            partition, names, pace = PartitionFiles(self._store, *key), set[str](), Pace()
+            partition = PartitionFiles(self._store, *key)
+            names = set[str]()
+            pace = Pace()
             async for path in self._store.list(partition.prefix):
                 names.add(path.removeprefix(partition.prefix))
                 await pace.pause_if_due()
@@ -235,7 +240,8 @@ class Sweep:
     async def _delete_unnamed(self, partition: PartitionFiles, names: set[str]) -> Listing:
         """Delete those of a partition's listed files that are not needed, and remove them from `names`."""
         key = partition.topic_id, partition.partition
-        kept, retired = frozenset(self._kept.get(key, ())), frozenset(self._retired.get(key, ()))
+        kept = frozenset(self._kept.get(key, ()))
+        retired = frozenset(self._retired.get(key, ()))
         is_gone = await self._is_gone(key[0])
         number = self._image.remote.partition(*key).number
         state = kept, retired, number, is_gone
@@ -248,7 +254,8 @@ class Sweep:
             self._is_complete = False
             return Listing(len(names), lacks_files=True)
         unnamed_names = await keep(lambda name: name not in named, names)
-        unnamed, own_id = await _parsed(partition, unnamed_names), self._image.quorum_id
+        unnamed = await _parsed(partition, unnamed_names)
+        own_id = self._image.quorum_id
         # A file with a higher number than the committed manifest may belong to an upload that is still under way.
         garbage = await keep(lambda one: one.writer_id == own_id and (is_gone or one.number <= number), unnamed)
         foreign = await keep(lambda one: one.writer_id != own_id, unnamed)

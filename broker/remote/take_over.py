@@ -101,7 +101,9 @@ class TakeOver:
 
         Return None if an interrupted run of the command has already made this cluster the owner.
         """
-        ownership, plan, image = self._ownership, self._plan, self._context.image
+        ownership = self._ownership
+        plan = self._plan
+        image = self._context.image
         with suppress(DamagedFileError):  # a damaged newest checkpoint is a reason to choose an earlier one
             await ownership.find_newest_checkpoint()
         store = ownership.store
@@ -157,7 +159,8 @@ class TakeOver:
             return None
         if self._plan.is_after_rehearsal:
             return []
-        image, choices = self._context.image, TopicChoices(replication_factor, configs)
+        image = self._context.image
+        choices = TopicChoices(replication_factor, configs)
         copies = (
             _left_in_store(copy, damaged[copy.name]) if copy.name in damaged else copy for copy in checkpoint.topics
         )
@@ -188,7 +191,8 @@ class TakeOver:
         if copy.topic_id not in self._context.image.topics:
             await self._create(copy, choices, validate_only=True)
             return
-        store, partitions = self._ownership.store, range(len(copy.partitions))
+        store = self._ownership.store
+        partitions = range(len(copy.partitions))
         await adoption_of(self._context, store, copy, partitions, next_producer_id=checkpoint.next_producer_id)
 
     async def _adopt(self, copy: TopicCopy, checkpoint: Checkpoint, choices: TopicChoices) -> None:
@@ -196,12 +200,14 @@ class TakeOver:
 
         The manifests are committed first, so that no leader ever serves a new partition as empty.
         """
-        context, topic = self._context, self._context.image.topics.get(copy.topic_id)
+        context = self._context
+        topic = self._context.image.topics.get(copy.topic_id)
         admin = context.node.admin
         if topic is not None and (changes := self._missed_settings(topic, copy, choices)):
             await admin(AlterConfigsRequest(name=topic.name, changes=changes), timeout_s=COMMIT_TIMEOUT_S)
         known_count = 0 if topic is None else len(topic.partitions)
-        store, next_producer_id = self._ownership.store, checkpoint.next_producer_id + PRODUCER_ID_STEP
+        store = self._ownership.store
+        next_producer_id = checkpoint.next_producer_id + PRODUCER_ID_STEP
         for some in steps.runs(range(len(copy.partitions)), MAX_CHANGES_PER_COMMAND):
             await context.commit(await adoption_of(context, store, copy, some, next_producer_id=next_producer_id))
         if topic is None:
@@ -245,7 +251,8 @@ class TakeOver:
 
     async def complete(self) -> int:
         """Become the store's owner; returns the number of the checkpoint that says so."""
-        context, ownership = self._context, self._ownership
+        context = self._context
+        ownership = self._ownership
         if (checkpoint := await self._checkpoint()) is None:
             assert ownership.newest is not None
             return ownership.newest.number

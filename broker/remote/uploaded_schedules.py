@@ -64,7 +64,8 @@ class ScheduleCopy:
         files: list[ScheduleFile] = []
         changed: list[tuple[str, list[SchedulePage]]] = []
         for shard in range(SCHEDULE_SHARDS):
-            log, changed_count = await self._host.client.stretches(shard), len(changed)
+            log = await self._host.client.stretches(shard)
+            changed_count = len(changed)
             for stretch in log.stretches:
                 version = f"{log.coordinator_id.hex} {stretch.start_offset} {stretch.count} {stretch.offsets_sum}"
                 if (file := earlier.get(version)) is None:
@@ -117,7 +118,8 @@ class ScheduleCopy:
 
     async def _upload(self, version: str, pages: list[SchedulePage]) -> ScheduleFile:
         key = schedule_file_key(self._previous_number + 1, self._context.node.machine.new_id())
-        data, counts = encode_export(ScheduleExport(pages, None)), Counter[UUID]()
+        data = encode_export(ScheduleExport(pages, None))
+        counts = Counter[UUID]()
         for page in pages:
             counts[page.topic_id] += page.count
         await self._store.create(key, data)  # unlike `put`, it keeps the file as private as a checkpoint

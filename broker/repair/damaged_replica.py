@@ -33,7 +33,8 @@ class DamagedReplica:
     @contextmanager
     def in_phase(self, phase: Phase, reconciler: Reconciler) -> Iterator[None]:
         """Keep the replica out of its role during the block. The reconciler has acted on that when the block begins."""
-        key, self.phase = self.replica.key, phase
+        key = self.replica.key
+        self.phase = phase
         try:
             reconciler.reconcile_soon([key])
             reconciler.replica(*key)  # reconciles it at once
@@ -48,7 +49,8 @@ class DamagedReplica:
 
     def verify(self) -> None:
         """Assert that the log, its replica and this object agree about the damage."""
-        replica, log = self.replica, self.replica.log
+        replica = self.replica
+        log = self.replica.log
         assert log.gaps == log.segments.gaps(), log
         assert all(one.next_offset <= other.offset for one, other in pairwise(log.gaps)), log.gaps
         assert {*log.lost_gaps} <= {*log.gaps}, log.lost_gaps

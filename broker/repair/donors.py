@@ -117,7 +117,8 @@ class Donors:
 
         The list is empty if compaction has removed the records up to there, and None if no donor has them.
         """
-        lacked_until, hole = gap.next_offset, None
+        lacked_until = gap.next_offset
+        hole = None
         for donor_id in donor_ids:
             if (donation := await self._ask(donor_id, log, gap, offset, responses)) is None:
                 continue
@@ -151,7 +152,9 @@ class Donors:
 
     async def _read_batches(self, call: ReadBatches) -> Donation | None:
         replica = self._node.replica(call.topic_id, call.partition)
-        log, data, next_offset = replica.log, None, call.next_offset
+        log = replica.log
+        data = None
+        next_offset = call.next_offset
         if call.offset < log.log_start_offset:
             next_offset = log.log_start_offset
         elif call.offset < log.log_end_offset:

@@ -30,13 +30,16 @@ class GapRepair:
 
     async def run(self, donor_ids: list[int]) -> None:
         """Fill the gap or a part of it, or else leave the reason in `responses`. Raises RefusedError or OSError."""
-        log, gap, damaged = self._log, self._gap, b""
+        log = self._log
+        gap = self._gap
+        damaged = b""
         if self.is_open and gap.size_bytes <= RUN_BYTES_MAX:
             damaged = await self._writes.in_thread(partial(read_cached, log, segment_of(log, gap).file.path, gap))
             await self._try(damaged, damaged)
         # Compaction may have left another version on each replica, so each gets a turn as the first.
         for first in range(len(donor_ids)):
-            offset, ordered = gap.offset, donor_ids[first:] + donor_ids[:first]
+            offset = gap.offset
+            ordered = donor_ids[first:] + donor_ids[:first]
             while self.is_open and offset < gap.next_offset:
                 offset = max(offset, log.log_start_offset)  # trimmed records must not return (E1)
                 data, offset = await self._donors.next_run(log, gap, offset, ordered, self.responses)
@@ -47,7 +50,8 @@ class GapRepair:
                 return
 
     async def _try(self, data: bytes, damaged: bytes) -> None:
-        log, gap = self._log, self._gap
+        log = self._log
+        gap = self._gap
         if not self.is_open:
             return
         # Another replica's placeholders show that a crash has interrupted `kraft partition repair --accept-loss`.

@@ -106,10 +106,13 @@ class Repairs:
         return next_step(self._facts(damaged))
 
     def _facts(self, damaged: DamagedReplica, *, has_untried_gap: bool = False) -> Facts:
-        replica, log, own_id = damaged.replica, damaged.replica.log, self._node.broker_id
+        replica = damaged.replica
+        log = damaged.replica.log
+        own_id = self._node.broker_id
         if (state := self._node.image.partition(*log.key)) is None:
             return Facts(role="unassigned")
-        responses, is_sole = damaged.open_responses().values(), len(state.replicas) == 1
+        responses = damaged.open_responses().values()
+        is_sole = len(state.replicas) == 1
         return Facts(
             role="leader" if replica.is_leader else "leaderless" if state.leader in (-1, own_id) else "follower",
             phase=damaged.phase,
@@ -145,8 +148,10 @@ class Repairs:
         replica.repair = self._node.loop.create_future() if is_repairing else None
 
     async def _run(self, damaged: DamagedReplica) -> None:
-        replica, log = damaged.replica, damaged.replica.log
-        backoff, was_upgraded = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), self._is_upgraded
+        replica = damaged.replica
+        log = damaged.replica.log
+        backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
+        was_upgraded = self._is_upgraded
         while damaged.is_damaged:
             damaged.is_due.clear()
             await self.attempt(damaged)
@@ -180,7 +185,8 @@ class Repairs:
 
     async def _try_gaps(self, damaged: DamagedReplica) -> None:
         """Take the steps that write into the log, until each inner gap that stays was tried."""
-        log, tried = damaged.replica.log, set[LogGap]()
+        log = damaged.replica.log
+        tried = set[LogGap]()
         while damaged.is_damaged and not self._reconciler.is_doubted(log.key):
             untried = [gap for gap in log.inner_gaps if gap not in tried]
             step = next_step(self._facts(damaged, has_untried_gap=bool(untried)))
@@ -197,7 +203,8 @@ class Repairs:
         damaged.responses = {gap: found for gap, found in damaged.open_responses().items() if gap in tried}
 
     async def _patch(self, log: PartitionLog, gap: LogGap) -> Responses:
-        repair, donor_ids = GapRepair(log, gap, self.donors, self.writes, self.history), self._other_ids(log)
+        repair = GapRepair(log, gap, self.donors, self.writes, self.history)
+        donor_ids = self._other_ids(log)
         responses = repair.responses
         with _postponing(log, gap, responses):
             async with self._repairing:
@@ -250,7 +257,8 @@ class Repairs:
         No replica can fill the gap that has stopped the log of an unclean leader. The operator ends that damage by
         making this replica the only one, so that reassignment must not wait.
         """
-        state, own_id = self._node.image.partition(*log.key), self._node.broker_id
+        state = self._node.image.partition(*log.key)
+        own_id = self._node.broker_id
         leads_alone = state is not None and state.leader == own_id and len(state.in_sync_replicas) == 1
         return bool(log.retained_gaps) and not (leads_alone and log.stopped_from == log.damaged_from)
 

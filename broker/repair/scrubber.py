@@ -158,7 +158,8 @@ class Scrubber:
 
     async def _read_on(self, directory: LogDirectory, position: Position, end: Location | None) -> None:
         """Read from the position up to `end`, or to the end of the last log."""
-        loop, first = self._node.loop, position.key or FIRST_LOCATION[0]
+        loop = self._node.loop
+        first = position.key or FIRST_LOCATION[0]
         saved_s = loop.time()
         for key in sorted(key for key in directory.logs if key >= first and (end is None or key <= end[0])):
             await asyncio.sleep(0)
@@ -188,7 +189,8 @@ class Scrubber:
             await asyncio.sleep(POLL_INTERVAL_S)
 
     def _own_rate(self, directory: LogDirectory) -> int:
-        now_s, known = self._node.loop.time(), self._own_rates.get(directory.path)
+        now_s = self._node.loop.time()
+        known = self._own_rates.get(directory.path)
         if known is None or now_s - known[0] >= POLL_INTERVAL_S:  # the sum visits every segment
             size_bytes = sum(log.size_bytes for log in directory.logs.values())
             known = self._own_rates[directory.path] = now_s, choose_rate(size_bytes)

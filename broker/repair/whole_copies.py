@@ -62,11 +62,14 @@ class WholeCopies:
 
     async def begin(self, damaged: DamagedReplica) -> bool:
         """Empty a follower's log if that is safe now, and return whether it was emptied."""
-        replica, log, generation = damaged.replica, damaged.replica.log, damaged.replica.log.generation
+        replica = damaged.replica
+        log = damaged.replica.log
+        generation = damaged.replica.log.generation
         try:
             async with self._asking:
                 leader = self._source_of(replica)
-                call, is_intact = CheckLog(*replica.key, self._node.broker_id), None
+                call = CheckLog(*replica.key, self._node.broker_id)
+                is_intact = None
                 while is_intact is None and leader is not None and leader == self._source_of(replica):
                     is_intact = await self._calls.call(leader[0], call)
             if is_intact and log.stopped_from is None:
@@ -81,7 +84,8 @@ class WholeCopies:
 
     def _source_of(self, replica: Replica) -> tuple[int, int] | None:
         """Return the id and the broker epoch of the leader, or None if the replica need not or must not copy it now."""
-        node, log = self._node, replica.log
+        node = self._node
+        log = replica.log
         if (state := node.image.partition(*replica.key)) is None or log.is_closed or log.damaged_from is None:
             return None
         minimum = min_in_sync_replicas(node.image.topics[log.topic_id].configs, node.topic_defaults)

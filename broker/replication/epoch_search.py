@@ -14,7 +14,8 @@ async def find_epoch_end(replica: Replica, leader_epoch: int) -> int:
     This may download some blocks from the store, so call it only if there was a log loss after that epoch. Raise as
     `Replica.fetch` does.
     """
-    low, high = replica.earliest_offset, replica.end_offset_for_epoch(leader_epoch).end_offset
+    low = replica.earliest_offset
+    high = replica.end_offset_for_epoch(leader_epoch).end_offset
     if not low < high <= replica.log.log_start_offset:
         return high
     # Right after a log loss the store has no later epoch yet, so a failing store does not keep readers waiting.

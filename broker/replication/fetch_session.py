@@ -73,7 +73,8 @@ class FetchSession:
     def on_answer(self, session_id: int) -> None:
         """Take over the session id of the leader's answer (0: the leader keeps no session)."""
         if session_id == NO_SESSION:
-            self._session_id, self._epoch = NO_SESSION, FULL_FETCH_EPOCH
+            self._session_id = NO_SESSION
+            self._epoch = FULL_FETCH_EPOCH
         else:
             self._session_id = session_id
             self._epoch = 1 if self._epoch == SESSION_EPOCH_MAX else self._epoch + 1

@@ -266,7 +266,8 @@ class LeaderFetcher:
         self._soon.clear()
         self._poll_s = self._poll_ms() / 1000
         request = self._request(self._session.next_request())
-        self._is_poll_long, self._has_newcomers = request.max_wait_ms > SHORT_POLL_MS, False
+        self._is_poll_long = request.max_wait_ms > SHORT_POLL_MS
+        self._has_newcomers = False
         answer = await connection.ask(
             ApiKey.FETCH,
             self._version,
@@ -295,13 +296,15 @@ class LeaderFetcher:
         """Carry out the answer for each partition, wait until the new records are synced, and `_commit` them."""
         loop = self._loop
         self._answered_s = loop.time()
-        until_s, step_bytes = self._answered_s + SLICE_S, 0
+        until_s = self._answered_s + SLICE_S
+        step_bytes = 0
         touched: list[tuple[FollowedPartition, Append]] = []
         for topic in answer.responses:
             for data in topic.partitions:
                 if step_bytes >= STEP_BYTES or loop.time() > until_s:
                     await asyncio.sleep(0)
-                    until_s, step_bytes = loop.time() + SLICE_S, 0
+                    until_s = loop.time() + SLICE_S
+                    step_bytes = 0
                 followed = self._followed.get((topic.topic_id.int, data.partition_index))
                 if followed is None or followed.asked is None:
                     continue
@@ -395,7 +398,8 @@ class LeaderFetcher:
         This shortcut pays because such an answer follows each answer with records. The fetch position stays the same,
         so the next request need not name the partition.
         """
-        log, asked = followed.replica.log, followed.asked
+        log = followed.replica.log
+        asked = followed.asked
         if (
             asked is None
             or len(_single(data.records))
@@ -411,7 +415,8 @@ class LeaderFetcher:
 
     def _take(self, followed: FollowedPartition, data: PartitionData) -> Step:
         """Pass one partition's answer to the core and carry out its decision."""
-        log, asked = followed.replica.log, followed.asked
+        log = followed.replica.log
+        asked = followed.asked
         assert asked is not None
         diverging = data.diverging_epoch
         answer = FetchAnswer(
@@ -439,7 +444,8 @@ class LeaderFetcher:
         if isinstance(step, Append):  # the usual step, for which compiled code would be slow to match a pattern
             self._append(followed, step.records)
             return step
-        log, key = followed.replica.log, followed.key
+        log = followed.replica.log
+        key = followed.key
         match step:
             case TruncateTo(offset, committed_lost, leader_start_offset):
                 level = self._log.error if committed_lost else self._log.info
@@ -462,7 +468,8 @@ class LeaderFetcher:
     def _append(self, followed: FollowedPartition, records: bytes | bytearray | memoryview) -> None:
         if not len(records):
             return
-        log, core = followed.replica.log, followed.core
+        log = followed.replica.log
+        core = followed.core
         log.append_replicated(
             records,
             now_ms=self._settings.clock.wall_ms(),
@@ -488,7 +495,8 @@ class LeaderFetcher:
         return True
 
     def _on_synced(self, replica: ReplicaRole) -> None:
-        log, key = replica.log, _key_of(replica)
+        log = replica.log
+        key = _key_of(replica)
         if (wanted := self._partitions.unsynced.get(key)) is not None:
             if log.durable_end_offset >= wanted:
                 self._mark_synced(key)
@@ -534,7 +542,8 @@ class LeaderFetcher:
 
     def _awaits_producers(self, followed: FollowedPartition) -> bool:
         """Whether an empty replica of a tiered topic must first get the producers' state from the leader (S13)."""
-        replica, log = followed.replica, followed.replica.log
+        replica = followed.replica
+        log = followed.replica.log
         is_empty = log.config.is_tiered and log.log_start_offset == log.log_end_offset
         if not is_empty or self._settings.has_producers(replica, self.leader_id):
             return False

@@ -91,7 +91,9 @@ class FollowerProgress:
         self.fetches_count += 1
         # A follower whose answers vanish reconnects and asks for the same records again, which is no return.
         if not (self.is_blocked and self.log_end_offset == fetch_offset < leader_end_offset):
-            self.left_ms, self.is_disconnected, self.is_blocked = None, False, False
+            self.left_ms = None
+            self.is_disconnected = False
+            self.is_blocked = False
         self.log_end_offset = fetch_offset
         self.previous_fetch_ms = now_ms
         self.previous_leader_end_offset = leader_end_offset

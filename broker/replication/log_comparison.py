@@ -110,7 +110,8 @@ class LogComparisons:
 
         Also return the leader's last answer.
         """
-        log, leader_id = wanted[0].log, wanted[1].leader
+        log = wanted[0].log
+        leader_id = wanted[1].leader
         common_end = low = log.log_start_offset
         high = log.log_end_offset
         # The search begins with the last batch, so a log that has not diverged needs only one question.

@@ -52,7 +52,8 @@ class RejoinWaits:
         """Note the brokers that were fenced for their silence, and begin the waits of the brokers that are back."""
         earlier, self._brokers = self._brokers, image.brokers
         for broker_id in delta.changed_brokers:
-            before, broker = earlier.get(broker_id), image.brokers.get(broker_id)
+            before = earlier.get(broker_id)
+            broker = image.brokers.get(broker_id)
             self.silent_ids.discard(broker_id)
             if before is None or broker is None or _has_stopped_in_order(before, broker):
                 self._last.pop(broker_id, None)
@@ -70,7 +71,8 @@ class RejoinWaits:
 
     def on_drop_out(self, broker_id: int) -> None:
         """Count that writes have waited until a timeout removed the broker. One absence counts only once."""
-        last, now_ms = self._recent(broker_id), self._now_ms()
+        last = self._recent(broker_id)
+        now_ms = self._now_ms()
         wait_ms = 0 if last is None else last.wait_ms
         if last and last.returned_ms is not None and now_ms >= last.returned_ms + max(wait_ms, SAME_ABSENCE_MS):
             wait_ms = min(max(FIRST_WAIT_MS, 2 * wait_ms), self._wait_ms_max)

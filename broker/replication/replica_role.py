@@ -195,7 +195,8 @@ class ReplicaRole:
     @property
     def end_once_synced(self) -> int:
         """The value that the high watermark will have once the leader has synced its log (`wait_for_leader_syncs`)."""
-        leader, log = self._leader, self.log
+        leader = self._leader
+        log = self.log
         if leader is None or log.durable_end_offset == log.log_end_offset:
             return log.high_watermark
         return leader.end_once_durable(log.log_end_offset)
@@ -418,12 +419,14 @@ class ReplicaRole:
             self.copy_again()
             return
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        log, now_ms = self.log, self._context.clock.wall_ms()
+        log = self.log
+        now_ms = self._context.clock.wall_ms()
         is_doubted = self.doubtful_epoch > (log.leader_epochs.epoch_for(max(offset, log.log_start_offset)) or 0)
         if not (may_be_committed or is_doubted) and offset >= log.high_watermark:
             log.truncate_to(offset, destination=tail_folder(now_ms))
             return
-        end_offset, folder = log.log_end_offset, permanent_folder("cut", now_ms)
+        end_offset = log.log_end_offset
+        folder = permanent_folder("cut", now_ms)
         log.truncate_to(offset, destination=folder)
         logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=folder)
         self._context.on_set_aside()
@@ -478,7 +481,8 @@ class ReplicaRole:
         those records (S21).
         """
         self.abandon()
-        log, end_offset = self.log, self.log.log_end_offset
+        log = self.log
+        end_offset = self.log.log_end_offset
         folder = permanent_folder("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
         if log.truncate_fully_and_start_at(offset, destination=folder) is not None:
             logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=folder)
@@ -573,7 +577,8 @@ class ReplicaRole:
     def _show_high_watermark(self, leader: PartitionLeader) -> None:
         """Copy the core's high watermark to the log, and wake the writers and readers that wait for it."""
         if self.log.advance_high_watermark(leader.high_watermark):
-            purgatory, high_watermark = self._context.purgatory, self.log.high_watermark
+            purgatory = self._context.purgatory
+            high_watermark = self.log.high_watermark
             purgatory.advance(self.safe_key, high_watermark)
             purgatory.advance(self.high_watermark_key, high_watermark)
 

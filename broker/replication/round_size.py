@@ -38,5 +38,6 @@ class RoundSize:
     def begin_round(self) -> int:
         """Return for how many bytes the next fetch should wait up to `GATHER_MS`; 0 if it should not wait."""
         wanted_bytes = self._size_bytes if self._has_backlog and self._size_bytes <= GATHERED_BYTES_MAX else 0
-        self._size_bytes, self._has_backlog = 0, False
+        self._size_bytes = 0
+        self._has_backlog = False
         return wanted_bytes

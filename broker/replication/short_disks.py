@@ -14,7 +14,9 @@ class ShortDisks:
     """The brokers of the cluster whose disks are short of space, and the topics that have outgrown them."""
 
     def __init__(self) -> None:
-        self.full_ids, self.filling_ids, self.short_ids = set[int](), set[int](), set[int]()
+        self.full_ids = set[int]()
+        self.filling_ids = set[int]()
+        self.short_ids = set[int]()
         self.outgrown_topic_ids = set[UUID]()
         self._reports: tuple[ShortSpace, ...] = ()
 

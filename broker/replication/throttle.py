@@ -22,7 +22,9 @@ class ReplicationThrottle:
         """Set the rate (None: no limit); returns whether it changed."""
         if bytes_per_s == self._bytes_per_s:
             return False
-        self._bytes_per_s, self._left_bytes, self._filled_s = bytes_per_s, 0.0, now_s
+        self._bytes_per_s = bytes_per_s
+        self._left_bytes = 0.0
+        self._filled_s = now_s
         return True
 
     def wait_s(self, now_s: float) -> float:

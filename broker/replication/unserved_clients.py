@@ -39,7 +39,8 @@ class UnservedClients:
         """Note that a client has got a retriable error for this subject."""
         failure = self._refusals.get(subject)
         if failure is not None and failure.lasts_until(now_ms):
-            failure.reason, failure.last_ms = reason, now_ms
+            failure.reason = reason
+            failure.last_ms = now_ms
         else:
             self._refusals[subject] = _Failure(reason, now_ms, now_ms)
 

@@ -53,7 +53,8 @@ class ScheduleCore:
 
     def apply(self, key: bytes, value: bytes | None, offset: int) -> None:
         """Apply a committed record of a schedule or a receipt. Raises DecodeError if the record is invalid."""
-        topic_id, digest = UUID(bytes=key[1:NAME_AT]), key[NAME_AT:]
+        topic_id = UUID(bytes=key[1:NAME_AT])
+        digest = key[NAME_AT:]
         timetable = self.timetable(topic_id)
         entry = None if value is None else Entry(digest, due_time_in(value), offset)
         former = timetable.remove(digest) if entry is None else timetable.put(entry)

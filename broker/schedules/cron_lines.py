@@ -69,7 +69,8 @@ def _unwrap(term: str, field: _Field) -> str:
     """Return a range that wraps around as its two parts, or as a list if it has a step. Other terms stay."""
     if (match := _RANGE.fullmatch(term)) is None or (field is _WEEKDAY and match[2] == "7"):
         return term
-    first, last = field.position_of(match[1]), field.position_of(match[2])
+    first = field.position_of(match[1])
+    last = field.position_of(match[2])
     if first is None or last is None or first <= last:
         return term
     labels = field.names or tuple(map(str, field.values))
@@ -82,7 +83,8 @@ def _unwrap(term: str, field: _Field) -> str:
 
 def warnings_for(line: str) -> list[str]:
     """Return a sentence for each part of a valid line that probably does not mean what its author wants."""
-    warnings, texts = [], line.split()
+    warnings = []
+    texts = line.split()
     for text, field in zip(texts, FIELDS, strict=True):
         for term in text.split(","):
             step = term.partition("/")[2]

@@ -130,7 +130,8 @@ class Deliveries:
         self._shard.tasks.start(self._run(), "deliveries")
 
     async def _run(self) -> None:
-        shard, wake_times = self._shard, self._core.wake_times
+        shard = self._shard
+        wake_times = self._core.wake_times
         while shard.leads:
             pause_s = POLL_INTERVAL_S
             if (present := present_at(self._node)) is not None:
@@ -146,7 +147,8 @@ class Deliveries:
     async def _serve(self, topic_id: UUID) -> None:
         """Deliver a topic's due schedules, or remove those of a deleted topic, or remove the expired receipts."""
         while self._shard.leads and (present := present_at(self._node)) is not None:
-            topic, timetable = self._node.image.topics.get(topic_id), self._core.timetable(topic_id)
+            topic = self._node.image.topics.get(topic_id)
+            timetable = self._core.timetable(topic_id)
             is_deleted = topic is None and topic_id != RECEIPTS
             timetable.stalls.pop(WHOLE_TOPIC, None)
             if is_deleted:
@@ -181,12 +183,14 @@ class Deliveries:
 
     async def _begin_round(self, topic_id: UUID) -> list[asyncio.Task[None]]:
         """Begin to deliver as many due schedules as fit into one batch, and postpone those that can't be written."""
-        topic, present = self._node.image.topics.get(topic_id), present_at(self._node)
+        topic = self._node.image.topics.get(topic_id)
+        present = present_at(self._node)
         if topic is None or present is None:  # that has changed during the wait for memory
             return []
         digests = [entry.digest for entry in self._core.timetable(topic_id).due(present.earliest_ms, ROUND_RECORDS)]
         self._core.hold(topic_id, digests)
-        tasks, left = [], set(digests)
+        tasks = []
+        left = set(digests)
         for partition, some in (await self._read_round(topic, digests, present.earliest_ms)).items():
             if (topic_id, partition) in self._busy:
                 stall = self._core.timetable(topic_id).stalls.get(partition)
@@ -202,8 +206,10 @@ class Deliveries:
 
     async def _read_round(self, topic: Topic, digests: list[bytes], now_ms: int) -> dict[int, DueRecords]:
         """Read the first of these held schedules, up to the size of a batch, and return them by their partitions."""
-        reader, pace = RecordReader(self._shard.replica), Pace()
-        limit_bytes, size_bytes = batch_bytes_max(self._node, topic), 0
+        reader = RecordReader(self._shard.replica)
+        pace = Pace()
+        limit_bytes = batch_bytes_max(self._node, topic)
+        size_bytes = 0
         found = defaultdict[int, DueRecords](lambda: DueRecords(self._shard, self._around.budget, topic.topic_id))
         unkeyed_partition = self._next_partition(topic)
         for digest in digests:
@@ -214,7 +220,8 @@ class Deliveries:
             size_bytes += batch_bytes_of(schedule)
             if found and size_bytes > min(limit_bytes, ROUND_BYTES):
                 break
-            key, partition = schedule.key, schedule.partition
+            key = schedule.key
+            partition = schedule.partition
             if partition is None:
                 partition = unkeyed_partition if key is None else partition_for_key(key, len(topic.partitions))
             found[partition].due.append(Due(digest, when, may_move=key is None and schedule.partition is None))
@@ -247,7 +254,9 @@ class Deliveries:
 
     def _next_partition(self, topic: Topic) -> int:
         """Return the partition for a round's records without keys: the next one that can take them at once."""
-        image, count, first = self._node.image, len(topic.partitions), next(self._rotation)
+        image = self._node.image
+        count = len(topic.partitions)
+        first = next(self._rotation)
         partitions = (step % count for step in range(first, first + count))
         free = (one for one in partitions if (topic.topic_id, one) not in self._busy and image.leader_of(topic, one))
         return next(free, first % count)
@@ -257,7 +266,8 @@ class Deliveries:
 
         Those that may go to any partition get their own obstacle, because they need not wait for this partition.
         """
-        topic, pace = self._node.image.topics.get(topic_id), Pace()
+        topic = self._node.image.topics.get(topic_id)
+        pace = Pace()
         has_others = topic is not None and len(topic.partitions) > 1
         for due in some:
             own_reason = f"{reason} (another partition is tried next)" if has_others and due.may_move else reason
@@ -306,7 +316,9 @@ class Deliveries:
         return intent, now_ms
 
     async def _send(self, intent: Intent, some: DueRecords, now_ms: int) -> list[InvalidRecord]:
-        topic_id, partition, ticket = intent.topic_id, intent.partition, intent.ticket
+        topic_id = intent.topic_id
+        partition = intent.partition
+        ticket = intent.ticket
         await some.load()
         if len(some.schedules) < len(some.due):  # D2: a successor takes the batch to have all records of its intent
             raise RefusedError(
@@ -318,7 +330,10 @@ class Deliveries:
 
     async def _append(self, intent: Intent, some: DueRecords, now_ms: int) -> None:
         """Send the batch of a committed intent, and commit its outcome."""
-        topic_id, invalid, failure, is_unknown = intent.topic_id, list[InvalidRecord](), None, False
+        topic_id = intent.topic_id
+        invalid = list[InvalidRecord]()
+        failure = None
+        is_unknown = False
         try:
             invalid = await self._send(intent, some, now_ms)
         except RefusedError as refused:
@@ -326,7 +341,8 @@ class Deliveries:
             if refused.code in _PRODUCER_ERRORS:
                 self._producer_id = None
         except OutcomeUnknownError as unknown:
-            failure, is_unknown = unknown.message, True
+            failure = unknown.message
+            is_unknown = True
         if is_unknown:  # this waits outside the handler, whose traceback has the batch
             some.drop()
             failure = None if await self._was_written(intent) else failure
@@ -348,8 +364,10 @@ class Deliveries:
 
     async def _was_written(self, intent: Intent) -> bool:
         """Have the intent's ticket revoked, and return whether its batch is committed. This waits for a leader."""
-        topic_id, partition = intent.topic_id, intent.partition
-        backoff, offset = Backoff(0.02, POLL_INTERVAL_S, alarm=self._node.leader_changes), intent.ticket.end_offset
+        topic_id = intent.topic_id
+        partition = intent.partition
+        backoff = Backoff(0.02, POLL_INTERVAL_S, alarm=self._node.leader_changes)
+        offset = intent.ticket.end_offset
         while topic_id in self._node.image.topics:
             try:
                 use = await self._ask_leader(
@@ -379,7 +397,8 @@ class Deliveries:
                 records.append(LogRecord(entry_key(intent.topic_id, digest), None))
             else:
                 schedule = some.schedules[digest]
-                local, missed_count = intent.next_local_times.get(digest), schedule.missed_count + when.missed_count
+                local = intent.next_local_times.get(digest)
+                missed_count = schedule.missed_count + when.missed_count
                 moved = replace(
                     schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count, last_run_ms=run_ms
                 )

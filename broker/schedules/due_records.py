@@ -52,14 +52,16 @@ class DueRecords:
     def drop(self, _: object = None) -> None:
         if self._claim is not None:
             self._claim.release()
-        self._claim, self.schedules = None, {}
+        self._claim = None
+        self.schedules = {}
 
     async def load(self) -> None:
         """Read the schedules unless they are in memory. A damaged one is left out, and the next round reports it."""
         if self._claim is not None:
             return
         async with self._budget.reading(self._topic_id):
-            reader, pace = RecordReader(self._shard.replica), Pace()
+            reader = RecordReader(self._shard.replica)
+            pace = Pace()
             for due in self.due:
                 entry = self._shard.core.entry(self._topic_id, due.digest)
                 assert entry is not None, "the schedule is held"

@@ -184,7 +184,8 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
 
         They have not while a coordinator is loading, or still has to move to one of the `running` brokers.
         """
-        image, shards = self._node.image, list(self.loaded_shards())
+        image = self._node.image
+        shards = list(self.loaded_shards())
         for shard in shards:
             shard.has_work.set()
         if (topic := self.topic) is None:

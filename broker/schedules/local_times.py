@@ -48,7 +48,8 @@ def local_time(timing: Timing, due_ms: int | None) -> dt.datetime | None:
 
 def by_own_rules(schedule: Schedule) -> Schedule:
     """Return the schedule with the `due_ms` that its pending occurrence has by this node's time zone rules."""
-    timing, due_ms = schedule.timing, schedule.due_ms
+    timing = schedule.timing
+    due_ms = schedule.due_ms
     if timing.cron is None or timing.timezone is None:
         return schedule
     # The delivery reports a time zone that this node does not know. A restored schedule may have any local time.

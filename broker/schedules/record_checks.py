@@ -46,7 +46,8 @@ def check_size(schedule: Schedule, limit_bytes: int, advice: str = "raise that s
 
 async def check_records(node: NodeContext, schemas: SchemaClient, topic: Topic, schedules: Sequence[Schedule]) -> None:
     """Raise RefusedError if the topic would refuse one of these records now: for its size, its key or its schema."""
-    config, now_ms = _log_config(node, topic), node.clock.wall_ms()
+    config = _log_config(node, topic)
+    now_ms = node.clock.wall_ms()
 
     def batch_of(schedule: Schedule) -> bytearray:
         check_size(schedule, config.max_message_bytes, size_limit_advice(topic.name, batch_bytes_of(schedule)))

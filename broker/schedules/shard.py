@@ -52,7 +52,8 @@ def present_at(node: NodeContext) -> Present | None:
     What a node knows of the majority's time lags by the travel time of heartbeats, and its own clock may be off by
     less than makes it wrong. So each of the two is a bound. `certain_ms` leaves out a clock that is wrong.
     """
-    own_ms, majority_ms = node.clock_check.certain_ms(), node.clock_check.majority_ms()
+    own_ms = node.clock_check.certain_ms()
+    majority_ms = node.clock_check.majority_ms()
     if own_ms is None:
         return None
     if majority_ms is None or abs(own_ms - majority_ms) > APART_MS_MAX:  # the cluster compares no clocks
@@ -125,7 +126,8 @@ class ScheduleShard(Shard[ScheduleCore]):
         """
         if not self.leads:
             raise not_coordinator()
-        call, log = Call[ErrorCode](), self.replica.log
+        call = Call[ErrorCode]()
+        log = self.replica.log
         code = await result_of(
             self.ask("", call, lambda core, _: core.write(call, records, lambda: log.log_end_offset))
         )

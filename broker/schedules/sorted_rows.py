@@ -72,6 +72,7 @@ class SortedRows:
 
     def _locate(self, row: bytes) -> tuple[int, int]:
         """Return the index of the chunk in which `row` belongs, and its position there."""
-        index, width = bisect_right(self._starts, row) - 1, self._width
+        index = bisect_right(self._starts, row) - 1
+        width = self._width
         chunk = self._chunks[index]
         return index, width * bisect_left(range(0, len(chunk), width), row, key=lambda at: chunk[at : at + width])

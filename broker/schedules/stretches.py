@@ -55,7 +55,8 @@ def stretches_of(cells: Sequence[Cell], end_offset: int) -> Iterator[Stretch]:
     parts = [(0, len(cells))] if cells else []
     while parts:
         first, end = parts.pop()
-        lowest, highest = cells[first][0], cells[end - 1][0]
+        lowest = cells[first][0]
+        highest = cells[end - 1][0]
         if lowest == highest or counts[end] - counts[first] <= STRETCH_SCHEDULES_MAX:
             offsets = lowest * CELL_OFFSETS, min((highest + 1) * CELL_OFFSETS, end_offset)
             yield Stretch(*offsets, counts[end] - counts[first], sum(cell[2] for cell in cells[first:end]))

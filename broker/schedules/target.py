@@ -61,7 +61,8 @@ class Target:
 
     def _issue(self, replica: Replica, producer_id: int) -> Ticket:
         """Issue a ticket, unless the append would be refused. That spares the coordinator two writes."""
-        log, now_ms = replica.log, self._node.clock.monotonic_ms()
+        log = replica.log
+        now_ms = self._node.clock.monotonic_ms()
         if log.config.mirror_source:
             raise read_only_error(replica.topic)
         if not replica.has_enough_in_sync:
@@ -85,7 +86,8 @@ class Target:
         return ticket.leader_epoch == replica.leader_epoch
 
     async def _append(self, replica: Replica, call: AppendDueRecords) -> list[InvalidRecord]:
-        config, now_ms = replica.log.config, self._node.clock.wall_ms()
+        config = replica.log.config
+        now_ms = self._node.clock.wall_ms()
         if (topic := self._node.image.topics.get(call.topic_id)) is None:
             raise _not_leader(replica)
         checked = await check_at_leader(self._schemas, topic, call.batch, config, now_ms=now_ms)
@@ -106,7 +108,8 @@ class Target:
         return []
 
     async def _revoke(self, replica: Replica, call: RevokeTicket) -> TicketUse:
-        ticket, leader_epoch = call.ticket, replica.leader_epoch
+        ticket = call.ticket
+        leader_epoch = replica.leader_epoch
         if leader_epoch < ticket.leader_epoch:
             raise _not_leader(replica)
         if self._take(replica, ticket):
@@ -129,7 +132,9 @@ class Target:
         A follower may still have a batch of the former leader that this leader lacks. If that follower were elected
         next, it would commit the batch. It has dropped the batch once it has fetched in this leader's epoch.
         """
-        loop, leader_epoch, end_offset = self._node.loop, replica.leader_epoch, replica.log.log_end_offset
+        loop = self._node.loop
+        leader_epoch = replica.leader_epoch
+        end_offset = replica.log.log_end_offset
         deadline_s = loop.time() + ANSWER_S / 2
         while replica.leader_epoch == leader_epoch:
             if replica.high_watermark >= end_offset and _have_followers_fetched(replica):

@@ -67,7 +67,9 @@ class Obstacle:
     """How many schedules are to be retried without a pause."""
 
     def retry_all(self) -> None:
-        self.urgent_count, self.probe_ms, self.pause_ms = len(self.waiting), 0, PAUSE_MS_MIN
+        self.urgent_count = len(self.waiting)
+        self.probe_ms = 0
+        self.pause_ms = PAUSE_MS_MIN
 
     def take_retries(self, now_ms: int, count_max: int, pause_ms_max: int) -> list[bytes]:
         """Remove and return the positions of the waiting schedules whose retry is due."""
@@ -124,7 +126,8 @@ class Timetable:
         if (row := self._by_digest.find(digest)) is None:
             return None
         self._by_digest.remove(row)
-        position, obstacle = row[DIGEST_BYTES:-1] + digest, self._obstacles.get(row[-1])
+        position = row[DIGEST_BYTES:-1] + digest
+        obstacle = self._obstacles.get(row[-1])
         (obstacle.waiting if obstacle and obstacle.waiting.find(position) else self._by_time).remove(position)
         if obstacle is not None:
             obstacle.count -= 1

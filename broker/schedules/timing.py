@@ -177,7 +177,8 @@ def _real_moments(local_times: Iterator[dt.datetime], start: dt.datetime) -> Ite
     last_year = start.year
     for local in local_times:
         first, second = (local.replace(tzinfo=start.tzinfo, fold=fold) for fold in (0, 1))
-        first_s, second_s = first.timestamp(), second.timestamp()
+        first_s = first.timestamp()
+        second_s = second.timestamp()
         if first_s > second_s:  # the clocks skip this time
             if local.year > last_year + _SEARCH_YEARS_MAX:
                 break

@@ -57,13 +57,17 @@ async def get(shard: ScheduleShard, call: GetSchedule) -> Pending | None:
 
 async def list_page(shard: ScheduleShard, call: ListSchedules) -> list[Pending]:
     await shard.confirm()
-    page, position, reader, pace = list[Pending](), call.after, RecordReader(shard.replica), Pace()
+    page = list[Pending]()
+    position = call.after
+    reader = RecordReader(shard.replica)
+    pace = Pace()
     listed = shard.core.task_schedules if isinstance(call, ListTaskSchedules) else shard.core.timetables
     while len(page) < call.count_max and (timetable := listed.get(call.topic_id)) is not None:
         # The next entry is looked up after each pause, because the timetable may have changed.
         if (entry := next(timetable.entries_after(position), None)) is None:
             break
-        pending, position = _pending(shard, shard.core.timetable(call.topic_id), entry, reader), entry.position
+        pending = _pending(shard, shard.core.timetable(call.topic_id), entry, reader)
+        position = entry.position
         page.append(replace(pending, schedule=replace(pending.schedule, key=None, value=None, headers=())))
         await pace.pause_if_due()
     return page
@@ -79,7 +83,8 @@ def _pending(shard: ScheduleShard, timetable: Timetable, entry: Entry, reader: R
 
 def summaries(shard: ScheduleShard, *, only_overdue: bool = False) -> Iterator[TopicSchedules]:
     """Yield a summary for each existing topic that has schedules at this coordinator."""
-    present, topics = present_at(shard.node), shard.node.image.topics
+    present = present_at(shard.node)
+    topics = shard.node.image.topics
     now_ms = shard.node.clock.wall_ms() if present is None else present.earliest_ms
     for topic_id, timetable in list(shard.core.timetables.items()):
         overdue = timetable.overdue(now_ms - OVERDUE_MS)
@@ -116,7 +121,8 @@ def future_run_findings(shards: Iterable[ScheduleShard]) -> Iterator[Finding]:
 
 async def stretches(shard: ScheduleShard, _: ListStretches) -> Stretches:
     await shard.confirm()
-    cells, end_offset = sorted(shard.core.census.cells.values()), shard.core.census.end_offset
+    cells = sorted(shard.core.census.cells.values())
+    end_offset = shard.core.census.end_offset
     return Stretches(shard.coordinator_id, end_offset, await Pace().collect(stretches_of(cells, end_offset)))
 
 
@@ -125,7 +131,8 @@ async def export(shard: ScheduleShard, call: ExportSchedules) -> ScheduleExport:
     await shard.confirm()
     if not shard.leads:
         raise not_coordinator()
-    replica, pace = shard.replica, Pace()
+    replica = shard.replica
+    pace = Pace()
     offset = max(call.offset, replica.earliest_offset)
     next_shard = (call.shard + 1, 0) if call.shard + 1 < SCHEDULE_SHARDS else None
     end_offset = call.end_offset if isinstance(call, ExportStretch) else MAX_INT64

@@ -121,9 +121,12 @@ class RegistryCoordinator:
 
         Raises RegistryError if the schema itself may not be registered. The worker checks that even without `others`.
         """
-        registry, problems, start = self._registry, list[str](), 0
+        registry = self._registry
+        problems = list[str]()
+        start = 0
         while True:
-            some, size_bytes = [], 0
+            some = []
+            size_bytes = 0
             for version in others[start : start + COMPARED_AT_ONCE]:
                 if size_bytes < COMPARED_BYTES:
                     some.append(registry.definition_of(registry.schema_of(version).source))
@@ -142,7 +145,8 @@ class RegistryCoordinator:
         return self._registered(version)
 
     async def check(self, call: calls.CheckSchema) -> list[str]:
-        registry, subject = self._registry, call.subject
+        registry = self._registry
+        subject = call.subject
         if call.drafts:
             definition = decisions.definition_with_drafts(registry, call.source, call.drafts)
         else:
@@ -163,7 +167,8 @@ class RegistryCoordinator:
         return await self._problems(definition, [] if level is Level.NONE else others, level)
 
     async def register(self, call: calls.RegisterSchema) -> Registered:
-        registry, subject = self._registry, call.subject
+        registry = self._registry
+        subject = call.subject
         schema = None
         # Producers register their schema again at each start. Such a call changes nothing, so it need not wait for
         # other changes.
@@ -187,7 +192,8 @@ class RegistryCoordinator:
             entries = decisions.register(registry, subject, schema.source, schema.fingerprint, self._now_ms())
             if call.version not in (None, number):
                 raise invalid_schema(f"the next version of the subject is {number}, not {call.version}")
-            level, others = registry.level(subject), decisions.versions_to_check(registry, subject)
+            level = registry.level(subject)
+            others = decisions.versions_to_check(registry, subject)
             if problems := await self._problems(registry.definition_of(schema.source), others, level):
                 raise RegistryError(
                     Code.INCOMPATIBLE,
@@ -223,7 +229,8 @@ class RegistryCoordinator:
         self, call: calls.RegisterSchema, schema_id: int, source: SchemaSource, fingerprint: bytes
     ) -> Registered:
         """Register a schema under the id that the client has chosen, without a check of its compatibility."""
-        registry, subject = self._registry, call.subject
+        registry = self._registry
+        subject = call.subject
         if registry.mode(subject) is not Mode.IMPORT:
             raise RegistryError(Code.NOT_PERMITTED, f"subject {subject!r} is not in the mode IMPORT: leave out the id")
         same = (one.version for one in registry.versions_of(subject, fingerprint) if one.schema_id == schema_id)

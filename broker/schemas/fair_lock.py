@@ -58,7 +58,8 @@ def current_owner() -> Owner:
     """Return the owner that `working_for` has set, or else the client whose request is being handled."""
     if (owner := _OWNER.get()) is not None:
         return owner
-    user, connection = user_of(REQUESTER.get()), CONNECTION.get()
+    user = user_of(REQUESTER.get())
+    connection = CONNECTION.get()
     return Owner(user) if connection is None else Owner(user, connection.is_closing)
 
 

@@ -77,7 +77,8 @@ class RegistryShard(Shard[RegistryCore]):
         truncation at a hole. The image may lack some recoveries, but each has added `EPOCH_STEP` to the leader epoch.
         """
         log = self.replica.log
-        last_epoch, topic = max(last_record_epoch(log), 0), self._node.image.topics.get(log.topic_id)
+        last_epoch = max(last_record_epoch(log), 0)
+        topic = self._node.image.topics.get(log.topic_id)
         losses = sum(epoch > last_epoch for epoch in topic.loss_epochs_of(log.partition)) if topic else 0
         recoveries = (self.leader_epoch - last_epoch) // EPOCH_STEP
         if count := max(losses, recoveries) * SKIPPED_IDS + (log.log_end_offset if self.has_lost_records else 0):

@@ -173,7 +173,8 @@ async def _problems(
     client: SchemaClient, validation: Validation, records: list[Record], *, is_key: bool
 ) -> dict[int, str]:
     """Validate the records' keys or values, and return the reason for each invalid one by the index of its record."""
-    part, subject = "key" if is_key else "value", validation.parts[is_key]
+    part = "key" if is_key else "value"
+    subject = validation.parts[is_key]
     problems: dict[int, str] = {}
     payloads: dict[SchemaKey, dict[int, bytes]] = {}
     unframed = f"the {part} does not begin with a byte 0 and a schema id: use a serializer for the schema registry"

@@ -112,7 +112,8 @@ def work_on(job: AnyJob) -> JobAnswer:
                 result = [Mismatch(one) if isinstance(one, str) else one for one in _convert(job)]
         return JobAnswer(Raw(msgspec.msgpack.encode(result)))
     except RegistryError as error:
-        code, message = int(error.code), error.message
+        code = int(error.code)
+        message = error.message
     except OSError as error:
         code, message = -1, f"a schema cannot be compiled on this node: {error}"
     except Exception as error:  # noqa: BLE001 - the libraries fail in many ways on a client's input
@@ -121,7 +122,8 @@ def work_on(job: AnyJob) -> JobAnswer:
 
 
 def _compare(job: Compare) -> Iterator[list[str]]:
-    new, until_s = _schemas()[job.definition], time.process_time() + SLICE_CPU_S
+    new = _schemas()[job.definition]
+    until_s = time.process_time() + SLICE_CPU_S
     new.check_new()
     for definition in job.others:
         if definition.schema_type != job.definition.schema_type:
@@ -139,7 +141,9 @@ def _compare(job: Compare) -> Iterator[list[str]]:
 
 
 def _convert(job: Convert) -> Iterator[bytes | str]:
-    parsed, until_s, size_bytes = _schemas()[job.definition], time.process_time() + SLICE_CPU_S, 0
+    parsed = _schemas()[job.definition]
+    until_s = time.process_time() + SLICE_CPU_S
+    size_bytes = 0
     for item in job.items:
         try:
             if job.conversion == "validate":
@@ -173,7 +177,8 @@ def _printable(text: str) -> str:
 
 
 def main() -> None:
-    source, sink = sys.stdin.buffer, os.fdopen(os.dup(1), "wb")
+    source = sys.stdin.buffer
+    sink = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # whatever a library prints goes to standard error, so that the node can't take it for a result
     warnings.simplefilter("ignore")
     sys.setrecursionlimit(RECURSION_MAX)

@@ -86,7 +86,8 @@ class WorkerProcess:
         stops before the first two items.
         """
         results: list[bytes | str] = []
-        size_bytes, count = 0, ITEMS_AT_ONCE
+        size_bytes = 0
+        count = ITEMS_AT_ONCE
         while len(results) < len(items) and (size_bytes <= bytes_max or len(results) < 2):
             some = _first_items(items[len(results) : len(results) + count])
             try:

@@ -65,7 +65,8 @@ class AcquireBudget:
         if total > UNCOUNTED_BYTES_MAX and self.reserve is not None and not self.reserve(total):
             self.withheld_bytes = total
             return False
-        self.size_bytes, self.taken_bytes = self.size_bytes - size_bytes, total
+        self.size_bytes = self.size_bytes - size_bytes
+        self.taken_bytes = total
         return True
 
     def after_pause(self) -> None:

@@ -157,7 +157,9 @@ class ShareCoordinatorDriver:
     # ---- calls of other brokers
 
     async def open(self, call: OpenShare) -> Opened:
-        group_id, leader, position = call.group_id, (call.quorum_id, call.leader_epoch), self._position(call.group_id)
+        group_id = call.group_id
+        leader = (call.quorum_id, call.leader_epoch)
+        position = self._position(call.group_id)
         answer = self._ask(group_id, lambda core, _: core.open(group_id, call.partition, leader, position))
         return await _result(answer)
 
@@ -179,7 +181,8 @@ class ShareCoordinatorDriver:
         return bucket.take(call.broker_id, call.count, rate_per_s=rate_per_s, now_ms=now_ms)
 
     async def enlist(self, call: EnlistWorkers) -> Presets | None:
-        group_id, topic_ids = call.group_id, call.topic_ids
+        group_id = call.group_id
+        topic_ids = call.topic_ids
 
         def step(core: ShareCoordinator, now: Now) -> tuple[Presets | None, bool]:
             return core.enlist(group_id, topic_ids, call.presets, now), core.is_enlisted(group_id, topic_ids)
@@ -210,7 +213,9 @@ class ShareCoordinatorDriver:
 
     async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
         """Make the group start again at these offsets. The group is created if it does not exist."""
-        image, states, pace = self._context.node.image, {}, Pace()
+        image = self._context.node.image
+        states = {}
+        pace = Pace()
         for partition, offset in offsets.items():
             await pace.pause_if_due()
             topic = image.topics.get(partition.topic_id)
@@ -258,14 +263,16 @@ class ShareCoordinatorDriver:
         With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4), or
         if `is_kept` returns True for it.
         """
-        topics, pace = self._context.node.image.topics, Pace()
+        topics = self._context.node.image.topics
+        pace = Pace()
         named = await pace.collect(
             (TopicPartition(topics[key].name, one), CommittedOffset(state.start_offset))
             for (key, one), state in states.items()
             if key in topics
         )
         commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, dict(named))
-        shares, position = self._groups.shard(group_id).core.shares, self._position(group_id)
+        shares = self._groups.shard(group_id).core.shares
+        position = self._position(group_id)
         plans = dict(
             await pace.collect((one[0], shares.plan_reset(group_id, *one, position)) for one in states.items())
         )
@@ -325,7 +332,8 @@ class ShareCoordinatorDriver:
             await self.check_unused(group_id)
         # A change of thousands of partitions gets an iteration of the loop to itself.
         await asyncio.sleep(0)
-        shard, position = self._groups.shard(group_id), self._position(group_id)
+        shard = self._groups.shard(group_id)
+        position = self._position(group_id)
         answer = self._ask(group_id, change)
         has_written = shard.replica.log.log_end_offset > position
         audit(then(answer, _code_of))
@@ -341,7 +349,8 @@ class ShareCoordinatorDriver:
         A leader that misses the call is fenced when it writes.
         """
         with suppress(RefusedError):
-            epoch, by_leader = self._position(group_id), dict[int, list[SharedPartition]]()
+            epoch = self._position(group_id)
+            by_leader = dict[int, list[SharedPartition]]()
             for partition in partitions:
                 if (leader_id := self._leader_of(partition)) is not None:
                     by_leader.setdefault(leader_id, []).append(partition)
@@ -370,7 +379,8 @@ class ShareCoordinatorDriver:
 
         Only partitions whose state passes `is_wanted` are asked about.
         """
-        pace, by_leader = Pace(), dict[int, list[InspectedShare]]()
+        pace = Pace()
+        by_leader = dict[int, list[InspectedShare]]()
         for _, group in groups:
             for partition, state in group.partitions():
                 if pace.is_due:
@@ -392,7 +402,10 @@ class ShareCoordinatorDriver:
     async def _views(
         self, shard: GroupShard, group: ShareGroup, found: Mapping[tuple[str, SharedPartition], ShareProgress | None]
     ) -> list[PartitionView]:
-        topics, now, views, pace = self._context.node.image.topics, shard.now(), [], Pace()
+        topics = self._context.node.image.topics
+        now = shard.now()
+        views = []
+        pace = Pace()
         for partition, state in group.partitions():
             await pace.pause_if_due()
             progress = found.get((group.group_id, partition))
@@ -415,7 +428,8 @@ class ShareCoordinatorDriver:
 
     async def watch(self) -> None:
         """Update every coordinated share group for deleted topics and new partitions, and collect its progress."""
-        shards, pace = self._groups.loaded_shards(), Pace()
+        shards = self._groups.loaded_shards()
+        pace = Pace()
         groups = [(shard, group) for shard in shards for group in shard.core.shares.groups.values()]
         self._buckets = {key: self._buckets[key] for _, group in groups if (key := group.group_id) in self._buckets}
         for shard, group in groups:
@@ -432,7 +446,8 @@ class ShareCoordinatorDriver:
 
         Smaller segments let compaction begin sooner, because only closed segments are compacted.
         """
-        topic, wanted = self._context.node.image.topic(OFFSETS_TOPIC), str(self._groups.settings.topic_segment_bytes)
+        topic = self._context.node.image.topic(OFFSETS_TOPIC)
+        wanted = str(self._groups.settings.topic_segment_bytes)
         if topic is not None and topic.configs.get("segment.bytes") == FORMER_SEGMENT_BYTES != wanted:
             change = ConfigChange(name="segment.bytes", value=wanted)
             with suppress(RefusedError, OutcomeUnknownError):  # the next round tries again
@@ -443,19 +458,22 @@ class ShareCoordinatorDriver:
 
 async def _note_progress(group: ShareGroup, views: list[PartitionView], pace: Pace) -> None:
     """Keep the figures that the list of groups shows, so that a listing needs no call to a leader."""
-    names, held_up_counts = set[WorkerName](), Counter[str]()
+    names = set[WorkerName]()
+    held_up_counts = Counter[str]()
     for view in views:
         if (progress := view.progress) is not None:
             names.update(worker.name for worker in progress.http_workers)
             waiting_count = progress.lag - progress.acquired_count - progress.delayed_count - progress.dying_count
             held_up_counts[view.state.topic_name] += waiting_count if progress.reached_limit else progress.blocked_count
         await pace.pause_if_due()
-    group.http_workers_count, group.held_up_counts = len(names), +held_up_counts
+    group.http_workers_count = len(names)
+    group.held_up_counts = +held_up_counts
 
 
 async def _follow_topics(shard: GroupShard, group: ShareGroup, pace: Pace) -> None:
     """Update the group for deleted topics and new partitions, in steps. A refused write is left to the next round."""
-    has_more, log = True, shard.replica.log
+    has_more = True
+    log = shard.replica.log
     while has_more and shard.leads:
         position = log.log_end_offset
         has_more = shard.execute(lambda core, _: core.shares.follow_topics(group)) and log.log_end_offset > position

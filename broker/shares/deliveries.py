@@ -57,7 +57,8 @@ class Deliveries:
         """Earlier readings of the time and of the finished and the failed deliveries, the oldest first."""
 
     def add(self, outcome: Outcome, count: int, duration_ms: float) -> None:
-        totals, duration_s = self.totals, duration_ms / 1000
+        totals = self.totals
+        duration_s = duration_ms / 1000
         self._by_outcome[outcome] += count
         totals.by_outcome[outcome] += count
         totals.by_duration[bisect_left(BOUNDS_S, duration_s)] += count

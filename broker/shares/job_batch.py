@@ -48,7 +48,8 @@ class JobBatch:
         index = bisect_left(offsets, offset)
         first = end = min(offsets[index], end_max) if index < len(offsets) else end_max
         while index < len(offsets) and offsets[index] == end < end_max:
-            index, end = index + 1, end + 1
+            index = index + 1
+            end = end + 1
         return first, end
 
     def fit(self, first: int, end: int, bytes_max: int, *, is_plain: bool) -> tuple[int, int]:
@@ -59,7 +60,8 @@ class JobBatch:
         """
         if self._is_sent_as_stored(first, end, is_plain=is_plain) and self.header.size_bytes <= bytes_max:
             return end, self.header.size_bytes
-        positions, index = self._search(), self._index_of(first)
+        positions = self._search()
+        index = self._index_of(first)
         limit = positions[index] + bytes_max - HEADER_BYTES
         last = max(index + 1, bisect_right(positions, limit, index, index + end - first + 1) - 1)
         return first + last - index, HEADER_BYTES + positions[last] - positions[index]
@@ -69,8 +71,10 @@ class JobBatch:
         header = self.header
         if self._is_sent_as_stored(spans[0][0], spans[0][1], is_plain=is_plain):
             return header.buffer
-        positions, plain = self._search(), memoryview(self._plain)
-        pieces, count = [], 0
+        positions = self._search()
+        plain = memoryview(self._plain)
+        pieces = []
+        count = 0
         for first, end in spans:
             index = self._index_of(first)
             pieces.append(plain[positions[index] : positions[index + end - first]])
@@ -86,7 +90,8 @@ class JobBatch:
 
     def record(self, offset: int) -> tuple[int, bytes]:
         """The timestamp of the record at `offset`, and its encoded key, value and headers."""
-        positions, index = self._search(), self._index_of(offset)
+        positions = self._search()
+        index = self._index_of(offset)
         try:
             _, at = read_varint(self._plain, positions[index])
             delta_ms, at = read_varint(self._plain, at + 1, bytes_max=10)
@@ -126,14 +131,16 @@ class JobBatch:
                 raise invalid("the records end inside a record") from None
             if any(low >= high for low, high in pairwise([self.first - 1, *self._offsets, self.end])):
                 raise invalid("the offsets of the records do not rise")
-            self._plain, self._positions = plain, positions
+            self._plain = plain
+            self._positions = positions
         return self._positions
 
 
 def _record_positions(plain: bytes, count: int) -> list[int]:
     if count * RECORD_BYTES_MIN > len(plain):
         raise invalid(f"the batch announces {count} records in {len(plain)} bytes")
-    position, positions = 0, [0]
+    position = 0
+    positions = [0]
     for _ in range(count):
         length = plain[position]
         # A length is a zigzag varint. The usual lengths of one or two bytes are decoded here, without a call.

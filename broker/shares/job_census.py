@@ -49,7 +49,8 @@ class JobCensus:
 
         Return whether another call would extend it further.
         """
-        log, self.loading = self._replica.log, None
+        log = self._replica.log
+        self.loading = None
         if self._extend_without_reading():
             return False
         del self._gaps[: bisect_right(self._gaps, next_offset, key=lambda gap: gap.end)]
@@ -66,7 +67,8 @@ class JobCensus:
             aborted = log.aborted_transactions(self._end, read.next_offset) if self._committed_only else ()
         except RefusedError:  # the queue deals with damage when it gets there
             return False
-        former_end, holes_may_be_jobs = self._end, not log.config.mirror_source
+        former_end = self._end
+        holes_may_be_jobs = not log.config.mirror_source
         fetched = Fetched(read, end_offset, log.log_start_offset, end_offset, aborted=aborted)
         visible = {batch.position for batch in visible_batches(fetched)}
         for batch in iterate_batches(read.data):
@@ -115,7 +117,8 @@ class JobCensus:
         if first >= end:
             return JobCount(0, 0)
         self._extend_without_reading()
-        at_least, at_most = min(end, self._end) - max(first, self._first), end - first
+        at_least = min(end, self._end) - max(first, self._first)
+        at_most = end - first
         for index in range(bisect_right(self._gaps, first, key=lambda gap: gap.end), len(self._gaps)):
             gap = self._gaps[index]
             if gap.first >= end:

@@ -69,7 +69,8 @@ class JobFinder:
 
     def acquire(self, member_id: str | None, lock_ms: int, budget: AcquireBudget, wall_ms: int) -> Acquired | None:
         """Lock the first available records that fit the budget; None if there are none."""
-        core, end_offset = self.core, self.log.end_offset
+        core = self.core
+        end_offset = self.log.end_offset
         reads_max = self._begin(wall_ms)
         lock = core.new_lock(member_id, lock_ms, renews_first=budget.renews_first)
         spans: list[Span] = []
@@ -99,7 +100,8 @@ class JobFinder:
                 _add(spans, Span(found.first, end, span.delivery_count + 1))
                 _add_part(parts, found.batch, found.first, end)
                 if is_alone:
-                    budget.records, budget.must_run_alone = 0, True
+                    budget.records = 0
+                    budget.must_run_alone = True
         if not spans:
             self.is_behind = core.order is not None and (budget.spans <= 0 or self.log.read_count >= reads_max)
             return None
@@ -137,7 +139,8 @@ class JobFinder:
         If the first record is not, return None after one piece of work: reading some keys, blocking some jobs, or what
         `find` does without a record. That work is charged to `budget`.
         """
-        core, first = self.core, span.first
+        core = self.core
+        first = span.first
         if (unread := core.next_unread(order)) is not None:
             self._read_keys(order, unread, budget, wall_ms)
             return None
@@ -160,7 +163,9 @@ class JobFinder:
 
     def _read_keys(self, order: KeyOrder, unread: range, budget: AcquireBudget, wall_ms: int) -> None:
         """Read the keys of the first `unread` jobs, or finish those whose records are gone."""
-        core, first, keys = self.core, unread.start, list[int | None]()
+        core = self.core
+        first = unread.start
+        keys = list[int | None]()
         if first >= self.log.end_offset:  # a new leader's high watermark may lag
             self.failure = RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {first} can't be read yet")
         # The search is not limited to `unread`, so that one read of the log serves many scattered jobs.
@@ -201,7 +206,8 @@ class JobFinder:
 
     def _count_lost(self, wall_ms: int) -> None:
         """Finish the unfinished offsets that retention has deleted."""
-        core, earliest = self.core, self._replica.earliest_offset
+        core = self.core
+        earliest = self._replica.earliest_offset
         if core.start_offset < earliest:
             self._lose(core.start_offset, earliest, wall_ms)
 
@@ -221,14 +227,17 @@ class JobFinder:
 
     def _compacted_jobs(self, gap_end: int) -> JobCount:
         """Return how many jobs compaction removed before their first delivery, between `next_offset` and `gap_end`."""
-        log, census, first = self._replica.log, self.log.census, self.core.next_offset
+        log = self._replica.log
+        census = self.log.census
+        first = self.core.next_offset
         if first >= gap_end or not log.may_have_holes or log.config.mirror_source:
             return NO_JOBS
         self.note_whole_offsets()
         # A hole below `whole_from_offset` may be older than the group. It counts as a lost job only if the census has
         # seen a record there.
         whole_from = min(max(first, self.core.whole_from_offset), gap_end)
-        older_count, hole_count = census.count(first, whole_from).at_least, gap_end - whole_from
+        older_count = census.count(first, whole_from).at_least
+        hole_count = gap_end - whole_from
         later = JobCount(hole_count, hole_count)
         if hole_count and log.producers.has_transactions:
             # Compaction removes aborted records and markers too, and a hole does not show what it was.
@@ -238,7 +247,8 @@ class JobFinder:
 
     def _given_up_count(self, gap_end: int) -> int:
         """Return how many new offsets before `gap_end` have no record because an operator has accepted their loss."""
-        log, first = self._replica.log, self.core.next_offset
+        log = self._replica.log
+        first = self.core.next_offset
         if log.may_have_holes or not log.log_start_offset <= first < gap_end:
             return 0
         return gap_end - first - self.log.hidden_count(first, gap_end)
@@ -293,7 +303,9 @@ class JobFinder:
 
         In an ordered queue, also read keys and block jobs up to the next job that may run, for at most `spans`.
         """
-        core, reads_max, budget = self.core, self._begin(wall_ms), AcquireBudget(1, 0)
+        core = self.core
+        reads_max = self._begin(wall_ms)
+        budget = AcquireBudget(1, 0)
         budget.spans = spans
         while self.failure is None:
             unread = None if core.order is None else core.next_unread(core.order)

@@ -149,7 +149,8 @@ class JobLog:
             read.hidden = [
                 (batch.base_offset, batch.next_offset) for batch in batches if batch.base_offset not in visible
             ]
-        begin, stop = bisect_right(read.hidden, first, key=itemgetter(1)), bisect_left(read.hidden, (end, 0))
+        begin = bisect_right(read.hidden, first, key=itemgetter(1))
+        stop = bisect_left(read.hidden, (end, 0))
         return sum(min(end, batch_end) - max(first, batch_first) for batch_first, batch_end in read.hidden[begin:stop])
 
     def count_plain(self, size_bytes: int) -> None:

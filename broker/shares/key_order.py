@@ -45,7 +45,8 @@ class KeyOrder:
             offset += 1
 
     def _join(self, key: int, offset: int, is_locked: Callable[[int], bool]) -> None:
-        head, followers = self._heads[key], self._followers.setdefault(key, [])
+        head = self._heads[key]
+        followers = self._followers.setdefault(key, [])
         self.joined_count += (self._keys.get(offset - 1) == key) + (self._keys.get(offset + 1) == key)
         # A retried dead letter has a lower offset than its key's locked job, and must not run beside that job. Nor may
         # it pass an earlier dead letter that still waits for that job.
@@ -59,7 +60,9 @@ class KeyOrder:
 
     def remove(self, first: int, end: int) -> list[int]:
         """Forget the finished jobs [first, end), and return the offsets that have become the heads of their lines."""
-        new_heads, keys, offset = [], self._keys, first
+        new_heads = []
+        keys = self._keys
+        offset = first
         while offset < end:
             start, offset = offset, offset + 1
             if (key := keys.pop(start, None)) is None:
@@ -110,7 +113,8 @@ class KeyOrder:
 
     def leading_known(self, first: int, end: int) -> int:
         """Return how many of the jobs [first, end) in a row are like the first: all blocked, or all not blocked."""
-        is_blocked, offset = self.blocked_by(first) is not None, first + 1
+        is_blocked = self.blocked_by(first) is not None
+        offset = first + 1
         while offset < end and (self.blocked_by(offset) is not None) == is_blocked:
             offset += 1
         return offset - first

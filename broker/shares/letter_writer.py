@@ -95,12 +95,11 @@ class LetterWriter:
         if may_seal and self._book.begin_sealing(self._random_number(), self._random_number()):
             self._queue.changed()  # the key is stored before a letter has its seal
         # Take the list before the wait, so that only records are copied whose failure is in the stored state.
-        sequence, dying = self._queue.sequence, self._core.dead_letters()
+        sequence = self._queue.sequence
+        dying = self._core.dead_letters()
         await self._queue.wait_until_stored(sequence)
-        budget, destination = (
-            self._context.letter_budget,
-            None if self.failure else self._queue.settings.dead_letter_topic,
-        )
+        budget = self._context.letter_budget
+        destination = None if self.failure else self._queue.settings.dead_letter_topic
         async with budget.reading(destination):
             if not self._core.limits.has_dead_letters:  # an operator has removed the setting
                 for span, _ in dying:
@@ -134,10 +133,13 @@ class LetterWriter:
 
     def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
         """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
-        jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self._queue.settings.copies_record
+        jobs = self._finder
+        wall_ms = self._clock.wall_ms()
+        copies_record = self._queue.settings.copies_record
         reads_max = jobs.begin_reads(wall_ms)
         letters: dict[int, Letter] = {}
-        size_bytes, now_ms = 0, self._clock.monotonic_ms()
+        size_bytes = 0
+        now_ms = self._clock.monotonic_ms()
         bytes_max = resent_bytes_max(
             message_bytes_max=self._queue.replica.log.config.max_message_bytes,
             body_bytes_max=self._context.node.config.http_body_max_bytes,

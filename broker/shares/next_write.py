@@ -55,7 +55,8 @@ class NextWrite:
             self._form, self._clock_offset_ms = Form.WHOLE, wall_ms - now_ms
         else:
             self._form = Form.CHANGE
-        is_change, self.sequence = self._form is Form.CHANGE, max(sequence, self.sequence + 1)
+        is_change = self._form is Form.CHANGE
+        self.sequence = max(sequence, self.sequence + 1)
         state = core.stored(now_ms, sequence=self.sequence, log_epoch=log_epoch, wall_ms=wall_ms, form=self._form)
         letters.forget_reasons(core.finished, core.is_unfinished)
         if wall_ms is not None:

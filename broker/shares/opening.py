@@ -11,7 +11,8 @@ async def find_start_offset(replica: Replica, settings: ShareSettings, wall_ms: 
 
     Raises RefusedError while the log can't answer that.
     """
-    age_ms, committed_only = settings.start_age_ms, settings.committed_only
+    age_ms = settings.start_age_ms
+    committed_only = settings.committed_only
     if age_ms is None:
         return replica.earliest_offset
     latest = replica.latest_offset(committed_only=committed_only)

@@ -125,7 +125,10 @@ class OffsetRun:
 
     def stored(self, now_ms: float, wall_ms: int | None) -> StoredRange:
         """Return the stored form. A run whose lock ends with this leader is available, without that delivery."""
-        first, count, delivery_count, lock = self.first, self.end - self.first, self.delivery_count, self.lock
+        first = self.first
+        count = self.end - self.first
+        delivery_count = self.delivery_count
+        lock = self.lock
         if lock is not None and self.is_stored:
             return StoredRange(first, count, delivery_count, int(ACQUIRED), lock.duration_ms, lock.epoch, lock.number)
         if self.state is ACQUIRED:
@@ -193,7 +196,8 @@ class SharePartition:
             if state is not DELAYED or one.due_at_ms == wall_ms + rest_ms or 0 < one.due_at_ms < wall_ms:
                 del self._changed[run.first]
             if state is ACQUIRED:
-                run.lock, run.is_stored = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms), True
+                run.lock = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms)
+                run.is_stored = True
                 run.locked_ms = now_ms
 
     @property
@@ -357,7 +361,8 @@ class SharePartition:
         """Join the blocked runs that meet at `offset`, or each job of a busy key would be stored as its own range."""
         if not 0 < (index := bisect_left(self._firsts, offset)) < len(self._runs):
             return
-        low, high = self._runs[index - 1], self._runs[index]
+        low = self._runs[index - 1]
+        high = self._runs[index]
         is_alike = low.state is high.state and low.delivery_count == high.delivery_count and low.past == high.past
         if is_alike and low.end == high.first:
             del self._runs[index], self._firsts[index]
@@ -393,7 +398,8 @@ class SharePartition:
             run = self._runs[index] if 0 <= index < len(self._runs) else None
             if run is None or not run.first <= at < run.end or run.lock is None or run.lock.member_id != member_id:
                 return False
-            at, index = run.end, index + 1
+            at = run.end
+            index = index + 1
         return True
 
     def settle(self, member_id: str, spans: list[tuple[int, int]], verdict: Verdict, now_ms: float) -> None:
@@ -429,11 +435,13 @@ class SharePartition:
         held: list[OffsetRun] = []
         failed = [(self.next_offset, end)] if end > self.next_offset else []
         end = min(end, self.next_offset)
-        at, is_renewal = first, verdict is Verdict.RENEW
+        at = first
+        is_renewal = verdict is Verdict.RENEW
         for run in self._slice_runs(first, end):
             if is_renewal and at < run.first:
                 failed.append((at, run.first))
-            at, lock = run.end, run.lock
+            at = run.end
+            lock = run.lock
             if lock is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
                 held.append(run)
             # A rejected or exhausted record only waits for its dead letter, so for the worker it is finished.
@@ -533,7 +541,8 @@ class SharePartition:
         """End the locks and delays whose time has come; returns whether there were any."""
         if now_ms < self.due_ms:
             return False
-        unlocked, ended = [], [run for run in self._runs if run.due_ms <= now_ms]
+        unlocked = []
+        ended = [run for run in self._runs if run.due_ms <= now_ms]
         self.due_ms = min([run.due_ms for run in self._runs if run.due_ms > now_ms], default=NEVER_MS)
         for run in ended:
             if run.lock is None:
@@ -647,7 +656,8 @@ class SharePartition:
 
     def forget_changes(self) -> None:
         """Make the present state the base of the next change that `stored` returns."""
-        self._changed, self.finished = {}, []
+        self._changed = {}
+        self.finished = []
 
     # ---- runs
 
@@ -676,7 +686,10 @@ class SharePartition:
         """Put the run into `state` until `due_ms`, remove its lock, and update the counts."""
         self.counts[run.state] -= run.end - run.first
         self.counts[state] += run.end - run.first
-        run.state, run.lock, run.is_stored, run.locked_ms = state, None, False, NEVER_MS
+        run.state = state
+        run.lock = None
+        run.is_stored = False
+        run.locked_ms = NEVER_MS
         self._changed[run.first] = run
         if state is ACQUIRED:
             self._locked[run] = None
@@ -707,8 +720,12 @@ class SharePartition:
             return index - 1
         if offset < run.end:
             rest = OffsetRun(offset, run.end, run.delivery_count)
-            rest.state, rest.lock, rest.due_ms, rest.is_stored = run.state, run.lock, run.due_ms, run.is_stored
-            rest.locked_ms, rest.past = run.locked_ms, run.past
+            rest.state = run.state
+            rest.lock = run.lock
+            rest.due_ms = run.due_ms
+            rest.is_stored = run.is_stored
+            rest.locked_ms = run.locked_ms
+            rest.past = run.past
             run.end = offset
             self._changed[run.first], self._changed[offset] = run, rest
             if run.state is ACQUIRED:

@@ -79,7 +79,8 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
 
     Raises RefusedError(COORDINATOR_NOT_AVAILABLE) if the group's coordinator does not answer in time.
     """
-    image, groups = context.node.image, context.groups
+    image = context.node.image
+    groups = context.groups
     may_exist = groups.has_topic and image.cluster_metadata_version >= features.GROUP_TYPES
     if may_exist and (stored := await _ask_coordinator(context, group_id, timeout_s)) is not None:
         return stored
@@ -87,7 +88,8 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
 
 
 async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: float) -> Presets | None:
-    budget, failure = RetryBudget(context.node, timeout_s), "it does not respond"
+    budget = RetryBudget(context.node, timeout_s)
+    failure = "it does not respond"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:

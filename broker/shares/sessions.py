@@ -65,7 +65,8 @@ class ShareSessions:
             session = self._sessions[group_id, member_id] = ShareSession(group_id, member_id, connection)
             self._by_connection.setdefault(connection, {})[session] = None
         self._take_over(session, connection)
-        session.epoch, session.partitions = 1, {}
+        session.epoch = 1
+        session.partitions = {}
         return session
 
     def resume(self, group_id: str, member_id: str, epoch: int, connection: object) -> ShareSession:

@@ -134,7 +134,8 @@ class StateWriter:
 
     def _next_call(self, changed: list[Saved]) -> SaveShares:
         """Return a call with the states of the first queues in `changed`, up to about `SAVED_BYTES_AT_ONCE`."""
-        call, call_bytes = SaveShares(self._group_id, [], {}), 0
+        call = SaveShares(self._group_id, [], {})
+        call_bytes = 0
         for index, one in enumerate(changed):
             share, base = one.to_save()
             call.shares.append(share)

@@ -32,7 +32,8 @@ def in_transaction(batches: bytes | bytearray, producer: Producer) -> bytes:
 
     So they must be the first batches that the producer writes to the partition in its epoch.
     """
-    stamped, sequence = [], 0
+    stamped = []
+    sequence = 0
     for batch in iterate_batches(batches):
         stamped.append(_stamp(batch, batch.attributes | TRANSACTIONAL_BIT, producer, sequence))
         sequence += batch.record_count
@@ -46,7 +47,8 @@ def without_transaction(batch: RecordBatch) -> bytearray:
 
 def without_producers(batches: Sequence[RecordBatch]) -> bytearray:
     """Join the batches into one buffer, and remove the producer and the transactional flag from each batch."""
-    joined, position = bytearray().join(batch.buffer for batch in batches), 0
+    joined = bytearray().join(batch.buffer for batch in batches)
+    position = 0
     for batch in batches:
         if batch.producer_id != NO_PRODUCER_ID:
             view = memoryview(joined)[position : position + batch.size_bytes]

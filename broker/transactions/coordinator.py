@@ -106,7 +106,8 @@ class TransactionCoordinator:
         If a transaction is ongoing, it is aborted first: the answer then has the state PrepareAbort, and the producer
         must ask again. Raises RefusedError for an invalid timeout, and if a new id can't get a producer id.
         """
-        name, limit_ms = asked.transactional_id, self._settings.timeout_ms_max
+        name = asked.transactional_id
+        limit_ms = self._settings.timeout_ms_max
         if not 0 < asked.timeout_ms <= limit_ms:
             raise RefusedError(
                 ErrorCode.INVALID_TRANSACTION_TIMEOUT,
@@ -250,7 +251,9 @@ class TransactionCoordinator:
         """
         changed = replace(changed, update_ms=now.wall_ms)
         name = changed.transactional_id
-        known, earlier, write = self.transactions.get(name), self._uncommitted.get(name), _Uncommitted()
+        known = self.transactions.get(name)
+        earlier = self._uncommitted.get(name)
+        write = _Uncommitted()
         is_new_state = known is None or known.state is not changed.state
         self._uncommitted[name] = write
 

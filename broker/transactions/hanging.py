@@ -143,7 +143,8 @@ class HangingWatch:
     async def check(self) -> None:
         """Collect the current suspects, and report those that have stayed the same for too long as hanging."""
         suspects = [*await self._in_partitions(), *await self._at_coordinators()]
-        now_ms, before = self._node.clock.monotonic_ms(), set(self._hanging)
+        now_ms = self._node.clock.monotonic_ms()
+        before = set(self._hanging)
         self._since_ms = {one: self._since_ms.get(one, now_ms) for one in suspects}
         self._hanging = [
             one.transaction for one, ms in self._since_ms.items() if now_ms - ms >= one.allowed_ms + LASTING_MS

@@ -146,7 +146,8 @@ class TransactionHost(LimitedHost[TransactionShard]):
         The calling broker has found the partitions in its own image. So if this broker's image lacks a partition, the
         request gets a retriable error.
         """
-        shard, image = self._shard_of(asked.transactional_id), self._node.image
+        shard = self._shard_of(asked.transactional_id)
+        image = self._node.image
         for one in asked.partitions:
             # The delivery of markers would take a partition that the image lacks for deleted, and skip its marker.
             if image.partition(one.topic_id, one.partition) is None:

@@ -83,7 +83,8 @@ class FirstSequences:
             return
         # A log without batches of the producer lets it begin with any batch that it repeats (`ProducerState.invite`).
         accepts_any = accepts_any or state.lacks_batches_of(*producer)
-        now_ms, key = self._clock.monotonic_ms(), (*replica.key, producer.producer_id)
+        now_ms = self._clock.monotonic_ms()
+        key = (*replica.key, producer.producer_id)
         self._forget_old(now_ms)
         is_due = not accepts_any and state.expects(*producer, sequence)
         first = self._first.get(key)

@@ -216,7 +216,8 @@ class TransactionSearch:
         return found
 
     async def _list_here(self, asked: ListIds) -> Findings:
-        found, selection = Findings(), asked.selection
+        found = Findings()
+        selection = asked.selection
         for shard in self._answering(asked.leader_epochs, found):
             known = list(shard.core.transactions.values())
             for at in range(0, len(known), AT_ONCE):

@@ -32,7 +32,8 @@ class Probes:
 
     def check(self, attempt: Attempt) -> None:
         """Raise NoAnswerError unless the server of this attempt has answered before, or does so very soon."""
-        address, now_s = str(attempt.server), time.monotonic()
+        address = str(attempt.server)
+        now_s = time.monotonic()
         if self._problems.setdefault(address, NOT_REACHED) is None:
             return
         with self._mutex:

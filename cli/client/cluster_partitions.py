@@ -202,7 +202,8 @@ def in_service(broker: BrokerData) -> bool:
 def state_of(row: PartitionData) -> str:
     """Describe the partition's problems and its reassignment in a few words, the worst first, or return `ok`."""
     words = []
-    replicas, in_sync = target_of(row), row["in_sync_replica_ids"]
+    replicas = target_of(row)
+    in_sync = row["in_sync_replica_ids"]
     if row["leader_id"] is None:
         words.append("no leader")
     if row["is_under_min_isr"]:

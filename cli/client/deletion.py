@@ -19,7 +19,8 @@ def delete_each(
     `kind` is the noun for messages, such as "topic". `field` is the key of the name in JSON output. With `if_exists`, a
     name that does not exist is skipped.
     """
-    invocation, deleted = current(), []
+    invocation = current()
+    deleted = []
     for name in names:
         try:
             delete(name)

@@ -193,7 +193,8 @@ class HttpClient:
     def another(self) -> "HttpClient":
         """Create a client with the same servers for another thread; it is closed at the command's end."""
         client = HttpClient(self.servers, timeout_s=self.timeout_s, cluster=self.cluster)
-        client.append_size, client.limits_whole_writes = self.append_size, self.limits_whole_writes
+        client.append_size = self.append_size
+        client.limits_whole_writes = self.limits_whole_writes
         click.get_current_context().call_on_close(client.close)
         return client
 
@@ -276,7 +277,8 @@ class HttpClient:
         if isinstance(login := self.server.access.login, Login):
             # Read the password before the timeout starts, because it may be typed at a prompt.
             login.read_password()
-        self._requester.timeout_s, self._requester.user_agent = self.timeout_s, self.user_agent
+        self._requester.timeout_s = self.timeout_s
+        self._requester.user_agent = self.user_agent
         try:
             return run(self._requester.request(call, options))
         except errors.KraftError as error:
@@ -285,7 +287,8 @@ class HttpClient:
                 raise self._silence_failure(error, silence, is_repeatable=is_repeatable) from error
             if error.status is None:  # the command has given the request up
                 raise Failure(str(error)) from error
-            failure, cause = RequestFailure(error), error
+            failure = RequestFailure(error)
+            cause = error
         if failure.status == HTTPStatus.UNAUTHORIZED:
             login = self.server.access.login
             if not failure.outcome_is_unknown and isinstance(login, Login) and login.try_with_mark():
@@ -303,7 +306,8 @@ class HttpClient:
 
     def _silence_failure(self, error: errors.KraftError, silence: NoAnswerError, *, is_repeatable: bool) -> Failure:
         """Return the Failure for a request that got no answer, with a hint at the likely cause."""
-        cause, server = silence.__cause__, self.servers[-1]
+        cause = silence.__cause__
+        server = self.servers[-1]
         if not silence.is_sent:
             if silence.is_final:
                 is_local = default_cluster_of(self.servers) is not None

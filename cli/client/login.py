@@ -123,7 +123,9 @@ def read_password_file(path: Path) -> str:
 
 def chosen_access(invocation: Invocation) -> ServerAccess:
     """Return the login and authority that follow from the options for logins and from `--command-config`."""
-    given, file, access = _given_login(invocation), None, OPEN
+    given = _given_login(invocation)
+    file = None
+    access = OPEN
     if invocation.command_config is not None:
         from cli.client.client_properties import read_client_properties  # noqa: PLC0415 - slow to import, rarely needed
 

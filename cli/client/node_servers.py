@@ -25,7 +25,8 @@ def node_servers(invocation: Invocation, client: HttpClient, brokers: Sequence[B
     login. The password would otherwise cross a network unencrypted, although the operator only sent it over loopback.
     """
     reached = client.server
-    cluster, access = readable_cluster(), reached.access
+    cluster = readable_cluster()
+    access = reached.access
     if cluster is None or cluster.secure is None:  # else one authority has signed all certificates
         access = replace(chosen_access(invocation), login=access.login)
     advertised = {

@@ -18,7 +18,8 @@ def registry_client(url: str, access: ServerAccess, *, option: str, login_option
         parts = urlsplit(url if "://" in url else f"http://{url}")
         port = parts.port or (443 if parts.scheme == "https" else 80)
     except ValueError:
-        parts, port = urlsplit(""), 0
+        parts = urlsplit("")
+        port = 0
     if parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
         raise click.UsageError(f"{option} must be like https://registry:8081; a login goes into {login_option}.")
     client = HttpClient(

@@ -68,7 +68,8 @@ def _warn(
         return False
     lines = [title]
     for (owner, topic), rows in sorted(found.items())[:LINES_MAX]:
-        total, ids = sum(row["pending_count"] for row in rows), sorted(rows[0]["ids"])
+        total = sum(row["pending_count"] for row in rows)
+        ids = sorted(rows[0]["ids"])
         lines.append(
             f"  {count(total, 'schedule')} of {owner} in {topic}: {', '.join(ids + ['...'] * (total > len(ids)))}"
         )

@@ -26,6 +26,7 @@ def ask_in_parts(client: HttpClient, call: Call[T], **options: Unpack[Options]) 
             raise
     # A caller that retries by itself would begin with the first part again, and might never reach the last.
     options["retry"] = True
-    entries, middle = document[field], len(document[field]) // 2
+    entries = document[field]
+    middle = len(document[field]) // 2
     bodies = (json.dumps(document | {field: half}).encode() for half in (entries[:middle], entries[middle:]))
     return [answer for body in bodies for answer in ask_in_parts(client, call._replace(body=body), **options)]

@@ -153,7 +153,8 @@ def backup(
 
 
 async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | None, *, wait_s: float) -> None:
-    invocation, store = current(), open_store(url)
+    invocation = current()
+    store = open_store(url)
     client = HttpClient.of_one_cluster(invocation)
     result = await copy_cluster(client, store, choices, wait_s=wait_s)
     checkpoint = result.checkpoint
@@ -192,7 +193,8 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
 
 
 async def _show_deletion(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep) -> None:
-    invocation, store = current(), open_store(url)
+    invocation = current()
+    store = open_store(url)
     state, _ = await prepare(HttpClient.of(invocation), store, choices)
     if has_older_writer(state):
         raise Failure(f"this command is older than the cluster, so --keep would delete nothing: {UPGRADE_ADVICE}")
@@ -215,7 +217,8 @@ def _deletion_facts(deletion: Deletion) -> dict[str, Any]:
 
 
 def _deletion_lines(deletion: Deletion, choices: BackupChoices, *, is_done: bool) -> list[str]:
-    parts, lines = [], []
+    parts = []
+    lines = []
     if numbers := [str(number) for number in deletion.checkpoints]:
         parts.append(f"{count(len(numbers), 'checkpoint')} ({names_text(numbers)})")
     if deletion.files_count:

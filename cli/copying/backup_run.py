@@ -267,7 +267,8 @@ class _BackupRun:
             self._verified_ms[topic.topic_id] = state.created_ms if former.verified_ms is UNSET else former.verified_ms
             lag_ms = None if earlier.is_resumed else _compaction_lag_ms(topic)
             for index in range(len(topic.partitions)):
-                files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
+                files = PartitionFiles(store, topic.topic_id, index)
+                name = f"{topic.name}-{index}"
                 self._partitions[topic.topic_id, index] = PartitionBackup(
                     files,
                     WRITER,

@@ -52,7 +52,8 @@ async def choose_checkpoint(store: Store, choice: CheckpointChoice, pattern: re.
     Unless `choice` has a number, this is the newest checkpoint, up to the chosen time, that has a matching topic. A
     checkpoint whose matching topics were all half restored themselves is taken only if no earlier checkpoint is better.
     """
-    numbers, notice = await existing_numbers(store), current().notice
+    numbers = await existing_numbers(store)
+    notice = current().notice
     if choice.number is not None and choice.number not in numbers:
         raise Failure(
             f"there is no checkpoint {choice.number} in {store.url}: the newest is {numbers[-1]}; --list shows all",
@@ -151,7 +152,8 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
     """
     copies = copies_in(store, checkpoint)
     progress = CopyProgress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
-    problems, current_copies = [], CurrentCopies(store, checkpoint)
+    problems = []
+    current_copies = CurrentCopies(store, checkpoint)
     rebuilt: list[str] = []
     damaged: dict[str, str] = {}
 

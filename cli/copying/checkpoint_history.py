@@ -60,7 +60,8 @@ async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> lis
     With a pattern, each row describes only the matching topics, and checkpoints without such a topic are left out.
     """
     rows: list[dict[str, Any]] = []
-    changes, previous = _TopicChanges(), None
+    changes = _TopicChanges()
+    previous = None
     async for number, whole in read_checkpoints(store, await existing_numbers(store)):
         if isinstance(whole, StoreError):
             rows.append({"checkpoint": number, "is_complete": False, "note": str(whole)})
@@ -134,7 +135,8 @@ async def passed_over_lines(
 
     Topics are compared by id, because a producer may have created a deleted topic again, without its records.
     """
-    lines, failures = [], []
+    lines = []
+    failures = []
     try:
         async for line in _passed_over(store, chosen, pattern, prefix):
             lines.append(line)  # noqa: PERF401 - the lines before a failure count
@@ -149,7 +151,8 @@ async def passed_over_lines(
 async def _passed_over(
     store: Store, chosen: Checkpoint, pattern: re.Pattern[str] | None, prefix: str
 ) -> AsyncIterator[str]:
-    known_ids, chosen_names = {topic.topic_id for topic in chosen.topics}, {topic.name for topic in chosen.topics}
+    known_ids = {topic.topic_id for topic in chosen.topics}
+    chosen_names = {topic.name for topic in chosen.topics}
     earlier = [number for number in reversed(await checkpoint_numbers(store)) if number < chosen.number]
     async for number, checkpoint in read_checkpoints(store, earlier):
         for topic in () if isinstance(checkpoint, StoreError) else select_topics(checkpoint, pattern).topics:

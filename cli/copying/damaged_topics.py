@@ -43,7 +43,8 @@ class DamagedTopics(NamedTuple):
     @property
     def new_names(self) -> dict[str, str]:
         """The name that each damaged copy gets in the cluster. It ends in `-damaged` if an earlier copy replaces it."""
-        replaced, kept_count = self.earlier_topics, _NAME_CHARACTERS_MAX - len(_SUFFIX)
+        replaced = self.earlier_topics
+        kept_count = _NAME_CHARACTERS_MAX - len(_SUFFIX)
         return {name: name[:kept_count] + _SUFFIX if name in replaced else name for name in self.reasons}
 
     def without_damage(self, checkpoint: Checkpoint) -> Checkpoint:
@@ -119,11 +120,13 @@ async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, l
         for index, copy in enumerate(topic.partitions)
         if copy.manifest is not None
     ]
-    progress, lines = CopyProgress("Checked", len(jobs)), dict[str, list[str]]()
+    progress = CopyProgress("Checked", len(jobs))
+    lines = dict[str, list[str]]()
 
     async def check(job: tuple[TopicCopy, int]) -> None:
         topic, index = job
-        files, copy = PartitionFiles(store, topic.topic_id, index), topic.partitions[index]
+        files = PartitionFiles(store, topic.topic_id, index)
+        copy = topic.partitions[index]
         try:
             await files.check_sizes(await read_manifest_of(files, copy), copy.start_offset)
         except (MissingFileError, DamagedFileError) as error:
@@ -138,11 +141,13 @@ async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, l
 async def _damage(store: Store, topics: Sequence[TopicCopy]) -> dict[str, str]:
     """Read every byte of these topics, and return the first error of each damaged topic, by topic name."""
     jobs = [(topic, index) for topic in topics for index, copy in enumerate(topic.partitions) if copy.manifest]
-    progress, reasons = CopyProgress("Checked", len(jobs)), dict[str, str]()
+    progress = CopyProgress("Checked", len(jobs))
+    reasons = dict[str, str]()
 
     async def check(job: tuple[TopicCopy, int]) -> None:
         topic, index = job
-        files, copy = PartitionFiles(store, topic.topic_id, index), topic.partitions[index]
+        files = PartitionFiles(store, topic.topic_id, index)
+        copy = topic.partitions[index]
         try:
             async for piece in read_pieces(files, await read_manifest_of(files, copy), copy.start_offset):
                 progress.add(len(piece.slice.data))
@@ -162,7 +167,8 @@ async def earlier_copy_advice(
     wanted = {topic.topic_id: topic.name for topic in checkpoint.topics if topic.name in names}
     if not wanted:
         return []
-    lines, is_intact = [], dict[str, bool]()
+    lines = []
+    is_intact = dict[str, bool]()
     with suppress(StoreError):  # the damage is the error to report
         numbers = [number for number in reversed(await checkpoint_numbers(store)) if number < checkpoint.number]
         if numbers:

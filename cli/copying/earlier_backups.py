@@ -52,7 +52,8 @@ async def read_earlier_backups(
     Raises Failure if the store is a cluster's own. Without `takes_over`, it also does if the newest checkpoint is of
     another cluster (R8).
     """
-    wanted, found = {topic.topic_id for topic in state.topics}, EarlierBackups()
+    wanted = {topic.topic_id for topic in state.topics}
+    found = EarlierBackups()
     other_copies: dict[UUID, tuple[TopicCopy, int]] = {}
     if (unfinished := await _read_unfinished(store, state.number)) is not None:
         if not numbers and not takes_over:

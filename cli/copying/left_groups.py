@@ -93,7 +93,8 @@ async def left_by_earlier_run(client: HttpClient, store: Store, checkpoint: Chec
     if not rows or any(topic.name not in rows or "mirror_source" in rows[topic.name] for topic in checkpoint.topics):
         return None
     present = read_cluster_state(client, is_whole=False)
-    left, topics = groups_behind(checkpoint, present), {topic.name: topic for topic in present.topics}
+    left = groups_behind(checkpoint, present)
+    topics = {topic.name: topic for topic in present.topics}
     if not left.groups:
         return None
     matches = []
@@ -141,7 +142,8 @@ async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, to
 
 async def _archived_crcs(store: Store, topic: TopicCopy, partition: int, offset: int) -> dict[int, int]:
     """Return the CRCs that a restore gives the copy's first batches from `offset` on, by their base offsets."""
-    copy, files = topic.partitions[partition], PartitionFiles(store, topic.topic_id, partition)
+    copy = topic.partitions[partition]
+    files = PartitionFiles(store, topic.topic_id, partition)
     if copy.manifest is not None:
         async with contextlib.aclosing(read_pieces(files, await read_manifest_of(files, copy), offset)) as pieces:
             async for piece in pieces:

@@ -43,7 +43,8 @@ class PartitionRestore:
         """
         copy = self._copy
         manifest = None if copy.manifest is None else await read_manifest_of(self._files, copy)
-        reached, setbacks = -1, 0
+        reached = -1
+        setbacks = 0
         while copy.end_offset:
             try:
                 if manifest is not None:

@@ -94,7 +94,8 @@ class PartitionRoutes:
             if failure.status in {409, 416}:
                 return None
             raise
-        stored, headers = decode_object(answer.body, label=f"the response of {self._client.server}"), answer.headers
+        stored = decode_object(answer.body, label=f"the response of {self._client.server}")
+        headers = answer.headers
         end_text = headers.get("high-watermark")
         found = NextObject(
             stored,
@@ -191,7 +192,8 @@ class PartitionRoutes:
 
     def _follow_leader(self, answer: Answer) -> None:
         """Send the next requests to the partition's leader, if it is one of the servers that the client was given."""
-        client, url = self._client, answer.headers.get("x-leader-url")
+        client = self._client
+        url = answer.headers.get("x-leader-url")
         if any(server.url == url for server in client.servers):
             while client.server.url != url:
                 client.next_server()

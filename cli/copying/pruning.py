@@ -79,7 +79,8 @@ async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletio
     of failures nor frequent backups of a few topics push out good checkpoints. An age is measured back from the time of
     `newest`, so only the cluster's clock matters.
     """
-    deletion, complete_count = Deletion(), 1
+    deletion = Deletion()
+    complete_count = 1
     kept_ids = {topic.topic_id for topic in newest.topics}
     expired_topics: dict[UUID, LostTopic] = {}
     successors = [newest]
@@ -175,7 +176,8 @@ class Pruning:
     async def _without_needed(self, keys: set[str]) -> set[str]:
         """Return the keys that are safe to delete: files that a backup wrote, and that no existing checkpoint needs."""
         copies: Copies = defaultdict(set)
-        numbers, read_count = await checkpoint_numbers(self._store), 0
+        numbers = await checkpoint_numbers(self._store)
+        read_count = 0
         async for _, checkpoint in read_checkpoints(self._store, numbers):
             if isinstance(checkpoint, StoreError):
                 raise _unreadable(checkpoint)

@@ -201,7 +201,8 @@ async def _list(source: _Source) -> None:
 
 async def _choose(store: Store, source: _Source, prefix: str = "") -> Checkpoint:
     """Return the checkpoint that the options select, and print notices about what that checkpoint lacks."""
-    checkpoint, notice = await choose_checkpoint(store, source.choice, source.pattern), current().notice
+    checkpoint = await choose_checkpoint(store, source.choice, source.pattern)
+    notice = current().notice
     if checkpoint.access is None and source.pattern is None:
         notice(f"Checkpoint {checkpoint.number} has only some topics, and no users or ACLs; --list shows the others.")
     if lacks := lack_lines(checkpoint):  # also with --quiet
@@ -230,7 +231,8 @@ async def _check(source: _Source) -> None:
 
 
 async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) -> None:
-    invocation, store = current(), open_store(source.url)
+    invocation = current()
+    store = open_store(source.url)
     client = HttpClient.of_one_cluster(invocation)
     if source.choice == CheckpointChoice() and not takes_over:
         choice = await unfinished_choice(client, store, source.pattern, choices.prefix)
@@ -271,7 +273,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
 
 
 async def _take_back(source: _Source) -> None:
-    invocation, store = current(), open_store(source.url)
+    invocation = current()
+    store = open_store(source.url)
     checkpoint = await choose_checkpoint(store, source.choice, None)
     problems = take_back(HttpClient.of(invocation), store, checkpoint)
     text = f"This cluster owns {store.url} again, and its topics are as they were."
@@ -291,7 +294,8 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
     whole, checkpoint = checkpoint, _without(checkpoint, left_out)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
-    schemas, outcome = schemas_to_restore(client, checkpoint), RestoreOutcome(checkpoint)
+    schemas = schemas_to_restore(client, checkpoint)
+    outcome = RestoreOutcome(checkpoint)
     outcome.damaged = {name: f"topic {choices.prefix}{name}: {error}" for name, error in left_out.items()}
     if not topics.is_opening and (running := await running_groups(client, checkpoint)):
         current().confirm(

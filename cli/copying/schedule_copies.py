@@ -25,7 +25,8 @@ _REFUSALS: Final = frozenset({400, 404, 405, 413})
 
 def with_schedules(client: HttpClient, checkpoint: Checkpoint) -> Checkpoint:
     """Return the checkpoint with the pending schedules of its topics. Raises Failure if they can't all be read."""
-    api, topic_ids = client.api.using(attempt_s=ATTEMPT_S), {topic.topic_id for topic in checkpoint.topics}
+    api = client.api.using(attempt_s=ATTEMPT_S)
+    topic_ids = {topic.topic_id for topic in checkpoint.topics}
     pages: list[SchedulePage] = []
     following: tuple[int, int] | None = (0, 0)
     while following is not None:

@@ -172,7 +172,8 @@ async def restore_settings(
             _changes(settings),
             lambda change: f"the setting {change['name']}",
         )
-    existing, group_settings = group_settings_of(present), group_settings_of(checkpoint)
+    existing = group_settings_of(present)
+    group_settings = group_settings_of(checkpoint)
 
     def configure(own: HttpClient, group_id: str) -> None:
         changes = _changes(group_settings[group_id])
@@ -282,4 +283,5 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
         entries_count += 1 + len(queue.unfinished)
         if entries_count >= offsets_at_once(group_id) or index == len(kept) - 1:
             yield queue_restore_call(group_id, {"partitions": partitions, "has_presets": queue.has_presets})
-            partitions, entries_count = [], 0
+            partitions = []
+            entries_count = 0

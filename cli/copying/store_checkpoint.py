@@ -26,7 +26,8 @@ def write_checkpoint(client: HttpClient) -> CheckpointData:
 
 def back_up_to_store(client: HttpClient) -> None:
     """Make the cluster write a checkpoint to its own store, and print it. Raises Failure if it is incomplete."""
-    written, invocation = write_checkpoint(client), current()
+    written = write_checkpoint(client)
+    invocation = current()
     text = (
         f"Wrote checkpoint {written['number']} to remote storage: {count(len(written['stored_topics']), 'topic')} "
         f"with {size(written['size_bytes'])}, and {count(written['groups_count'], 'group')}."

@@ -235,7 +235,8 @@ class TopicRestore:
 
     async def _first_time(self, topic: TopicCopy, partition: int) -> int:
         """Return the highest timestamp in the first committed batch of a partition's copy, or -1 if it has none."""
-        copy, files = topic.partitions[partition], PartitionFiles(self._store, topic.topic_id, partition)
+        copy = topic.partitions[partition]
+        files = PartitionFiles(self._store, topic.topic_id, partition)
         if copy.manifest is not None:
             pieces = read_pieces(files, await read_manifest_of(files, copy), copy.start_offset, blocks_max=1)
             with contextlib.suppress(DamagedFileError):  # `write_records` reports it
@@ -257,7 +258,8 @@ class TopicRestore:
 
         async def write(client: HttpClient, job: tuple[_Topic, int]) -> None:
             topic, index = job
-            files, name = PartitionFiles(self._store, topic.copy.topic_id, index), f"{topic.name}-{index}"
+            files = PartitionFiles(self._store, topic.copy.topic_id, index)
+            name = f"{topic.name}-{index}"
             routes = PartitionRoutes(client, topic_name=topic.name, topic_id=str(topic.topic_id), partition=index)
             try:
                 await current_copies.read(

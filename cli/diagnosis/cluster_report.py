@@ -55,7 +55,8 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     cluster = client.api.get_cluster()
     protocols = {one["name"]: one["security_protocol"] for one in cluster["listeners"]}
     brokers = list_brokers(client)
-    access, scheme = client.server.access, client.server.scheme
+    access = client.server.access
+    scheme = client.server.scheme
     context = trusting_context(access.authority_file, access.authority) if scheme == "https" else None
     addresses = [
         # Only a controller fences nodes, so without one a dead node still seems to be in service.

@@ -107,7 +107,8 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
         report = read_cluster_report(client)
         in_files = {one.subject for one in findings if one.check == "settings"}
         findings += [one for one in report.findings if one.check != "settings" or one.subject not in in_files]
-        addresses, notices = report.addresses, report.notices
+        addresses = report.addresses
+        notices = report.notices
         unchecked += report.unchecked
     except Failure as failure:
         if failure.exit_code is ExitCode.DENIED:

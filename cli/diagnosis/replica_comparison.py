@@ -64,17 +64,20 @@ def _copying_steps(name: str) -> str:
 
 
 def _describe_difference(result: ReplicaComparisonData) -> str:
-    name, groups = name_of(result), dict[str, list[ComparedReplica]]()
+    name = name_of(result)
+    groups = dict[str, list[ComparedReplica]]()
     for replica in sorted(result["replicas"], key=_size_of, reverse=True):
         groups.setdefault(replica["checksum"], []).append(replica)
     fullest, *others = groups.values()
     contents = "; ".join(f"{_brokers(group)}: {_content_of(group[0])}" for group in groups.values())
     # Records that a replica has removed too early are the known cause, so a majority proves nothing.
     if _size_of(fullest[0]) > _size_of(others[0][0]):
-        kept, copied = str(fullest[0]["broker_id"]), _brokers([replica for group in others for replica in group])
+        kept = str(fullest[0]["broker_id"])
+        copied = _brokers([replica for group in others for replica in group])
         choice = f"To keep the fullest replica, that of broker {kept}:"
     else:
-        kept, copied = "ID", "each broker that differs from it"
+        kept = "ID"
+        copied = "each broker that differs from it"
         choice = "Choose the replica to keep by its records, which kraft log export prints on its node. Then:"
     return (
         f"damage: the replicas of {name} differ, so readers get other records when the leader changes ({contents}).\n"

@@ -91,7 +91,8 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
 
 def _report(collect: Callable[[], Status]) -> None:
     """Collect and print the status; raises Failure if there is a problem, or if a check has still not run (H4)."""
-    invocation, document = current(), collect()
+    invocation = current()
+    document = collect()
     deadline_s = time.monotonic() + (invocation.timeout_s or TIMEOUT_S)
     while verdict_of(document["reasons"]) == NOT_KNOWN and time.monotonic() < deadline_s:
         time.sleep(PAUSE_S)

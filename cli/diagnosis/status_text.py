@@ -48,7 +48,8 @@ def _behind(row: NodeStatus) -> str | None:
 
 
 def _memory(row: NodeStatus) -> str | None:
-    used_bytes, limit_bytes = row.get("memory_used_bytes"), row.get("memory_limit_bytes")
+    used_bytes = row.get("memory_used_bytes")
+    limit_bytes = row.get("memory_limit_bytes")
     return f"{used_bytes >> 20:,}/{limit_bytes >> 20:,} MiB" if used_bytes and limit_bytes else None
 
 

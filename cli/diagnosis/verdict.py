@@ -25,6 +25,7 @@ def size_text(*, topics_count: int, partitions_count: int, internal_topics: int,
 
     The first two counts are the cluster's totals. The text counts internal topics apart, as the console does.
     """
-    topics, partitions = topics_count - internal_topics, partitions_count - internal_partitions
+    topics = topics_count - internal_topics
+    partitions = partitions_count - internal_partitions
     text = count(topics, "topic") + (f" with {count(partitions, 'partition')}" if topics else "")
     return text + (f", {count(internal_partitions, 'internal partition')}" if internal_partitions else "")

@@ -64,7 +64,9 @@ class EphemeralNode:
     def _forget(self, status: int) -> int:
         assert self.channel is not None
         self.channel.close()
-        self.pid, self.channel, self.is_paused = None, None, False
+        self.pid = None
+        self.channel = None
+        self.is_paused = False
         return os.waitstatus_to_exitcode(status)
 
     def _ended(self, exit_code: int) -> Failure:

@@ -81,7 +81,8 @@ class CommandHandler:
             process = self._processes.start(self._arguments, _environment(job), stdin=value, stderr=subprocess.PIPE)
         if process is None:
             return GIVE_BACK
-        execution.process, has_succeeded = process, False
+        execution.process = process
+        has_succeeded = False
         try:
             assert process.popen.stderr is not None
             errors = ErrorOutput(process.popen.stderr)

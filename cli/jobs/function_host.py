@@ -238,7 +238,8 @@ class _Host:
                     if isinstance(message, Stopping):
                         self._announce_stop()
                     elif isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
-                        running.job.has_lock, running.job.is_overdue = message.has_lock, message.is_overdue
+                        running.job.has_lock = message.has_lock
+                        running.job.is_overdue = message.is_overdue
                         if self._needs_loop:
                             self._on_loop(self._interrupt, running)
                         else:
@@ -463,7 +464,9 @@ def _set_up_log(options: HostOptions, *, as_json: bool) -> bool:
 
 def main() -> None:
     """Serve the command. The arguments are `module:name`, the socket's descriptor, and the `HostOptions`."""
-    name, descriptor, options = sys.argv[1], int(sys.argv[2]), msgspec.json.decode(sys.argv[3], type=HostOptions)
+    name = sys.argv[1]
+    descriptor = int(sys.argv[2])
+    options = msgspec.json.decode(sys.argv[3], type=HostOptions)
     del sys.argv[1:]
     os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
     sys.path.insert(0, str(Path.cwd()))

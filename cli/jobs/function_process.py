@@ -94,12 +94,15 @@ def _prepare_queue(pool: WorkerPool, call: Call, process: "FunctionProcess") -> 
 
 def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
     """Start one process after another. `threads` gets the thread of each process's worker."""
-    backoff, pause_s, has_been_ready = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX), 0.0, False
+    backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX)
+    pause_s = 0.0
+    has_been_ready = False
     while not pool.stop.wait(pause_s):
         process = FunctionProcess(pool, call)
         is_ready = process.wait_until_ready()
         if is_ready and _prepare_queue(pool, call, process):
-            has_been_ready, ready_s = True, time.monotonic()
+            has_been_ready = True
+            ready_s = time.monotonic()
             _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():
                 return
@@ -183,7 +186,8 @@ class FunctionProcess:
         self._link, other_end = socket.socketpair()
         self._outbox = _Outbox(self._link)
         with other_end:
-            options, descriptor = msgspec.json.encode(call.options).decode(), other_end.fileno()
+            options = msgspec.json.encode(call.options).decode()
+            descriptor = other_end.fileno()
             arguments = [sys.executable, "-P", function_host.__file__, call.name, str(descriptor), options]
             self._process = pool.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
@@ -210,7 +214,8 @@ class FunctionProcess:
     def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Prepare the job for the process, and return a function that interrupts the job."""
         with self._lock:
-            number, is_ending = next(self._numbers), self._is_ending
+            number = next(self._numbers)
+            is_ending = self._is_ending
             if not is_ending:
                 self._jobs[number] = job, on_end
         if is_ending:

@@ -149,7 +149,8 @@ def _columns(rows: list[_Job], limit: int) -> Columns[_Job]:
 
 
 def _advise(invocation: Invocation, group: str, answer: JobList) -> None:
-    shown, group = answer["jobs"], printable(group)
+    shown = answer["jobs"]
+    group = printable(group)
     if not shown:
         invocation.notice(f"No jobs to list. `kraft group describe {group}` counts the new jobs and the dead letters.")
     elif len(shown) < answer["total_count"]:

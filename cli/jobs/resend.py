@@ -41,15 +41,18 @@ def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: Dea
 
 def _read_copy(client: HttpClient, letter_topic: str, letter: DeadLetter) -> LetterCopy | None:
     """Return the original record as the letter has it, or None if the letter is gone."""
-    partition, offset = letter["partition_id"], letter["offset"]
+    partition = letter["partition_id"]
+    offset = letter["offset"]
     records = client.api.fetch_records(
         letter_topic, partition, offset=str(offset), max_records=1, format="binary", isolation="read_uncommitted"
     )["records"]
     if not records or (record := records[0])["offset"] != offset:
         return None
-    seal, headers = "", list[CopiedHeader]()
+    seal = ""
+    headers = list[CopiedHeader]()
     for header in record["headers"]:
-        name, value = header["name"], header["value"]
+        name = header["name"]
+        value = header["value"]
         if name == f"{ADDED_PREFIX}seal":
             seal = base64.b64decode(value or "").decode(errors="replace")
         elif name.startswith(RENAMED_PREFIX):

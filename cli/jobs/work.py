@@ -166,7 +166,8 @@ def work(
     At the time limit, an async function is cancelled. If a function still runs 3 s later, a new process takes the next
     jobs. The old process finishes its other jobs, and is then killed.
     """  # noqa: D301 - click's mark for "keep these lines"
-    invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
+    invocation = current()
+    arguments = click.get_current_context().meta[_COMMAND]
     named_topics = topics
     if queues:
         _check_queue(queue := queues[-1], is_alone=not arguments and group_id is None and function is None)

@@ -102,7 +102,8 @@ class WorkerPool:
 
     def work(self, handler: Handler, *stops: threading.Event, slots_count: Callable[[], int] | None = None) -> None:
         """Run a worker in the calling thread, until the queue is drained, the pool stops or one of `stops` is set."""
-        session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
+        session = WorkerSession(self._access)
+        stop = _Either(self.stop, *stops)
         handler = OutputCheck(handler, self.fail)
         with self._lock:
             on_ready = None if self._has_advised else self.notices.print

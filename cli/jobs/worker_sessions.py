@@ -34,7 +34,8 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
     """Return the access for a `kraft_log` client that reaches the same nodes as `client`, with the same login."""
     # Such a client has one login for all its servers, so it gets only those servers that this login is for.
     servers = [server for server in client.servers if _login_of(server) == _login_of(client.server)]
-    login, accesses = client.server.access.login, [server.access for server in servers]
+    login = client.server.access.login
+    accesses = [server.access for server in servers]
     files = {access.authority_file for access in accesses if access.authority_file is not None}
     texts = [file.read_text("latin-1") for file in files] + [access.authority or "" for access in accesses]
     is_encrypted = any(server.scheme == "https" for server in servers)

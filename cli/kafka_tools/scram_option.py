@@ -33,7 +33,8 @@ def parse_scram(option: str, text: str, *, known: Sequence[str]) -> ScramOption:
         raise click.UsageError(f"{option}: a credential begins with {' or '.join(MECHANISMS)}, and then =[...].")
     if listed.startswith("[") and listed.endswith("]"):
         listed = listed[1:-1]
-    parts, position = {}, 0
+    parts = {}
+    position = 0
     while position < len(listed):
         if (found := _PART.match(listed, position)) is None or found[1] not in known:
             raise click.UsageError(f"{option}: expected {mechanism}=[KEY=VALUE,...] with the keys {', '.join(known)}.")

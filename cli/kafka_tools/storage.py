@@ -80,7 +80,8 @@ def _user_name(option: ScramOption) -> str:
 
 
 def _credential(option: ScramOption) -> ScramCredential:
-    parts, mechanism = option.parts, option.mechanism
+    parts = option.parts
+    mechanism = option.mechanism
     salt = _decoded(option, "salt") if "salt" in parts else secrets.token_bytes(16)
     if not 0 < len(salt) <= SALT_BYTES_MAX:
         raise click.UsageError(f"--add-scram: a salt has 1 to {SALT_BYTES_MAX} bytes.")

@@ -37,7 +37,8 @@ def ask(node: LocalNode, timeout_s: float = TIMEOUT_S) -> Readiness:
     from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run  # noqa: PLC0415 - see above
     from kraft_log.core.runtimes.runtime import Attempt  # noqa: PLC0415 - see above
 
-    runtime, server = BlockingRuntime(), Server(node.http_scheme, HOST, node.http_port)
+    runtime = BlockingRuntime()
+    server = Server(node.http_scheme, HOST, node.http_port)
     try:
         tls = None if node.trusted_file is None else _context(node.trusted_file)
         answer = run(runtime.exchange(Attempt(server, tls, CALLS.get_readiness(), {}, timeout_s, timeout_s)))

@@ -60,7 +60,8 @@ def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[
     from cli.machines.host import parse_hosts  # noqa: PLC0415 - as above
 
     chosen = [] if hosts is None else parse_hosts(hosts)
-    directory, wanted = Path(output), int(voters) if voters else None
+    directory = Path(output)
+    wanted = int(voters) if voters else None
     cluster = host_folders.read_hosts(directory)
     if cluster is None:
         if not chosen:

@@ -83,7 +83,8 @@ def node(
         invocation = replace(context.find_root().obj or Invocation(), bootstrap_servers=servers)
         if (left := _join(invocation, config_file, settings, insecure=insecure_listeners)) is None:
             return
-        settings, format_directory = left, True
+        settings = left
+        format_directory = True
     if config_file is not None:
         path = Path(config_file).absolute()
         if not path.exists():

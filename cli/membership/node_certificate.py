@@ -49,7 +49,8 @@ def certificate(*, hosts: tuple[str, ...], output: str | None, node_id: int | No
         timeout_s = invocation.timeout_s or DEFAULT_TIMEOUT_S
         chosen, common = plan_node(cluster, chosen_access(invocation), timeout_s=timeout_s)
     else:
-        chosen, common = node_id, common_settings(cluster)
+        chosen = node_id
+        common = common_settings(cluster)
     path = Path(output or f"node-{chosen}.pem")
     write_node_file(cluster, chosen, hosts, path, common)
     print_document(

@@ -46,7 +46,8 @@ class AclCopier:
             self._troubles.notice_once("The source has no access control, so there are no ACLs to copy.")
         elif answer.error_code:
             raise refusal(answer.error_code, needs="Describe on the cluster")
-        acls, refused = set(), []
+        acls = set()
+        refused = []
         for resource in answer.resources:
             for one in resource.acls:
                 codes = resource.resource_type, resource.pattern_type, one.operation, one.permission_type

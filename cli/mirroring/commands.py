@@ -207,7 +207,8 @@ def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
 
     Returns a list, to which the number of the signal is added when it arrives.
     """
-    loop, received = asyncio.get_running_loop(), list[int]()
+    loop = asyncio.get_running_loop()
+    received = list[int]()
     numbers = (signal.SIGINT, signal.SIGTERM) if threading.current_thread() is threading.main_thread() else ()
 
     def on_signal(number: int) -> None:

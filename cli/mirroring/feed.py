@@ -107,7 +107,8 @@ class PartitionFeed:
     @property
     def has_read_all(self) -> bool:
         """Whether the partition has a goal and has been fetched up to it. Writes may still be queued."""
-        mirror, goal = self.mirror, self.goal
+        mirror = self.mirror
+        goal = self.goal
         return mirror is not None and mirror.stable_offset is not None and goal is not None and mirror.position >= goal
 
     @property
@@ -153,7 +154,8 @@ class PartitionFeed:
                     self._totals.topics_are_stale.set()
                 self._troubles.note(self.name, failure, side=HERE)
                 pause_s = backoff.take_s()
-            self.mirror, self._is_writing = None, False
+            self.mirror = None
+            self._is_writing = False
             self._has_news.clear()
             await asyncio.sleep(pause_s)
 
@@ -172,7 +174,8 @@ class PartitionFeed:
         return PartitionMirror(start_offset=found.log_start_offset, end_offset=end_offset, last=fingerprint)
 
     async def _read_tail(self, mirror: PartitionMirror) -> list[Fingerprint]:
-        offset, tail = mirror.tail_offset, []
+        offset = mirror.tail_offset
+        tail = []
         async with self.destination.borrow_routes() as routes:
             while offset < mirror.end_offset:
                 found = await routes.read_object(offset, None)

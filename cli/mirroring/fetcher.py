@@ -127,8 +127,10 @@ class Fetcher:
         The second result is true if a partition was left out because it waits for this cluster: the end of its log is
         not known yet, or too many bytes are queued for its leader.
         """
-        full, now_s = _full_leaders(self._context.feeds.values()), self._loop.time()
-        asked, is_any_left_out = [], False
+        full = _full_leaders(self._context.feeds.values())
+        now_s = self._loop.time()
+        asked = []
+        is_any_left_out = False
         for feed in sorted(self.feeds, key=lambda feed: feed.served_round):
             if feed.is_stopped or feed.has_read_all or feed.fetch_due_s > now_s:
                 continue
@@ -189,9 +191,11 @@ class Fetcher:
 
     def _take(self, answered: Iterable[tuple[_Asked, PartitionData]]) -> bool:
         """Give each partition its answer. Returns whether to fetch again at once, because there is more to read."""
-        round_number, is_behind = next(self._rounds), False
+        round_number = next(self._rounds)
+        is_behind = False
         for one, data in answered:
-            feed, mirror = one.feed, one.mirror
+            feed = one.feed
+            mirror = one.mirror
             if not one.is_current:
                 is_behind = True
             elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -246,7 +250,8 @@ class Fetcher:
 
     def _fail(self, one: _Asked, failure: Failure) -> None:
         """Note the failure and delay the partition's next fetch, unless its feed has ended or has a new leader."""
-        feed, context = one.feed, self._context
+        feed = one.feed
+        context = self._context
         if feed.leader == one.leader and context.feeds.get((feed.topic, feed.partition)) is feed:
             context.troubles.note(feed.name, failure, side=AT_SOURCE)
             feed.fetch_due_s = self._loop.time() + feed.fetch_backoff.take_s()

@@ -102,7 +102,8 @@ class GroupSettingsFollower:
             # coordinator is temporary. Every other refusal is lasting.
             refused = refusal(result.error_code, needs="DescribeConfigs on the group")
             raise refused if result.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE else Failure(refused.message)
-        group_id, wanted = result.resource_name, followed_group_settings(result.configs, is_share=is_share)
+        group_id = result.resource_name
+        wanted = followed_group_settings(result.configs, is_share=is_share)
         for key in wanted.left_out:
             self._troubles.warn_once(f"the setting {key} of group {group_text(group_id)} is not copied")
         if wanted.values != self._followed.get(group_id, {}):
@@ -117,7 +118,8 @@ class GroupSettingsFollower:
 
     def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
         """Return the settings to write for a group, and warn of each different value that the group keeps instead."""
-        earlier, changes = self._followed.get(group_id, {}), {}
+        earlier = self._followed.get(group_id, {})
+        changes = {}
         for key, value in wanted.values.items():
             here = values_here.get(key, _ValueHere(find_config(key).default, ConfigSource.DEFAULT))
             if here.source in _OF_THE_GROUP and here.value not in (value, earlier.get(key)):

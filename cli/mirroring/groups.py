@@ -210,7 +210,8 @@ class GroupCopier:
     async def _read_offsets(
         self, broker_id: int, listed: Sequence[ListedGroup], *, are_stable: bool
     ) -> list[SourceGroup]:
-        connection, found = self._source.connection(broker_id), []
+        connection = self._source.connection(broker_id)
+        found = []
         has_many = connection.version(ApiKey.OFFSET_FETCH) >= MANY_GROUPS_SINCE
         for some in runs(listed, GROUPS_AT_ONCE if has_many else 1):
             by_id = {one.group_id: one for one in some}
@@ -243,7 +244,8 @@ class GroupCopier:
         return found
 
     def _group_of(self, listed: ListedGroup, error_code: int, entries: Iterable[_Entry]) -> SourceGroup:
-        offsets, unstarted = {}, []
+        offsets = {}
+        unstarted = []
         for topic, partition, code, offset, metadata in entries:
             if (topic, partition) in self._feeds:
                 error_code = error_code or code
@@ -280,7 +282,8 @@ class GroupCopier:
 
         An offset that has moved back is included too. The cluster declines it, and its answer reveals the difference.
         """
-        sent, changed = self._sent.get(group.group_id, {}), {}
+        sent = self._sent.get(group.group_id, {})
+        changed = {}
         for key, there in group.offsets.items():
             if there.offset != sent.get(key) and (feed := self._feeds.get(key)) is not None:
                 offset = None if feed.mirror is None else feed.mirror.capped(there.offset)
@@ -297,7 +300,8 @@ class GroupCopier:
         """
         if not group.unstarted or ALL_SETTINGS in self._failures:
             return {}
-        sent, start = self._sent.setdefault(group.group_id, {}), self._settings.start_of(group.group_id)
+        sent = self._sent.setdefault(group.group_id, {})
+        start = self._settings.start_of(group.group_id)
         mirrors = {
             key: feed.mirror
             for key in group.unstarted
@@ -313,7 +317,8 @@ class GroupCopier:
 
     async def _commit(self, group: SourceGroup, offsets: Mapping[Key, SourceOffset]) -> None:
         """Send a group's offsets to this cluster, and report those that stay different. Failures are only noted."""
-        group_id, kept = group.group_id, dict[Key, KeptOffset]()
+        group_id = group.group_id
+        kept = dict[Key, KeptOffset]()
         sent: dict[Key, int] = {}
         try:
             for some in runs(offsets.items(), offsets_at_once(group_id)):

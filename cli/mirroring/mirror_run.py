@@ -181,7 +181,8 @@ class MirrorRun:
 
     async def _complete(self, subject: str, step: Step) -> None:
         """Repeat a step until it is complete, fails for a lasting reason, or has used up the timeout."""
-        deadline_s, backoff = self._now_s() + self._choices.timeout_s, new_backoff()
+        deadline_s = self._now_s() + self._choices.timeout_s
+        backoff = new_backoff()
         while await self._attempt(subject, step) and self._now_s() < deadline_s:
             self._context.leaders_are_stale.set()
             await backoff.pause()
@@ -224,11 +225,14 @@ class MirrorRun:
             return self.topics.follow(kept)
 
         await self._complete(TOPICS, still_wanted)
-        reached, deadline_s, topics_due_s = None, 0.0, 0.0
+        reached = None
+        deadline_s = 0.0
+        topics_due_s = 0.0
         while waiting := [feed for feed in self.feeds.values() if not self._has_ended(feed)]:
             now_s = self._now_s()
             if reached != (now := self._reach()) or any(map(self._is_transferring, waiting)):
-                reached, deadline_s = now, now_s + self._choices.timeout_s
+                reached = now
+                deadline_s = now_s + self._choices.timeout_s
             if now_s > deadline_s:
                 self._give_up(waiting)
                 break
@@ -266,7 +270,8 @@ class MirrorRun:
     # ---- feeds and their fetchers
 
     def start_feed(self, topic: MirroredTopic, row: PartitionData) -> None:
-        there, index = topic.source, row["partition_id"]
+        there = topic.source
+        index = row["partition_id"]
         destination = TargetPartition(self.target, there.name, topic.topic_id, index, row["leader_id"])
         feed = PartitionFeed(
             there.name, there.topic_id, index, destination, troubles=self.troubles, totals=self._totals
@@ -281,7 +286,8 @@ class MirrorRun:
         for index in range(topic.partitions_count):
             feed = self.feeds.pop((name, index))
             self._feed_tasks.pop(feed).cancel()
-            feed.mirror, feed.is_stopped = None, True
+            feed.mirror = None
+            feed.is_stopped = True
             for side in ("", HERE, AT_SOURCE):
                 self.troubles.clear(feed.name, side=side, goes_on=False)
         self.groups.forget(name)
@@ -318,13 +324,15 @@ class MirrorRun:
                 fetcher.feeds = []
             for feed in self.feeds.values():
                 if (leader := self._leader_of(feed)) != feed.leader:
-                    feed.leader, feed.fetch_due_s = leader, 0.0
+                    feed.leader = leader
+                    feed.fetch_due_s = 0.0
                 self._fetcher_of(feed).feeds.append(feed)
 
     # ---- what it says
 
     def _on_loss(self, feed: PartitionFeed, offsets: range) -> None:
-        first, last = offsets.start, offsets.stop - 1
+        first = offsets.start
+        last = offsets.stop - 1
         self._lost.append({"partition": feed.name, "first_offset": first, "last_offset": last})
         self._progress.warn(f"{feed.name}: the source has deleted offsets {first} to {last} before they were copied")
 

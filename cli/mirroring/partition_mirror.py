@@ -165,11 +165,14 @@ class PartitionMirror:
         self.needs_bounds = False
         if end_offset < self.position:
             raise self._diverged(f"ends at offset {end_offset}, but was copied up to {self.position}")
-        self._source_start, self._source_end = start_offset, end_offset
+        self._source_start = start_offset
+        self._source_end = end_offset
         # A new copy begins wherever the source begins, so it has lost nothing.
         lost = range(self.position, start_offset) if self.position else range(0)
         if start_offset >= self.position:
-            self.position, self.last_epoch, self._unconfirmed = start_offset, NO_EPOCH, None
+            self.position = start_offset
+            self.last_epoch = NO_EPOCH
+            self._unconfirmed = None
         return lost
 
     def _intact_batches(self, buffer: Buffer, stable_offset: int) -> list[RecordBatch]:
@@ -217,7 +220,9 @@ class PartitionMirror:
         if self._tail is None and (not is_there or None in (last.crc, Fingerprint.of(theirs).crc)):
             self.needs_tail = True
             return False
-        self._unconfirmed, self._tail, self.needs_tail = None, None, False
+        self._unconfirmed = None
+        self._tail = None
+        self.needs_tail = False
         return True
 
     def _compare_tail(self, batches: list[RecordBatch], committed: list[RecordBatch]) -> None:
@@ -242,13 +247,15 @@ class PartitionMirror:
         if batches and batches[0].base_offset < copied_to:
             raise self._diverged(f"has other records than were copied, from offset {batches[0].base_offset} on")
         for run in append_runs(batches):
-            joined, records_count = without_producers(run), sum(batch.record_count for batch in run)
+            joined = without_producers(run)
+            records_count = sum(batch.record_count for batch in run)
             self._queue.append(Append(joined, run[0].base_offset, run[-1].next_offset, len(run), records_count))
             self.queued_bytes += len(joined)
 
     def _advance(self, last: RecordBatch) -> None:
         if last.next_offset >= self.position:
-            self.position, self.last_epoch = last.next_offset, last.partition_leader_epoch
+            self.position = last.next_offset
+            self.last_epoch = last.partition_leader_epoch
 
     def _diverged(self, finding: str) -> StoppedError:
         """Drop the queued writes, and return the error for a source whose log differs from the copy."""
@@ -301,7 +308,8 @@ class PartitionMirror:
     def _join_queued(self) -> Append:
         """Join the first queued appends into one append, and return it. It stays queued until `on_written`."""
         first = self._queue.popleft()
-        parts, size_bytes = [first.batches], len(first.batches)
+        parts = [first.batches]
+        size_bytes = len(first.batches)
         while self._queue:
             following = self._queue[0]
             size_bytes += len(following.batches)

@@ -113,14 +113,16 @@ def _advice_on_groups(group_ids: Sequence[str], given: re.Pattern[str] | None) -
 def _check_sources(run: MirrorRun, rows: Mapping[str, TopicData]) -> None:
     """Raise Failure if one of the mirrors is not a copy of the topic that has its name at this source now."""
     for name, row in rows.items():
-        there, mirror_source = run.source.topics.get(name), row.get("mirror_source")
+        there = run.source.topics.get(name)
+        mirror_source = row.get("mirror_source")
         if mirror_source is None or (there is not None and mirror_source == run.topics.mirror_source_of(there)):
             continue
         code = ExitCode.CONFLICT
         if (cluster_id := mirrored_cluster_id(mirror_source)) != run.source.cluster_id:
             reason = f"mirrors cluster {cluster_id}, but --from is cluster {run.source.cluster_id}"
         elif there is None:
-            reason, code = "is deleted at the source, or its user may not describe it", ExitCode.NOT_FOUND
+            reason = "is deleted at the source, or its user may not describe it"
+            code = ExitCode.NOT_FOUND
         else:
             reason = "was deleted and recreated at the source"
         raise Failure(f"topic {name} {reason}: {NOT_PROMOTED}; --force promotes it as it is", code)
@@ -161,7 +163,8 @@ def _check_quiet(first: Mapping[Key, _Ends], now: Mapping[Key, _Ends]) -> None:
 
 async def _read_ends(source: Source, names: Sequence[str], timeout_s: float) -> dict[Key, _Ends]:
     """Return the source's end offsets of all partitions of these topics, waiting up to `timeout_s` for leaders."""
-    deadline_s, backoff = time.monotonic() + timeout_s, new_backoff()
+    deadline_s = time.monotonic() + timeout_s
+    backoff = new_backoff()
     while True:
         try:
             await source.refresh()

@@ -71,7 +71,8 @@ class RegistryCopier:
             return None
         foreign = RegistryReader(self._client, self._base).read_to_import(None)
         self._next_id = max(self._next_id, 1 + max((schema.schema_id for schema in foreign.copy.schemas), default=0))
-        self._subjects, now_s = subjects, time.monotonic()
+        self._subjects = subjects
+        now_s = time.monotonic()
         self._due_s = now_s + max(READ_EVERY_S, REST_FACTOR * (now_s - began_s))
         return foreign
 

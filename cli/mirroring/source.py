@@ -73,7 +73,8 @@ class Source:
 
         Fetches use a separate connection, because they wait for records and would delay the other requests.
         """
-        address, connection = self._addresses.get(broker_id), self._connections.get((broker_id, for_fetches))
+        address = self._addresses.get(broker_id)
+        connection = self._connections.get((broker_id, for_fetches))
         if address is None:
             raise Failure("it has no leader at the source", ExitCode.UNAVAILABLE)
         if connection is None or connection.address != address:

@@ -97,7 +97,8 @@ class _TlsSettings:
 
     def _add_certificate(self, context: ssl.SSLContext, key: str) -> None:
         """Load the client's certificate and private key into `context`. `key` is the setting that names them."""
-        content, password = self._content(key), secrets.token_hex(32).encode()
+        content = self._content(key)
+        password = secrets.token_hex(32).encode()
         if _PEM in content:
             if chain := self._first_set("ssl.keystore.certificate.chain", "ssl.certificate.location"):
                 content += b"\n" + self._content(chain)

@@ -120,14 +120,16 @@ class TopicFollower:
             self.troubles.clear(f"topic {name}", goes_on=name in self.mirrored)
         for name, failure in sorted(failures.items()):
             self.troubles.note(f"topic {name}", failure)
-        self._troubled, self.has_followed = set(failures), True
+        self._troubled = set(failures)
+        self.has_followed = True
         return any(self.troubles.may_pass(f"topic {name}") for name in failures)
 
     def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, TopicData]) -> None:
         """End the feeds of the topics that were promoted, or were deleted in this cluster or at the source."""
         promoted = []
         for name, mirrored in list(self.mirrored.items()):
-            row, there = here.get(name), wanted.get(name)
+            row = here.get(name)
+            there = wanted.get(name)
             is_here = row is not None and row["topic_id"] == mirrored.topic_id
             if is_here and "mirror_source" not in here[name]:
                 promoted.append(name)
@@ -153,7 +155,8 @@ class TopicFollower:
         self, wanted: Mapping[str, SourceTopic], here: Mapping[str, TopicData], failures: dict[str, Failure]
     ) -> list[SourceTopic]:
         """Return the wanted topics that are missing in this cluster or are mirrors already, and report the others."""
-        topics, existing = [], []
+        topics = []
+        existing = []
         for name, topic in wanted.items():
             mirror_source = here[name].get("mirror_source", "") if name in here else None
             if mirror_source is None or name in self.mirrored or mirror_source == self.mirror_source_of(topic):

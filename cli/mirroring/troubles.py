@@ -39,7 +39,8 @@ class Troubles:
 
     def note(self, subject: str, failure: Failure, *, side: str = "") -> None:
         """Record a subject's failure. A temporary failure that only changes its message stays the same trouble."""
-        may_pass, known = failure.exit_code is ExitCode.UNAVAILABLE, self._troubles.get((subject, side))
+        may_pass = failure.exit_code is ExitCode.UNAVAILABLE
+        known = self._troubles.get((subject, side))
         if known is None or known.may_pass != may_pass or (not may_pass and known.cause != failure.message):
             self._troubles[subject, side] = _Trouble(failure.message, may_pass, time.monotonic())
         else:

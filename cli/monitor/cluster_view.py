@@ -103,7 +103,8 @@ class ClusterView:
     def _begin_again(self) -> None:
         """Drop all readings, because the given addresses lead to another cluster now. Rates must not span both."""
         self.close()
-        self._changes_count, self._nodes = self._check.changes_count, {}
+        self._changes_count = self._check.changes_count
+        self._nodes = {}
         given = [server for server in self._lister.servers if server.learned_by is None]
         self._lister.servers = given
         self._cluster = Poller(self._new_client(given), _read_state, self._interval_s)
@@ -170,7 +171,8 @@ def _read_counts(client: HttpClient) -> NodeCounts:
 
 
 def _rates(poller: Poller[NodeCounts]) -> NodeRates | None:
-    before, latest = poller.before, poller.latest
+    before = poller.before
+    latest = poller.latest
     return None if before is None or latest is None or poller.failure else rates_between(before, latest)
 
 

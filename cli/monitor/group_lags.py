@@ -66,7 +66,8 @@ class GroupLags:
             if failure.exit_code is not ExitCode.NOT_FOUND:
                 raise
             return  # it was deleted meanwhile
-        now_s, known = time.monotonic(), self._summaries[name]
+        now_s = time.monotonic()
+        known = self._summaries[name]
         self._asked_s[name] = now_s
         if found["max_lag"] is None:
             return

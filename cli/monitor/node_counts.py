@@ -94,7 +94,8 @@ def parse_counts(text: str) -> NodeCounts:
 def rates_between(before: Reading[NodeCounts], after: Reading[NodeCounts]) -> NodeRates:
     """Return the rates between two readings. If the node has restarted in between, its counters count from 0."""
     elapsed_s = max(after.at_s - before.at_s, 1e-3)
-    old, new = before.value, after.value
+    old = before.value
+    new = after.value
     # The CPU time of a process never falls, so this is a new process.
     if new.cpu_s < old.cpu_s:
         old = NodeCounts(0.0, 0.0, 0.0, None, Traffic(), {})

@@ -84,12 +84,16 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
 
 def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float) -> list[PartitionLoad]:
     """Return each partition's load, from two samples of its replicas' counters."""
-    broker_ids, with_racks = {one["broker_id"] for one in brokers}, _brokers_with_rack_reads(client, brokers)
-    first, began_s = _sample(client, broker_ids), time.monotonic()
+    broker_ids = {one["broker_id"] for one in brokers}
+    with_racks = _brokers_with_rack_reads(client, brokers)
+    first = _sample(client, broker_ids)
+    began_s = time.monotonic()
     first_reads = _rack_reads(client, with_racks)
     current().notice(f"Measuring the traffic of {count(len(first), 'partition')} for {sample_s:g} s.")
     time.sleep(sample_s)
-    second, seconds, loads = _sample(client, broker_ids), time.monotonic() - began_s, []
+    second = _sample(client, broker_ids)
+    seconds = time.monotonic() - began_s
+    loads = []
     rack_reads = _rack_reads(client, with_racks) - first_reads
     for key, row in second.items():
         earlier = first.get(key, row)

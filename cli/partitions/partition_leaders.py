@@ -128,7 +128,8 @@ def _prefer_leaders(
     if not others:
         return
     if not is_wanted:
-        name, leader = name_of(others[0]), leaders[key_of(others[0])]
+        name = name_of(others[0])
+        leader = leaders[key_of(others[0])]
         current().notice(
             f"The cluster may soon hand {name} back to its preferred leader, broker {others[0]['replica_ids'][0]}. To "
             f"prevent that: kraft partition transfer-leader {name} --to {leader} --keep"

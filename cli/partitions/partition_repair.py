@@ -87,7 +87,8 @@ def repair(*, names: tuple[str, ...], accept_loss: bool, lost_text: str | None) 
     If no replica has an intact end, as after a power failure or a lost redo log, it keeps the log whose intact part
     ends latest, and gives up all later records. The partition then takes writes again.
     """  # noqa: D301 - click's mark for "keep these lines"
-    invocation, keys = current(), [*dict.fromkeys(map(parse_partition, names))]
+    invocation = current()
+    keys = [*dict.fromkeys(map(parse_partition, names))]
     lost_ids = () if lost_text is None else parse_broker_ids(lost_text, "--lost")
     client = HttpClient.of(invocation)
     if not names:
@@ -133,7 +134,9 @@ def _question(losses: list[LostBatches]) -> str:
 
 
 def _report(repairs: list[_Repair], *, is_single: bool) -> None:
-    invocation, lines, rows = current(), list[str](), list[dict[str, object]]()
+    invocation = current()
+    lines = list[str]()
+    rows = list[dict[str, object]]()
     for one in repairs:
         if one.found is None or one.failure is not None:
             continue
@@ -178,9 +181,11 @@ def _accepted_text(name: str, loss: LostBatches) -> str:
 
 def _loss_lines(repair: _Repair) -> Iterator[str]:
     """Yield the sentences that say what is wrong with a partition, and what an acceptance does."""
-    name, loss = repair.name, repair.loss
+    name = repair.name
+    loss = repair.loss
     assert loss is not None
-    kind, source_ids = loss.get("kind", "batches"), loss.get("source_replica_ids", [])
+    kind = loss.get("kind", "batches")
+    source_ids = loss.get("source_replica_ids", [])
     damaged = f"Offsets {loss['offset']} to {loss['next_offset'] - 1} of {name} are damaged"
     if kind == "end":
         yield f"No replica of {name} is known to be complete. Any records from offset {loss['offset']} on are lost."

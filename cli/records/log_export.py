@@ -60,7 +60,8 @@ class Folder:
                 # The markers of the open transactions may have been in the damaged bytes.
                 leave_open(self.end_offset)
                 continue
-            self.end_offset, is_torn = batch.next_offset, False
+            self.end_offset = batch.next_offset
+            is_torn = False
             if batch.is_transactional and not batch.is_control:
                 first_offsets.setdefault(batch.producer_id, batch.base_offset)
             elif batch.producer_id in first_offsets and (outcome := _outcome_of_marker(batch)) is not None:
@@ -79,7 +80,8 @@ class Folder:
         Markers and records before the log start offset are left out. A record outside a transaction counts as
         committed.
         """
-        log, from_offset = self.log, max(from_offset, self.log.log_start_offset)
+        log = self.log
+        from_offset = max(from_offset, self.log.log_start_offset)
         for found in iterate_folder(self._storage, log.folder, from_offset=from_offset) if log.segments else ():
             if (batch := found.batch) is None or batch.is_control or batch.base_offset >= self.end_offset:
                 continue
@@ -126,7 +128,8 @@ class Cursor:
             self._next = next(self._records, None)
         if self._next is None or self._next[0] != record:
             return False
-        is_open, is_open_there = outcome is TransactionEnd.OPEN, self._next[1] is TransactionEnd.OPEN
+        is_open = outcome is TransactionEnd.OPEN
+        is_open_there = self._next[1] is TransactionEnd.OPEN
         return self._is_earlier if is_open == is_open_there else is_open
 
 
@@ -155,7 +158,8 @@ class Export:
             self.damage += dict.fromkeys(location for folder in folders for location in folder.damage)
 
     def _records_of(self, folders: Sequence[Folder], index: int) -> Iterator[ConsumedRecord]:
-        folder, left_out = folders[index], 0
+        folder = folders[index]
+        left_out = 0
         start = max(self._from_offset, folder.log.log_start_offset)
         others = [
             Cursor(other, start, is_earlier=number < index)

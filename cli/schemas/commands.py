@@ -232,7 +232,8 @@ def _versions(client: HttpClient, subject: str | None, *, deleted: bool) -> Iter
 )
 def list_schemas(*, subject: str | None, deleted: bool) -> None:
     """List the subjects with their last versions, or all versions of SUBJECT."""
-    invocation, client = current(), HttpClient.of(current())
+    invocation = current()
+    client = HttpClient.of(current())
     found = (row for row in _versions(client, subject, deleted=deleted) if subject in (None, row["subject"]))
     rows = [cast("RegisteredSchema", {name: value for name, value in row.items() if name != "schema"}) for row in found]
     if not rows and subject is not None:
@@ -366,10 +367,12 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
 )
 def delete(*, subject: str, version: str | None, permanent: bool) -> None:
     """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable."""
-    invocation, client = current(), HttpClient.of(current())
+    invocation = current()
+    client = HttpClient.of(current())
     if version is None:
         client.api.list_subject_versions(subject, deleted=True)
-        number, name = None, printable(subject)
+        number = None
+        name = printable(subject)
     else:
         number = _find(client, subject, version)["version"]
         name = f"version {number} of {printable(subject)}"

@@ -88,14 +88,16 @@ def export_registry(client: HttpClient) -> RegistryCopy:
     If the registry's coordinator moves meanwhile, the export starts again, up to EXPORT_ATTEMPTS times in all.
     """
     attempts = 0
-    copy, page_name = RegistryCopy(), None
+    copy = RegistryCopy()
+    page_name = None
     while True:
         try:
             answer = client.request(CALLS.export_schemas(page=page_name), attempt_s=ATTEMPT_S)
         except RequestFailure as failure:
             if not page_name or failure.status != HTTPStatus.NOT_FOUND or (attempts := attempts + 1) == EXPORT_ATTEMPTS:
                 raise
-            copy, page_name = RegistryCopy(), None
+            copy = RegistryCopy()
+            page_name = None
             continue
         page = msgspec.json.decode(answer.body, type=_Page)
         copy.add(page.part.entries())

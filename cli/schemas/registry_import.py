@@ -64,9 +64,11 @@ def _without_left_out(foreign: ForeignCopy) -> RegistryCopy:
     The referring versions are added to `foreign.left_out`. They can't be imported, because in this cluster the subject
     and version that they refer to may hold a different schema.
     """
-    copy, left_out = foreign.copy, foreign.left_out
+    copy = foreign.copy
+    left_out = foreign.left_out
     schemas = {schema.schema_id: schema for schema in copy.schemas}
-    versions, former_count = copy.versions, -1
+    versions = copy.versions
+    former_count = -1
     while len(left_out) != former_count:
         former_count = len(left_out)
         versions = [version for version in versions if (version.subject, version.version) not in left_out]

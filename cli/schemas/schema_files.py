@@ -38,7 +38,8 @@ def parse_reference(text: str) -> SchemaReference:
     name, _, rest = text.rpartition("=")
     subject, _, version = rest.rpartition(":")
     if not version.isdecimal():
-        subject, version = rest.removesuffix(":latest"), str(LATEST)
+        subject = rest.removesuffix(":latest")
+        version = str(LATEST)
     if not name or not subject:
         raise click.BadParameter(f"{text!r} must be NAME=SUBJECT or NAME=SUBJECT:VERSION.")
     return {"name": name, "subject": subject, "version": int(version)}

@@ -86,7 +86,8 @@ def _store(context: click.Context, parameter: click.Parameter, value: Any) -> No
     root = context.find_root()
     if root.obj is None:
         root.obj = Invocation()
-    name, source = str(parameter.name), context.get_parameter_source(str(parameter.name))
+    name = str(parameter.name)
+    source = context.get_parameter_source(str(parameter.name))
     if source is click.core.ParameterSource.COMMANDLINE:
         root.obj.typed.add(name)
     elif source is click.core.ParameterSource.DEFAULT or name in root.obj.typed:

@@ -73,7 +73,8 @@ def _parse_point(text: str) -> Point:
 def _parse_times(text: str, now_ms: int) -> Span:
     """Parse a time or a range. Times can have colons too, so try each colon as the separator."""
     for position in [len(text), *(match.start() for match in re.finditer(":", text))]:
-        first, last = text[:position], text[position + 1 :]
+        first = text[:position]
+        last = text[position + 1 :]
         start = _parse_time(first, now_ms)
         until = _parse_time(last.removeprefix("@"), now_ms) if last else None
         if start is not None and (until is not None or not last):

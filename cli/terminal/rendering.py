@@ -143,7 +143,8 @@ def facts_line(facts: Sequence[str], *, indent: int = 0) -> str:
     In a pipe or file they are separated by tabs, as in Kafka's tools. On a terminal they are separated by blanks, and
     wrapped to its width.
     """
-    width, facts = terminal_columns(), [printable(fact) for fact in facts]
+    width = terminal_columns()
+    facts = [printable(fact) for fact in facts]
     if width is None:
         return "\t" * indent + "\t".join(facts)
     lines = [" " * _GAP * indent + facts[0]]

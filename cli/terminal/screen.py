@@ -41,7 +41,8 @@ class Screen:
         self._keyboard = sys.stdin.fileno() if sys.stdin is not None and sys.stdin.isatty() else None
         self._modes: list[Any] | None = None
         self._handlers: dict[int, Any] = {}
-        self._wake, self._woken = -1, -1
+        self._wake = -1
+        self._woken = -1
 
     def __enter__(self) -> Self:
         """Take over the terminal."""
@@ -77,7 +78,8 @@ class Screen:
 
     def show(self, lines: Sequence[str]) -> None:
         """Replace the screen's content by these lines. Text beyond the last row or column is left out."""
-        rows, columns = self.rows, self.columns
+        rows = self.rows
+        columns = self.columns
         shown = [*lines[:rows], *[""] * (rows - len(lines))]
         _write(_BEGIN + "\n".join(_CLEAR_LINE + clip(for_display(line), columns) for line in shown) + _END)
 

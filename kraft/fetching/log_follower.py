@@ -131,7 +131,9 @@ class LogFollower:
         if len(self._chunks) < chunk.total_bytes:
             return bool(chunk.data)
         snapshot = bytes(self._chunks)
-        self._chunks, self._chunks_index, self._must_fetch_snapshot = bytearray(), 0, False
+        self._chunks = bytearray()
+        self._chunks_index = 0
+        self._must_fetch_snapshot = False
         if crc32c(snapshot) != chunk.crc32c:
             _log.warning("metadata snapshot damaged, fetching it again", index=chunk.snapshot_index)
             return False
@@ -160,6 +162,7 @@ class LogFollower:
 
     def _set_role(self, term: int, leader_id: int | None) -> None:
         if (term, leader_id) != (self.term, self.leader_id):
-            self.term, self.leader_id = term, leader_id
+            self.term = term
+            self.leader_id = leader_id
             self._reports.role_changed(RoleChange(term=term, leader_id=leader_id, is_leader=False))
             self._wake()

@@ -122,7 +122,8 @@ class PeerRequests:
                 return  # the link is lost
             self._accepted_counts[connection] -= 1
             if len(payload) > MAX_PAYLOAD_BYTES:
-                outcome, payload = ReplyKind.FAILED, f"its response of {len(payload)} bytes is too long".encode()
+                outcome = ReplyKind.FAILED
+                payload = f"its response of {len(payload)} bytes is too long".encode()
             _send_answer(connection, Answer(correlation_id, outcome, payload))
 
         return reply

@@ -229,7 +229,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
 
     def set_quorum(self, lineage: Lineage | None, *, latest: VoterSet, applied: VoterSet, has_leader: bool) -> None:
         """Take the core's lineage and voters: dial the `latest` voters, and announce the `applied` voters in hellos."""
-        self._addresses.voters, self._has_leader = latest, has_leader
+        self._addresses.voters = latest
+        self._has_leader = has_leader
         self._introduce(lineage, applied if applied.is_logged else None)
         self._update_dialers()
 
@@ -271,12 +272,14 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
 
     async def _keep_connected(self, node_id: int) -> None:
         """Dial a node whenever it has no link, trying its addresses in turn, until this task is cancelled."""
-        loop, backoff = asyncio.get_running_loop(), Backoff(FIRST_RETRY_S, LAST_RETRY_S)
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         attempts = itertools.count()
         if self._config.node_id < node_id:
             await asyncio.sleep(SECOND_DIAL_AT_START_S)
         while True:
-            begun_s, addresses = loop.time(), self._addresses.to_dial(node_id)
+            begun_s = loop.time()
+            addresses = self._addresses.to_dial(node_id)
             address = addresses[next(attempts) % len(addresses)]
             connection = self._connections.get(node_id) or await self._dial(node_id, *address)
             if connection is not None:
@@ -409,7 +412,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         `_is_second_process` misses such a copy, because no living process has its node id. Yet such copies may be a
         majority of the former voters, and their leader would depose or stop this node (V14).
         """
-        theirs, own, own_id = hello.logged_voters, self._introduction.voters, self._config.node_id
+        theirs = hello.logged_voters
+        own = self._introduction.voters
+        own_id = self._config.node_id
         if theirs is None or own is None or not self._config.claims_members:
             return False
         # Only a copy for a drill dials one of its voters without claiming that voter as a member.
@@ -507,7 +512,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         itself: a recovered copy of the cluster dials the living nodes too, but they never dial the copy. The generation
         of a quorum that was formed separately does not count either.
         """
-        node_id, own = connection.expected_node_id, self._introduction.lineage
+        node_id = connection.expected_node_id
+        own = self._introduction.lineage
         self._note_refusal(node_id, refusal.reason)
         if node_id is None or node_id != refusal.node_id or refusal.lineage is None or own is None:
             return

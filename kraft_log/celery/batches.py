@@ -42,7 +42,10 @@ class PublishBatch:
         self._failure = "an earlier write of it has failed"
         for topic, messages in self._held.items():
             self._write(topic, messages)
-        self._held, self._held_count, self._held_bytes, self._failure = {}, 0, 0, None
+        self._held = {}
+        self._held_count = 0
+        self._held_bytes = 0
+        self._failure = None
 
     def discard(self) -> None:
         if self._held:

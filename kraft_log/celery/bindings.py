@@ -95,7 +95,8 @@ class Bindings:
 
     def _read(self, age_s_max: float) -> list[Binding]:
         if (now_s := monotonic()) >= self._read_s + age_s_max:
-            own, topic_id = self._own.copy(), self._find_topic_id()
+            own = self._own.copy()
+            topic_id = self._find_topic_id()
             is_bound = self._application.with_topic(self._application.bindings_topic, self._read_topic)
             if own.keys() - is_bound.keys() and topic_id != self._find_topic_id():
                 return self._read(0)  # the topic was replaced during the read
@@ -107,7 +108,9 @@ class Bindings:
                     self._own[binding] = topic_id
                 else:  # someone has removed it, and compaction may have removed the tombstone
                     self._own.pop(binding, None)
-            self._cached, self._topic_id, self._read_s = [*filter(is_bound.get, is_bound)], topic_id, now_s
+            self._cached = [*filter(is_bound.get, is_bound)]
+            self._topic_id = topic_id
+            self._read_s = now_s
         return self._cached
 
     def _find_topic_id(self) -> str | None:

@@ -108,7 +108,8 @@ class Channel(virtual.Channel):
 
     @_without_kombus_retries()
     def queue_declare(self, queue: str = "", passive: bool = False, **options: Any) -> queue_declare_ok_t:
-        shared, queue = self._shared(), queue or f"amq.gen-{uuid.uuid4()}"
+        shared = self._shared()
+        queue = queue or f"amq.gen-{uuid.uuid4()}"
         if passive:
             count = task_queues.waiting_count(shared.application, queue)
             if count is None and queue not in {
@@ -130,7 +131,8 @@ class Channel(virtual.Channel):
     def queue_bind(self, queue: str, exchange: str = "", routing_key: str = "", **_: Any) -> None:
         if not exchange:
             return
-        shared, binding = self._shared(), self._binding(queue, exchange, routing_key)
+        shared = self._shared()
+        binding = self._binding(queue, exchange, routing_key)
         if self._is_private(binding):
             shared.private_queues.open_mailbox(binding)
             self._temporary_queues.discard(queue)
@@ -188,7 +190,9 @@ class Channel(virtual.Channel):
         **_: Any,
     ) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
-        shared, exchange, routing_key = self._shared(), exchange or "", routing_key or ""
+        shared = self._shared()
+        exchange = exchange or ""
+        routing_key = routing_key or ""
         if message["properties"].get("priority"):
             warn_once("Kraft ignores the priority of a task: use a queue for urgent tasks, and share.urgent.topics")
         if has_only_mailboxes(exchange):
@@ -300,7 +304,8 @@ class Channel(virtual.Channel):
 
     def _open(self, delivery: Delivery, *, no_ack: bool) -> virtual.Message | None:
         """Return kombu's message for a record, or reject a foreign record and return None."""
-        tag, job = self._next_delivery_tag(), delivery.job
+        tag = self._next_delivery_tag()
+        job = delivery.job
         try:
             envelope = json.loads(delivery.value)
             envelope["properties"]["delivery_tag"] = tag

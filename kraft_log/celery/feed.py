@@ -68,11 +68,13 @@ class Feed:
             self._worker.recount_slots()
 
     def _run(self, application: Application, pool: Pool) -> None:
-        topics, idle_count = [*self._queues], pool.idle_count
+        topics = [*self._queues]
+        idle_count = pool.idle_count
         prefetch = None if idle_count is None else Prefetch(lambda: self._idle_count(idle_count))
         try:
             share_group.declare(application, application.worker_client, topics)
-            session, lock_s = application.worker_session(), _lock_s(application, pool)
+            session = application.worker_session()
+            lock_s = _lock_s(application, pool)
             order = WorkOrder(
                 topics, application.group, JOBS_MAX, lock_s=lock_s, outlasts_outages=True, logs_deliveries=False
             )
@@ -129,7 +131,8 @@ def _lock_s(application: Application, pool: Pool) -> float | None:
 
 def acquire_one(application: Application, queue: str) -> Delivery | None:
     """Acquire a task without a consumer, as `basic_get` does. A thread renews its lock until the verdict."""
-    topic, client = application.topic_of(queue), application.client
+    topic = application.topic_of(queue)
+    client = application.client
     share_group.declare(application, client, [topic])
     acquired = client.api.acquire_share_group_records(application.group, {"topics": [topic], "timeout": 100})
     if not acquired["records"]:

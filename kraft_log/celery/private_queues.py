@@ -112,7 +112,8 @@ class Mailbox:
 
     def _fetch(self, partition: int, wait_ms: int) -> bool:
         """Read one page, and return whether there are more."""
-        application, offset = self._application, self._offsets[partition]
+        application = self._application
+        offset = self._offsets[partition]
         try:
             page = application.with_topic(
                 application.private_topic,

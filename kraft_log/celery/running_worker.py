@@ -37,8 +37,10 @@ class RunningWorker:
     def __init__(self, consumer: Any) -> None:
         from celery.worker import state  # noqa: PLC0415 - slow to import, and only workers need it
 
-        self._consumer, self._state = consumer, state
-        self._sends_verdicts, self._checks_starts = is_available(PROMPT_VERDICTS), is_available(START_CHECK)
+        self._consumer = consumer
+        self._state = state
+        self._sends_verdicts = is_available(PROMPT_VERDICTS)
+        self._checks_starts = is_available(START_CHECK)
         self._unreleased_count = 0
         self._futures: dict[Future[object], Job] = {}
         """The tasks in the pool `threads`, which takes all prefetched tasks at once."""
@@ -98,7 +100,8 @@ class RunningWorker:
 
     def adopt(self, request: Any) -> None:
         """Add the hooks to a task that has just arrived."""
-        channel, tag = request.message.channel, request.message.delivery_tag
+        channel = request.message.channel
+        tag = request.message.delivery_tag
         if (delivery := channel.unsettled.get(tag)) is None or delivery.job is None:
             return
         if self._sends_verdicts:
@@ -173,7 +176,8 @@ def _send_verdict_at_once(request: Any, channel: Channel, tag: int) -> None:
 
     A worker whose prefetched tasks have all ended would therefore pause for seconds.
     """
-    queue_ack, queue_reject = request.on_ack, request.on_reject
+    queue_ack = request.on_ack
+    queue_reject = request.on_reject
 
     def on_ack(*arguments: object) -> None:
         channel.basic_ack(tag)

@@ -29,7 +29,9 @@ def declare(application: Application, client: Client, topics: list[str]) -> None
         application.with_topic(topic, client.api.get_topic, client)
         if application.settings.delete_finished:
             run(set_up_topic(client._parts.session, topic, application.group))  # noqa: SLF001 - as in `Client`
-    api, group, settings = client.api, application.group, dict(SETTINGS)
+    api = client.api
+    group = application.group
+    settings = dict(SETTINGS)
     try:
         if api.get_group_config(group, DELIVERY_LIMIT)["source"] != "DEFAULT_CONFIG":
             del settings[DELIVERY_LIMIT]
@@ -79,7 +81,8 @@ class Enlistment:
         return now_s >= self._due_s.get(topic, -math.inf) or topic in self._application.created_topics
 
     def _enlist(self, topics: list[str]) -> None:
-        api, group = self._application.client.api, self._application.group
+        api = self._application.client.api
+        group = self._application.group
         for topic in topics:  # one at a time, because a refusal is for the whole request
             try:
                 api.declare_share_group(group, {"topics": [topic]})

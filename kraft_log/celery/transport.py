@@ -108,7 +108,8 @@ class Transport(virtual.Transport):
         sockets = self._wakeup_sockets or socket.socketpair()
         for end in sockets:
             end.setblocking(False)
-        self._wakeup_sockets, self._hub = sockets, loop
+        self._wakeup_sockets = sockets
+        self._hub = loop
         loop.add_reader(sockets[0], self._on_wakeup, sockets[0])
         self.wake()
 

@@ -70,7 +70,9 @@ class OpenBatch:
     def _begin(self) -> None:
         if self._member is not None:
             self._member.begin_batch()
-        self._entries, self.is_written, self.receipts = [], False, []
+        self._entries = []
+        self.is_written = False
+        self.receipts = []
 
     async def _end(self, *, is_clean: bool) -> None:
         """Write the gathered records if the block has ended without an exception, and otherwise drop them."""

@@ -70,7 +70,8 @@ class CleanedFile:
         self._pending += batch
         self.size_bytes += len(batch)
         if max_timestamp_ms > self._max_timestamp_ms:
-            self._max_timestamp_ms, self._max_timestamp_offset = max_timestamp_ms, last_offset
+            self._max_timestamp_ms = max_timestamp_ms
+            self._max_timestamp_offset = last_offset
         if position - self._indexed_position > self._interval_bytes:
             self._note_timestamp()
             self._offsets += OffsetIndex.ENTRY.pack(last_offset - self.base_offset, position)

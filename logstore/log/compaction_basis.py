@@ -77,11 +77,13 @@ def forget_basis(log: LogState) -> None:
     if compaction.stored_basis is not None:
         with contextlib.suppress(FileNotFoundError):
             log.disk.storage.unlink(_path(log, compaction.stored_basis))
-    compaction.basis, compaction.stored_basis = NO_BASIS, None
+    compaction.basis = NO_BASIS
+    compaction.stored_basis = None
 
 
 def _store(log: LogState, basis: Basis) -> None:
-    compaction, storage = log.compaction, log.disk.storage
+    compaction = log.compaction
+    storage = log.disk.storage
     if basis == compaction.stored_basis:
         return
     try:

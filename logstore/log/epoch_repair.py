@@ -42,7 +42,8 @@ def repair_epochs(log: LogState, segment: Segment, data: bytes, *, position: int
     if _history(log) is None:
         return data
     repaired: bytearray | None = None
-    at, follows_other = 0, False
+    at = 0
+    follows_other = False
     while at < size_bytes:
         head = head_at(data, at, position + at, position + size_bytes)
         epoch = _other_epoch(log, head)

@@ -51,7 +51,8 @@ def copy_tail(
     for any other failure. The log itself is never changed.
     """
     end = segment.size_bytes if end is None else end
-    storage, size_bytes = log.disk.storage, end - position
+    storage = log.disk.storage
+    size_bytes = end - position
     if size_bytes and storage.free_bytes(log.disk.path) < size_bytes + min(LEFT_FREE_BYTES, log.disk.reserved_bytes):
         raise storage_refusal(
             f"log directory {log.disk.path} has no space to keep the {size_bytes} bytes that must be cut from "

@@ -26,7 +26,8 @@ class LogMark:
     @property
     def is_current(self) -> bool:
         """Whether the log is still open, was not truncated, and still has that very segment with the same gaps."""
-        log, segment = self._log, self._segment
+        log = self._log
+        segment = self._segment
         if log.is_closed or log.generation != self._generation:
             return False
         return segment is None or (segment.gaps == self._gaps and log.segments.holds([segment]))

@@ -71,7 +71,10 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
     placed: list[PlacedBatch] = []
     batches: list[RecordBatch] = []
     starts: list[tuple[int, int]] = []
-    position, offset, holes_end, lost_end = 0, log.log_end_offset, 0, 0
+    position = 0
+    offset = log.log_end_offset
+    holes_end = 0
+    lost_end = 0
     for batch in iterate_batches(buffer):
         if batch.base_offset < offset or batch.partition_leader_epoch < epoch or not batch.crc_is_valid():
             raise _refusal(log, batch, offset, epoch)

@@ -139,7 +139,9 @@ class ProducerEntry:
 def pack_after_batch(producer_id: int, known: ProducerEntry | None, epoch: int, batch: ProducedBatch) -> bytes:
     """Return a producer's entry after `batch` was appended. `known` is the entry before, or None for a new producer."""
     run = ((batch.last_sequence - batch.base_sequence) & SEQUENCE_MAX) + 1
-    count, earlier, writes = 0, b"", b""
+    count = 0
+    earlier = b""
+    writes = b""
     if known is not None:
         end = known.batches_end
         writes = known.packed[end:]

@@ -220,7 +220,9 @@ class ProducerState:
         sequences to its unanswered batches in all partitions, so the batches that were written already are written a
         second time (S13). They get an error that every client simply retries instead.
         """
-        producer_id, epoch, sequence = batch.producer_id, batch.producer_epoch, batch.base_sequence
+        producer_id = batch.producer_id
+        epoch = batch.producer_epoch
+        sequence = batch.base_sequence
         if sequence < 0:
             return
         known = self._refused.get(producer_id)
@@ -240,7 +242,8 @@ class ProducerState:
         Call this only for a client that repeats its batches in order, and call it for each refused batch that will
         come again. A batch with a lower sequence then takes the invitation over, so that no batch overtakes it (S1).
         """
-        producer_id, epoch = batch.producer_id, batch.producer_epoch
+        producer_id = batch.producer_id
+        epoch = batch.producer_epoch
         if batch.base_sequence < 0 or self.accepts_any_sequence(producer_id, epoch):
             return False
         if not self.lacks_batches_of(producer_id, epoch) or not self._is_lowest_refused(batch):
@@ -432,7 +435,8 @@ class ProducerState:
     def _learn_coordinated(
         self, producer_id: int, epoch: int, writes: CoordinatorWrites, now_ms: int, *, is_young: bool
     ) -> None:
-        known, may_be_forgotten = self.entries.get(producer_id), producer_id <= self.entries.forgotten_up_to
+        known = self.entries.get(producer_id)
+        may_be_forgotten = producer_id <= self.entries.forgotten_up_to
         packed = pack_after_writes(producer_id, known, epoch, writes, may_be_forgotten=may_be_forgotten)
         self.entries.put(producer_id, packed, now_ms, is_young=is_young)
 
@@ -440,7 +444,8 @@ class ProducerState:
         return self.transactions or self._set_transactions(Transactions())
 
     def _set_transactions(self, transactions: Transactions) -> Transactions:
-        self.transactions, self.entries.in_transaction = transactions, transactions.open
+        self.transactions = transactions
+        self.entries.in_transaction = transactions.open
         return transactions
 
     # ---- forgetting

@@ -48,7 +48,8 @@ class Coverage:
         position = segment.size_bytes - size_bytes
         if segment is not self._segment or position != self._position + self.copied_bytes:
             self.drop_copies()
-            self._segment, self._position = segment, position
+            self._segment = segment
+            self._position = position
         if self.copied_bytes + size_bytes > REDO_BYTES_MAX:
             self.drop_copies()
             return False
@@ -63,7 +64,8 @@ class Coverage:
 
     def drop_synced_copies(self) -> None:
         """Drop the copies of the appends that are below the log's recovery point."""
-        point, segment = self.log.recovery_point, self._segment
+        point = self.log.recovery_point
+        segment = self._segment
         if segment is None or segment.base_offset != point.segment_base_offset:
             return
         count = 0
@@ -77,7 +79,8 @@ class Coverage:
 
     def can_make_entry(self) -> bool:
         """Return whether an entry of the copies would make the whole log durable."""
-        log, segment = self.log, self._segment
+        log = self.log
+        segment = self._segment
         if segment is None or not self.copied_bytes or segment is not log.segments.active or log.has_unsynced_names:
             return False
         safe = log.safe_point
@@ -86,7 +89,8 @@ class Coverage:
 
     def make_entry(self, sequence: int, parts: list[bytes]) -> RecoveryPoint:
         """Move the copies into an entry at the end of `parts`, for the frame `sequence`. Return the point after it."""
-        log, segment = self.log, self._segment
+        log = self.log
+        segment = self._segment
         assert segment is not None
         base_offset = segment.base_offset
         parts.append(encode_entry_head(self._topic_id, log.partition, base_offset, self._position, self.copied_bytes))

@@ -104,7 +104,8 @@ class DeferredSyncs:
         )
 
     def _begin(self, due: list[Coverage], at_once: int) -> None:
-        self._due, self._at_once = deque(due), at_once
+        self._due = deque(due)
+        self._at_once = at_once
         self._request_due()
 
     def _request_due(self) -> None:

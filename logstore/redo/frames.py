@@ -126,7 +126,8 @@ def decode_entries(data: bytes) -> list[Entry] | None:
     """Return the entries of the frame that `data` holds without its padding, or None if the frame is not intact."""
     if len(data) < FRAME_HEAD_BYTES or _CRC.unpack_from(data, SALT_BYTES)[0] != crc32c(data[_CHECKED_FROM:]):
         return None
-    entries, at = [], FRAME_HEAD_BYTES
+    entries = []
+    at = FRAME_HEAD_BYTES
     while at + ENTRY_HEAD_BYTES <= len(data):
         topic_id, partition, base_offset, position, size_bytes = _ENTRY_HEAD.unpack_from(data, at)
         at += ENTRY_HEAD_BYTES + size_bytes

@@ -187,7 +187,8 @@ class RedoLog:
             write = self._make_write(b"".join(parts), points, has_void=False)
             proof = self._disk.proof
             if points and proof.unsynced_sequence:
-                write.proof_path, write.proof_sequence = proof.path, proof.unsynced_sequence
+                write.proof_path = proof.path
+                write.proof_sequence = proof.unsynced_sequence
             self._submit(write)
         for coverage in others:
             self._sync_instead(coverage)
@@ -216,11 +217,13 @@ class RedoLog:
         points: list[tuple[LogState, RecoveryPoint]] = []
         others: list[Coverage] = []
         waiting, self._waiting = self._waiting, {}
-        sequence, size_bytes = self.space.next_sequence, FRAME_HEAD_BYTES
+        sequence = self.space.next_sequence
+        size_bytes = FRAME_HEAD_BYTES
         # One more block stays free for an empty frame, without which a full ring could never record a new tail.
         free_bytes = self.space.largest_frame_bytes(len(self._replayed) + 1)
         for coverage in waiting:
-            log, entry_bytes = coverage.log, ENTRY_HEAD_BYTES + coverage.copied_bytes
+            log = coverage.log
+            entry_bytes = ENTRY_HEAD_BYTES + coverage.copied_bytes
             if not coverage.can_make_entry() or self._is_closing or self._has_stray_frame:
                 if not log.is_safe:
                     others.append(coverage)
@@ -235,7 +238,8 @@ class RedoLog:
             else:
                 if is_new:
                     self._replayed[log.key] = coverage
-                free_bytes, size_bytes = left_bytes, size_bytes + entry_bytes
+                free_bytes = left_bytes
+                size_bytes = size_bytes + entry_bytes
                 points.append((log, coverage.make_entry(sequence, parts)))
                 self._syncs.hold(coverage, sequence)
                 if log.unsynced_bytes >= STEP_BYTES and not self._flusher.is_syncing(log):
@@ -248,7 +252,8 @@ class RedoLog:
         write = self._writing = FrameWrite(frame, encode_frame(self._buffer, self._salt, frame, body), points)
         write.began_ms = self._flusher.now_ms()
         if self._has_unsynced_deletion:
-            write.directory, self._has_unsynced_deletion = self._disk.path, False
+            write.directory = self._disk.path
+            self._has_unsynced_deletion = False
         return write
 
     def _submit(self, write: FrameWrite) -> None:
@@ -295,7 +300,8 @@ class RedoLog:
         elif write.error is not None:
             self._disk.fail(write.error)
         else:
-            frame, tail = write.frame, self.space.tail
+            frame = write.frame
+            tail = self.space.tail
             has_passed_entries = frame.tail > tail and self._last_entry_sequence >= tail
             self._needs_successor = has_passed_entries or frame.last_void == frame.sequence
             if write.points:
@@ -333,7 +339,8 @@ class RedoLog:
     def begin_wipe(self) -> None:
         """Have the next ticks overwrite all that the ring has now, unless it has got no entry since the last wipe."""
         if self._wiped_from == RING_START and self._last_entry_sequence >= self._wipe_sequence:
-            self._wiped_from, self._wipe_sequence = RING_START + self.space.capacity_bytes, self.space.next_sequence
+            self._wiped_from = RING_START + self.space.capacity_bytes
+            self._wipe_sequence = self.space.next_sequence
 
     def _start_wipe_step(self) -> bool:
         """Begin to overwrite the next blocks if they are free, and return whether a write has begun."""
@@ -345,7 +352,8 @@ class RedoLog:
             # The ticks sync the segments. After that, empty frames must move the tail, even if no append comes.
             self._needs_successor |= not self._syncs.holds
             return False
-        position, blocks = self._wiped_from - size_bytes, self._buffer[:size_bytes]
+        position = self._wiped_from - size_bytes
+        blocks = self._buffer[:size_bytes]
         blocks[:] = bytes(size_bytes)
         if position == RING_START:
             # A replay without a header finds the salt here. The frame's tail does not exist, so a replay that has lost

@@ -62,7 +62,8 @@ def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Map
     names = {f"{directory}/{text}": parse_folder_name(text) for text in storage.list_directory(directory)}
     folders = {(name.topic_id, name.partition): (path, name) for path, name in names.items() if name is not None}
     for key in ring.uncertain | ring.entries:
-        uncertain, entries = ring.uncertain.get(key, []), ring.entries.get(key, [])
+        uncertain = ring.uncertain.get(key, [])
+        entries = ring.entries.get(key, [])
         if key in folders:
             path, name = folders[key]
             folder = _Folder(storage, path, plan.patches)
@@ -182,7 +183,8 @@ def _write_and_sync(storage: Storage, patches: Mapping[str, list[Patch]]) -> Non
 
 def joined(patches: list[Patch]) -> Iterator[Patch]:
     """Join the patches that follow each other in their file."""
-    first, end = 0, patches[0].position if patches else -1
+    first = 0
+    end = patches[0].position if patches else -1
     for index, patch in enumerate([*patches, Patch(-1, b"")]):
         if patch.position != end:
             yield Patch(patches[first].position, b"".join(part.content for part in patches[first:index]))

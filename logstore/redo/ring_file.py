@@ -39,7 +39,8 @@ FILL_BYTES: Final = 1 << 20
 @contextmanager
 def _durable_writes(storage: Storage, path: str) -> Iterator[Callable[[bytes, int], None]]:
     """Yield a function that writes whole blocks at a position of the file, and returns when they are durable."""
-    file, buffer = storage.open_durable(path), aligned_buffer(FILL_BYTES)
+    file = storage.open_durable(path)
+    buffer = aligned_buffer(FILL_BYTES)
 
     def write(blocks: bytes, position: int) -> None:
         buffer[: len(blocks)] = blocks

@@ -93,7 +93,8 @@ class _Reader:
 
     def read_ring(self) -> Ring:
         headers = decode_header(self._read(BLOCK_BYTES, 0)), decode_header(self._read(BLOCK_BYTES, BLOCK_BYTES))
-        ring, header = Ring(headers, {}, {}), headers[0] or headers[1]
+        ring = Ring(headers, {}, {})
+        header = headers[0] or headers[1]
         # Each lap begins with a frame at the ring's start, so that block has the latest salt too.
         salt = self._read(SALT_BYTES, RING_START) if header is None else header.salt
         if header is None:
@@ -119,7 +120,8 @@ class _Reader:
 
     def _read(self, size_bytes: int, position: int) -> bytes:
         """Read from the start of a block. A block that the disk can't read is noted, and returned as zeros."""
-        end, data = min(position + size_bytes, self._size_bytes), b""
+        end = min(position + size_bytes, self._size_bytes)
+        data = b""
         try:
             if position not in self.unreadable:  # a disk may take seconds for each attempt
                 data = self._storage.pread(self._handle, size_bytes, position)

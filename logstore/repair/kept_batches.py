@@ -20,7 +20,8 @@ NAME_DIGITS: Final = 20
 
 def kept_files(log: PartitionLog, offset: int) -> tuple[SegmentFile, ...]:
     """Return the segment of each kept log that may have `offset`. Any thread may call this. Raises OSError."""
-    storage, found = log.disk.storage, list[SegmentFile]()
+    storage = log.disk.storage
+    found = list[SegmentFile]()
     for folder in tails_of(storage, log.disk.path, [log.key]):
         found += sorted(file for file in measure(storage, folder)[1] if 0 <= _base_offset(file) <= offset)[-1:]
     return tuple(found)

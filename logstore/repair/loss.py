@@ -103,7 +103,8 @@ def loss_of(placeholders: list[RecordBatch]) -> LostRange:
 
 def placeholders(log: PartitionLog, loss: LostRange, offset: int, next_offset: int) -> Iterator[bytearray]:
     """Yield the placeholders for the offsets [offset, next_offset) of a loss. None spans two leader epochs (S4)."""
-    epochs, markers = log.leader_epochs, dict(enumerate(loss.markers, loss.next_offset - len(loss.markers)))
+    epochs = log.leader_epochs
+    markers = dict(enumerate(loss.markers, loss.next_offset - len(loss.markers)))
     starts = {*markers, *(entry.start_offset for entry in epochs.starts()[1:])}
     for first, end in pairwise([offset, *sorted(one for one in starts if offset < one < next_offset), next_offset]):
         if (epoch := epochs.epoch_for(max(first, log.log_start_offset))) is None:

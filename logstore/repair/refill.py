@@ -50,7 +50,8 @@ class Refill(SegmentRewrite):
         is_usable = batches is not None and first >= self._filled_offset
         self._supplied = (range(first, next_offset), batches or []) if is_usable else None
         self._is_same_version = self._is_same_version and not any(map(is_placeholder, batches or ()))
-        self.offset, self.is_waiting = next_offset, False
+        self.offset = next_offset
+        self.is_waiting = False
 
     def _replacement(self, file: CleanedFile) -> Iterator[RecordBatch | None]:
         while self.offset < self._part.next_offset:
@@ -71,7 +72,8 @@ class Refill(SegmentRewrite):
         There is room for a marker at each offset, because a gap's size says which transactions may have ended in it.
         """
         if (count := next_offset - self._filled_offset) > 0:
-            position, self._has_remainder = file.size_bytes, True
+            position = file.size_bytes
+            self._has_remainder = True
             file.append_damaged(bytes(min(count, FILLER_MARKERS_MAX) * MARKER_BYTES))
             self._moved_gaps.append(
                 LogGap(file.base_offset, position, file.size_bytes, self._filled_offset, next_offset)
@@ -134,7 +136,8 @@ class VersionCheck:
             self._has_failed = True
 
     def _note(self, batch: RecordBatch) -> bool:
-        producer_id, offset = batch.producer_id, batch.base_offset
+        producer_id = batch.producer_id
+        offset = batch.base_offset
         if offset < self._gap.offset:
             if batch.record_count and not batch.is_control and offset >= self._unseen.get(producer_id, offset + 1):
                 del self._unseen[producer_id]

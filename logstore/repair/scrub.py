@@ -45,7 +45,8 @@ def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[]
     segment = next((one for one in log.segments.from_offset(offset) if one.next_offset > offset), None)
     if segment is None or offset >= end_offset:
         return None
-    start, end = (0, segment.base_offset), (segment.size_bytes, segment.next_offset)
+    start = (0, segment.base_offset)
+    end = (segment.size_bytes, segment.next_offset)
     if offset > segment.base_offset:
         with suppress(OSError):
             start = segment.indexed_before(offset - segment.base_offset) or start
@@ -94,7 +95,8 @@ class Scan:
 
     def step(self) -> bool:
         """Check about one block, and return whether there is more to check. Raises OSError."""
-        left, read_bytes = self._stretch, self.read_bytes
+        left = self._stretch
+        read_bytes = self.read_bytes
         position = left.position
         batches = scan_batches(
             self._read_at, position, left.end_position, self.offset,

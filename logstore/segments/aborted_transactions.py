@@ -98,7 +98,9 @@ class AbortIndex:
             raise BrokenIndexError(f"version {version}, {count} entries in {status.size_bytes} bytes")
         if count:
             next(self._rows(count, 1))  # new rows go into the block of the last row, which must be readable
-        self._flushed, self.end_offset, self.stable_offset = count, end_offset, stable_offset
+        self._flushed = count
+        self.end_offset = end_offset
+        self.stable_offset = stable_offset
 
     def from_offset(self, offset: int) -> Iterator[Abort]:
         """Yield the entries whose marker is at or after `offset`; raises BrokenIndexError."""
@@ -170,7 +172,8 @@ class AbortIndex:
         """
         if not self.is_complete or (synced_end_offset <= self.end_offset and stable_offset <= self.stable_offset):
             return
-        count, first = bisect_left(self._tail, (synced_end_offset,)), self._flushed + 1
+        count = bisect_left(self._tail, (synced_end_offset,))
+        first = self._flushed + 1
         rows = b"".join(self._row(row, abort) for row, abort in enumerate(self._tail[:count], first))
         header = self._row(0, (VERSION, self._flushed + count, synced_end_offset, stable_offset))
         try:
@@ -186,7 +189,8 @@ class AbortIndex:
             return
         del self._tail[:count]
         self._flushed += count
-        self.end_offset, self.stable_offset = synced_end_offset, stable_offset
+        self.end_offset = synced_end_offset
+        self.stable_offset = stable_offset
 
     def truncate_to(self, offset: int) -> None:
         """Remove the entries of the markers from `offset` on, durably."""
@@ -200,7 +204,8 @@ class AbortIndex:
         del self._tail[bisect_left(self._tail, (offset,)) :]
         self._flushed = count
         if offset < self.end_offset:
-            self.end_offset, self.stable_offset = offset, 0
+            self.end_offset = offset
+            self.stable_offset = 0
         header = self._row(0, (VERSION, count, self.end_offset, self.stable_offset))
         self._truncate_file(header, (count + 1) * ROW_BYTES)
 
@@ -210,8 +215,11 @@ class AbortIndex:
         self._truncate_file(b"", 0)
 
     def _forget(self) -> None:
-        self._flushed, self._tail = 0, []
-        self.end_offset, self.stable_offset, self.is_complete = self._base_offset, 0, False
+        self._flushed = 0
+        self._tail = []
+        self.end_offset = self._base_offset
+        self.stable_offset = 0
+        self.is_complete = False
 
     def _truncate_file(self, header: bytes, size_bytes: int) -> None:
         status = self._storage.status(self.path)
@@ -221,7 +229,8 @@ class AbortIndex:
         try:
             if status.size_bytes < size_bytes:
                 # A full disk has left the file unfinished. Empty it, because there may be no space for a header.
-                header, size_bytes = b"", 0
+                header = b""
+                size_bytes = 0
             self._storage.truncate(handle, size_bytes)
             write_fully(self._storage, handle, header, 0)
             self._storage.fsync(handle)

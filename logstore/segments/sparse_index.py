@@ -92,7 +92,8 @@ class SparseIndex:
         kept = self._page
         if kept is not None and kept.first_key <= key and (kept.last_key is None or key <= kept.last_key):
             return self._floor_in(kept.data, key)
-        low, high = 0, self._flushed_entries()
+        low = 0
+        high = self._flushed_entries()
         if not high:
             return None
         handle = self._storage.open_read_only(self.path)
@@ -200,8 +201,10 @@ class SparseIndex:
 
         The search bisects the packed bytes, because `data` may hold all entries since the last checkpoint.
         """
-        unpack, size = self.ENTRY.unpack_from, self.ENTRY.size
-        low, high = 0, len(data) // size
+        unpack = self.ENTRY.unpack_from
+        size = self.ENTRY.size
+        low = 0
+        high = len(data) // size
         while low < high:
             middle = (low + high) // 2
             if unpack(data, middle * size)[0] <= key:

@@ -73,7 +73,8 @@ class AclFilter(NamedTuple):
         return acls
 
     def matches(self, acl: Acl) -> bool:
-        pattern, entry = acl.pattern, acl.entry
+        pattern = acl.pattern
+        entry = acl.entry
         return (
             self.resource_type in (None, pattern.resource_type)
             and self.pattern_type in (None, pattern.pattern_type)
@@ -123,7 +124,8 @@ def acl_of_codes(
 
 def check_acl(acl: Acl) -> None:
     """Raise RefusedError(INVALID_REQUEST) for an ACL that Kafka refuses too, or that is too long."""
-    pattern, principal = acl.pattern, acl.entry.principal
+    pattern = acl.pattern
+    principal = acl.entry.principal
     if not pattern.name:
         raise _invalid("the resource name is empty")
     if pattern.resource_type is ResourceType.CLUSTER and pattern.name != CLUSTER_NAME:

@@ -164,7 +164,8 @@ class ScramClient:
         attributes = server_first.split(b",")
         if len(attributes) < 3:
             raise ScramError("invalid SCRAM server-first message")
-        nonce, salt = _value(attributes[0], b"r"), _decoded(_value(attributes[1], b"s"))
+        nonce = _value(attributes[0], b"r")
+        salt = _decoded(_value(attributes[1], b"s"))
         iterations = _value(attributes[2], b"i")
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
             raise ScramError("the SCRAM nonce is not the one of this exchange")

@@ -20,9 +20,11 @@ def with_returned_replica(topic: Topic, index: int, partition: Partition) -> Par
 def with_failures(before: Image, topic: Topic, indexes: Iterable[int], command: ChangePartitions) -> Topic:
     """Update `offline_ends` and `doubtful_epochs` of a topic in which the command has changed these partitions."""
     reported = {index: end for topic_id, index, end in command.offline_ends or () if topic_id == topic.topic_id}
-    ends, doubts = dict(topic.offline_ends or {}), {}
+    ends = dict(topic.offline_ends or {})
+    doubts = {}
     for index in sorted(indexes):
-        old, new = before.topics[topic.topic_id].partitions[index], topic.partitions[index]
+        old = before.topics[topic.topic_id].partitions[index]
+        new = topic.partitions[index]
         if new.leader != -1:
             ends.pop(index, None)
         elif index in reported:

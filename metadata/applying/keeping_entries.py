@@ -53,11 +53,13 @@ def with_moves(before: Image, after: Image, command: ChangePartitions, moves: It
 
     The marks are a topic's `automatic_moves`, `grows` and `wanted_racks`, and a broker's mark `drained`.
     """
-    topics, brokers = dict(after.topics), after.brokers
+    topics = dict(after.topics)
+    brokers = after.brokers
     wanted_racks = dict[UUID, dict[int, int]]()
     for change in moves:
         topic = topics[change.topic_id]
-        old, new = before.topics[change.topic_id].partitions[change.partition], topic.partitions[change.partition]
+        old = before.topics[change.topic_id].partitions[change.partition]
+        new = topic.partitions[change.partition]
         causes = {index: cause for index, cause in (topic.automatic_moves or {}).items() if index != change.partition}
         if command.automatic and new.is_reassigning:
             causes[change.partition] = command.automatic

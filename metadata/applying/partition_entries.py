@@ -206,7 +206,8 @@ def _check_placement(brokers: Mapping[int, Broker], current: Partition, placemen
 
 
 def _check_sets(current: Partition, change: PartitionChange) -> None:
-    in_sync, eligible = change.in_sync_replicas, change.eligible_leader_replicas
+    in_sync = change.in_sync_replicas
+    eligible = change.eligible_leader_replicas
     named = {*in_sync, *eligible}
     replicas = placement_after(current, change).replicas
     if len(named) != len(in_sync) + len(eligible) or not named.issubset(replicas):

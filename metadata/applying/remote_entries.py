@@ -58,7 +58,8 @@ def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
     changed: dict[UUID, dict[int, UploadedPartition]] = {}
     crcs: dict[UUID, dict[int, int]] = {}
     for change in command.changes:
-        topic, state = image.topics.get(change.topic_id), image.partition(change.topic_id, change.partition)
+        topic = image.topics.get(change.topic_id)
+        state = image.partition(change.topic_id, change.partition)
         if (
             topic is None
             or state is None
@@ -138,7 +139,8 @@ def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
 
 def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
     """Enter a take-over's uploaded partitions into the image, where they are newer or the change replaces them."""
-    known, replaced = image.remote.topics.get(change.topic_id, {}), {*(change.replaces or ())}
+    known = image.remote.topics.get(change.topic_id, {})
+    replaced = {*(change.replaces or ())}
     newer = {
         partition: replace(adopted, number=max(adopted.number, own.number))
         for partition, adopted in change.partitions.items()

@@ -30,7 +30,8 @@ class CrashElections:
 
     def due(self, image: Image, keys: Iterable[Key], *, now_ms: int, wait_ms: int) -> dict[Key, list[int]]:
         """Return the brokers to ask for each partition that need not wait. `keys` has all undecided partitions."""
-        due, deadlines_ms = {}, {}
+        due = {}
+        deadlines_ms = {}
         for key in keys:
             state = image.partition(*key)
             if state is not None and (candidates := candidates_to_compare(state, image.brokers)):
@@ -72,6 +73,7 @@ def best_replica(candidates: list[int], logs: Mapping[int, LogEnd]) -> int:
 def _elect(context: DecisionContext, key: Key, leader: int) -> PartitionChange | None:
     """Return the ordinary election in which `leader` is the only candidate that has not crashed."""
     image, (topic_id, index) = context.image, key
-    topic, brokers = image.topics[topic_id], {**image.brokers}
+    topic = image.topics[topic_id]
+    brokers = {**image.brokers}
     brokers[leader] = structs.replace(brokers[leader], crash=UNSET)
     return next_state(topic_id, index, topic.partitions[index], brokers, context.rules_of(topic))

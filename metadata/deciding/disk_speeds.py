@@ -71,7 +71,8 @@ class DiskSpeeds:
 
         The answer is False if `other_id` has reported no time.
         """
-        slow, other = self._slowest[broker_id], self._slowest.get(other_id)
+        slow = self._slowest[broker_id]
+        other = self._slowest.get(other_id)
         return slow.may_yield and other is not None and slow.sync_ms >= factor * other.sync_ms
 
 

@@ -188,7 +188,8 @@ def next_state(
     # If the reassignment can complete but would remove the leader, this change only hands the leadership over, and the
     # next change completes the reassignment. So no entry elects a replica that the previous image did not count.
     if target is not None and state.leader in target.replicas:
-        state, in_sync = with_placement(state, target), tuple(r for r in in_sync if r in target.replicas)
+        state = with_placement(state, target)
+        in_sync = tuple(r for r in in_sync if r in target.replicas)
     elif target is not None:
         leaving = state.leader
     eligible = _eligible(state, in_sync, brokers, rules, lost)

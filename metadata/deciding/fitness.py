@@ -146,7 +146,8 @@ class Fitness:
         links or the clock on which the leader must not act yet. `is_disk_failing` concerns the disk of the leader's
         replica too. A replica among `gap_ids` is no better than one on such a disk.
         """
-        leader, candidates = partition.leader, self.candidates(partition, needed_count)
+        leader = partition.leader
+        candidates = self.candidates(partition, needed_count)
         own = max(self._links_and_clock(leader, partition, needed_count).difference(unconfirmed))
         if is_disk_failing:
             own = max(own, Impairment.FAILING_DISK)

@@ -117,7 +117,8 @@ class RedundancyKeeper:
 
     def _replica_plan(self, context: DecisionContext, mode: str, lost: set[int], crowded: set[int]) -> ReplicaPlan:
         """Return the plan for the replicas, which is computed again only if its inputs have changed."""
-        image, oversized_copies = context.image, set(self._oversized_copies)
+        image = context.image
+        oversized_copies = set(self._oversized_copies)
         facts = (
             image.applied_index,
             context.usable_brokers,
@@ -140,7 +141,8 @@ class RedundancyKeeper:
     ) -> Iterator[Candidate]:
         locations = context.locations
         for node_id, (_, since_ms) in self._since_ms.items():
-            broker, is_voter = context.image.brokers.get(node_id), node_id in quorum.voters
+            broker = context.image.brokers.get(node_id)
+            is_voter = node_id in quorum.voters
             if broker is not None and broker.mark == "drained":
                 fitness = Fitness.DRAINED
             elif node_id in lost and node_id not in quorum.up_to_date:

@@ -97,7 +97,8 @@ def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: 
 
 def returned_replicas(request: ReturnedReplicasRequest, context: DecisionContext) -> Command | AdminAnswer:
     """Return the command that elects the broker in those of the partitions that still wait for it, or `Done`."""
-    image, changes = context.image, []
+    image = context.image
+    changes = []
     broker = registered_broker(image, request.broker_id, request.broker_epoch)
     for topic_id, index, partition_epoch in dict.fromkeys(request.replicas):
         partition = image.partition(topic_id, index)

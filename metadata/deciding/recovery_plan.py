@@ -243,7 +243,8 @@ def _in_parts(topics: Sequence[RecoveredTopic]) -> Iterator[tuple[RecoveredTopic
     for topic in topics:
         if part and weight + len(topic.partitions) > PARTITIONS_PER_COMMAND:
             yield tuple(part)
-            part, weight = [], 0
+            part = []
+            weight = 0
         part.append(topic)
         weight += len(topic.partitions) + 2
     if part:

@@ -194,7 +194,8 @@ class _Planner:
         That is so if a receiving broker is lost, drained or too small for the copy, or if the move is a repair and the
         broker that it replaces has returned.
         """
-        brokers, state = self.context.image.brokers, partition.state
+        brokers = self.context.image.brokers
+        state = partition.state
         if any(one in self.lost or brokers[one].mark == "drained" for one in state.adding_replicas):
             return True
         if not all(self._fits(partition, one) for one in state.adding_replicas):
@@ -245,8 +246,11 @@ class _Planner:
         The replica that leaves is the last of those that share a rack. So the leader stays, and a replica that a repair
         has added goes first.
         """
-        locations, receivers = self.context.locations, self._receivers
-        behind, homeless, placeable = list[_TopicPartition](), list[_TopicPartition](), list[_TopicPartition]()
+        locations = self.context.locations
+        receivers = self._receivers
+        behind = list[_TopicPartition]()
+        homeless = list[_TopicPartition]()
+        placeable = list[_TopicPartition]()
         for partition in narrow:
             racks = [locations[one].rack for one in partition.target]
             if partition.state.is_under_replicated or partition.state.leader == -1:
@@ -268,8 +272,11 @@ class _Planner:
 
         Also add notes that say why partitions wait. `trouble` says what is wrong with the partitions, for those notes.
         """
-        image, receivers = self.context.image, set(self._receivers)
-        leaderless, homeless, placeable = list[_TopicPartition](), list[_TopicPartition](), list[_TopicPartition]()
+        image = self.context.image
+        receivers = set(self._receivers)
+        leaderless = list[_TopicPartition]()
+        homeless = list[_TopicPartition]()
+        placeable = list[_TopicPartition]()
         for partition in partitions:
             is_led = image.leader_of(partition.topic, partition.number) is not None
             has_home = any(self._fits(partition, one) for one in receivers.difference(partition.target))
@@ -290,7 +297,8 @@ class _Planner:
         broker instead of going to a worse choice.
         """
         added: list[int] = []
-        locations, receivers = self.context.locations, [one for one in self._receivers if self._fits(partition, one)]
+        locations = self.context.locations
+        receivers = [one for one in self._receivers if self._fits(partition, one)]
         while len(added) < count and any(one not in (*replicas, *added) for one in receivers):
             added.append(least_loaded(receivers, [*replicas, *added], self.load, self.load, locations))
         if any(self.copies[one] >= COPIES_MAX for one in added):

@@ -52,7 +52,8 @@ def _check_local_retention(total_key: str, configs: Mapping[str, str], defaults:
     effect. While copying is disabled, the local retention must not be shorter than the total.
     """
     local_key = f"local.{total_key}"
-    local, total = int(in_force(local_key, configs, defaults)), int(in_force(total_key, configs, defaults))
+    local = int(in_force(local_key, configs, defaults))
+    total = int(in_force(total_key, configs, defaults))
     if local in (AS_TOTAL, total):
         return
     if total >= 0 and not 0 <= local <= total:

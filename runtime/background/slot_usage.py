@@ -7,7 +7,9 @@ class SlotUsage:
     """Reports for one kind of slots. With `is_for_thread`, they guard a thread, which may be full on an idle loop."""
 
     def __init__(self, queue: WorkQueue, purpose: str, *, is_for_thread: bool) -> None:
-        self._queue, self._purpose, self._is_for_thread = queue, purpose, is_for_thread
+        self._queue = queue
+        self._purpose = purpose
+        self._is_for_thread = is_for_thread
 
     def on_refused(self, flow: Flow) -> None:
         self._queue.count_refusal(flow)

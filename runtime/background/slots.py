@@ -27,7 +27,8 @@ class Slots:
     """The slots for one kind of work. `purpose` names that work for health and in refusals, such as "searches"."""
 
     def __init__(self, queue: WorkQueue, count: int, purpose: str, *, is_for_thread: bool = False) -> None:
-        self.count, self.purpose = count, purpose
+        self.count = count
+        self.purpose = purpose
         self.usual_count: Final = count
         self._usage = SlotUsage(queue, purpose, is_for_thread=is_for_thread)
         self._holders: dict[Claim, float] = {}
@@ -104,7 +105,9 @@ class Claim:
     """One request's claim to a slot. The end of its `with` block frees the slot."""
 
     def __init__(self, slots: Slots, flow: Flow, is_gone: Callable[[], bool] = lambda: False) -> None:
-        self.slots, self.flow, self.is_gone = slots, flow, is_gone
+        self.slots = slots
+        self.flow = flow
+        self.is_gone = is_gone
 
     def __enter__(self) -> Self:
         return self

@@ -42,10 +42,12 @@ class Timer:
     def cancel(self) -> None:
         if self._handle is not None and self.when_s != math.inf:
             self._handle.cancel()
-        self.when_s, self._handle = math.inf, None
+        self.when_s = math.inf
+        self._handle = None
 
     def _run(self, callback: Callable[..., object], args: tuple[object, ...]) -> None:
-        self.when_s, running = math.inf, self._handle
+        self.when_s = math.inf
+        running = self._handle
         try:
             callback(*args)
         except Exception:

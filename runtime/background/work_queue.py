@@ -176,7 +176,8 @@ class WorkQueue:
         self.on_waited: Callable[[float], None] = lambda _: None
         """Gets the seconds that each piece of work has spent in the queue."""
         self.refusals_count = 0
-        self.now_s, self._cpu_s = now_s, cpu_s
+        self.now_s = now_s
+        self._cpu_s = cpu_s
         self._context = copy_context()
         """The context of the queue's callbacks, which must not be that of the request that happens to come first."""
         self._kinds: dict[str, _Kind] = {}
@@ -188,7 +189,8 @@ class WorkQueue:
         self._slice_deadline_s = self._backlogged_until_s = -math.inf
         self._served_s = self._first_cpu_s = self._measured_cpu_s = 0.0
         self._numbers = count()
-        self._usage, self._taken_cpu_s = QueueUsage(), cpu_s()
+        self._usage = QueueUsage()
+        self._taken_cpu_s = cpu_s()
         self._logged_in: Flow | None = None
 
     def must_wait(self) -> bool:
@@ -263,7 +265,8 @@ class WorkQueue:
         """Count a wait in this or another queue of the node. `awaited` continues health's "requests wait for"."""
         self.on_waited(waited_s)
         if waited_s > self._usage.wait_s_max:
-            self._usage.wait_s_max, self._usage.awaited = waited_s, awaited
+            self._usage.wait_s_max = waited_s
+            self._usage.awaited = awaited
 
     def count_load(self, flow: Flow, used_s: float) -> None:
         """Count the time for which a client has used a thread, or all slots of a kind, as if it were CPU time."""
@@ -307,10 +310,12 @@ class WorkQueue:
 
     def _admit_some(self) -> None:
         """Choose the next iteration's work. Callbacks run in their order, so `_measure` runs between the pieces."""
-        now_s, call_soon = self.now_s(), asyncio.get_running_loop().call_soon
+        now_s = self.now_s()
+        call_soon = asyncio.get_running_loop().call_soon
         was_long, self._served_s = now_s - self._served_s > ITERATION_S, now_s
         left_s = min(max(self._allowance_s * (0.7 if was_long else 1.1), ALLOWANCE_S_MIN), ALLOWANCE_S_MAX)
-        self._allowance_s, self._first_cpu_s = left_s, math.inf
+        self._allowance_s = left_s
+        self._first_cpu_s = math.inf
         last: tuple[_Kind, Flow] | None = None
         while self._waiting and left_s > 0:
             kind, work = self._take(now_s)

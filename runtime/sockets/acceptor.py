@@ -169,7 +169,8 @@ class Acceptor:
         return sock
 
     def _queue_next(self, group: _Group, since_s: float) -> None:
-        flow, cost_s = group.flow, group.port.cost_s
+        flow = group.flow
+        cost_s = group.port.cost_s
         if len(self._waiting[group]) > STORM_COUNT and group.has_deadline:
             flow = flow._replace(kind=STORM, shares=STORM_SHARES)
             cost_s *= SLOWED_FACTOR if self.queue.is_backlogged else 1
@@ -177,7 +178,8 @@ class Acceptor:
 
     def _on_admission(self, group: _Group, _admission: Admission) -> None:
         """Open one of the group's sockets. First remove the oldest if they are late or their clients have gone."""
-        waiting, port = self._waiting[group], group.port
+        waiting = self._waiting[group]
+        port = group.port
         late_s = self.queue.now_s() - (HANDSHAKE_WAIT_S if port.refusals is None else REQUEST_WAIT_S)
         for _ in range(min(len(waiting), SOCKETS_AT_ONCE) if group.has_deadline else 0):
             sock, _, since_s = oldest = waiting[0]
@@ -214,13 +216,17 @@ class _Port:
         hello_timeout_s: float | None,
     ) -> None:
         """`hello_timeout_s` is None if the port has no TLS."""
-        self._hello_timeout_s, has_tls = hello_timeout_s, hello_timeout_s is not None
+        self._hello_timeout_s = hello_timeout_s
+        has_tls = hello_timeout_s is not None
         self.kind = f"new connections at port {server.sockets[0].getsockname()[1]}"
         self.cost_s = TLS_COST_S if has_tls else PLAIN_COST_S
         self.refusals = None if has_tls else refusals
-        self._acceptor, self._queue = acceptor, acceptor.queue
+        self._acceptor = acceptor
+        self._queue = acceptor.queue
         self._loop = server.get_loop()
-        self._server, self._descriptor, self._connect = server, descriptor, connect
+        self._server = server
+        self._descriptor = descriptor
+        self._connect = connect
         self._retry = Timer(self._loop)
 
     def watch(self) -> None:

@@ -72,7 +72,8 @@ class _Name:
                 except NoThreadError as error:
                     self._failure = str(error)
                     lookup.set_result(None)
-                self._lookup, self._began_s = lookup, time.monotonic()
+                self._lookup = lookup
+                self._began_s = time.monotonic()
             return self._lookup
 
     def _look_up(self, lookup: Future[None]) -> None:
@@ -119,7 +120,8 @@ async def connect(
 
     `timeout_s` begins after the look-up. TLS gets `host` as the server's name, not the address.
     """
-    loop, addresses = asyncio.get_running_loop(), await addresses_of(host)
+    loop = asyncio.get_running_loop()
+    addresses = await addresses_of(host)
 
     async def connect_to(address: str) -> tuple[asyncio.Transport, Connection]:
         open_plain = partial(loop.create_connection, host=address, port=port)
@@ -145,7 +147,8 @@ async def refuses(host: str, port: int, *, timeout_s: float) -> bool:
     Returns False if there is no such address, and after a timeout or any other error. A connection that is accepted is
     closed before its first byte, so this needs no TLS.
     """
-    loop, has_refused = asyncio.get_running_loop(), False
+    loop = asyncio.get_running_loop()
+    has_refused = False
     try:
         async with asyncio.timeout(timeout_s):
             for address in await addresses_of(host):

@@ -46,7 +46,8 @@ def write_settings(path: Path, text: str) -> None:
     Some files can be written but not replaced, such as another user's file or one that is mounted into a container.
     Those are overwritten, which is durable but not atomic.
     """
-    target, content = Path(os.path.realpath(path)), text.encode()
+    target = Path(os.path.realpath(path))
+    content = text.encode()
     former = target.stat() if target.exists() else None
     try:
         write_file(target, content, mode=0o666, like=former)

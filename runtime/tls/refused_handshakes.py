@@ -35,9 +35,11 @@ class RefusedHandshakes:
     def note(self, error: ssl.SSLError) -> bool:
         """Return whether the error means that this side has refused the handshake. If so, log or count the reason."""
         if isinstance(error, ssl.SSLCertVerificationError):
-            event, reason = "certificate refused", error.verify_message
+            event = "certificate refused"
+            reason = error.verify_message
         elif error.reason == NO_CERTIFICATE or error.reason in NOTHING_IN_COMMON:
-            event, reason = "TLS handshake refused", error.reason.lower().replace("_", " ")
+            event = "TLS handshake refused"
+            reason = error.reason.lower().replace("_", " ")
         else:
             return False
         now_s = time.monotonic()

@@ -47,7 +47,8 @@ class RenewedContext(ssl.SSLContext):
         except Exception as error:  # noqa: BLE001 - whatever is wrong with the files, the old certificate still serves
             self.failure = str(error)
         else:
-            self.versions, self.failure = found, None
+            self.versions = found
+            self.failure = None
 
     def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
         self.renew()

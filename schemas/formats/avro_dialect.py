@@ -76,7 +76,8 @@ class _Definitions:
     def _define(self, name: str, around: str) -> Any:
         """Return the definition of the type `name`, to be inserted where the enclosing namespace is `around`."""
         self._written.add(name)
-        document, namespace = self._first[name][0], name.rpartition(".")[0]
+        document = self._first[name][0]
+        namespace = name.rpartition(".")[0]
         if _defined_name(document, around) != name:
             document = document | {"namespace": namespace}
         return _with_inner_types(document, lambda inner: self.rewrite(inner, namespace))

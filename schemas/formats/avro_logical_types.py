@@ -107,7 +107,8 @@ def _unscaled(kind: AvroType, text: str, scale: int) -> bytes:
         number = Decimal(text)
     except InvalidOperation:
         number = Decimal("NaN")
-    unscaled, rest = 0, 1
+    unscaled = 0
+    rest = 1
     if number.is_finite() and abs(number.adjusted()) <= 2 * DIGITS_MAX:
         numerator, denominator = number.as_integer_ratio()
         unscaled, rest = divmod(numerator * 10**scale, denominator)
@@ -135,6 +136,7 @@ def _scale_of(kind: AvroType) -> int | None:
     """Return the scale if the type is a valid decimal, and otherwise None, as Avro ignores an invalid logical type."""
     if kind.attributes["logicalType"] != "decimal" or kind.kind not in ("bytes", "fixed"):
         return None
-    scale, precision = kind.attributes.get("scale", 0), kind.attributes.get("precision")
+    scale = kind.attributes.get("scale", 0)
+    precision = kind.attributes.get("precision")
     is_valid = type(scale) is int and type(precision) is int and 0 <= scale <= precision and 0 < precision <= DIGITS_MAX
     return scale if is_valid else None

@@ -93,7 +93,8 @@ class AvroPayloads:
 
     def read(self, payload: bytes) -> Any:
         """Decode a payload by the simplified schema. Raise MismatchError if it does not fit, or if bytes are left."""
-        source, _EmptyValues.left = BytesIO(payload), EMPTY_VALUES_MAX + 10 * len(payload)
+        source = BytesIO(payload)
+        _EmptyValues.left = EMPTY_VALUES_MAX + 10 * len(payload)
         try:
             found: Any = fastavro.schemaless_reader(source, self._schema)
         except EOFError:

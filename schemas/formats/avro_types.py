@@ -65,7 +65,8 @@ class AvroParser:
 
         Raise INVALID_SCHEMA for an invalid file. The parser then forgets all types that this file has defined.
         """
-        self._of_this_file, self.odd_names = set(), []
+        self._of_this_file = set()
+        self.odd_names = []
         before = dict(self._named)
         try:
             return self._parse(document, "", "")
@@ -106,7 +107,8 @@ class AvroParser:
         return AvroType("union", parts=[branch for branch, _ in parsed]), [canonical for _, canonical in parsed]
 
     def _define(self, document: dict[str, Any], namespace: str, path: str) -> tuple[AvroType, Any]:
-        kind, own = document["type"], document.get("namespace")
+        kind = document["type"]
+        own = document.get("namespace")
         if own is not None and not isinstance(own, str):
             _refuse(path, f"a namespace is a text, not {quote(own)}")
         name = full_name(self._name_in(document, path), namespace if own is None else own)

@@ -70,7 +70,8 @@ class UnionRules:
 
     def _doubtful_scalars(self) -> set[tuple[int, type]]:
         """Return the cases of `doubtful` for numbers and strings: the branch is not tried first, or it has a twin."""
-        branches, doubtful = self._branches, set[tuple[int, type]]()
+        branches = self._branches
+        doubtful = set[tuple[int, type]]()
         for json_type in (int, float, str):
             order = self.text_order
             if json_type is not str:

@@ -233,7 +233,8 @@ class JsonConverter:
 
         If the value seemed to name a branch but did not fit it, `earlier` has that error, which may then be reported.
         """
-        rules, mismatches = self.rules[union], list(earlier)
+        rules = self.rules[union]
+        mismatches = list(earlier)
         order = rules.text_order if isinstance(value, str) else range(len(union.parts))
         if isinstance(value, int | float):
             order = sorted(order, key=lambda at: rank_for_number(union.parts[at], value))

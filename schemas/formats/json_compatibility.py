@@ -87,7 +87,8 @@ class _Comparison:
     # ---- combinations
 
     def _combinations(self, reader: Shape, writer: Shape) -> Problems:
-        readers, writers = reader.parts(), writer.parts()
+        readers = reader.parts()
+        writers = writer.parts()
         if writer.kind not in COMBINATIONS:
             if len(readers) == 1 or reader.kind != "allOf":
                 yield from self._any_of([(one, writer) for one in readers], reader, writer)
@@ -148,7 +149,8 @@ class _Comparison:
     # ---- objects
 
     def _objects(self, reader: Shape, writer: Shape) -> Problems:
-        read, written = _mapping(reader, "properties"), _mapping(writer, "properties")
+        read = _mapping(reader, "properties")
+        written = _mapping(writer, "properties")
         now_required = set(_list(reader, "required")) - set(_list(writer, "required"))
         for name in {**written, **read}:
             path = f"properties/{name}"
@@ -239,7 +241,8 @@ def _may_replace(reader: Shape, writer: Shape) -> bool:
 
 def _limits(reader: Shape, writer: Shape) -> Problems:
     for keyword in _LIMITS.get(_family(reader), ()):
-        limit, former = reader.keywords.get(keyword), writer.keywords.get(keyword)
+        limit = reader.keywords.get(keyword)
+        former = writer.keywords.get(keyword)
         if type(limit) not in (int, float):
             continue
         if type(former) not in (int, float):
@@ -249,7 +252,8 @@ def _limits(reader: Shape, writer: Shape) -> Problems:
 
 
 def _values(reader: Shape, writer: Shape) -> Problems:
-    read, written = reader.keywords, writer.keywords
+    read = reader.keywords
+    written = writer.keywords
     if reader.kind == "string" and read.get("pattern") not in (None, written.get("pattern")):
         yield Problem("/pattern", "the writer does not have the reader's pattern")
     elif reader.kind == "const" and _value(read["const"]) != _value(written["const"]):
@@ -261,7 +265,8 @@ def _values(reader: Shape, writer: Shape) -> Problems:
     elif _family(reader) == "number":
         if (reader.kind, writer.kind) == ("integer", "number"):
             yield _other_kind(reader, writer)
-        step, former = read.get("multipleOf"), written.get("multipleOf")
+        step = read.get("multipleOf")
+        former = written.get("multipleOf")
         if step and (not former or Fraction(str(former)) % Fraction(str(step))):
             yield Problem("/multipleOf", f"the writer's numbers need not be multiples of {step}")
 

@@ -105,7 +105,8 @@ def _meaning(token: str) -> int | Ranges | str:
     """
     if len(token) == 1 or not (token[1].isascii() and token[1].isalnum()):
         return ord(token[-1])
-    letter, rest = token[1], token[2:].strip("{}")
+    letter = token[1]
+    rest = token[2:].strip("{}")
     if letter in "pP":
         pairs = _JAVA_PROPERTIES.get(re.sub(r"[ _-]", "", rest).lower())
     else:
@@ -123,7 +124,8 @@ def _meaning(token: str) -> int | Ranges | str:
 
 
 def _complement(ranges: Ranges) -> Ranges:
-    firsts, lasts = [0, *(last + 1 for _, last in ranges)], [*(first - 1 for first, _ in ranges), _LAST]
+    firsts = [0, *(last + 1 for _, last in ranges)]
+    lasts = [*(first - 1 for first, _ in ranges), _LAST]
     return [(first, last) for first, last in zip(firsts, lasts, strict=True) if first <= last]
 
 
@@ -134,7 +136,8 @@ def _spelled(ranges: Ranges) -> str:
     """
     text = ""
     for first, last in ranges:
-        begins_in_gap, ends_in_gap = 0xD800 <= first <= 0xDFFF, 0xD800 <= last <= 0xDFFF
+        begins_in_gap = 0xD800 <= first <= 0xDFFF
+        ends_in_gap = 0xD800 <= last <= 0xDFFF
         if not (begins_in_gap and ends_in_gap):
             text += rf"\x{{{0xE000 if begins_in_gap else first:x}}}-\x{{{0xD7FF if ends_in_gap else last:x}}}"
     return text
@@ -155,12 +158,15 @@ def _class(text: str) -> str:
     """
     is_negated = text.startswith("[^")
     waiting: list[str] = _CLASS_TOKEN.findall(text[1 + is_negated : -1])[::-1]
-    inside, inner_classes, conditions = "", list[str](), ""
+    inside = ""
+    inner_classes = list[str]()
+    conditions = ""
     while waiting:
         piece = waiting.pop()
         if piece == "&&":
             conditions += f"(?={'|'.join([_bracketed(inside), *inner_classes])})"
-            inside, inner_classes = "", []
+            inside = ""
+            inner_classes = []
         elif len(piece) > 1 and piece[0] == "[":
             inner_classes.append(_class(piece))
         elif isinstance(meaning := _meaning(piece), int):

@@ -71,7 +71,8 @@ def parse_json(text: str, name: str) -> Any:
         raise invalid_schema(f"{where}it is nested more than {DEPTH_MAX} levels deep") from None
     except ValueError as error:
         raise invalid_schema(f"{where}it is not JSON: {shorten(str(error))}") from None
-    level, depth = [document], 0
+    level = [document]
+    depth = 0
     while level := [one for one in level if isinstance(one, dict | list)]:
         if (depth := depth + 1) > DEPTH_MAX:
             raise invalid_schema(f"{where}it is nested more than {DEPTH_MAX} levels deep")

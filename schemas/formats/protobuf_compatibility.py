@@ -84,7 +84,8 @@ class _Comparison:
         yield from self.all_messages(read.nested_type, written.nested_type, f"{path}.")
 
     def _field(self, field: Any, former: Any, path: str) -> Problems:
-        kind, former_kind = self._reader.kind_of(field), self._writer.kind_of(former)
+        kind = self._reader.kind_of(field)
+        former_kind = self._writer.kind_of(former)
         if _ENCODINGS.get(kind, kind) != _ENCODINGS.get(former_kind, former_kind):
             yield f"{path}: the reader's {kind} cannot read the writer's {former_kind}: use a new number for it"
         elif kind == "map":
@@ -92,14 +93,16 @@ class _Comparison:
             for part, former_part in zip(*entries, strict=False):
                 yield from self._field(part, former_part, f"{path} ({part.name})")
         elif kind == "message":
-            name, former_name = self._reader.local_names[field.type_name], self._writer.local_names[former.type_name]
+            name = self._reader.local_names[field.type_name]
+            former_name = self._writer.local_names[former.type_name]
             if name != former_name:
                 yield f"{path}: the reader's message is {name}, the writer's {former_name}: use a new number for it"
             else:
                 messages = self._reader.messages[field.type_name], self._writer.messages[former.type_name]
                 yield from self._message(*messages, name)
         elif _ENCODINGS.get(kind) != "bytes":
-            label, former_label = _label(field, self._reader), _label(former, self._writer)
+            label = _label(field, self._reader)
+            former_label = _label(former, self._writer)
             if label and former_label and label != former_label:
                 yield f"{path}: the reader's number is {label}, the writer's {former_label}"
 

@@ -128,7 +128,8 @@ class ProtobufSchema(ParsedSchema):
 
     def _new_message(self, indexes: list[int]) -> Any:
         """Return an empty message of the type that `indexes` select, with one index for each level of nesting."""
-        name, messages = self._file.package, self._file.message_type
+        name = self._file.package
+        messages = self._file.message_type
         for index in indexes:
             if 0 <= index < len(messages) and messages[index].options.map_entry:  # Java does not count these
                 messages = [one for one in messages if not one.options.map_entry]
@@ -138,7 +139,8 @@ class ProtobufSchema(ParsedSchema):
         return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name.removeprefix(".")))()
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
-        message, value = self._new_message([0]), parse_value(document, WrittenNumber)
+        message = self._new_message([0])
+        value = parse_value(document, WrittenNumber)
         if not isinstance(value, dict) and not message.DESCRIPTOR.full_name.startswith("google.protobuf."):
             raise MismatchError(f"must be an object with the fields of {message.DESCRIPTOR.full_name}")
         try:

@@ -68,7 +68,9 @@ def acls_of(count: int, shape: str) -> list[Acl]:
 def measure_check(shape: str, *, count: int, rounds: int) -> dict[str, object]:
     acls = AclSet(acls_of(count, shape))
     names = ["orders", *(f"topic-{number}" for number in range(2000))]
-    firsts, agains, changes = list[float](), list[float](), list[float]()
+    firsts = list[float]()
+    agains = list[float]()
+    changes = list[float]()
     for number in range(rounds):
         began_s = time.thread_time()
         pattern = ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, f"new-{number}")
@@ -170,7 +172,9 @@ def cpu_us_per_request(
     connection: KafkaConnection, node: Node, key: ApiKey, version: int, request: Message, *, count: int
 ) -> float:
     """The CPU time of the node's loop for each of `count` requests, `IN_FLIGHT` at a time."""
-    before_s, sent, answered = loop_cpu_s(node), 0, 0
+    before_s = loop_cpu_s(node)
+    sent = 0
+    answered = 0
     while answered < count:
         while sent < count and sent - answered < IN_FLIGHT:
             connection.send(key, version, request)
@@ -234,8 +238,10 @@ def compare_requests(
 
 async def log_in_forever(port: int, password: str) -> None:
     """Open `LOGINS_PER_S` connections a second that log in, every second one with a password of its own."""
-    loop, number = asyncio.get_running_loop(), 0
-    began_s, logins = loop.time(), set[asyncio.Task[None]]()
+    loop = asyncio.get_running_loop()
+    number = 0
+    began_s = loop.time()
+    logins = set[asyncio.Task[None]]()
     while True:
         given = password if number % 2 else secrets.token_hex(8)
         login = loop.create_task(log_in_once(port, given))
@@ -276,7 +282,8 @@ def logins(served: Served) -> Iterator[None]:
 
 
 def fetch_latencies_ms(connection: KafkaConnection, request: FetchRequest, seconds: float) -> list[float]:
-    found, until_s = [], time.perf_counter() + seconds
+    found = []
+    until_s = time.perf_counter() + seconds
     while (began_s := time.perf_counter()) < until_s:
         check_fetched(connection.ask(ApiKey.FETCH, FETCH_VERSION, request))
         found.append(1e3 * (time.perf_counter() - began_s))
@@ -290,7 +297,8 @@ def slowest_ms(found: Sequence[list[float]]) -> float:
 
 def measure_logins(served: Served, leaders: Leaders, *, rounds: int, seconds: float) -> list[dict[str, object]]:
     request = fetch_request(leaders)
-    quiet, busy = [], []
+    quiet = []
+    busy = []
     with KafkaConnection("127.0.0.1", served.users_port) as connection:
         log_in(connection, served.password)
         for _ in range(rounds):

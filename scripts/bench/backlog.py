@@ -262,7 +262,8 @@ def main() -> None:
     options.add_argument("--warm", action="store_true", help="leave the backlog in the page cache, to exclude the disk")
     chosen = options.parse_args()
     size_bytes = int(chosen.gigabytes * GB)
-    pairs, seconds = max(1, min(chosen.pairs, 25)), min(chosen.seconds, 60)
+    pairs = max(1, min(chosen.pairs, 25))
+    seconds = min(chosen.seconds, 60)
     check_space(chosen.directory or tempfile.gettempdir(), size_bytes + SPARE_BYTES)
     with cluster(1, directory=chosen.directory) as made:
         with made.nodes[0].connect() as connection:

@@ -43,11 +43,13 @@ def fill(node: Node, topic: str, *, partitions: int, batches: int) -> int:
 
 def measure(node: Node, what: str, arguments: Sequence[str], size_bytes: int | None) -> dict[str, object]:
     """Run a command; the bound on speed applies if it has a size."""
-    began_s, node_s = time.perf_counter(), node.cpu_seconds()
+    began_s = time.perf_counter()
+    node_s = node.cpu_seconds()
     process = subprocess.Popen([KRAFT, *arguments, "-b", f"127.0.0.1:{node.port}"], stdout=subprocess.DEVNULL)
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
-    seconds, memory_mib = time.perf_counter() - began_s, usage.ru_maxrss / 1024
+    seconds = time.perf_counter() - began_s
+    memory_mib = usage.ru_maxrss / 1024
     if process.returncode:
         sys.exit(f"bench: kraft {' '.join(arguments)} failed")
     rate = None if size_bytes is None else size_bytes / 1e6 / seconds
@@ -77,12 +79,14 @@ def main() -> None:
     chosen = options.parse_args()
     rows = []
     with cluster(1, directory=chosen.directory) as made:
-        node, url = made.nodes[0], chosen.url or str(made.directory / "backup")
+        node = made.nodes[0]
+        url = chosen.url or str(made.directory / "backup")
         batches = chosen.megabytes * 10**6 // (RECORDS * 1024)
         for partitions, count in ((1, batches), (8, batches // 8), (chosen.partitions, 1)):
             topic, label = f"t{partitions}", f"{partitions:,} partition{'s' * (partitions > 1)}"
             size_bytes = fill(node, topic, partitions=partitions, batches=count)
-            judged, selection = size_bytes if count > 1 else None, (url, "--topics", topic)
+            judged = size_bytes if count > 1 else None
+            selection = (url, "--topics", topic)
             rows += [
                 measure(node, f"backup, {label}", ["backup", *selection], judged),
                 measure(node, "  nothing new", ["backup", *selection], None),

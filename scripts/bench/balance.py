@@ -47,7 +47,8 @@ def write(server: str, stop: threading.Event) -> Counter[str]:
 
 def growth(directory: str | None) -> Iterator[dict[str, object]]:
     with cluster(3, directory=directory) as made, ThreadPoolExecutor() as threads:
-        first, stop = made.nodes[0], threading.Event()
+        first = made.nodes[0]
+        stop = threading.Event()
 
         def balance(option: str) -> Any:
             command = [KRAFT, "-b", f"127.0.0.1:{first.port}", "partition", "balance", "--sample", "10s", option]

@@ -101,9 +101,11 @@ def measure(path: Path, *, size_bytes: int, value_bytes: int, compression: Compr
             time.sleep(0.01)  # sleeps: until the pool has written the checkpoint
             bench.take_in()
         before_bytes = log.size_bytes
-        began_s, began_cpu_s = time.perf_counter(), time.process_time()
+        began_s = time.perf_counter()
+        began_cpu_s = time.process_time()
         late_ms = asyncio.run(clean(log, Rests(WORK_S).rest_if_due))
-        seconds, cpu_s = time.perf_counter() - began_s, time.process_time() - began_cpu_s
+        seconds = time.perf_counter() - began_s
+        cpu_s = time.process_time() - began_cpu_s
         late = f"{late_ms[len(late_ms) // 2]:.1f} / {late_ms[int(len(late_ms) * 0.99)]:.1f} / {late_ms[-1]:.1f}"
         sizes = f"{before_bytes / 1e6:.0f} -> {log.size_bytes / 1e6:.0f} MB"
         megabytes = before_bytes / 1e6

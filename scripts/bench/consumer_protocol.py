@@ -29,7 +29,9 @@ RETRIABLE: Final = {
 
 class Connection:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer, self._wire = reader, writer, ClientConnection("bench")
+        self._reader = reader
+        self._writer = writer
+        self._wire = ClientConnection("bench")
 
     async def ask(self, key: ApiKey, version: int, request: Message) -> Any:
         self._writer.write(b"".join(self._wire.send(key, version, request)[1]))
@@ -55,7 +57,9 @@ class Member:
         self.assignor: str | None = None
         self.given_up = 0
         self.beats_s: list[float] = []
-        self._port, self._topic, self._member_id = port, topic, f"member-{number}"
+        self._port = port
+        self._topic = topic
+        self._member_id = f"member-{number}"
         self._task = asyncio.ensure_future(self._run(delay_s))
 
     async def _run(self, delay_s: float) -> None:
@@ -78,7 +82,8 @@ class Member:
                     continue
                 assigned = frozenset(index for topic in owned for index in topic.partitions)
                 self.given_up += len(self.partitions - assigned)
-                self.partitions, assignment = assigned, owned
+                self.partitions = assigned
+                assignment = owned
 
     def _heartbeat(self, owned: list[TopicPartitions] | None) -> ConsumerGroupHeartbeatRequest:
         timeout_ms, names = (-1, None) if self.epoch else (300_000, [self._topic])
@@ -117,7 +122,8 @@ async def until_shared(members: Sequence[Member], partitions: int, *, after_epoc
     """Wait until all members have the same epoch, and each partition has one of them."""
 
     def is_shared() -> bool:
-        epochs, counts = {one.epoch for one in members}, [len(one.partitions) for one in members]
+        epochs = {one.epoch for one in members}
+        counts = [len(one.partitions) for one in members]
         is_even = max(counts) - min(counts) <= 1 and sum(counts) == partitions
         return is_even and len(epochs) == 1 and min(epochs) > after_epoch
 
@@ -128,9 +134,12 @@ async def rebalances(server: Server, *, members: int, partitions: int, rounds: i
     """Members alternately leave and join; returns the worst of the rounds."""
     await create_topic(server.port, "moving", partitions)
     group = await start_group(server.port, "moving", members=members, partitions=partitions)
-    given_up, waits_s, totals_s = 0, [], []
+    given_up = 0
+    waits_s = []
+    totals_s = []
     for number in range(members, members + rounds):
-        before, epoch = sum(one.given_up for one in group[1:]), group[0].epoch
+        before = sum(one.given_up for one in group[1:])
+        epoch = group[0].epoch
         await group.pop(0).leave()
         await until_shared(group, partitions, after_epoch=epoch)
         given_up += sum(one.given_up for one in group) - before
@@ -140,7 +149,8 @@ async def rebalances(server: Server, *, members: int, partitions: int, rounds: i
             Member(server.port, "moving", number),
         )
         await until(lambda: len(new.partitions) >= partitions // members, 0.005)  # noqa: B023 - it is called here
-        ended_s, givers = time.perf_counter(), [one for one, n in zip(group, counts, strict=True) if one.given_up > n]
+        ended_s = time.perf_counter()
+        givers = [one for one, n in zip(group, counts, strict=True) if one.given_up > n]
         waits_s.append(ended_s - max(next(at_s for at_s in one.beats_s if at_s > began_s) for one in givers))
         totals_s.append(ended_s - began_s)
         group.append(new)

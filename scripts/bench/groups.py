@@ -166,14 +166,16 @@ async def generations(port: int, *, members: int, session_s: float, heartbeat_s:
         Member(f"of-{members}", port, session_timeout_ms=int(1000 * session_s), heartbeat_s=heartbeat_s)
         for _ in range(members + 1)
     ]
-    newcomer, old = made[0], made[1:]
+    newcomer = made[0]
+    old = made[1:]
     for some in range(0, members, 100):
         await asyncio.gather(*(member.start() for member in old[some : some + 100]))
     await until_settled(old, -1)
     found = {}
 
     async def measure(cause: str, act: Callable[[], object], left: list[Member]) -> None:
-        before, began_s = left[-1].generation, time.perf_counter()
+        before = left[-1].generation
+        began_s = time.perf_counter()
         await act()  # type: ignore[misc]  # a coroutine function
         await until_settled(left, before)
         found[cause] = time.perf_counter() - began_s
@@ -204,7 +206,9 @@ def pipelined(node: Node, name: str, key: ApiKey, request: Message, *, seconds: 
     """The CPU time of one request, with `PIPELINED` requests in flight."""
     with KafkaConnection("127.0.0.1", kafka_port(node.directory)) as connection:
         wire = ClientConnection("bench")
-        count, began_s, before_s = 0, time.perf_counter(), cpu_s(node.pid)
+        count = 0
+        began_s = time.perf_counter()
+        before_s = cpu_s(node.pid)
         while time.perf_counter() - began_s < seconds:
             sent = b"".join(b"".join(wire.send(key, newest(key), request)[1]) for _ in range(PIPELINED))
             connection.socket.sendall(sent)

@@ -144,7 +144,8 @@ def drive(connections: Sequence[Connection], case: Case, *, seconds: float, requ
     deadline_s = began_s + seconds
     for number, connection in enumerate(connections):
         connection.send(case.request(number))
-    sent, received = len(connections), 0
+    sent = len(connections)
+    received = 0
     while received < sent:
         connection = connections[received % len(connections)]
         check(connection.receive(), case)
@@ -163,9 +164,11 @@ def check(response: Response, case: Case) -> None:
 def measure(node: Node, connections: Sequence[Connection], case: Case, seconds: float) -> dict[str, object]:
     drive(connections, case, seconds=seconds, requests_max=WARM_UP_REQUESTS)
     verify(connections[0].ask(case.request(0)), case)
-    cpu_s, client_cpu_s = node.cpu_seconds(), time.process_time()
+    cpu_s = node.cpu_seconds()
+    client_cpu_s = time.process_time()
     requests, elapsed_s = drive(connections, case, seconds=seconds, requests_max=1_000_000)
-    cpu_s, client_cpu_s = node.cpu_seconds() - cpu_s, time.process_time() - client_cpu_s
+    cpu_s = node.cpu_seconds() - cpu_s
+    client_cpu_s = time.process_time() - client_cpu_s
     records = requests * case.records
     return {
         "case": case.name,

@@ -63,7 +63,8 @@ class BareServer(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         received = self._received
         received += data
-        at, out = 0, []
+        at = 0
+        out = []
         while len(received) - at >= 4:
             size = int.from_bytes(received[at : at + 4], "big")
             if len(received) - at - 4 < size:
@@ -225,7 +226,11 @@ def measure_fetch(node: Node, *, seconds: float) -> dict[str, object]:
     with KafkaConnection("127.0.0.1", kafka_port(node.directory)) as connection:
         for _ in range(640):
             connection.ask(ApiKey.PRODUCE, 13, produced)
-        before_s, began_s, count, read_bytes, offset = cpu_s(node.pid), time.perf_counter(), 0, 0, 0
+        before_s = cpu_s(node.pid)
+        began_s = time.perf_counter()
+        count = 0
+        read_bytes = 0
+        offset = 0
         while time.perf_counter() - began_s < seconds:
             wanted = FetchPartition(0, fetch_offset=offset, partition_max_bytes=1 << 20)
             request = FetchRequest(max_bytes=1 << 20, min_bytes=1, topics=[FetchTopic("", leaders.topic_id, [wanted])])
@@ -235,7 +240,8 @@ def measure_fetch(node: Node, *, seconds: float) -> dict[str, object]:
             assert isinstance(records, memoryview)
             count, read_bytes = count + 1, read_bytes + len(records)
             offset = (offset + 10) % 600
-        took_s, spent_s = time.perf_counter() - began_s, cpu_s(node.pid) - before_s
+        took_s = time.perf_counter() - began_s
+        spent_s = cpu_s(node.pid) - before_s
     return {
         "request": "fetch 1 MiB",
         "cpu_us": round(1e6 * spent_s / count, 1),
@@ -257,7 +263,9 @@ def measure_sessions(node: Node, partitions: int, *, seconds: float) -> list[dic
         assert isinstance(opened, FetchResponse)
         incremental = FetchRequest(min_bytes=1)
         for name in ("full", "in a session"):
-            before_s, began_s, count = cpu_s(node.pid), time.perf_counter(), 0
+            before_s = cpu_s(node.pid)
+            began_s = time.perf_counter()
+            count = 0
             while time.perf_counter() - began_s < seconds:
                 request = full if name == "full" else _of_session(incremental, opened.session_id, count + 1)
                 answer = connection.ask(ApiKey.FETCH, FETCH_VERSION, request)

@@ -142,7 +142,8 @@ def latencies_s(leaders: Leaders, batch: bytes, *, acks: int, per_s: float, seco
     due: dict[KafkaConnection, deque[float]] = {connection: deque() for connection in opened}
     found: list[float] = []
     began_s = time.perf_counter()
-    count, sent = int(per_s * seconds), 0
+    count = int(per_s * seconds)
+    sent = 0
     while len(found) < count:
         next_s = began_s + sent / per_s
         left_s = next_s - time.perf_counter() if sent < count else 1.0

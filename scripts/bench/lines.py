@@ -50,17 +50,22 @@ CONSUMES: Final = (
 
 def run(command: Sequence[str], node: Node, *, stdin: Path, stdout: Path) -> Cost:
     with stdin.open("rb") as source, stdout.open("wb") as target:
-        before, node_before_s, began_s = os.times(), node.cpu_seconds(), time.perf_counter()
+        before = os.times()
+        node_before_s = node.cpu_seconds()
+        began_s = time.perf_counter()
         subprocess.run(command, stdin=source, stdout=target, check=True, timeout=600)
-        wall_s, after = time.perf_counter() - began_s, os.times()
+        wall_s = time.perf_counter() - began_s
+        after = os.times()
     cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
     return Cost(wall_s, cpu_s, node.cpu_seconds() - node_before_s)
 
 
 def one_round(made: Cluster, krafts: dict[str, str], lines: Path, number: int) -> Iterator[tuple[str, str, Cost]]:
     """Yield the task, the command and its cost."""
-    node, printed = made.nodes[0], made.directory / "printed"
-    at, kcat = ["-b", f"http://127.0.0.1:{node.port}"], ["kcat", "-q", "-b", f"127.0.0.1:{kafka_port(node.directory)}"]
+    node = made.nodes[0]
+    printed = made.directory / "printed"
+    at = ["-b", f"http://127.0.0.1:{node.port}"]
+    kcat = ["kcat", "-q", "-b", f"127.0.0.1:{kafka_port(node.directory)}"]
     for kind, task in enumerate(PRODUCES):
         for name in (*krafts, "kcat"):
             topic = f"{name}-{number}-{kind}"

@@ -63,7 +63,8 @@ def commit_all(node: Node) -> None:
 def scrape(node: Node) -> tuple[float, float]:
     """Return the milliseconds of a scrape, and the CPU seconds of the node's loop."""
     with node.connect() as connection:
-        before_s, began_s = loop_cpu_s(node), time.perf_counter()
+        before_s = loop_cpu_s(node)
+        began_s = time.perf_counter()
         expect(connection.ask(GZIPPED), 200)
         return 1000 * (time.perf_counter() - began_s), loop_cpu_s(node) - before_s
 
@@ -94,7 +95,8 @@ def longest_wait_ms(node: Node, request: bytes) -> float:
 def counting_s() -> float:
     """The time to count one produce."""
     counts = BrokerCounts()
-    topic, appended = counts.topic("t"), AppendResult(0, 0, 100, -1)
+    topic = counts.topic("t")
+    appended = AppendResult(0, 0, 100, -1)
     answer = ProduceResponse([TopicProduceResponse("t", NO_UUID, [PartitionProduceResponse(0, 0, 5, -1, 0)])])
 
     def seconds(*, counts_too: bool) -> float:

@@ -86,7 +86,8 @@ class Bench:
     def steady(self, partitions: int) -> dict[str, object]:
         self.fill("steady", partitions=partitions, size_bytes=2 * partitions * len(VALUE))
         with self._running("steady") as mirror:
-            before_s, lags_s = mirror.cpu_seconds(), list[float]()
+            before_s = mirror.cpu_seconds()
+            lags_s = list[float]()
             reader = threading.Thread(target=self._read, args=(lags_s, time.monotonic() + STEADY_S + 2))
             reader.start()
             rate = self.send_steadily(partitions)
@@ -99,7 +100,8 @@ class Bench:
 
     def send_steadily(self, partitions: int) -> float:
         """Returns the MB/s that the source took, which is less than was meant on a busy machine."""
-        began_s, number = time.monotonic(), 0
+        began_s = time.monotonic()
+        number = 0
         while (passed_s := time.monotonic() - began_s) < STEADY_S:
             if number * len(VALUE) > passed_s * STEADY_MB_PER_S * 1e6:
                 self._producer.poll(0)

@@ -93,7 +93,8 @@ class Cluster:
         return sum(all(word in line for word in words) for text in texts for line in text.splitlines())
 
     def _node(self, entry: dict[str, object]) -> Node:
-        node_id, port = int(str(entry["node_id"])), int(str(entry["http"]).rpartition(":")[2])
+        node_id = int(str(entry["node_id"]))
+        port = int(str(entry["http"]).rpartition(":")[2])
         return Node(node_id, int(str(entry["pid"])), port, self.directory / f"node-{node_id}")
 
     def signal(self, number: signal.Signals, nodes: Sequence[Node] | None = None) -> None:

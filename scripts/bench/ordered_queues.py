@@ -91,7 +91,8 @@ def longest_stall_ms(node: Node, done: threading.Event) -> float:
 @contextmanager
 def timed(rows: list[Row], what: str, nodes: list[Node], seconds_max: float | None = None) -> Iterator[None]:
     """Add rows for the duration of the block, and for the longest stall of these nodes during it."""
-    done, began_s = threading.Event(), time.perf_counter()
+    done = threading.Event()
+    began_s = time.perf_counter()
     with ThreadPoolExecutor(len(nodes)) as pool:
         stalls = [pool.submit(longest_stall_ms, node, done) for node in nodes]
         try:
@@ -169,7 +170,8 @@ def backlog_rows(directory: str | None, blocked_count: int) -> list[Row]:
             replicas: Any = [{"partition_id": 0, "broker_ids": [1, 2, 3]}]
             kraft.api.create_topic({"topic_name": name, "replicas_assignments": replicas})
             kraft.declare_queue(name, topics=name, order="key")
-        stretches_count, what = blocked_count // STRETCH_JOBS, f"{blocked_count:,} blocked jobs"
+        stretches_count = blocked_count // STRETCH_JOBS
+        what = f"{blocked_count:,} blocked jobs"
         keys = [0, *(key for other in range(1, stretches_count + 1) for key in [0] * STRETCH_JOBS + [other])]
         produce(kafka_port(made.nodes[0].directory), "blocked", ((0, key) for key in keys), 1_000)
         settle(kraft, "blocked", 1, "release", delay_ms=3_600_000)

@@ -37,7 +37,8 @@ def main() -> None:
     options.add_argument("--rounds", type=int, default=7)
     chosen = options.parse_args()
     with ExitStack() as stack:
-        sides, rows = [], []
+        sides = []
+        rows = []
         for programs in (Path(sys.executable).parent, chosen.against.resolve() / ".venv/bin"):
             made = stack.enter_context(cluster(1, directory=chosen.directory, kraft=str(programs / "kraft")))
             with Client(address := f"127.0.0.1:{made.nodes[0].port}") as kraft:

@@ -88,7 +88,8 @@ async def send_from_many(send: Callable[[], Awaitable[object]]) -> None:
 
 
 async def one_round(address: str, kafka: str, number: int) -> dict[str, float]:
-    single, bulk = f"single-{number}", f"bulk-{number}"
+    single = f"single-{number}"
+    bulk = f"bulk-{number}"
     async with (
         AsyncClient(address) as kraft,
         AIOKafkaProducer(bootstrap_servers=kafka, acks="all", enable_idempotence=True) as producer,
@@ -139,7 +140,8 @@ def celery_rates(python: str | None, address: str, directory: Path, rounds: int)
         return {}
     rates = {}
     for pool, (_, slots, _) in CELERY_ROWS.items():
-        on_kraft, on_redis = [], []
+        on_kraft = []
+        on_redis = []
         for number in range(rounds):
             on_kraft.append(celery_rate(python, f"kraft://{address}/{pool}-{number}", pool, slots))
             on_redis.append(celery_rate_on_redis(python, directory, pool, slots))
@@ -159,7 +161,8 @@ def main() -> None:
     options.add_argument("--celery", metavar="PYTHON")
     chosen = options.parse_args()
     with cluster(1, directory=chosen.directory) as made:
-        address, kafka = f"127.0.0.1:{made.nodes[0].port}", f"127.0.0.1:{kafka_port(made.nodes[0].directory)}"
+        address = f"127.0.0.1:{made.nodes[0].port}"
+        kafka = f"127.0.0.1:{kafka_port(made.nodes[0].directory)}"
         rounds = [asyncio.run(one_round(address, kafka, number)) for number in range(chosen.rounds)]
         jobs = jobs_a_second(address)
         celery = celery_rates(chosen.celery, address, made.nodes[0].directory.parent, chosen.rounds)
@@ -180,7 +183,8 @@ def main() -> None:
         )
     ]
     show("the Python client", rows, as_json=chosen.json)
-    package_ms, client_ms = import_ms("import kraft_log"), import_ms("from kraft_log import Client")
+    package_ms = import_ms("import kraft_log")
+    client_ms = import_ms("from kraft_log import Client")
     imports = [
         {"what": "import kraft_log", "ms": package_ms, "bound": bound(package_ms, at_most=50)},
         {"what": "from kraft_log import Client", "ms": client_ms, "bound": None},

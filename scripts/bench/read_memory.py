@@ -20,7 +20,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=chosen.directory) as folder, kraft(Path(folder), nodes=1) as server:
         backlog = Backlog(server)
         time.sleep(LATER_S)  # for the node to give back the memory of the writes
-        before_bytes, faults = server.memory_bytes(), server.page_faults()
+        before_bytes = server.memory_bytes()
+        faults = server.page_faults()
         read = backlog.write_beside_reader(fetch_bytes=50 * MIB, seconds=READ_S).read
         row: dict[str, object] = {
             "faults_per_MiB": (server.page_faults() - faults) * MIB / read.amount,

@@ -76,7 +76,8 @@ def lateness_ms(made: Cluster, count: int) -> list[float]:
 def steady(made: Cluster, seconds: int) -> Iterator[Figure]:
     fill(made, RATE * seconds, spread(seconds, after_s=3))
     late_ms = lateness_ms(made, RATE * seconds)
-    median, high = statistics.median(late_ms), statistics.quantiles(late_ms, n=100)[-1]
+    median = statistics.median(late_ms)
+    high = statistics.quantiles(late_ms, n=100)[-1]
     yield f"ms from due to a reader at {RATE} records a second, median", median, bound(median, at_most=50)
     yield "  99th percentile", high, bound(high, at_most=250)
     yield "  least", min(late_ms), bound(min(late_ms), at_least=0)
@@ -85,7 +86,8 @@ def steady(made: Cluster, seconds: int) -> Iterator[Figure]:
 @contextmanager
 def probing(made: Cluster) -> Iterator[list[float]]:
     """Ask each node for a topic 50 times a second during the block, and collect how many ms each answer took."""
-    waits_ms, is_over = list[float](), threading.Event()
+    waits_ms = list[float]()
+    is_over = threading.Event()
 
     def probe(index: int) -> None:
         with made.nodes[index].connect() as connection:
@@ -133,7 +135,8 @@ def failover(made: Cluster, count: int) -> Iterator[Figure]:
     time.sleep(5)
     made.signal(signal.SIGKILL, made.nodes[:1])
     with client_of(made) as kraft:
-        deadline_s, records = time.monotonic() + WAIT_S_MAX, list[Record]()
+        deadline_s = time.monotonic() + WAIT_S_MAX
+        records = list[Record]()
         while len(records) < RATE * 10 and time.monotonic() < deadline_s:
             time.sleep(6)
             with suppress(KraftError):
@@ -154,7 +157,8 @@ def pending(made: Cluster, count: int) -> Iterator[Figure]:
     with made.nodes[0].connect() as connection:
         topics = [row["topic_name"] for row in json.loads(bytes(connection.get("/v3/clusters/-/topics").body))["data"]]
     yield "internal topics before the first schedule", len(topics) - 1, bound(len(topics) - 1, at_most=0)
-    percent_before, bytes_before = idle_percent(made), sum(node.rss_bytes() for node in made.nodes)
+    percent_before = idle_percent(made)
+    bytes_before = sum(node.rss_bytes() for node in made.nodes)
     fill(made, count, far_away)
     deadline_s = time.monotonic() + SETTLE_S_MAX
     while (percent := idle_percent(made)) > 1.5 * percent_before and time.monotonic() < deadline_s:

@@ -68,7 +68,8 @@ def registration(connection: Connection, versions: int) -> Row:
 
 def known_schema(node: Node, connection: Connection) -> Row:
     def cpu_s(path: str) -> float:
-        request, before_s = encode_request("GET", path), node.cpu_seconds()
+        request = encode_request("GET", path)
+        before_s = node.cpu_seconds()
         for _ in range(READS):
             expect(connection.ask(request), 200)
         return node.cpu_seconds() - before_s
@@ -83,7 +84,8 @@ def validation(node: Node, records: int, headers: Sequence[Header], seconds: flo
     produce = partial(produce_for, batch=batch, acks=1, in_flight=5, seconds=seconds)
 
     def bytes_per_cpu_s(topic: str) -> float:
-        leaders, before_s = Leaders(("127.0.0.1", kafka_port(node.directory)), topic), node.cpu_seconds()
+        leaders = Leaders(("127.0.0.1", kafka_port(node.directory)), topic)
+        before_s = node.cpu_seconds()
         return produce(leaders) / (node.cpu_seconds() - before_s)
 
     share = median(bytes_per_cpu_s("t0") / bytes_per_cpu_s("plain") for _ in range(ROUNDS))

@@ -41,7 +41,8 @@ def _start(stack: ExitStack, folder: Path, side: str, old_mib: int) -> tuple[Nod
 
 def _write(client: Client, rng: random.Random) -> list[float]:
     """Return the latencies of one turn in ms. Regular writes could fall into step with the scrub's reads."""
-    latencies_ms, turn_began_s = [], time.monotonic()
+    latencies_ms = []
+    turn_began_s = time.monotonic()
     for due_s in sorted(rng.uniform(0, TURN_S) for _ in range(TURN_S * PER_S)):
         time.sleep(max(0, turn_began_s + due_s - time.monotonic()))
         began_s = time.monotonic()
@@ -67,7 +68,8 @@ def main() -> None:
         sides = {side: _start(stack, folder / side, side, 3 * TURN_S * chosen.turns + 30) for side in SIDES}
         time.sleep(START_DELAY_S)
         latencies_ms: dict[str, list[float]] = {side: [] for side in sides}
-        read_mib, began_s = _read_mib(sides["on"][0]), time.monotonic()
+        read_mib = _read_mib(sides["on"][0])
+        began_s = time.monotonic()
         for turn in range(chosen.turns):
             for side, (_, client) in sides.items():
                 latencies_ms[side] += _write(client, random.Random(turn))  # noqa: S311 - no secret

@@ -75,7 +75,9 @@ class Checkout:
     """The clusters of one checkout, each started when a row first needs it."""
 
     def __init__(self, stack: ExitStack, kraft: str, directory: str | None) -> None:
-        self._stack, self._kraft, self._directory = stack, kraft, directory
+        self._stack = stack
+        self._kraft = kraft
+        self._directory = directory
 
     @cached_property
     def one(self) -> list[Node]:
@@ -181,7 +183,8 @@ def _line(row: Row, rounds: int, bare: Costs, ours: Costs, *others: Costs) -> di
         "to_bare": ratio,
     }
     for theirs in others:
-        to_theirs, limit = _ratio(ours, theirs), row.release_ratio_max
+        to_theirs = _ratio(ours, theirs)
+        limit = row.release_ratio_max
         line |= {
             "their_cpu_us": cpu_us(theirs),
             "their_to_bare": _ratio(theirs, bare),

@@ -113,8 +113,10 @@ def measure_partitions(directory: str | None, partitions: int) -> list[dict[str,
         rss, files = settled(made.nodes[0])
         written_s = seconds_of(lambda: write_to_all(made.nodes[0], partitions))
         used_rss, used_files = settled(made.nodes[0])
-    each_kib, used_kib = (rss - empty_rss) / partitions / 1024, (used_rss - empty_rss) / partitions / 1024
-    each_files, used_each_files = (files - empty_files) / partitions, (used_files - empty_files) / partitions
+    each_kib = (rss - empty_rss) / partitions / 1024
+    used_kib = (used_rss - empty_rss) / partitions / 1024
+    each_files = (files - empty_files) / partitions
+    used_each_files = (used_files - empty_files) / partitions
     name = f"{partitions} partitions on one node"
     return [
         row("empty node: spawn to ready", empty_s, "s"),
@@ -184,7 +186,8 @@ def main() -> None:
     options.add_argument("--only", choices=parts, action="append", help="run only this part; may be repeated")
     options.add_argument("--rounds", type=int, default=5, help="starts whose median counts (default: 5)")
     chosen = options.parse_args()
-    wanted, rounds = chosen.only or parts, max(1, min(chosen.rounds, 50))
+    wanted = chosen.only or parts
+    rounds = max(1, min(chosen.rounds, 50))
     rows: list[dict[str, object]] = []
     if "help" in wanted:
         rows += measure_help(rounds)

@@ -67,10 +67,12 @@ def fill(node: Node, records: int, compression: Compression) -> None:
 
 
 def search_all(node: Node) -> dict[str, object]:
-    cpu_s, began_s = node.cpu_seconds(), time.perf_counter()
+    cpu_s = node.cpu_seconds()
+    began_s = time.perf_counter()
     search = Search(node)
     search.run()
-    seconds, cpu_s = time.perf_counter() - began_s, node.cpu_seconds() - cpu_s
+    seconds = time.perf_counter() - began_s
+    cpu_s = node.cpu_seconds() - cpu_s
     end = json.loads(search.answer.split(b"\r\n")[-4])
     assert (end["reason"], end["remaining_records"]) == ("finished", 0), end
     for_ten_million_s = seconds * SEARCH_RECORDS / end["searched_records"]

@@ -51,7 +51,8 @@ def row(what: str, figure: float, unit: str, verdict: str | None, cpu_s_per_gb: 
 
 def timed(node: Node, what: str, work: Callable[[], int]) -> Row:
     """`work` returns its bytes."""
-    began_s, cpu_s = time.perf_counter(), node.cpu_seconds()
+    began_s = time.perf_counter()
+    cpu_s = node.cpu_seconds()
     size_bytes = work()
     rate = size_bytes / 1e6 / (time.perf_counter() - began_s)
     return row(what, rate, "MB/s", bound(rate, at_least=MB_PER_S_MIN), (node.cpu_seconds() - cpu_s) * 1e9 / size_bytes)
@@ -90,7 +91,8 @@ def measure_copies(node: Node, batch: bytes, megabytes: int) -> list[Row]:
     with KafkaConnection(*next(iter(leaders.partitions))) as connection:
         for _ in range(count):
             check(connection.ask(ApiKey.PRODUCE, 13, produce_request(leaders.topic_id, range(PARTITIONS), batch, 1)))
-    before_mib, end_offset = peak_mib(node), count * RECORDS
+    before_mib = peak_mib(node)
+    end_offset = count * RECORDS
 
     def upload() -> int:
         with node.connect() as connection:
@@ -101,7 +103,8 @@ def measure_copies(node: Node, batch: bytes, megabytes: int) -> list[Row]:
         return count * PARTITIONS * len(batch)
 
     def read_apart(number: int) -> int:
-        share, position = end_offset * PARTITIONS // READERS, number // PARTITIONS
+        share = end_offset * PARTITIONS // READERS
+        position = number // PARTITIONS
         return read(leaders, number % PARTITIONS, position * share, (position + 1) * share)
 
     rows = [timed(node, "upload", upload)]
@@ -117,7 +120,8 @@ def measure_copies(node: Node, batch: bytes, megabytes: int) -> list[Row]:
 
 def measure_writes(node: Node, batch: bytes, *, rounds: int, seconds: float) -> list[Row]:
     def write(name: str, is_tiered: str) -> tuple[float, float]:
-        leaders, cpu_s = new_topic(node, name, remote_storage_enable=is_tiered), node.cpu_seconds()
+        leaders = new_topic(node, name, remote_storage_enable=is_tiered)
+        cpu_s = node.cpu_seconds()
         rate = produce_for(leaders, batch, acks=-1, in_flight=5, seconds=seconds)
         cpu_s = node.cpu_seconds() - cpu_s
         kraft(node, "topic", "delete", name)

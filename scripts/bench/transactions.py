@@ -75,7 +75,8 @@ class Load:
         return count / (time.perf_counter() - began_s)
 
     def _rate(self, seconds: float, *, transaction_s: float) -> float:
-        count, began_s = 0, time.perf_counter()
+        count = 0
+        began_s = time.perf_counter()
         while time.perf_counter() - began_s < seconds:
             self._transactional.begin_transaction()
             count += _send(self._transactional, "transactional", transaction_s)
@@ -84,7 +85,9 @@ class Load:
 
     def _visible_ms(self, count: int) -> float:
         """Each partition has a consumer that waits in a long poll."""
-        leaders, producer, found = Leaders(("127.0.0.1", self._server.port), "visible"), self._transactional, []
+        leaders = Leaders(("127.0.0.1", self._server.port), "visible")
+        producer = self._transactional
+        found = []
         with ExitStack() as stack:
             readers = {
                 partition: stack.enter_context(KafkaConnection(*address))
@@ -150,7 +153,8 @@ class Load:
 
 def _send(producer: Producer, topic: str, seconds: float) -> int:
     """Send thousands of records for so long, at least one thousand; returns their number."""
-    count, end_s = 0, time.perf_counter() + seconds
+    count = 0
+    end_s = time.perf_counter() + seconds
     while not count or count % 1000 or time.perf_counter() < end_s:
         try:
             producer.produce(topic, VALUE, partition=count % PARTITIONS)

@@ -68,7 +68,9 @@ def raw_consumers(
     """
     writer = Writer(node, stack, f"waiting-{consumers}-{partitions}-{version}", partitions)
     connections = [stack.enter_context(KafkaConnection(*writer.address)) for _ in range(consumers)]
-    named, session_ids, epochs = list(range(partitions)), [0] * consumers, itertools.count(1)
+    named = list(range(partitions))
+    session_ids = [0] * consumers
+    epochs = itertools.count(1)
     if with_session:
         opening = writer.fetch_at_ends(named, 0, 0, wait_ms=0)
         session_ids = [_checked(one.ask(ApiKey.FETCH, version, opening)).session_id for one in connections]
@@ -107,7 +109,8 @@ def librdkafka_consumers(node: Node, stack: ExitStack, *, consumers: int, partit
         client.assign([TopicPartition("librdkafka", index, 0) for index in range(partitions)])
 
     def deliver_record() -> None:
-        next_s, written = time.perf_counter() + 1 / RECORDS_PER_S, writer.write()
+        next_s = time.perf_counter() + 1 / RECORDS_PER_S
+        written = writer.write()
         for client in clients:
             message = client.poll(WAIT_MS / 1000)
             assert message is not None, "a consumer has not received the record"

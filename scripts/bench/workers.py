@@ -105,13 +105,16 @@ class Workers:
     """Runs workers in `folder`, each on a new topic of the node at `address`."""
 
     def __init__(self, address: str, folder: str) -> None:
-        self._address, self._folder, self._numbers = address, folder, itertools.count()
+        self._address = address
+        self._folder = folder
+        self._numbers = itertools.count()
         Path(folder, "jobs.py").write_text(APPLICATION, encoding="utf-8")
         Path(folder, "tasks.py").write_text(TASKS, encoding="utf-8")
 
     def rate(self, programs: Path, kind: Kind, slots: int) -> float:
         """Jobs a second of one worker, which comes from the folder `programs` of an environment."""
-        topic, count = f"jobs-{next(self._numbers)}", kind.jobs_by_slots[slots]
+        topic = f"jobs-{next(self._numbers)}"
+        count = kind.jobs_by_slots[slots]
         with Client(self._address) as kraft:
             kraft.create_topic(topic, partitions=1)
             kraft.send_many(topic, [JOB] * count)
@@ -120,7 +123,8 @@ class Workers:
             queue = () if "--tasks" in kind.options else (topic, "-g", topic)
             usual = ("work", *queue, "-b", self._address, "-j", slots, "--drain")
             command = (programs / "kraft", *usual, *kind.options)
-        log, environment = Path(self._folder, "log"), os.environ | {"QUEUE": topic}
+        log = Path(self._folder, "log")
+        environment = os.environ | {"QUEUE": topic}
         with log.open("w") as errors:
             ended = subprocess.run(
                 [*map(str, command)],
@@ -198,7 +202,8 @@ def main() -> None:
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--idle", action="store_true", help="with --against, compare the cost of idle workers")
     chosen = options.parse_args()
-    ours, rounds = Path(sys.executable).parent, range(chosen.rounds)
+    ours = Path(sys.executable).parent
+    rounds = range(chosen.rounds)
     if chosen.idle:
         if chosen.against is None:
             options.error("--idle needs --against")
@@ -207,7 +212,8 @@ def main() -> None:
         show("workers", [row | {"bound": bound(other / own, at_least=IDLE_SAVING_MIN)}], as_json=chosen.json)
         return
     with cluster(1, directory=chosen.directory) as made, tempfile.TemporaryDirectory() as folder:
-        workers, rows = Workers(f"127.0.0.1:{made.nodes[0].port}", folder), []
+        workers = Workers(f"127.0.0.1:{made.nodes[0].port}", folder)
+        rows = []
         if chosen.processes:
             two, one = (
                 Kind("computing", ("--processes", count, "--call", "jobs:computing"), {1: COMPUTING_JOBS})

@@ -56,11 +56,13 @@ def send(load: Load, *, count: int, connections: int) -> Cost:
         ]
         _expect(senders, "connected")
         time.sleep(ACCEPT_S)
-        before_s, began_s = sum(node.cpu_seconds() for node in load.servers), time.perf_counter()
+        before_s = sum(node.cpu_seconds() for node in load.servers)
+        began_s = time.perf_counter()
         for sender in senders:
             print(file=sender.stdin, flush=True)
         _expect(senders, "done")
-        spent_s, took_s = sum(node.cpu_seconds() for node in load.servers) - before_s, time.perf_counter() - began_s
+        spent_s = sum(node.cpu_seconds() for node in load.servers) - before_s
+        took_s = time.perf_counter() - began_s
     sent = count // nodes * nodes
     return Cost(1e6 * spent_s / sent, sent / took_s)
 

@@ -18,6 +18,7 @@ def text() -> str:
 
 
 def _row(metric: Metric) -> tuple[str, str, str]:
-    name, labels = f"`{metric.name}`", ", ".join(f"`{label}`" for label in metric.labels)
+    name = f"`{metric.name}`"
+    labels = ", ".join(f"`{label}`" for label in metric.labels)
     kind = f"{metric.kind.value} by {labels}" if labels else metric.kind.value
     return link(name, metric.page) if metric.page else name, kind, prose(metric.meaning)

@@ -84,7 +84,8 @@ def _markdown_of(source: Path) -> str:
 
 def _gather(folder: Path) -> dict[Path, str]:
     """Copy the index and all that it leads to into the folder. Return the Markdown of each page by its source."""
-    sources, pages = [INDEX], {}
+    sources = [INDEX]
+    pages = {}
 
     def follow(source: Path, link: re.Match[str]) -> str:
         if link["target"] is None:
@@ -117,7 +118,8 @@ def build(folder: Path) -> Path:
     settings.write_text((HERE / settings.name).read_text(encoding="utf-8") + yaml.safe_dump({"nav": navigation(INDEX)}))
     if subprocess.call([sys.executable, "-m", "zensical", "build", "--strict", "--config-file", settings], cwd=folder):
         raise SiteError("the generator has found the problems above")
-    site, problems = folder / "html", []
+    site = folder / "html"
+    problems = []
     for source, text in pages.items():
         built = site / _address_of(source) / "index.html"
         problems += [f"{source} has {one}" for one in dialect.differences(text, built.read_text(encoding="utf-8"))]

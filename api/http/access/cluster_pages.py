@@ -39,7 +39,8 @@ def is_page_of_cluster(origin: str, scheme: str, image: Image) -> bool:
     given, _, authority = origin.lower().partition("://")
     if given != scheme or not authority:
         return False
-    host, port = authority, DEFAULT_PORTS[scheme]
+    host = authority
+    port = DEFAULT_PORTS[scheme]
     if not authority.endswith("]") and ":" in authority:
         host, _, port = authority.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")

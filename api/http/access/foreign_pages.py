@@ -50,7 +50,8 @@ def check_origin(request: web.Request, settings: HttpSettings, image: Image) -> 
 
     A page that hides its origin sends `Origin: null`, and counts as foreign.
     """
-    origin, site = request.headers.get("Origin"), request.headers.get("Sec-Fetch-Site", "none")
+    origin = request.headers.get("Origin")
+    site = request.headers.get("Sec-Fetch-Site", "none")
     if site == "same-origin" or (origin is None and site == "none"):
         return
     authority = (origin or "").partition("://")[2]

@@ -113,7 +113,8 @@ class NodeSignature:
         The result is empty while the cluster has no secret or this broker is not registered. `path` includes the query,
         exactly as it is sent. Set `as_node` if the node asks for itself and not for a client.
         """
-        node, secret = self._node, self._node.image.access.secret
+        node = self._node
+        secret = self._node.image.access.secret
         epoch = node.broker_epoch
         if not secret or epoch is None:
             return {}
@@ -148,7 +149,8 @@ class NodeSignature:
 
     def _verified(self, request: web.Request) -> _Claim | None:
         """Return the request's claim if a node of this cluster has signed it and it is no replay, otherwise None."""
-        secret, headers = self._node.image.access.secret, request.headers
+        secret = self._node.image.access.secret
+        headers = request.headers
         text, _, signature = headers.get(IDENTITY, "").rpartition(",")
         if not secret or not text or len(headers.getall(IDENTITY)) != 1:
             return None

@@ -124,7 +124,8 @@ class Rights:
 
     def operations(self, resource_type: ResourceType, name: str) -> list[Operation]:
         """Return all operations that the client may do on this resource, whatever the route needs (KIP-430)."""
-        may, identity = self._authorizer.may, self.identity
+        may = self._authorizer.may
+        identity = self.identity
         return [one for one in OPERATIONS[resource_type] if may(identity, one, resource_type, name, logs_refusal=False)]
 
     def may_use(self, owner: str) -> bool:
@@ -163,7 +164,8 @@ class Rights:
         self._granted.add((need, name))
 
     def _has(self, need: Need, name: str, *, logs_refusal: bool) -> bool:
-        identity, authorizer = self.identity, self._authorizer
+        identity = self.identity
+        authorizer = self._authorizer
         if need.or_login and identity.principal != ANONYMOUS:
             return True
         if need.or_on_cluster is not None and authorizer.may(

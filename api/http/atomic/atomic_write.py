@@ -139,7 +139,8 @@ class AtomicWrite:
             async with asyncio.timeout(timeout_ms / 1000):
                 if (receipt := await self._initialize(own, timeout_ms)) is not None:
                     return receipt
-                producer, own.is_busy = own.producer, True
+                producer = own.producer
+                own.is_busy = True
                 assert producer is not None
                 receipt = await self._write(own, producer, plan)
         except TimeoutError:
@@ -203,11 +204,13 @@ class AtomicWrite:
         except RefusedError as refused:
             if refused.code is not ErrorCode.INVALID_TXN_STATE:
                 raise _overtaken_error() if self._writer else ApiError(503, RETRIABLE, refused.message) from None
-            self.outcome, self._retries.reason = Outcome.NOT_WRITTEN, "the coordinator has aborted the transaction"
+            self.outcome = Outcome.NOT_WRITTEN
+            self._retries.reason = "the coordinator has aborted the transaction"
             return False
         self.outcome = Outcome.WRITTEN
         await self._wait_for_markers(own, plan, receipt)
-        own.producer, own.is_busy = following, False
+        own.producer = following
+        own.is_busy = False
         return True
 
     async def _wait_for_markers(self, own: TransactionalId, plan: Plan, receipt: Receipt) -> None:

@@ -86,7 +86,8 @@ async def _compare_and_set(
     context: Context, instances: Instances, instance: ConsumerInstance | None, asked: CommitConsumed
 ) -> None:
     """Write the offsets into the transaction. Refuse if they skip or repeat records, or the instance may not commit."""
-    group_id, ranges = asked.offsets.consumer_group_id, _ranges_of(asked)
+    group_id = asked.offsets.consumer_group_id
+    ranges = _ranges_of(asked)
     shard = context.node.groups.shard(group_id)
     # An earlier try of this call has written the offsets. They are pending, so the check below would wait for this very
     # transaction. The caller aborts it and starts another.

@@ -65,7 +65,9 @@ class TransactionalId:
         """
         self.is_busy = True
         found = await self.ask(InitProducer(self.name, timeout_ms, expected), retries)
-        self.producer, self.timeout_ms, self.is_busy = found.producer, timeout_ms, False
+        self.producer = found.producer
+        self.timeout_ms = timeout_ms
+        self.is_busy = False
         return found
 
     async def look_up(self, retries: Retries) -> Transaction | None:
@@ -151,7 +153,8 @@ class TransactionalIds:
 
     async def _reclaim(self, number: int) -> None:
         """Abort the open transaction of a pool id, wait for its markers, and return the id to the pool."""
-        one, retries = self._pool[number], self._retries()
+        one = self._pool[number]
+        retries = self._retries()
         producer, one.producer = one.producer, None  # the next request initializes the id, which fences late calls
         with suppress(TimeoutError, RefusedError, OutcomeUnknownError):
             if producer is not None:
@@ -166,7 +169,8 @@ class TransactionalIds:
             await asyncio.gather(*map(self._abort_leftover, range(POOL_SIZE)))
 
     async def _abort_leftover(self, number: int) -> None:
-        one, retries = self._pool[number], self._retries()
+        one = self._pool[number]
+        retries = self._retries()
         with suppress(TimeoutError, RefusedError, OutcomeUnknownError):
             found = await one.look_up(retries)
             # If a request has used the id since the start, the open transaction may be that request's.

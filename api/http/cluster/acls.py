@@ -213,7 +213,8 @@ async def check_right(request: web.Request, context: Context, query: AclCheckQue
     name = query.resource_name or (CLUSTER_NAME if resource_type is ResourceType.CLUSTER else "")
     if ":" not in query.principal or not name:
         raise bad_request("the query must have principal, such as User:alice, operation and resource_name")
-    authorizer, identity = context.node.authorizer, Identity(query.principal, query.host or ANY_NAME)
+    authorizer = context.node.authorizer
+    identity = Identity(query.principal, query.host or ANY_NAME)
     decision = authorizer.decide(identity, operation, resource_type, name)
     links = Links(request)
     return AclDecision(
@@ -266,7 +267,8 @@ def _acl(wanted: NewAcl) -> Acl:
 
 
 def _fields(acl: Acl) -> dict[str, str]:
-    pattern, entry = acl.pattern, acl.entry
+    pattern = acl.pattern
+    entry = acl.entry
     return {
         "resource_type": pattern.resource_type.name,
         "resource_name": pattern.name,

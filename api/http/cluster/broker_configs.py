@@ -113,7 +113,8 @@ class ClusterConfigs(_DynamicConfigs[ClusterConfigData]):
         return "/broker-configs"
 
     async def settings(self, request: web.Request, owner: int) -> list[ClusterConfigData]:
-        links, entries = Links(request), describe_cluster_wide(context_of(request).node.image.broker_configs)
+        links = Links(request)
+        entries = describe_cluster_wide(context_of(request).node.image.broker_configs)
         return [ClusterConfigData(**_fields(links, self.path(owner), entry)) for entry in entries]
 
     def missing_text(self, _: int, /) -> str:
@@ -127,7 +128,8 @@ class BrokerConfigs(_DynamicConfigs[BrokerConfigData]):
         return f"/brokers/{owner}/configs"
 
     async def settings(self, request: web.Request, owner: int) -> list[BrokerConfigData]:
-        links, node = Links(request), context_of(request).node
+        links = Links(request)
+        node = context_of(request).node
         entries = describe_broker(
             node.config,
             node.image.broker_configs,

@@ -27,9 +27,12 @@ async def list_replicas(request: web.Request, context: Context, broker: Broker, 
     states = await partition_states(
         context, found, StateQuery("/partitions", {**request.query, "broker_id": str(broker_id)}), may_forward=True
     )
-    links, path, data = Links(request), f"/brokers/{broker_id}/partition-replicas", []
+    links = Links(request)
+    path = f"/brokers/{broker_id}/partition-replicas"
+    data = []
     for topic, index in found:
-        leader, state = image.leader_of(topic, index), states.get((topic.name, index))
+        leader = image.leader_of(topic, index)
+        state = states.get((topic.name, index))
         leader_id = None if leader is None else leader.broker_id
         data.append(replica_resource(links, topic, index, broker_id, leader_id=leader_id, state=state))
     following = None if after is None else next_path(path, request, after)

@@ -107,7 +107,8 @@ Lags = dict[int, Lag]
 @route("GET", CLUSTER + "/brokers", "listKafkaBrokers", needs=LOGIN)
 async def list_brokers(request: web.Request, context: Context, query: BrokerQuery) -> BrokerDataList:
     """List the brokers."""
-    links, image = Links(request), context.node.image
+    links = Links(request)
+    image = context.node.image
     holdings = _holdings(image)
     lags = await _lags(request, context) if query.lag else None
     brokers = [_broker(links, broker, holdings, lags) for _, broker in sorted(image.brokers.items())]
@@ -180,7 +181,8 @@ def _broker(links: Links, broker: Broker, holdings: Holdings, lags: Lags | None)
     )
     if lags is not None:
         lag = lags.get(broker_id) or Lag()
-        resource.lag_offsets_max, resource.lag_offsets_total = lag.lag_offsets_max, lag.lag_offsets_total
+        resource.lag_offsets_max = lag.lag_offsets_max
+        resource.lag_offsets_total = lag.lag_offsets_total
     return resource
 
 
@@ -218,7 +220,8 @@ async def _lags(request: web.Request, context: Context) -> Lags:
 
 def _local_lags(context: Context) -> Lags:
     """Return the lag of each broker that follows partitions which this broker leads."""
-    node, lags = context.node, dict[int, Lag]()
+    node = context.node
+    lags = dict[int, Lag]()
     for topic in node.image.topics.values():
         for index, partition in enumerate(topic.partitions):
             if partition.leader != node.broker_id:

@@ -123,8 +123,10 @@ async def _settled_health(context: Context) -> tuple[Health, list[str]]:
 
     Such checks take about a second after a start or a failover. So if nothing else is wrong, wait a moment for them.
     """
-    node, pending_reasons = context.node, context.node.reporter.pending_reasons
-    health, deadline_s = node.health(), asyncio.get_running_loop().time() + CHECKS_WAIT_S
+    node = context.node
+    pending_reasons = context.node.reporter.pending_reasons
+    health = node.health()
+    deadline_s = asyncio.get_running_loop().time() + CHECKS_WAIT_S
     if not health.healthy or not pending_reasons():
         return health, []
     await poll_until(lambda: not pending_reasons() or context.is_draining, CHECKS_POLL_S, deadline_s=deadline_s)

@@ -121,7 +121,8 @@ async def post_elect_leaders(context: Context, body: Election) -> ElectionOutcom
 
 async def _try_unclean(context: Context, names: list[PartitionName], leader_id: int | None) -> ElectionOutcomes:
     """Return the leaders that an unclean election would choose. Leave out the partitions that would get none."""
-    successes, refusals = [], {}
+    successes = []
+    refusals = {}
     for name, choice in (await choose_leaders(context.node, names, leader=leader_id)).items():
         key = name.name or "", name.partition
         if leader_id is None and lacks_answers(choice):

@@ -54,7 +54,8 @@ async def put_version(request: web.Request, context: Context, body: NewMetadataV
 
 
 def _resource(request: web.Request, context: Context) -> MetadataVersionData:
-    image, links = context.node.image, Links(request)
+    image = context.node.image
+    links = Links(request)
     return MetadataVersionData(
         metadata=links.metadata("/metadata-version"),
         cluster_id=links.cluster_id,

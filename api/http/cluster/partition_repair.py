@@ -104,7 +104,9 @@ class PartitionRepairData(Answer):
 )
 async def post_repair(context: Context, topic: Topic, partition: int, body: PartitionRepair) -> PartitionRepairData:
     """Repair the known damage of a partition now, and show or accept what is lost."""
-    node, name, wanted = context.node, f"{topic.name}-{partition}", body.accept_loss
+    node = context.node
+    name = f"{topic.name}-{partition}"
+    wanted = body.accept_loss
     check_version(node.image, features.DAMAGE_REPAIR, "the repair of a partition")
     if body.lost_node_ids:
         check_version(node.image, features.LOST_END_REPAIR, "lost_node_ids")

@@ -66,7 +66,8 @@ class QuotaDataList(Listing, tag="KraftQuotaList"):
 async def list_quotas(request: web.Request, context: Context) -> ListReply[QuotaDataList]:
     """List the quotas of users, client ids and addresses."""
     quotas = context.node.image.access.quotas
-    links, entities = Links(request), await sort(quotas, key=list_position)
+    links = Links(request)
+    entities = await sort(quotas, key=list_position)
     data = (
         QuotaData(
             metadata=links.metadata("/quotas"),

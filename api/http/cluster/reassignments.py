@@ -166,7 +166,8 @@ async def _reassignment_body(request: web.Request, topic: Topic, index: int) -> 
 
 
 async def _resources(request: web.Request, found: TopicPartitions, state_query: StateQuery) -> list[ReassignmentData]:
-    context, links = context_of(request), Links(request)
+    context = context_of(request)
+    links = Links(request)
     states = await partition_states(context, found, state_query, may_forward=not is_forwarded(request))
     return [_resource(context, links, topic, index, states.get((topic.name, index))) for topic, index in found]
 
@@ -269,7 +270,8 @@ async def post_reassign(context: Context, body: Reassignments) -> ReassignmentOu
     ]
 
     async def reassign(some: tuple[PartitionReassignment, ...]) -> AdminAnswer:
-        throttle, validate_only = body.throttle_bytes_per_s, body.validate_only
+        throttle = body.throttle_bytes_per_s
+        validate_only = body.validate_only
         return await context.admin(
             ReassignPartitionsRequest(assignments=some, throttle_bytes_per_s=throttle, validate_only=validate_only)
         )

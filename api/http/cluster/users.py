@@ -94,7 +94,8 @@ class UserDataList(Listing, tag="KraftUserList"):
 @route("GET", CLUSTER + "/users", "listKraftUsers", needs=DESCRIBE_CLUSTER)
 async def list_users(request: web.Request, context: Context) -> ListReply[UserDataList]:
     """List the users who can log in."""
-    links, users = Links(request), context.node.image.access.users
+    links = Links(request)
+    users = context.node.image.access.users
     rows = (_user(links, name, users[name]) for name in sorted(users))
     return await links.reply(UserDataList, "/users", rows)
 
@@ -147,7 +148,8 @@ async def post_restored_user(request: web.Request, context: Context, body: Resto
 )
 async def put_password(request: web.Request, context: Context, body: NewPassword) -> None:
     """Change a user's password."""
-    name, credentials = path_text(request, "user"), await _credentials(context, body.password, body.iterations)
+    name = path_text(request, "user")
+    credentials = await _credentials(context, body.password, body.iterations)
     if body.mechanism is None:
         await context.admin(AlterUserRequest(name=name, credentials=credentials, exists=True))
     else:

@@ -95,7 +95,8 @@ async def get_file(request: web.Request) -> web.Response:
     asked = FILE.fullmatch(request.match_info["path"])
     if asked is None:
         return await get_page(request)
-    name, version = asked["name"], _version(_changed_ns())
+    name = asked["name"]
+    version = _version(_changed_ns())
     if name == PAGE or name not in _file_names(version):
         raise ApiError(404, NOT_FOUND, f"the console has no file {name[:64]!r}: open /console")
     return reply_from(_file(version, name, is_kept=asked["version"] == version), request)

@@ -180,7 +180,8 @@ class ConsumerInstance:
         """Whether a new topic has taken the name of a topic whose offsets the instance or its client may hold (S17)."""
         image = self._context.node.image
         if not self._has_recreated_topic and image.applied_index != self._checked_index:
-            ids, self._checked_index = image.topic_ids, image.applied_index
+            ids = image.topic_ids
+            self._checked_index = image.applied_index
             self._has_recreated_topic = any(ids.get(name, known) != known for name, known in self._topic_ids.items())
         return self._has_recreated_topic
 
@@ -450,7 +451,8 @@ class ConsumerInstance:
         commits_starts = self._membership is not None and self.settings.commits_starts
         if commits_starts:
             found |= await self._commit_starts(fresh)
-        generation, stable = self._generation, self._stable_offsets(fresh)
+        generation = self._generation
+        stable = self._stable_offsets(fresh)
         if commits_starts:
             stable = {one: committed for one, committed in stable.items() if committed is not None}
         found |= {one: self.first_positions[one] for one in stable if one in self.first_positions}
@@ -478,7 +480,8 @@ class ConsumerInstance:
         def without_commit(among: Iterable[TopicPartition]) -> list[TopicPartition]:
             return [one for one, committed in self._stable_offsets(among).items() if committed is None]
 
-        generation, new = self._generation, without_commit(partitions)
+        generation = self._generation
+        new = without_commit(partitions)
         starts: dict[TopicPartition, int | ApiError] = {}
         starts |= {one: self.first_positions[one] for one in new if one in self.first_positions}
         starts |= await self._find_start([one for one in new if one not in starts])
@@ -522,7 +525,8 @@ class ConsumerInstance:
                 " is none: seek (POST positions), or reset the group's offsets"
             )
         found: dict[TopicPartition, int | ApiError] = {}
-        all_bounds, pace = await self._bounds_of(partitions), Pace()
+        all_bounds = await self._bounds_of(partitions)
+        pace = Pace()
         for one, bounds in all_bounds.items():
             await pace.pause_if_due()
             if isinstance(bounds, ApiError):
@@ -551,7 +555,8 @@ class ConsumerInstance:
 
         A failure is returned for its partition and not raised, so that the other partitions can still be read.
         """
-        loop, slots = asyncio.get_running_loop(), asyncio.Semaphore(AT_ONCE)
+        loop = asyncio.get_running_loop()
+        slots = asyncio.Semaphore(AT_ONCE)
         ask_until_s = loop.time() + REBALANCE_WAIT_S
 
         async def ask(one: TopicPartition) -> Bounds | ApiError:
@@ -649,7 +654,8 @@ class ConsumerInstance:
 
     def commit_of(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> OffsetsToCommit:
         """Return the offsets as a commit by this member in its current generation."""
-        member, who = self._membership, (NO_MEMBER, None, NO_GENERATION)
+        member = self._membership
+        who = (NO_MEMBER, None, NO_GENERATION)
         if member is not None:
             who = (member.member_id, None, member.generation_id)
         return OffsetsToCommit(self.group_id, *who, offsets)

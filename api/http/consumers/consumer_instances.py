@@ -259,7 +259,8 @@ async def _resume(received: GroupRequest) -> web.Response:
     wanted = await parse_json_body(request, Resumption, body)
     client_rights().check(ResourceType.TOPIC, wanted.topics)
     incarnation, sequence, last_received = numbers_in(query_of(request, NumberedQuery))
-    claim, instances = _claim_of(request, incarnation), request.app[INSTANCES]
+    claim = _claim_of(request, incarnation)
+    instances = request.app[INSTANCES]
     settings = _checked_settings(context, structs.replace(wanted.settings, name=claim.name))
     if not settings.is_numbered:
         raise consumer_config_error("only an instance with numbered.requests can be resumed: create a new instance")

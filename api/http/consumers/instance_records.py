@@ -288,7 +288,8 @@ async def _sort_out(
     """Convert the pulled records into the requested format, and find the partitions that are blocked."""
     if not shape.auto_reset:
         _check_in_range(instance, pulled, positions)
-    result, pace = PollResult([], {}), Pace()
+    result = PollResult([], {})
+    pace = Pace()
     for partition, batches in pulled.items():
         await pace.pause_if_due()
         if instance.positions.get(partition) != positions[partition] or taken.records_left == 0:

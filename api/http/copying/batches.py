@@ -137,7 +137,8 @@ async def get_batches(request: web.Request, query: ObjectQuery) -> web.Response:
         return data, headers | leader_headers(context, leader)
 
     async def remotely(leader: Broker) -> tuple[bytes, dict[str, str]]:
-        path, asked = f"/topics/{topic.name}/partitions/{partition}/batches", dict(request.query)
+        path = f"/topics/{topic.name}/partitions/{partition}/batches"
+        asked = dict(request.query)
         answer = await forwarder_of(context).get(
             leader, path, query=asked, topic_id=topic.topic_id, accept=STORE_FILE, timeout_s=WAIT_S
         )

@@ -57,7 +57,8 @@ async def get_cluster_state(request: web.Request) -> web.Response:
 )
 async def get_topics_state(request: web.Request) -> web.Response:
     """Get the topics' settings and the groups' offsets, for a backup of some topics."""
-    state, rights = await _read_state(request), client_rights()
+    state = await _read_state(request)
+    rights = client_rights()
     topics = await keep(lambda topic: rights.may_see(ResourceType.TOPIC, topic.name), state.topics)
     names = {topic.name for topic in topics}
     groups = await collect(
@@ -96,7 +97,8 @@ async def _read_state(request: web.Request) -> Checkpoint:
         await context.admin(BARRIER)
     except (RefusedError, OutcomeUnknownError) as error:
         raise ApiError(503, RETRIABLE, error.message) from None
-    image, control = node.image, node.authorizer.control
+    image = node.image
+    control = node.authorizer.control
     offsets = await offsets_in(image, offsets, before.topic_ids)
     return await cluster_state(
         image, offsets, topic_defaults=node.topic_defaults, control=control, now_ms=node.clock.wall_ms()

@@ -89,7 +89,8 @@ async def at_coordinator(
         received = GroupRequest(request, context, group_of(request), await read_body(request, context.settings))
     if is_repeatable is None:
         is_repeatable = (route := route_of(request)) is not None and route.may_be_repeated
-    budget, is_in_doubt = context.retry_budget(), False
+    budget = context.retry_budget()
+    is_in_doubt = False
     while True:
         try:
             if makes_topic and not context.node.groups.has_topic:

@@ -274,7 +274,8 @@ class Forwarder:
         """Rebuild the ApiError from another node's error answer, as a StaleRouteError if a retry may succeed."""
         try:
             body: dict[str, Any] = msgspec.json.decode(answer, type=dict[str, Any])
-            error_code, message = int(body.pop("error_code")), str(body.pop("message"))
+            error_code = int(body.pop("error_code"))
+            message = str(body.pop("message"))
             outcome = Outcome(body.pop("outcome")) if "outcome" in body else None
         except (msgspec.DecodeError, KeyError, ValueError, TypeError):
             # This is the page of a proxy between the nodes, which may have passed the request on (P1).
@@ -292,7 +293,8 @@ class Forwarder:
 
     def _note_failure(self, broker: Broker, problem: str, error: Exception | None = None) -> str:
         """Note for health that a request did not get through to the broker, and return the message for the client."""
-        message, node = f"broker {broker.broker_id} at {_address_of(broker)} {problem}", self._node
+        message = f"broker {broker.broker_id} at {_address_of(broker)} {problem}"
+        node = self._node
         advice = "open that port to the other nodes, or correct that broker's advertised.http.listeners"
         reason = f"it can't forward HTTP requests, because {message}; {advice}"
         # Health names a node that is down or overloaded, and the advice would be wrong for it (H3, L9).

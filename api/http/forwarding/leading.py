@@ -104,7 +104,8 @@ async def at_leader(
             else:
                 raise
             budget = budget or RetryBudget(target.context.node, limit_s)
-            budget.start_s, budget.wait_s = start_s, limit_s
+            budget.start_s = start_s
+            budget.wait_s = limit_s
             if not target.may_forward or budget.is_spent:
                 raise
         await budget.pause()

@@ -76,7 +76,8 @@ async def get_group(received: GroupRequest) -> ConsumerGroupData:
 @route("GET", GROUP + "/consumers", "listKafkaConsumers", needs=DESCRIBE_GROUP, via=at_coordinator)
 async def list_consumers(received: GroupRequest) -> ListReply[ConsumerDataList]:
     """List the members of a group."""
-    links, group = Links(received.request), find_group(received)
+    links = Links(received.request)
+    group = find_group(received)
     data = (consumer_resource(links, group, member) for member in list(group.members))
     return await links.reply(ConsumerDataList, f"{group_path(group.group_id)}/consumers", data)
 
@@ -94,7 +95,8 @@ async def list_assignments(received: GroupRequest) -> ListReply[ConsumerAssignme
 
     The list is empty while a classic group rebalances.
     """
-    links, group = Links(received.request), find_group(received)
+    links = Links(received.request)
+    group = find_group(received)
     member = _find_member(received, group)
     data = (_assignment(links, group, member, one) for one in sorted(group.assignment_of(member.member_id)))
     path = f"{consumer_path(group.group_id, member.member_id)}/assignments"
@@ -110,7 +112,8 @@ async def list_assignments(received: GroupRequest) -> ListReply[ConsumerAssignme
 )
 async def get_assignment(received: GroupRequest) -> ConsumerAssignmentData:
     """Describe the assignment of a partition to a member."""
-    group, names = find_group(received), received.request.match_info
+    group = find_group(received)
+    names = received.request.match_info
     member = _find_member(received, group)
     partition = parse_integer(names["partition"])
     for one in group.assignment_of(member.member_id):

@@ -56,7 +56,9 @@ class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
         return f"/groups/{quote(owner, safe='')}/configs"
 
     async def settings(self, request: web.Request, owner: str) -> list[GroupConfigData]:
-        links, node, path = Links(request), context_of(request).node, self.path(owner)
+        links = Links(request)
+        node = context_of(request).node
+        path = self.path(owner)
         name = request.match_info.get("config")
         presets = await node.shares.presets_of(owner, [] if name is None else [name])
         entries = describe_group(owner, presets, node.config, node.image)

@@ -118,7 +118,8 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
         readers.update(dict.fromkeys(group.assignment_of(member.member_id), member))
         await pace.pause_if_due()
     committed = dict(group.offsets)
-    image, rights = context.node.image, client_rights()
+    image = context.node.image
+    rights = client_rights()
 
     def is_listed(one: TopicPartition) -> bool:
         topic = image.topic(one.topic)
@@ -186,7 +187,8 @@ async def list_lags(received: GroupRequest) -> ListReply[ConsumerLagDataList]:
 
     The list has every partition that has a committed offset or that a member reads.
     """
-    links, group = Links(received.request), find_group(received)
+    links = Links(received.request)
+    group = find_group(received)
     data = (_resource(links, group.group_id, one) for one in await lags_of(received.context, group))
     return await links.reply(ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data)
 
@@ -200,7 +202,8 @@ async def list_lags(received: GroupRequest) -> ListReply[ConsumerLagDataList]:
 )
 async def get_lag(received: GroupRequest) -> ConsumerLagData:
     """Get a group's lag on one partition."""
-    group, names = find_group(received), received.request.match_info
+    group = find_group(received)
+    names = received.request.match_info
     partition = parse_integer(names["partition"])
     only = TopicPartition(names["topic"], -1 if partition is None else partition)
     for one in await lags_of(received.context, group, only=only):
@@ -213,8 +216,10 @@ async def get_lag(received: GroupRequest) -> ConsumerLagData:
 @route("GET", GROUP + "/lag-summary", "getKafkaConsumerGroupLagSummary", needs=SEE_OFFSETS, via=at_coordinator)
 async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData:
     """Get a group's largest and total lag."""
-    links, group = Links(received.request), find_group(received)
-    path, found = group_path(group.group_id), await lags_of(received.context, group)
+    links = Links(received.request)
+    group = find_group(received)
+    path = group_path(group.group_id)
+    found = await lags_of(received.context, group)
     known = [one for one in found if one.lag is not None]
     worst = max(known, key=lambda one: one.lag or 0, default=None)
     member = None if worst is None else worst.member

@@ -158,7 +158,9 @@ D = TypeVar("D", bound=ConsumerGroupOffsetData)
 @route("GET", GROUP + "/offsets", "listKafkaConsumerGroupOffsets", needs=SEE_OFFSETS, via=at_coordinator)
 async def list_offsets(received: GroupRequest) -> ListReply[CommittedOffsetDataList]:
     """List the committed offsets of a group."""
-    group, rights, links = find_group(received), client_rights(), Links(received.request)
+    group = find_group(received)
+    rights = client_rights()
+    links = Links(received.request)
     offsets = await sort(list(group.offsets))
     # A client may start to read at these offsets, so a replaced coordinator must not return them (S23).
     await confirm_coordinator(received)
@@ -322,7 +324,8 @@ async def post_delete(received: GroupRequest, body: GroupOffsetDeletion) -> List
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
     # Let other requests run first, because the coordinator handles all partitions without a pause.
     await pause()
-    groups, group = received.context.node.groups, find_group(received)
+    groups = received.context.node.groups
+    group = find_group(received)
     members_count = len(group.members)
     refused = first_error(await result_of(groups.delete_offsets(received.group_id, partitions, REQUESTER.get())))
     if refused is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:
@@ -475,7 +478,8 @@ async def _moves(
         async with slots:
             topic = topic_by_name(context, one.topic)
             bounds, _ = await offsets_at_leader(context, topic, one.partition, moment)
-        earliest, latest = bounds["earliest_offset"], bounds["latest_offset"]
+        earliest = bounds["earliest_offset"]
+        latest = bounds["latest_offset"]
         if wanted.to is not None:
             return int(earliest if wanted.to == "earliest" else latest)
         if moment is not None:
@@ -508,6 +512,7 @@ def _resource(kind: type[D], links: Links, group_id: str, one: TopicPartition, *
 async def _offsets_reply(
     received: GroupRequest, offsets: Mapping[TopicPartition, int | None]
 ) -> ListReply[ConsumerGroupOffsetDataList]:
-    links, group_id = Links(received.request), received.group_id
+    links = Links(received.request)
+    group_id = received.group_id
     data = (_resource(ConsumerGroupOffsetData, links, group_id, one, offset=offset) for one, offset in offsets.items())
     return await links.reply(ConsumerGroupOffsetDataList, _path(group_id), data)

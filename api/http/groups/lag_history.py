@@ -89,7 +89,8 @@ class LagHistory:
         progress = await progress_of(self._context, groups, lambda _: True)
         lags = await read_lags(self._context, progress)
         largest = await sort(lags, key=lambda key: (-(lags[key] or 0), key not in self._series))
-        kept, pace = {}, Pace()
+        kept = {}
+        pace = Pace()
         for key in largest[:SERIES_MAX]:
             series = kept[key] = self._series.get(key) or array("d")
             lag = lags[key]
@@ -97,7 +98,8 @@ class LagHistory:
             while series[0] <= at_ms - HOUR_MS:
                 del series[:SAMPLE_LENGTH]
             await pace.pause_if_due()
-        self._series, self.last_lags = kept, lags
+        self._series = kept
+        self.last_lags = lags
 
     async def _sample_regularly(self) -> None:
         while True:
@@ -118,7 +120,9 @@ async def progress_of(
 
     Deleted topics are left out, and so are the topics whose name `is_wanted` rejects.
     """
-    image, pace, found = context.node.image, Pace(), dict[GroupTopic, GroupProgress]()
+    image = context.node.image
+    pace = Pace()
+    found = dict[GroupTopic, GroupProgress]()
     coordinator = context.node.shares.running_coordinator
     watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
     for group in groups:
@@ -151,7 +155,8 @@ async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgres
 
     The total is None if the group has committed nothing in the topic, or if a leader does not answer.
     """
-    by_topic, pace = dict[str, set[int]](), Pace()
+    by_topic = dict[str, set[int]]()
+    pace = Pace()
     for key, one in progress.items():
         by_topic.setdefault(key.topic, set()).update(one.offsets)
         await pace.pause_if_due()

@@ -89,8 +89,10 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
     is_whole = all(one.progress is not None or not one.is_started for one in views)
     # The counts of ended jobs are also in the coordinator's stored state, so they are known without the leader.
     ended = [one.progress or one.state for one in views]
-    lag, acquired = sum(one.lag for one in known), sum(one.acquired_count for one in known)
-    delayed, dying = sum(one.delayed_count for one in known), sum(one.dying_count for one in known)
+    lag = sum(one.lag for one in known)
+    acquired = sum(one.acquired_count for one in known)
+    delayed = sum(one.delayed_count for one in known)
+    dying = sum(one.dying_count for one in known)
     oldest_ms = min((one.oldest_ms for one in known if one.oldest_ms is not None and one.oldest_ms >= 0), default=None)
     longest_run_ms = max((one.longest_run_ms for one in known if one.longest_run_ms is not None), default=None)
     finished_per_s, failed_per_s = rates_of(views) or (None, None)

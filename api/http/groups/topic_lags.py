@@ -132,7 +132,9 @@ def _coordinator_ids(context: Context) -> set[int | None]:
 
 
 async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
-    context, history, rights = context_of(request), request.app[LAG_HISTORY], client_rights()
+    context = context_of(request)
+    history = request.app[LAG_HISTORY]
+    rights = client_rights()
     try:
         groups = await context.node.groups.groups(
             lambda group: query.group in (None, group.group_id) and rights.may_see(ResourceType.GROUP, group.group_id)

@@ -112,7 +112,8 @@ async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered
         # Older nodes refuse the fields for internal topics.
         has_internal = context.node.image.cluster_metadata_version >= features.DETAILED_RATES
         samples = [_rates(span, has_internal=has_internal) for span in context.node.traffic.recent_spans(seconds)]
-        busy_percent, memory = round(100 * context.node.load.busy_share(), 1), context.node.memory
+        busy_percent = round(100 * context.node.load.busy_share(), 1)
+        memory = context.node.memory
         return _Answered(samples, busy_percent, memory.used_bytes(), memory.limit_bytes)
     path = f"/brokers/{broker.broker_id}/rates"
     return await ask(context, broker, path, _decoder, {"seconds": str(seconds)})

@@ -62,7 +62,8 @@ class Family:
 
     def add_buckets(self, bounds_s: Sequence[float], counts: Sequence[int], sum_s: float, labels: str = "") -> Family:
         """Add the series of a histogram. `counts` are cumulative, and end with the bucket that has no bound."""
-        name, start = self._name, f"{labels[:-1]}," if labels else "{"
+        name = self._name
+        start = f"{labels[:-1]}," if labels else "{"
         buckets = zip((*bounds_s, "+Inf"), counts, strict=True)
         lines = "".join(f'{name}_bucket{start}le="{bound_s}"}} {count}\n' for bound_s, count in buckets)
         self._pieces.append(f"{lines}{name}_count{labels} {counts[-1]}\n{name}_sum{labels} {sum_s}\n")
@@ -100,7 +101,8 @@ def labels_of(**labels: str) -> str:
 
 async def exposition(families: Iterable[Family], form: Format, pace: Pace) -> list[bytes]:
     """Return the encoded text of all families, in blocks of about `BLOCK_BYTES`."""
-    blocks, block = [], bytearray()
+    blocks = []
+    block = bytearray()
     for family in families:
         for text in family.text(form):
             block += text.encode(errors="replace")

@@ -82,7 +82,8 @@ class GroupSeries:
             self._gathering = self._context.tasks.start(self._gather(), "consumer lags", context=TaskContext())
         offsets = Family("kafka_consumergroup_current_offset")
         lags = Family("kafka_consumergroup_lag")
-        found, sums = self._found, dict[str, int]()
+        found = self._found
+        sums = dict[str, int]()
         for start in range(0, len(found), AT_ONCE):
             for shard, labels, offset, lag in found[start : start + AT_ONCE]:
                 if not shard.leads or shard.replica.is_isolated:
@@ -108,7 +109,8 @@ class GroupSeries:
     async def _states(self, pace: Pace) -> list[Family]:
         counts = Family("kraft_groups")
         members = Family("kafka_consumergroup_members")
-        states, with_members = Counter[tuple[str, str]](), 0
+        states = Counter[tuple[str, str]]()
+        with_members = 0
         for shard in self._context.node.groups.serving_shards():
             for group in list(shard.groups.values()):
                 states[group.type, group.state] += 1
@@ -130,10 +132,13 @@ class GroupSeries:
             with suppress(RefusedError):
                 self._found = await self._find()
             await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)))
-        self._found, self._omitted_count = [], 0
+        self._found = []
+        self._omitted_count = 0
 
     async def _find(self) -> list[_Found]:
-        pace, committed, omitted_count = Pace(SLICE_S), list[_CommittedOffset](), 0
+        pace = Pace(SLICE_S)
+        committed = list[_CommittedOffset]()
+        omitted_count = 0
         by_topic: dict[str, set[TopicPartition]] = {}
         for shard in self._context.node.groups.shards():
             for group_id, group in list(shard.groups.items()):
@@ -152,7 +157,8 @@ class GroupSeries:
         return await self._series(committed, states, pace)
 
     async def _series(self, committed: list[_CommittedOffset], states: States, pace: Pace) -> list[_Found]:
-        image, found = self._context.node.image, []
+        image = self._context.node.image
+        found = []
         named = named_topics(image)
         for start in range(0, len(committed), AT_ONCE):
             for shard, group_id, (topic, partition), offset in committed[start : start + AT_ONCE]:

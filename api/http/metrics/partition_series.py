@@ -64,7 +64,8 @@ def _topic_labels(name: str) -> str:
 
 async def partition_families(node: Node, pace: Pace) -> list[Family]:
     """Return all families about topics and partitions."""
-    walk, replicas = _Walk(node), node.replicas()
+    walk = _Walk(node)
+    replicas = node.replicas()
     for start in range(0, len(replicas), AT_ONCE):
         for replica in replicas[start : start + AT_ONCE]:
             if replica.is_leader and not replica.is_isolated:  # else the next leader has the series
@@ -115,11 +116,13 @@ class _Walk:
     def add(self, replica: Replica) -> None:
         """Count a partition that this broker leads, and collect a row of its gauges for the next `write`."""
         log = replica.log
-        topic, index = self._topics.get(log.topic_id) or self._begin_topic(log.topic_id), log.partition
+        topic = self._topics.get(log.topic_id) or self._begin_topic(log.topic_id)
+        index = log.partition
         if topic is None or index >= len(topic.partitions):
             return  # created or deleted since the walk began
         state = topic.partitions[index]
-        replicas, in_sync = len(state.replicas), len(state.in_sync_replicas)
+        replicas = len(state.replicas)
+        in_sync = len(state.in_sync_replicas)
         spare = in_sync - state.in_sync_replicas_needed(topic.min_in_sync_replicas)
         is_under_replicated = in_sync < replicas and state.is_under_replicated
         self.led += 1

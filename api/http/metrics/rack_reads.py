@@ -46,7 +46,8 @@ _decoder: Final = msgspec.json.Decoder(_Answered)
 async def list_rack_reads(request: web.Request, context: Context, broker: Broker) -> web.StreamResponse:
     """Show how much each replica of a broker has served to the consumers in its own rack."""
     check_receiver(request, broker)
-    path, rights = f"/brokers/{broker.broker_id}/rack-reads", client_rights()
+    path = f"/brokers/{broker.broker_id}/rack-reads"
+    rights = client_rights()
     if broker.broker_id == context.node.broker_id:
         replicas = [one for one in context.node.replicas() if one.rack_bytes_out]
         reads = [

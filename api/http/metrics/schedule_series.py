@@ -11,7 +11,8 @@ if TYPE_CHECKING:
 
 
 def schedule_families(node: Node) -> list[Family]:
-    host, now_ms = node.coordinators.schedules, node.clock.wall_ms()
+    host = node.coordinators.schedules
+    now_ms = node.clock.wall_ms()
     pending = Family("kraft_schedules_pending")
     overdue = Family("kraft_schedules_overdue")
     late = Family("kraft_schedules_late_seconds")

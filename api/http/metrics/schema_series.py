@@ -11,7 +11,8 @@ if TYPE_CHECKING:
 
 
 def schema_families(node: Node) -> list[Family]:
-    client, host = node.schemas, node.coordinators.schema_host
+    client = node.schemas
+    host = node.coordinators.schema_host
     ended_count = sum(worker.ended_count for worker in (client.converter, client.validator, host.worker))
     subjects = Family("kraft_schema_subjects")
     versions = Family("kraft_schema_versions")

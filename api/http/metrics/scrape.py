@@ -64,7 +64,8 @@ async def get_metrics(request: web.Request, context: Context) -> web.StreamRespo
 
 
 async def _compress(blocks: list[bytes], pace: Pace) -> list[bytes]:
-    stream, compressed = gzip_stream(), []
+    stream = gzip_stream()
+    compressed = []
     for block in blocks:
         compressed.append(stream.compress(block))
         await pace.pause_if_due()

@@ -33,20 +33,23 @@ async def share_families(node: Node, pace: Pace) -> list[Family]:
     letters = Family("kraft_share_group_dead_letters")
     paused = Family("kraft_share_group_paused")
     retention = Family("kraft_share_group_retention_seconds")
-    coordinator, now_ms = node.shares.running_coordinator, node.clock.wall_ms()
+    coordinator = node.shares.running_coordinator
+    now_ms = node.clock.wall_ms()
     pairs = (
         (group.group_id, topic, list(views))
         for shard, group, watched in (() if coordinator is None else coordinator.watched)
         if shard.leads and not shard.replica.is_isolated
         for topic, views in groupby(watched, key=lambda view: view.state.topic_name)
     )
-    omitted, omitted_count = Family("kraft_share_group_topics_omitted"), 0
+    omitted = Family("kraft_share_group_topics_omitted")
+    omitted_count = 0
     for index, (group_id, topic, views) in enumerate(pairs):
         await pace.pause_if_due()
         if index >= SERIES_MAX:
             omitted_count += 1
             continue
-        counts, names = counts_of(views, now_ms), {"sharegroup": group_id, "topic": topic}
+        counts = counts_of(views, now_ms)
+        names = {"sharegroup": group_id, "topic": topic}
         cleared_count = sum((view.progress or view.state).cleared_count for view in views)
         # Include the letters that were tried again or discarded, because a counter must never fall.
         lost.add(counts.dead_count + cleared_count, labels_of(**names, end="dead"))
@@ -67,7 +70,8 @@ async def share_families(node: Node, pace: Pace) -> list[Family]:
 
 
 async def _delivery_families(node: Node, pace: Pace) -> list[Family]:
-    outcomes, durations = Family("kraft_share_group_deliveries_total"), Family("kraft_share_group_delivery_seconds")
+    outcomes = Family("kraft_share_group_deliveries_total")
+    durations = Family("kraft_share_group_delivery_seconds")
     for (group_id, topic), totals in list(islice(node.shares.context.delivery_totals.items(), SERIES_MAX)):
         await pace.pause_if_due()
         names = {"sharegroup": group_id, "topic": topic}

@@ -16,8 +16,10 @@ if TYPE_CHECKING:
 async def store_families(node: Node, pace: Pace) -> list[Family]:
     if not node.remote.is_used:
         return []
-    service, remote = node.remote.service, node.image.remote
-    leaders, reads = service.leaders, service.reads
+    service = node.remote.service
+    remote = node.image.remote
+    leaders = service.leaders
+    reads = service.reads
     families = [
         Family("kraft_store_in_use").add(int(service.ownership.is_owner)),
         Family("kafka_server_brokertopicmetrics_remotecopybytes_total").add(leaders.uploads.uploaded_bytes),
@@ -36,7 +38,9 @@ async def store_families(node: Node, pace: Pace) -> list[Family]:
 
 async def _of_topics(node: Node, pace: Pace) -> list[Family]:
     """Return each topic's bytes in the store and bytes waiting for upload, over the partitions that this node leads."""
-    uploaded, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
+    uploaded = Counter[str]()
+    waiting = Counter[str]()
+    named = named_topics(node.image)
     for led in list(node.remote.service.leaders.partitions.values()):
         if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_isolated:
             uploaded[name] += led.uploaded.size_bytes

@@ -80,7 +80,8 @@ _topics_decoder: Final = msgspec.json.Decoder(_Topics)
 @route("GET", CLUSTER + "/topics/-/rates", "listKraftTopicRates", needs=SEE_TOPICS)
 async def list_rates(request: web.Request, context: Context, query: BusiestTopicsQuery) -> TopicRatesList:
     """List the topics that are being written or read, the busiest first."""
-    limit, rights = query.limit, client_rights()
+    limit = query.limit
+    rights = client_rights()
     recent = await context.node.traffic.recent_topics()
     sums = {
         name: _topic(name, traffic, recent.duration_ms)
@@ -98,7 +99,8 @@ async def list_rates(request: web.Request, context: Context, query: BusiestTopic
 @route("GET", TOPIC + "/rates", "getKraftTopicRates", needs=DESCRIBE_TOPIC)
 async def get_rates(request: web.Request, context: Context, topic: Topic) -> TopicRatesData:
     """Show how busy a topic was in each minute of the last hour."""
-    path, links = f"/topics/{topic.name}/rates", Links(request)
+    path = f"/topics/{topic.name}/rates"
+    links = Links(request)
     found = [[_minute(one, topic.name) for one in context.node.traffic.minutes]]
     found += [answer.samples for answer in await ask_others(request, path, _minutes_decoder)]
     return TopicRatesData(
@@ -129,7 +131,8 @@ def _sum(one: TopicRates, other: TopicRates) -> TopicRates:
 
 def _minute(minute: TopicsSpan, topic: str) -> TopicMinute:
     """Return a topic's rates at this broker in one minute. The end time is rounded, so that all brokers agree on it."""
-    ended_ms, traffic = round(minute.ended_ms / MINUTE_MS) * MINUTE_MS, minute.traffic(topic)
+    ended_ms = round(minute.ended_ms / MINUTE_MS) * MINUTE_MS
+    traffic = minute.traffic(topic)
     if traffic is None:
         return TopicMinute(timestamp=ended_ms, records_in_per_s=None, bytes_in_per_s=None, bytes_out_per_s=None)
     rates = _topic(topic, traffic, minute.duration_ms)

@@ -45,7 +45,8 @@ async def transaction_families(node: Node, pace: Pace) -> list[Family]:
 async def _of_partitions(node: Node, pace: Pace) -> list[Family]:
     """Return how far open transactions hold back each led partition, and how many have a late transaction."""
     lags = Family("kafka_cluster_partition_laststableoffsetlag")
-    late_ms, late_count = node.transactions.settings.timeout_ms_max + LATE_MS, 0
+    late_ms = node.transactions.settings.timeout_ms_max + LATE_MS
+    late_count = 0
     named = named_topics(node.image)
     for replica in node.replicas() if node.transactions.has_topic else ():
         log = replica.log

@@ -31,7 +31,8 @@ class Schemas:
     """The JSON schemas of the API's types, indexed by type. `components` has the schemas of the structs by name."""
 
     def __init__(self, *, bodies: Iterable[Any], answers: Iterable[Any]) -> None:
-        parsed, sent = list(dict.fromkeys(bodies)), list(dict.fromkeys(answers))
+        parsed = list(dict.fromkeys(bodies))
+        sent = list(dict.fromkeys(answers))
         wanted = list(dict.fromkeys([*parsed, *sent]))
         schemas, components = msgspec.json.schema_components(wanted, ref_template=REFERENCE)
         self.components: dict[str, Schema] = {name: _refined(schema) for name, schema in sorted(components.items())}
@@ -67,7 +68,8 @@ def structs_in(types: Iterable[Any]) -> Iterator[type[msgspec.Struct]]:
 
 def _describe_fields(schema: Schema, kind: type[msgspec.Struct], *, is_answer: bool) -> None:
     """Add the fields' descriptions to a struct's schema, remove their defaults, and work out which are required."""
-    texts, properties = texts_of_fields(kind), schema["properties"]
+    texts = texts_of_fields(kind)
+    properties = schema["properties"]
     required = {*schema["required"], *(_fields_always_sent(kind) if is_answer else ())}
     schema["required"] = [
         name for name in properties if name in required and not (is_answer and _is_object_or_null(properties[name]))

@@ -54,7 +54,8 @@ async def get_operations(request: web.Request) -> web.Response:
 
 
 def _logins(context: Context) -> Logins:
-    node, settings = context.node, context.settings
+    node = context.node
+    settings = context.settings
     return Logins(
         password=bool(node.image.access.users),
         token=node.tokens is not None,

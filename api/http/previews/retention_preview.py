@@ -94,7 +94,9 @@ async def _preview(
 ) -> RetentionPreview:
     """Count for these topics, each with its old and new settings. Only a topic that would keep less is counted."""
     node = context_of(request).node
-    preview, pace, rights = RetentionPreview(), Pace(), client_rights()
+    preview = RetentionPreview()
+    pace = Pace()
+    rights = client_rights()
     becomes_compacted: dict[CountedLog, bool] = {}
     for topic, old, new in changed:
         if keeps_less(old, new) and not is_internal(topic):

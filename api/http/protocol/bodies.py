@@ -52,7 +52,8 @@ class Inflater:
         """
         for start in range(0, len(data), DEFLATED_SLICE_BYTES):
             self._started = True
-            rest, has_more = data[start : start + DEFLATED_SLICE_BYTES], False
+            rest = data[start : start + DEFLATED_SLICE_BYTES]
+            has_more = False
             while rest or has_more:
                 if self._stream.eof:
                     self._stream = zlib.decompressobj(_GZIP_OR_ZLIB)
@@ -116,7 +117,8 @@ async def read_body(
 
 async def _inflate(inflater: Inflater, body: bytes, limit_bytes: int, held: RequestBytes) -> bytes:
     pieces: list[bytes] = []
-    length, pace = 0, Pace()
+    length = 0
+    pace = Pace()
     for piece in inflater.inflate(body):
         length += len(piece)
         if length > limit_bytes:
@@ -131,7 +133,8 @@ async def _inflate(inflater: Inflater, body: bytes, limit_bytes: int, held: Requ
 
 async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes, timeout_s: float) -> bytes:
     # A list of pieces would hold the body twice while it is joined, whereas `BytesIO.getvalue` makes no copy.
-    content, body = request.content, io.BytesIO()
+    content = request.content
+    body = io.BytesIO()
     clock = asyncio.get_running_loop().time
     began_s = clock()
     earned_s = due_s = began_s + timeout_s
@@ -163,7 +166,8 @@ async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIter
     arrives for `stream_idle_s`.
     """
     inflater = _inflater(request)
-    content, pace = request.content, Pace()
+    content = request.content
+    pace = Pace()
     while True:
         try:
             async with asyncio.timeout(settings.stream_idle_s):

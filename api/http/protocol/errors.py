@@ -103,7 +103,8 @@ class ApiError(Exception):
 
     def __copy__(self) -> ApiError:
         """Return a copy with its own headers and details, so that another request can change it safely."""
-        headers, details = dict(self.headers), dict(self.details)
+        headers = dict(self.headers)
+        details = dict(self.details)
         return type(self)(
             self.status, self.error_code, self.message, outcome=self.outcome, headers=headers, details=details
         )

@@ -159,7 +159,8 @@ class RequestBytes:
 
         An answer that would take most of the free memory needs a turn, so that it leaves that memory to small reads.
         """
-        account, count = self._account, total - self._counted_bytes
+        account = self._account
+        count = total - self._counted_bytes
         free_bytes = min(account.answer_bytes_max - account.answer_bytes, account.bytes_max - account.held_bytes)
         if self._turn is not None:
             count -= self._turn.used_bytes
@@ -184,17 +185,20 @@ class RequestBytes:
 
         0 says that the request holds no records any more, and ends its turn.
         """
-        counted_bytes, turn = total, self._turn
+        counted_bytes = total
+        turn = self._turn
         if turn is not None and turn.used_bytes:
             counted_bytes = 0 if turn.take(total) else total - turn.used_bytes
         self._account.change_answers(counted_bytes - self._counted_bytes)
-        self.answer_bytes, self._counted_bytes = total, counted_bytes
+        self.answer_bytes = total
+        self._counted_bytes = counted_bytes
         if turn is not None and not total:
             turn.end()
 
     def release(self) -> None:
         self._account.held_bytes -= self.body_bytes
-        self.body_bytes, self._is_released = 0, True
+        self.body_bytes = 0
+        self._is_released = True
         if self.answer_bytes:
             self.set_answer(0)
         if self._turn is not None:

@@ -71,7 +71,8 @@ class Decoder(Protocol[T_co]):
 
 async def decode(decoder: Decoder[T], body: bytes) -> T:
     """Decode a JSON body that has no records. Raises ApiError (400) with the mistake and its location in the body."""
-    body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
+    body = body.removeprefix(BYTE_ORDER_MARK)
+    pace = Pace()
     await list_limits.check_values(body, pace)
     value = await _decode(decoder, body, pace)
     await check_no_repeats(value, body, stored=())
@@ -183,7 +184,8 @@ async def decode_lines(body: bytes, *, count_max: int) -> list[msgspec.Raw]:
     Raises ApiError (400) for invalid JSON, invalid UTF-8 or too many digits. Decoding stops soon after `count_max`
     documents, so the caller must refuse a result that is longer than that.
     """
-    body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
+    body = body.removeprefix(BYTE_ORDER_MARK)
+    pace = Pace()
     await _check_text(body, pace)
     documents: list[msgspec.Raw] = []
     try:
@@ -204,7 +206,8 @@ def _documents(body: bytes) -> Iterator[list[msgspec.Raw]]:
     The body is first split at line breaks, into pieces of many lines. If that fails, such as when a document spans
     several lines, the documents are taken one by one until the rest is small.
     """
-    text, start = memoryview(body), 0
+    text = memoryview(body)
+    start = 0
     with suppress(msgspec.DecodeError):
         while start + LINES_BYTES < len(body) and (end := body.rfind(b"\n", start, start + LINES_BYTES) + 1):
             yield _raw.decode_lines(text[start:end])

@@ -45,7 +45,8 @@ def marks(text: bytes) -> Iterator[list[int]]:
 
     These are the quotes around strings, and the braces, brackets, commas and colons outside of strings.
     """
-    is_in_string, start = False, 0
+    is_in_string = False
+    start = 0
     for piece in _without_escapes(text):
         positions = []
         for found in _MARK.finditer(piece):

@@ -48,7 +48,8 @@ async def array_reply(request: web.Request, items: Iterable[T]) -> ListReply[lis
 
 
 async def _reply(request: web.Request, before: bytes, items: Iterable[Any], after: bytes) -> web.StreamResponse:
-    rest, pace = iter(items), Pace()
+    rest = iter(items)
+    pace = Pace()
     body = bytearray(before)
     if await _fill(body, rest, WHOLE_BYTES_MAX, pace):
         return body_reply(b"".join((body.removesuffix(b","), b"]", after)))

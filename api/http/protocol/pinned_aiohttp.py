@@ -46,7 +46,9 @@ class PinnedConnection(web.RequestHandler):
         aiohttp would need a dozen coroutines for the same work. An ordinary answer is a success with a small body,
         and keeps its HTTP/1.1 connection open. aiohttp's signals, such as `on_response_prepare`, are not sent for it.
         """
-        body, headers, transport = response._body, response._headers, self.transport
+        body = response._body
+        headers = response._headers
+        transport = self.transport
         is_usual = (
             response._status in _STATUS_LINES
             and type(body) is bytes

@@ -57,7 +57,8 @@ async def compress(request: web.Request, response: web.StreamResponse) -> None:
     """
     if not isinstance(response, web.Response) or not isinstance(response.body, bytes):
         return
-    body, headers = response.body, response.headers
+    body = response.body
+    headers = response.headers
     if len(body) < GZIP_BYTES_MIN or headers["Content-Type"] in _BATCHES or "Content-Encoding" in headers:
         return
     headers["Vary"] = "Accept-Encoding"

@@ -103,7 +103,8 @@ class AnswerRecords:
             if len(parser.runs) > step_starts[-1]:
                 step_starts.append(len(parser.runs))
             await self._pause(batch_bytes)
-        runs, next_offset = parser.runs, parser.next_offset
+        runs = parser.runs
+        next_offset = parser.next_offset
         if self._decoder is not None:
             runs, next_offset = await self._decoder.decode_first(shape.topic, runs, next_offset)
         records: list[Any] = []

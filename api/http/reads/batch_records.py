@@ -130,7 +130,9 @@ class BatchParser:
     def steps(self) -> Iterator[int]:
         """Parse the records. Whenever other requests should get a turn, yield the size of the batch that is open."""
         allowance = self._allowance
-        data, start, position = bytes(self._batches.data), self._batches.start_offset, 0
+        data = bytes(self._batches.data)
+        start = self._batches.start_offset
+        position = 0
         while position < len(data) and not self._is_full:
             if allowance.left <= allowance.step_end and allowance.begins_step():
                 yield 0
@@ -148,7 +150,8 @@ class BatchParser:
 
     def _take_batch(self, batch: RecordBatch, start: int) -> Iterator[int]:
         """Append the records of one batch to `runs`, from the offset `start` on, or end the answer in this batch."""
-        allowance, following = self._allowance, start
+        allowance = self._allowance
+        following = start
         # A full answer ends only when another batch follows. If none follows, the reader continues at the end of the
         # fetch, which is past any transaction markers after its last record.
         if self._records_left == 0 or allowance.left <= 0:
@@ -185,7 +188,8 @@ class BatchParser:
         allowance.left -= BATCH_WEIGHT
 
     def _end_at(self, offset: int) -> None:
-        self.next_offset, self._is_full = offset, True
+        self.next_offset = offset
+        self._is_full = True
 
 
 def _take_small_batches(
@@ -197,8 +201,11 @@ def _take_small_batches(
     `left` is how many more records it wants. This is the fast path for logs with very few records in each batch.
     """
     records: list[Record] = []
-    unpack, last_position, weight_left = _HEADER.unpack_from, len(data) - HEADER_BYTES, allowance.left
-    first_position, end_max = position, min(len(data), position + allowance.bytes_left)
+    unpack = _HEADER.unpack_from
+    last_position = len(data) - HEADER_BYTES
+    weight_left = allowance.left
+    first_position = position
+    end_max = min(len(data), position + allowance.bytes_left)
     weight_end = max(allowance.step_end, 0)
     while position <= last_position and weight_left > weight_end:
         header: _HeaderFields = unpack(data, position)
@@ -223,7 +230,8 @@ def _take_small_batches(
             weight_left -= BATCH_WEIGHT + 1 + len(headers) + (len(value) // VALUE_BYTES_A_WEIGHT if value else 0)
         else:
             weight_left -= BATCH_WEIGHT + _weight(records[-count:])
-        position, left = end, left - count
+        position = end
+        left = left - count
     allowance.left = weight_left
     allowance.bytes_left -= position - first_position
     return records, position

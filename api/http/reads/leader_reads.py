@@ -216,7 +216,8 @@ async def fetch_batches(
             return batches
     except RefusedError as refused:
         failure = refused
-    target, now_s = Target(context, topic, partition, may_forward), asyncio.get_running_loop().time
+    target = Target(context, topic, partition, may_forward)
+    now_s = asyncio.get_running_loop().time
     until_s = now_s() + wanted.timeout_ms / 1000
     batches = await _fetch_in_time(target, wanted, answer_by_s, failure, batch_bytes_max)
     if (size_bytes := batches.withheld_bytes or len(batches.data)) <= batch_bytes_max:
@@ -256,7 +257,8 @@ def _fetch_plainly(
 
     In the usual case this node leads, the page cache has records at the offset, and every offset has a visible record.
     """
-    node, offset = context.node, wanted.offset
+    node = context.node
+    offset = wanted.offset
     if not isinstance(offset, int) or wanted.timestamp_ms is not None or not wanted.max_bytes or wanted.min_bytes > 1:
         return None
     image = node.image
@@ -391,14 +393,16 @@ async def _read_visible(
     context: Context, replica: Replica, offset: int, wanted: FetchQuery, batch_bytes_max: int
 ) -> Fetched:
     """Read the batches that the reader may see from `offset` on, skipping markers and aborted records."""
-    log, is_limited = replica.log, wanted.max_records != MAX_INT32
+    log = replica.log
+    is_limited = wanted.max_records != MAX_INT32
     max_offsets = wanted.max_records if is_limited else ALL_OFFSETS
     if is_limited and (log.producers.has_transactions or log.may_have_holes or offset < log.log_start_offset):
         # The two further offsets are for a marker and for the batch after it.
         max_offsets += 2
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + wanted.timeout_ms / 1000
-    step, skipped = wanted, None
+    step = wanted
+    skipped = None
     while True:
         try:
             fetched = await _read(context, replica, offset, step, max_offsets, batch_bytes_max=batch_bytes_max)
@@ -413,7 +417,8 @@ async def _read_visible(
         visible, has_more = visible_slice(
             fetched, start_offset=offset, max_bytes=wanted.max_bytes, max_records=wanted.max_records
         )
-        read_offsets, max_bytes = fetched.slice.next_offset - offset, step.max_bytes
+        read_offsets = fetched.slice.next_offset - offset
+        max_bytes = step.max_bytes
         if read_offsets >= max_offsets and not has_more:
             max_offsets = min(GROWTH * read_offsets, ALL_OFFSETS)
         else:
@@ -423,7 +428,8 @@ async def _read_visible(
             skipped = replace(fetched, slice=visible)
             if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
                 return skipped
-            offset, max_bytes = visible.next_offset, max(wanted.max_bytes, SKIP_BYTES)
+            offset = visible.next_offset
+            max_bytes = max(wanted.max_bytes, SKIP_BYTES)
         step = wanted._replace(max_bytes=max_bytes, timeout_ms=max(0, int((deadline_s - now_s()) * 1000)))
 
 
@@ -431,7 +437,9 @@ async def _read(
     context: Context, replica: Replica, offset: int, wanted: FetchQuery, max_offsets: int, *, batch_bytes_max: int
 ) -> Fetched:
     """Read from the replica once. If it has fewer than `min_bytes`, wait for them until the timeout or a drain."""
-    max_bytes, min_bytes, timeout_ms = wanted.max_bytes, wanted.min_bytes, wanted.timeout_ms
+    max_bytes = wanted.max_bytes
+    min_bytes = wanted.min_bytes
+    timeout_ms = wanted.timeout_ms
     fetch = partial(replica.fetch, offset, committed_only=wanted.committed_only, batch_bytes_max=batch_bytes_max)
     fetched = await fetch(max_bytes=max_bytes, max_offsets=max_offsets)
     if timeout_ms == 0 or len(fetched.slice.data) >= min_bytes or fetched.slice.withheld_bytes:
@@ -447,7 +455,9 @@ async def _read(
 
 
 def _offsets_only(replica: Replica, start: int) -> Fetched:
-    earliest, high_watermark, end = replica.earliest_offset, replica.high_watermark, replica.log.log_end_offset
+    earliest = replica.earliest_offset
+    high_watermark = replica.high_watermark
+    end = replica.log.log_end_offset
     if not earliest <= start <= end:
         raise OffsetOutOfRangeError(start, earliest=earliest, latest=high_watermark)
     return Fetched(LogSlice(b"", start, start), high_watermark, earliest, end, None, replica.last_stable_offset)

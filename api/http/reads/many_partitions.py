@@ -73,7 +73,8 @@ async def read_available(
     counts them from then on.
     """
     results: dict[Key, Batches | ApiError] = {}
-    left_bytes, held = limits.max_bytes, RequestBytes(context.in_flight)
+    left_bytes = limits.max_bytes
+    held = RequestBytes(context.in_flight)
     request_bytes().set_answer(0)
 
     async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
@@ -82,7 +83,8 @@ async def read_available(
             await asyncio.sleep(0)
         if not left.count and not lists_all:
             return None
-        at, max_records = positions[key], min(limits.max_records, left.count or limits.max_records)
+        at = positions[key]
+        max_records = min(limits.max_records, left.count or limits.max_records)
         max_bytes = share_bytes if left.count else 0
         wanted = FetchQuery(at.offset, at.timestamp_ms, max_bytes, 1, 0, limits.isolation, max_records)
         result = await _fetch(context, at, wanted, answer_by_s, is_first=key == order[0])
@@ -149,7 +151,10 @@ async def _wait_at_tails(
     context: Context, positions: Mapping[Key, Position], limits: ReadLimits, timeout_ms: int
 ) -> list[Key]:
     """Return the partitions that have got a record or an error. All readers at the same offset share one wait."""
-    tails, changed, has_changed, pace = context.app[TAILS], list[Key](), asyncio.Event(), Pace()
+    tails = context.app[TAILS]
+    changed = list[Key]()
+    has_changed = asyncio.Event()
+    pace = Pace()
 
     def on_change(key: Key) -> None:
         changed.append(key)

@@ -85,7 +85,8 @@ class OnePass:
     def steps(self) -> Iterator[int]:
         """Do the work. Whenever other requests should get a turn, yield the size of the batch that is open."""
         allowance = self._allowance
-        weight_left, bytes_left = allowance.left, allowance.bytes_left
+        weight_left = allowance.left
+        bytes_left = allowance.bytes_left
         try:
             while not self._is_full and self._position + HEADER_BYTES <= len(self._data):
                 if allowance.begins_step():
@@ -101,22 +102,27 @@ class OnePass:
                         allowance.left -= BATCH_WEIGHT
                     plain = b""  # it can be large, and the next step does not count it
         except (_UnusualError, IndexError, RefusedError, TooManyHeadersError, FormatMismatchError):
-            allowance.left, allowance.bytes_left = weight_left, bytes_left
+            allowance.left = weight_left
+            allowance.bytes_left = bytes_left
             self.has_given_up = True
         if self._is_full:
             self.next_offset = self._following_offset
 
     def _take_plain_batches(self) -> RecordBatch | None:
         """Take batches in place until the step is over, or return the first that must be decompressed or sliced."""
-        data, allowance = self._data, self._allowance
+        data = self._data
+        allowance = self._allowance
         while self._position + HEADER_BYTES <= len(data):
             position = self._position
-            base_offset, length = _read_fixed(data, position, 8), _read_fixed(data, position + LENGTH_AT, 4)
-            magic, attributes = data[position + MAGIC_AT], data[position + _LOW_ATTRIBUTES_AT]
+            base_offset = _read_fixed(data, position, 8)
+            length = _read_fixed(data, position + LENGTH_AT, 4)
+            magic = data[position + MAGIC_AT]
+            attributes = data[position + _LOW_ATTRIBUTES_AT]
             last_delta = _read_fixed(data, position + LAST_OFFSET_DELTA_AT, 4)
             base_timestamp = _read_fixed(data, position + BASE_TIMESTAMP_AT, 8)
             count = _read_fixed(data, position + RECORD_COUNT_AT, 4)
-            records_at, end = position + HEADER_BYTES, position + LENGTH_END + length
+            records_at = position + HEADER_BYTES
+            end = position + LENGTH_END + length
             if magic != 2 or not records_at <= end <= len(data) or not 0 <= count <= RECORDS_PER_BATCH_MAX:
                 raise _UnusualError
             if not -TIMESTAMP_MAX <= base_timestamp <= TIMESTAMP_MAX:
@@ -241,7 +247,8 @@ def _read_number(data: bytes, position: int) -> tuple[int, int]:
     if number <= 0x7F:
         position += 1
     elif (high := data[position + 1]) <= 0x7F:
-        number, position = number - 0x80 + high * 0x80, position + 2
+        number = number - 0x80 + high * 0x80
+        position = position + 2
     else:
         return read_varint(data, position)
     return (number >> 1 if number & 1 == 0 else -1 - (number >> 1)), position

@@ -146,14 +146,16 @@ def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
 
 def fetch_query_of(query: ReadQuery, settings: HttpSettings) -> FetchQuery:
     """Convert a client's query parameters to a `FetchQuery`, with the bytes capped at the node's limit."""
-    offset, timestamp_ms = parse_offset(query.offset), query.timestamp
+    offset = parse_offset(query.offset)
+    timestamp_ms = query.timestamp
     if offset is not None and timestamp_ms is not None:
         raise bad_request("offset and timestamp are both given: leave one out")
     max_bytes = min(query.max_bytes, settings.fetch_bytes_max)
     timeout_ms = query.timeout if max_bytes else 0
     if offset is None and timestamp_ms is None:
         offset = EARLIEST
-    min_bytes, max_records = min(query.min_bytes, max_bytes), query.max_records or MAX_INT32
+    min_bytes = min(query.min_bytes, max_bytes)
+    max_records = query.max_records or MAX_INT32
     return FetchQuery(offset, timestamp_ms, max_bytes, min_bytes, timeout_ms, query.isolation, max_records)
 
 

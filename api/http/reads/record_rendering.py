@@ -234,7 +234,9 @@ class FormatMismatchError(Exception):
 
     def __init__(self, offset: int, form: str, fix: str) -> None:
         super().__init__(offset, form, fix)
-        self.offset, self.form, self.fix = offset, form, fix
+        self.offset = offset
+        self.form = form
+        self.fix = fix
 
 
 def convert_records(

@@ -93,7 +93,8 @@ class RecordDecoder:
     ) -> dict[_Position, FramedBytes]:
         results: dict[_Position, FramedBytes] = {}
         try:
-            schemas, unknown = await self._client.find_all(payloads), "does not exist, or this client may not read it"
+            schemas = await self._client.find_all(payloads)
+            unknown = "does not exist, or this client may not read it"
         except RegistryError as error:
             schemas, unknown = {}, f"cannot be used: {error.message}"
         for key, some in payloads.items():
@@ -102,7 +103,8 @@ class RecordDecoder:
                 break
             known = schemas.get(key)
             if known is None or not await may_read(self._client, known, likely=subject_of(topic, is_key=is_key)):
-                known, converted = None, list[bytes | str]([f"{name_of(key)} {unknown}"] * len(some))
+                known = None
+                converted = list[bytes | str]([f"{name_of(key)} {unknown}"] * len(some))
             else:
                 converted = await self._client.converter.convert(
                     "decode", known.definition, list(some.values()), is_v2=self._is_v2, bytes_max=self._left_bytes

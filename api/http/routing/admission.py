@@ -38,8 +38,10 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     No resource is looked up before the checks have passed. A GET or HEAD request, which may wait for a long time, is
     interrupted when the client's rights or login end.
     """
-    context, route = context_of(request), route_of(request)
-    node, settings = context.node, context.settings
+    context = context_of(request)
+    route = route_of(request)
+    node = context.node
+    settings = context.settings
     # This comes before the login, because a login needs the cluster's users from the metadata.
     check_metadata(node, route)
     # `client` is set only if another node has forwarded the request and has signed who the client is. The checks of the

@@ -62,7 +62,8 @@ class Dispatcher:
         if (overflow := protocol.overflow) is not None and IDENTITY not in message.headers:
             message = message._replace(should_close=True)  # decided this early, since some handlers send by themselves
         request = new_request(self._app, NodeRequest, message, connection)
-        request.context, request.overflow = self._context, overflow
+        request.context = self._context
+        request.overflow = overflow
         return request
 
     def handle(self, request: NodeRequest) -> Awaitable[web.StreamResponse]:

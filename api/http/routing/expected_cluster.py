@@ -35,7 +35,8 @@ def check_expected_cluster(request: web.Request, image: Image) -> None:
 
     The refusal comes before the login, which is meant for the other cluster too. So it does not name this cluster.
     """
-    expected, own = request.headers[CLUSTER_HEADER], _identity(image.cluster_id, image.formation_id)
+    expected = request.headers[CLUSTER_HEADER]
+    own = _identity(image.cluster_id, image.formation_id)
     if expected in (own, "-"):
         return
     # A node without metadata does not know its formation, and neither does a client that has met only older nodes.
@@ -51,7 +52,8 @@ def check_expected_cluster(request: web.Request, image: Image) -> None:
 
 def name_cluster(request: web.Request, response: web.StreamResponse, image: Image) -> None:
     """Name the cluster in a successful answer, if the client does not know all of its identity yet."""
-    own, route = _identity(image.cluster_id, image.formation_id), route_of(request)
+    own = _identity(image.cluster_id, image.formation_id)
+    route = route_of(request)
     if request.headers[CLUSTER_HEADER] != own and response.status < 300 and route is not None and route.needs:
         response.headers[CLUSTER_HEADER] = own
 

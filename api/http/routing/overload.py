@@ -47,14 +47,16 @@ WAITING_MEMORY_SHARE: Final = 0.75
 
 def flow_of(request: web.Request, *, is_forwarded: bool = False) -> Flow:
     """Return the request's kind and client. The principal is empty before the request's login."""
-    route, names = route_of(request), request.match_info
+    route = route_of(request)
+    names = request.match_info
     kind = (route and route.name) or "other HTTP requests"
     program = request.headers.get("User-Agent", "")[:PROGRAM_LENGTH_MAX]
     if subject := names.get("topic") or names.get("group"):
         program = f"{program} on {subject[:PROGRAM_LENGTH_MAX]}".lstrip()
     if is_forwarded:
         return Flow(f"forwarded {kind}", request.remote or "", program, URGENT_SHARES)
-    shares, client = URGENT_SHARES if kind in URGENT_ROUTES else 1.0, REQUESTER.get()
+    shares = URGENT_SHARES if kind in URGENT_ROUTES else 1.0
+    client = REQUESTER.get()
     client_id = request.headers.get(CLIENT_ID, "")[:PROGRAM_LENGTH_MAX]
     return Flow(kind, request.remote or "", program, shares, client_id, "" if client is None else client.principal)
 
@@ -64,12 +66,16 @@ async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> Non
 
     A request that another node has signed is never late, because it may be one step of a change that has begun.
     """
-    flow, held = flow_of(request, is_forwarded=is_forwarded), request_bytes()
-    context, route = context_of(request), route_of(request)
+    flow = flow_of(request, is_forwarded=is_forwarded)
+    held = request_bytes()
+    context = context_of(request)
+    route = route_of(request)
     is_page = route is not None and route.name is None  # a browser does not ask again for a script of the console
-    queue, may_refuse = context.node.work_queue, flow.shares < URGENT_SHARES and not is_page
+    queue = context.node.work_queue
+    may_refuse = flow.shares < URGENT_SHARES and not is_page
     if may_refuse and request.body_exists:
-        size_bytes, in_flight = min(request.content_length or READ_AHEAD_BYTES, READ_AHEAD_BYTES), context.in_flight
+        size_bytes = min(request.content_length or READ_AHEAD_BYTES, READ_AHEAD_BYTES)
+        in_flight = context.in_flight
         if in_flight.held_bytes and in_flight.held_bytes + size_bytes > WAITING_MEMORY_SHARE * in_flight.bytes_max:
             queue.count_refusal(flow)
             raise overloaded()
@@ -89,7 +95,8 @@ def claim_of(request: web.Request, slots: Slots) -> Claim:
 
 async def take_slot(claim: Claim, wait_s_max: float | None) -> None:
     """Wait for a slot. Raise 429 after `wait_s_max`, and ConnectionError if the client has gone."""
-    admission, slots = await claim.take(wait_s_max), claim.slots
+    admission = await claim.take(wait_s_max)
+    slots = claim.slots
     if admission is Admission.GONE:
         raise ConnectionResetError("the client has closed the connection")
     if admission is Admission.LATE:
@@ -100,7 +107,8 @@ def limit_fan_out(handler: Handler) -> Handler:
     """Wrap a route that calls all coordinators or brokers. Such calls wait in no queue at the other nodes."""
 
     async def limited(request: web.Request) -> web.StreamResponse:
-        context, kind = context_of(request), flow_of(request).kind
+        context = context_of(request)
+        kind = flow_of(request).kind
         if kind not in context.route_slots:
             context.route_slots[kind] = Slots(context.node.work_queue, FAN_OUTS_MAX, f"{kind} requests")
             context.node.load.adapted_slots.append(context.route_slots[kind])

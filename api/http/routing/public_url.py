@@ -45,7 +45,8 @@ def _scheme(request: web.Request) -> str:
 
 
 def _host(request: web.Request) -> str:
-    announced, port = _announced(request, "Host", _HOST), _announced(request, "Port", _PORT)
+    announced = _announced(request, "Host", _HOST)
+    port = _announced(request, "Port", _PORT)
     # A port in the announced host is the one that the client has used, which a port mapping may hide from the proxy.
     if port and int(port) <= 65535 and not _ENDING_PORT.search(announced):
         name = announced or _ENDING_PORT.sub("", request.host)

@@ -129,7 +129,8 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
 
     A GET route answers HEAD too, unless it changes something: a HEAD of a poll would take records and drop them (P5).
     """
-    router, known = web.UrlDispatcher(), app[ROUTES]
+    router = web.UrlDispatcher()
+    known = app[ROUTES]
     known.clear()
     for route in _in_matching_order(routes):
         # aiohttp's default pattern for a path parameter would not match a name that contains a brace.

@@ -203,7 +203,8 @@ async def delete_schedule(request: web.Request, context: Context, topic: Topic) 
 async def _store(
     request: web.Request, topic: Topic, body: bytes, entries: Sequence[_ParsedSchedule]
 ) -> list[ScheduleReceipt]:
-    node, identity = context_of(request).node, client_rights().identity
+    node = context_of(request).node
+    identity = client_rights().identity
     if errors := await encode_records(node.schemas, entries, [topic.name] * len(entries)):
         raise errors[min(errors)]
     body_digest = await in_thread_if(len(body) > LONG_BODY_BYTES, lambda: blake2b(body).hexdigest())

@@ -91,7 +91,8 @@ class TransferredSchedules(Answer):
 )
 async def list_owners(request: web.Request, context: Context, query: OwnerQuery) -> ListReply[ScheduleOwnerList]:
     """Count the pending schedules by owner and topic, and say whether each owner may write them."""
-    authorizer, rights = context.node.authorizer, client_rights()
+    authorizer = context.node.authorizer
+    rights = client_rights()
     ids: defaultdict[tuple[str, str, bool], list[str]] = defaultdict(list)
 
     async def count(topic: Topic, schedules: list[Schedule]) -> None:
@@ -103,7 +104,8 @@ async def list_owners(request: web.Request, context: Context, query: OwnerQuery)
             for schedule in schedules:
                 ids[topic.name, schedule.owner[0], may_write[schedule.owner]].append(schedule.schedule_id)
 
-    after, path = await _visit_schedules(request, query.after, count), "/schedule-owners"
+    after = await _visit_schedules(request, query.after, count)
+    path = "/schedule-owners"
     rows = await collect(
         OwnedSchedules(topic_name=name, owner=owner, may_write=may_write, pending_count=len(some), ids=some[:IDS_MAX])
         for (name, owner, may_write), some in sorted(ids.items())
@@ -156,7 +158,10 @@ async def _visit_schedules(
     match = re.fullmatch(r"([0-9])-([0-9]{1,18})", after or "0-0")
     if match is None or int(match[1]) >= SCHEDULE_SHARDS:
         raise bad_request("after is not a position among the schedules: take it from the previous response")
-    client, shard, offset, pace = client_of(request), int(match[1]), int(match[2]), Pace()
+    client = client_of(request)
+    shard = int(match[1])
+    offset = int(match[2])
+    pace = Pace()
     for _ in range(PARTS_MAX):
         part = await client.export(shard, offset)
         for page in part.pages:

@@ -148,14 +148,17 @@ async def list_schedules(request: web.Request, topic: Topic, query: ScheduleQuer
     except ValueError:
         raise bad_request("after is not a position in a list of schedules: follow the link `metadata.next`") from None
     found = await client_of(request).list_page(topic, after, query.limit + 1, only_tasks=query.only_tasks)
-    links, path, page = Links(request), f"/topics/{topic.name}/schedules", found[: query.limit]
+    links = Links(request)
+    path = f"/topics/{topic.name}/schedules"
+    page = found[: query.limit]
     following = next_path(path, request, page[-1].position.hex()) if len(found) > query.limit else None
     data = (ScheduleData(**_fields_of(links, topic, pending)) for pending in page)
     return await links.reply(ScheduleList, path, data, following=following)
 
 
 def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
-    schedule, timing = pending.schedule, pending.schedule.timing
+    schedule = pending.schedule
+    timing = pending.schedule.timing
     return {
         "metadata": links.metadata(f"/topics/{topic.name}/schedules/{quote(schedule.schedule_id, safe='')}"),
         "cluster_id": links.cluster_id,
@@ -178,7 +181,8 @@ def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
 async def count_schedules(request: web.Request, context: Context) -> ListReply[ScheduleCountList]:
     """Count the pending and the overdue schedules of each topic that has any."""
     summaries = await client_of(request).summaries()
-    topics, rights = context.node.image.topics, client_rights()
+    topics = context.node.image.topics
+    rights = client_rights()
     rows = await collect(
         TopicScheduleCounts(
             topic_name=topic.name,
@@ -204,7 +208,8 @@ async def count_schedules(request: web.Request, context: Context) -> ListReply[S
 async def export_schedules(request: web.Request, context: Context, query: ExportQuery) -> web.Response:
     """Read the next part of all pending schedules, for a backup."""
     part = await client_of(request).export(query.shard, query.offset)
-    topics, rights = context.node.image.topics, client_rights()
+    topics = context.node.image.topics
+    rights = client_rights()
     pages = [
         page
         for page in part.pages

@@ -108,7 +108,8 @@ class RegistryOverHttp:
 
     async def _references(self, first: _Registered, key: SchemaKey) -> dict[SchemaReference, SchemaSource] | None:
         others: dict[SchemaReference, SchemaSource] = {}
-        left_bytes, waiting = SCHEMA_BYTES_MAX - len(first.schema), list(first.references or ())
+        left_bytes = SCHEMA_BYTES_MAX - len(first.schema)
+        waiting = list(first.references or ())
         while waiting:
             if (reference := waiting.pop()) in others:
                 continue

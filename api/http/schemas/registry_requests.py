@@ -130,7 +130,8 @@ def audited_change(change: str, **fields: Any) -> Iterator[Fields]:
     The block gets the fields of the entry and may add to them. If it clears them, for example because nothing has
     changed, no entry is written.
     """
-    logged, outcome = {"change": change, **fields}, "unknown"
+    logged = {"change": change, **fields}
+    outcome = "unknown"
     try:
         yield logged
         outcome = "done"

@@ -145,7 +145,9 @@ async def put_subject_level(request: web.Request) -> UpdatedLevel:
 
 async def _put_level(request: web.Request) -> UpdatedLevel:
     """Set the compatibility level, `normalize` or both, as the body names them, and answer with the new values."""
-    subject, body, updated = _subject(request), await config_of(request), UpdatedLevel()
+    subject = _subject(request)
+    body = await config_of(request)
+    updated = UpdatedLevel()
     if (text := body.compatibility or body.compatibility_level) or body.normalize is None:
         level = _choice(Level, text, Code.INVALID_LEVEL, "compatibility level")
         await _set_level(request, subject, level)
@@ -196,7 +198,8 @@ async def put_subject_mode(request: web.Request, query: ModeQuery) -> CurrentMod
 
 
 async def _put_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
-    subject, body = _subject(request), await body_of(request, ModeUpdate)
+    subject = _subject(request)
+    body = await body_of(request, ModeUpdate)
     mode = _choice(Mode, body.mode, Code.INVALID_MODE, "mode")
     if mode is Mode.IMPORT:
         client_rights().require(ALTER_CONFIGS[0], CLUSTER_NAME)

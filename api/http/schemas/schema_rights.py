@@ -24,7 +24,8 @@ async def visible_subjects(subjects: list[str]) -> list[str]:
 
 
 async def _allowed_topic(subjects: Iterable[str]) -> str | None:
-    rights, pace = client_rights(), Pace()
+    rights = client_rights()
+    pace = Pace()
     for topic in map(topic_of, subjects):
         if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, topic):
             return topic

@@ -81,7 +81,8 @@ async def _find(request: web.Request, likely: str = "") -> KnownSchema:
 
     The schema comes from Kraft's own registry, even if the node decodes records with an external registry.
     """
-    client, key = registry_of(request), _key_in(request)
+    client = registry_of(request)
+    key = _key_in(request)
     known = (await client.load_own([key]))[key] if client.is_foreign else await client.find(key)
     if known is None:
         raise schema_not_found(key)
@@ -208,5 +209,6 @@ async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
         raise ApiError(404, NOT_FOUND, f"the schema registry lacks schema {schema_id} or one that it refers to")
     if not client.is_foreign:
         await check_schema(client, known, likely=subject_of(topic.name, is_key=False))
-    source, references = known.schema.source, [file.text for file in known.definition.files[:-1]]
+    source = known.schema.source
+    references = [file.text for file in known.definition.files[:-1]]
     return RecordSchema(schema_id=schema_id, schema_type=source.schema_type, schema=source.text, references=references)

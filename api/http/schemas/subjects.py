@@ -111,7 +111,8 @@ async def list_versions(request: web.Request, query: VersionsQuery) -> list[int]
 
 
 async def _find_version(request: web.Request, query: VersionQuery) -> Registered:
-    subject, version = subject_in(request), version_in(request)
+    subject = subject_in(request)
+    version = version_in(request)
     await check_version(registry_of(request), subject, version)
     return await ask(request, calls.GetSubjectVersion(subject, version, query.deleted))
 

@@ -122,7 +122,8 @@ class Round:
         if not self._has_rate_limit or Found.WAITING_LAST_DELIVERY in self.found:
             return
         if self._urgent and self._failures.keys().isdisjoint(self._urgent):
-            self.leaders, self._wait_s_max = self._urgent, URGENT_WAIT_S
+            self.leaders = self._urgent
+            self._wait_s_max = URGENT_WAIT_S
         else:
             self._wait_s_max = MISSING_WAIT_S
 

@@ -58,7 +58,8 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
 
 
 def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:
-    prefix, partition = receipt_prefix(group_id, ReceiptLock(jobs.partition, jobs.lock_id)), jobs.partition.partition
+    prefix = receipt_prefix(group_id, ReceiptLock(jobs.partition, jobs.lock_id))
+    partition = jobs.partition.partition
     counts = {offset: count for first, end, count in jobs.spans for offset in range(first, end)}
     render = form if form is as_auto else partial(_or_auto, form)
     return [

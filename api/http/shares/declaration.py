@@ -98,7 +98,8 @@ async def _declare(
     request: web.Request, topics: Sequence[Topic], wanted: Mapping[str, str], *, overwrite: bool | Literal["declared"]
 ) -> DeclaredQueue:
     """Change the settings and then set up the group, because they decide its start and its dead-letter queue."""
-    context, group_id = context_of(request), group_of(request)
+    context = context_of(request)
+    group_id = group_of(request)
 
     def changes() -> tuple[ConfigChange, ...]:
         own = context.node.image.group_configs.get(group_id, {})

@@ -24,7 +24,8 @@ async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Pr
     Raises ApiError for a mistake that the client must correct. A RefusedError or an OutcomeUnknownError is passed on,
     so that the caller can retry if that may help.
     """
-    node, topic_ids = context.node, [topic.topic_id for topic in topics]
+    node = context.node
+    topic_ids = [topic.topic_id for topic in topics]
     if not node.groups.has_topic:
         await node.groups.make_topic()
     ask = node.shares.context.ask_coordinator

@@ -91,7 +91,8 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
 
     Their next delivery counts as usual. The route needs metadata version 9.
     """
-    response, outcome = RunNowResponse(available_count=0, skipped=[]), "unknown"
+    response = RunNowResponse(available_count=0, skipped=[])
+    outcome = "unknown"
     by_partition = _by_partition(received, body.jobs)
     try:
         for partition, jobs in by_partition.items():
@@ -126,7 +127,8 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     """
     (partition,) = _by_partition(received, [body])
     call = CancelJob(received.group_id, partition, body.offset, body.delivery_count, _operator())
-    outcome, count = "unknown", 0
+    outcome = "unknown"
+    count = 0
     try:
         problem = await call_leader(received.context, partition, call, is_write=True)
         count = int(problem is None)
@@ -157,14 +159,16 @@ async def post_cancel_key(received: GroupRequest, body: CancelKeyRequest) -> Can
     """
     (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
     call = CancelKey(received.group_id, partition, body.key.encode(), body.end_offset, _operator())
-    outcome, count = "unknown", 0
+    outcome = "unknown"
+    count = 0
     try:
         result = await call_leader(received.context, partition, call, is_write=True)
         if isinstance(result, str):
             outcome = "refused"
             code = NO_DEAD_LETTERS if result == job_actions.NO_DEAD_LETTERS else NOT_CANCELLABLE
             raise ApiError(409, code, f"the key can't be cancelled: {result}")
-        outcome, count = "done", result.cancelled_count
+        outcome = "done"
+        count = result.cancelled_count
     finally:
         where = f"{body.topic_name}-{body.partition_id}"  # a key is the content of a record, which is never logged
         log_change({"change": "cancel key", "name": received.group_id, "jobs": [where], "count": count}, outcome)

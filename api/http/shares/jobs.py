@@ -106,7 +106,8 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
 
     The list leaves out the jobs that the queue has not reached. The route needs metadata version 7.
     """
-    node, rights = received.context.node, client_rights()
+    node = received.context.node
+    rights = client_rights()
     with share_errors(received.group_id):
         group = node.shares.coordinator.group(received.group_id)
     settings = node.shares.context.settings_of_group(received.group_id, group.presets)
@@ -181,7 +182,8 @@ def _with_letter(job: JobData, letter: DeadLetter | None, *, is_certain: bool) -
 
 async def _ask_leaders(received: GroupRequest, call: ListJobs) -> list[JobListing]:
     """Send each leader its part of the call once. A list without one leader's jobs helps more than none."""
-    node, by_leader = received.context.node, dict[int | None, list[SharedPartition]]()
+    node = received.context.node
+    by_leader = dict[int | None, list[SharedPartition]]()
     for partition in call.partitions:
         leader = node.presumed_leader(node.image, node.image.topics[partition.topic_id], partition.partition)
         by_leader.setdefault(None if leader is None else leader.broker_id, []).append(partition)

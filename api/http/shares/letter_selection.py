@@ -29,7 +29,8 @@ def kind_of(reason: str) -> str:
     line = reason.strip().partition("\n")[0]
 
     def masked(word: re.Match[str]) -> str:
-        text, start = word[0], word.start()
+        text = word[0]
+        start = word.start()
         if _CODE.fullmatch(text) and _BEFORE_CODE.search(line, max(0, start - _BEFORE_CODE_LENGTH_MAX), start):
             return text
         return text if not start and text.endswith(("Error", "Exception")) else "#"
@@ -113,7 +114,9 @@ class FailureKind(Answer):
 
 def count_failure(kinds: dict[str, FailureKind], reason: str, content: LetterContent) -> None:
     """Add one dead letter to the counts of its kind, and of its task within that kind."""
-    kind, task, time_ms = kind_of(reason), _task_of(content), content.failed_at_ms
+    kind = kind_of(reason)
+    task = _task_of(content)
+    time_ms = content.failed_at_ms
     if kind not in kinds:
         kinds[kind] = FailureKind(
             kind=kind, count=0, first_timestamp=None, last_timestamp=None, example=reason, tasks={}
@@ -125,4 +128,5 @@ def count_failure(kinds: dict[str, FailureKind], reason: str, content: LetterCon
         if time_ms is not None:
             one.first_timestamp = min(one.first_timestamp or time_ms, time_ms)
             if time_ms >= (one.last_timestamp or 0):
-                one.last_timestamp, one.example = time_ms, reason
+                one.last_timestamp = time_ms
+                one.example = reason

@@ -67,9 +67,11 @@ async def call_leader(
     A failed call is retried for up to `leader_wait_s`, at the new leader if the leader has changed. After that this
     raises ApiError (503), whose outcome is unknown if the request `is_write`.
     """
-    node, budget = context.node, context.retry_budget()
+    node = context.node
+    budget = context.retry_budget()
     while True:
-        topic, message = node.image.topics.get(partition.topic_id), "a topic has been deleted meanwhile: retry"
+        topic = node.image.topics.get(partition.topic_id)
+        message = "a topic has been deleted meanwhile: retry"
         if topic is not None:
             message = f"{topic.name}-{partition.partition} has no leader now: retry"
             if (leader := node.presumed_leader(node.image, topic, partition.partition)) is not None:

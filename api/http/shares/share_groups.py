@@ -138,7 +138,8 @@ def _entry(links: Links, image: Image, facts: GroupFacts) -> ShareGroupEntry:
 async def list_share_groups(request: web.Request, query: GroupQuery) -> ListReply[ShareGroupList]:
     """List the share groups, in pages if you give a `limit`."""
     page, following = await list_facts(request, query, PATH, GroupType.SHARE)
-    links, image = Links(request), context_of(request).node.image
+    links = Links(request)
+    image = context_of(request).node.image
     return await links.reply(ShareGroupList, PATH, (_entry(links, image, one) for one in page), following=following)
 
 
@@ -152,10 +153,12 @@ async def list_share_groups(request: web.Request, query: GroupQuery) -> ListRepl
 )
 async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
     """Show a share group's jobs by state, and its settings."""
-    node, group_id = received.context.node, received.group_id
+    node = received.context.node
+    group_id = received.group_id
     with share_errors(group_id):
         group = node.shares.coordinator.group(group_id)
-    views, now_ms = await visible_views(received.context, group_id), node.clock.wall_ms()
+    views = await visible_views(received.context, group_id)
+    now_ms = node.clock.wall_ms()
     partitions = (_partition_data(view, now_ms) for view in views)
     entry = _entry(Links(received.request), node.image, facts_of(group, node.broker_id))
     described = ShareGroupData(

@@ -93,7 +93,8 @@ class Condition:
 
         There can be several, because a name with dots, such as `a.b`, matches several steps.
         """
-        names, joined = {}, []
+        names = {}
+        joined = []
         for following, step in enumerate(self._steps[at:], at + 1):
             if step is None:
                 break
@@ -103,7 +104,8 @@ class Condition:
 
     def _values_in(self, document: object) -> Iterator[object]:
         """Yield every value in the document that the path leads to. For a list, also yield its elements."""
-        pending, end = [(document, 0)], len(self._steps)
+        pending = [(document, 0)]
+        end = len(self._steps)
         while pending:
             part, at = pending.pop()
             if at == end:
@@ -127,7 +129,8 @@ class Condition:
     def _members(self, members: dict[str, object], at: int) -> list[tuple[object, int]]:
         if self._steps[at] is None:
             return [(member, at + 1) for member in members.values()]
-        names, fold = self._names[at], self._fold
+        names = self._names[at]
+        fold = self._fold
         return [(member, following) for name, member in members.items() if (following := names.get(fold(name)))]
 
 

@@ -80,7 +80,8 @@ class ServerSentEvents:
         return self.event("heartbeat", {}, position)
 
     def records(self, records: list[FetchedRecord], around: tuple[str, str]) -> bytes:
-        before, after = around[0].encode(), around[1].encode()
+        before = around[0].encode()
+        after = around[1].encode()
         return b"".join(
             b"id: %b%d%b\ndata: %b\n\n" % (before, record.offset + 1, after, _encode(record)) for record in records
         )

@@ -85,7 +85,8 @@ def _refusal(parameter: str, reason: str, example: str) -> ApiError:
 
 def _reading(path: str, operator: str, value: str) -> Reading:
     # A line that was copied from formatted JSON may end with a comma.
-    steps, value = _steps(path), value.strip().removesuffix(",")
+    steps = _steps(path)
+    value = value.strip().removesuffix(",")
     if operator == ":" and (compared := _COMPARISON.fullmatch(value)):
         operator, value = compared.groups()
     if operator in ("=>", "=<", "=~"):
@@ -118,7 +119,8 @@ def _steps(path: str) -> tuple[str | None, ...]:
         found = _STEP.match(path, position)
         if found is None:
             raise _NotUnderstoodError(f"{path[position:][:64]!r} is not a step of a path; put such a name in quotes")
-        step, position = found[1] or found[2] or "*", found.end()
+        step = found[1] or found[2] or "*"
+        position = found.end()
         steps.append(None if step == "*" else _unquote(step) if step[0] in "\"'“" else step)
     if len(steps) > STEPS_MAX:
         raise _NotUnderstoodError(f"the path has more than {STEPS_MAX} steps")

@@ -40,7 +40,9 @@ def text_of(offsets: Offsets) -> str:
 
 def text_around(offsets: Offsets, partition: int) -> tuple[str, str]:
     """Return the two parts of the position's text that come before and after the offset of `partition`."""
-    before, after, here = "", "", False
+    before = ""
+    after = ""
+    here = False
     for at, offset in offsets.items():
         if at == partition:
             here = True

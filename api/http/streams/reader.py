@@ -236,7 +236,8 @@ class StreamReader:
         )
 
     def _watch(self, at: int, offset: int) -> None:
-        tail, on_change = Tail(self._topic.topic_id, at, offset, self._isolation), partial(self._on_change, at)
+        tail = Tail(self._topic.topic_id, at, offset, self._isolation)
+        on_change = partial(self._on_change, at)
         self._watched[at] = tail, on_change
         self._tails.watch(self._topic, tail, on_change)
 

@@ -63,7 +63,8 @@ class Searches:
     """Limits how many searches of one node work through a backlog, and how much they delay other requests."""
 
     def __init__(self, queue: WorkQueue, counts: BrokerCounts) -> None:
-        self._queue, self._counts = queue, counts
+        self._queue = queue
+        self._counts = counts
         self._requests_count = 0
         self._quiet_from_s = self._next_step_s = 0.0
         self.slots = Slots(queue, AT_ONCE, "searches")
@@ -87,7 +88,8 @@ SEARCHES: Final = web.AppKey("searches", Searches)
 
 async def select(runs: RecordRuns, wanted: RecordFilter, searches: Searches) -> RecordRuns:
     """Return the records in `runs` that match."""
-    pace, selected = Pace(STEP_S), []
+    pace = Pace(STEP_S)
+    selected = []
     for kind, records in runs:
         found: list[Record] = []
         for some, size_bytes in _portions(records):
@@ -109,7 +111,8 @@ def _portions(records: list[Record]) -> Iterator[tuple[list[Record], int]]:
             size_bytes += HEADER_WORK_BYTES + len(name) + len(content or b"")
         if end - start == RECORDS_AT_ONCE or size_bytes >= RECORD_BYTES_AT_ONCE or end == len(records):
             yield records[start:end], size_bytes
-            start, size_bytes = end, 0
+            start = end
+            size_bytes = 0
 
 
 def count_records(batches: Batches) -> int:
@@ -117,7 +120,9 @@ def count_records(batches: Batches) -> int:
 
     The difference of two offsets would not do, because compaction and transactions leave offsets without a record.
     """
-    data, count, position = batches.data, 0, 0
+    data = batches.data
+    count = 0
+    position = 0
     while position < len(data):
         base_offset, length, last_delta, record_count = _COUNTS.unpack_from(data, position)
         count += min(record_count, max(base_offset + last_delta + 1 - batches.start_offset, 0))
@@ -140,7 +145,8 @@ async def batches_to_parse(data: bytes | memoryview, wanted: RecordFilter, searc
 
 
 def has_compressed_batch(stored: bytes) -> bool:
-    position, end = 0, len(stored) - HEADER_BYTES
+    position = 0
+    end = len(stored) - HEADER_BYTES
     while position <= end:
         if stored[position + ATTRIBUTES_AT + 1] & CODEC_MASK:
             return True
@@ -149,7 +155,8 @@ def has_compressed_batch(stored: bytes) -> bool:
 
 
 async def _may_match(batch: RecordBatch, wanted: RecordFilter) -> bool:
-    data, codec = batch.buffer[HEADER_BYTES:], batch.attributes & CODEC_MASK
+    data = batch.buffer[HEADER_BYTES:]
+    codec = batch.attributes & CODEC_MASK
     if not codec:
         return wanted.may_match(data)
     if len(data) <= THREAD_BYTES_MIN:

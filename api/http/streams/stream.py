@@ -309,7 +309,8 @@ class RecordStream:
             await self._parse_and_send(at, batches)
 
     def _new_answer(self, max_records: int) -> AnswerRecords:
-        in_flight, decoder = self._context.in_flight, self._options.decoder
+        in_flight = self._context.in_flight
+        decoder = self._options.decoder
         return AnswerRecords(in_flight, max_records=min(max_records, MAX_INT32), max_bytes=MAX_INT32, decoder=decoder)
 
     async def _send_in_one_pass(self, at: int, batches: Batches) -> bool:
@@ -424,7 +425,8 @@ class RecordStream:
     async def _wait(self) -> None:
         """Wait for more records, and send a heartbeat if one is due. Raises `_EndedError` at the timeout or a drain."""
         self._on_wait()
-        now_s, timeout_s = self._now_s(), self._options.timeout_s
+        now_s = self._now_s()
+        timeout_s = self._options.timeout_s
         wait_s = self._sent_s + HEARTBEAT_S - now_s
         if timeout_s is not None and not self._reader.is_unsettled:
             idle_s = self._active_s + timeout_s - now_s

@@ -72,7 +72,8 @@ TopicPartitions = list[tuple[Topic, int]]
 
 
 def page_of(query: PageQuery) -> Page:
-    limit, text = min(query.limit, PAGE_MAX), query.after
+    limit = min(query.limit, PAGE_MAX)
+    text = query.after
     if text is None:
         return Page(limit, ("", -1))
     topic, _, partition = text.rpartition("/")
@@ -142,8 +143,10 @@ async def list_partitions(request: web.Request, context: Context, query: Partiti
 
 
 def _filter(context: Context, query: PartitionQuery) -> Callable[[Topic, int], bool]:
-    state, broker_id = query.state, query.broker_id
-    image, defaults = context.node.image, context.node.topic_defaults
+    state = query.state
+    broker_id = query.broker_id
+    image = context.node.image
+    defaults = context.node.topic_defaults
 
     def matches(topic: Topic, index: int) -> bool:
         if broker_id is not None and broker_id not in topic.partitions[index].replicas:

@@ -115,7 +115,8 @@ async def partition_states(
     Partitions whose leader does not answer are left out. Without `may_forward`, no other node is asked, so the result
     has only the partitions that this node leads.
     """
-    image, node = context.node.image, context.node
+    image = context.node.image
+    node = context.node
     elsewhere: dict[int, Broker] = {}
     here: list[tuple[Topic, int, Replica]] = []
     pace = Pace()
@@ -162,12 +163,14 @@ def _local_state(node: Node, topic: Topic, partition: int, replica: Replica) -> 
 
 
 def _remote_state(node: Node, replica: Replica) -> StoredState:
-    log, remote = replica.log, node.remote.uploaded(replica.log)
+    log = replica.log
+    remote = node.remote.uploaded(replica.log)
     return StoredState(remote.size_bytes, remote.end_offset, log.log_start_offset, node.remote.waiting_bytes(replica))
 
 
 def followers_of(replica: Replica) -> list[FollowerState]:
-    end, now_ms = replica.log.log_end_offset, time.monotonic() * 1000
+    end = replica.log.log_end_offset
+    now_ms = time.monotonic() * 1000
     found = []
     for state in replica.follower_states():
         is_known = state.log_end_offset != UNKNOWN_OFFSET

@@ -171,7 +171,8 @@ async def get_offset(
 
 
 def _offsets_resource(links: Links, found: dict[str, Any]) -> PartitionWithOffsetsData:
-    topic_name, partition = found["topic_name"], found["partition_id"]
+    topic_name = found["topic_name"]
+    partition = found["partition_id"]
     return PartitionWithOffsetsData(
         metadata=links.metadata(f"/topics/{topic_name}/partitions/{partition}/offset"),
         cluster_id=links.cluster_id,

@@ -63,7 +63,8 @@ async def post_trim(
     Deletes the records below `before_offset`, or all records if `before_offset` is null.
     """
     before_offset = UP_TO_HIGH_WATERMARK if body.before_offset is None else body.before_offset
-    node, timeout_s = context.node, context.settings.admin_timeout_s
+    node = context.node
+    timeout_s = context.settings.admin_timeout_s
 
     async def locally(replica: Replica, leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:
         # The partition's queues must first note which offsets are jobs, so that they can count the lost jobs (Q2).

@@ -88,7 +88,9 @@ async def list_summaries(request: web.Request, context: Context) -> web.Response
         for one in answer.data:
             led[one.topic_name].partitions_count += one.partitions_count
             led[one.topic_name].size_bytes += one.size_bytes
-    rights, image, data = client_rights(), context.node.image, list[TopicSummary]()
+    rights = client_rights()
+    image = context.node.image
+    data = list[TopicSummary]()
     for number, topic in enumerate(sorted(image.topics.values(), key=lambda topic: topic.name), start=1):
         if rights.may_see(ResourceType.TOPIC, topic.name):
             summary = _summary(image, topic, led[topic.name])
@@ -107,7 +109,9 @@ class _LedTopics(dict[str, LedTopic]):
 
 
 async def _led_topics(node: Node) -> _LedTopics:
-    found, replicas, rights = _LedTopics(), node.replicas(), client_rights()
+    found = _LedTopics()
+    replicas = node.replicas()
+    rights = client_rights()
     for start in range(0, len(replicas), AT_ONCE):
         for replica in replicas[start : start + AT_ONCE]:
             name = replica.log.topic_name
@@ -119,7 +123,8 @@ async def _led_topics(node: Node) -> _LedTopics:
 
 
 def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
-    partitions, remote = topic.partitions, image.remote.topics.get(topic.topic_id, {})
+    partitions = topic.partitions
+    remote = image.remote.topics.get(topic.topic_id, {})
     return TopicSummary(
         topic_name=topic.name,
         is_internal=is_internal(topic),

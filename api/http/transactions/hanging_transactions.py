@@ -82,7 +82,8 @@ async def list_hanging(request: web.Request, context: Context) -> HangingTransac
     """
     found, unanswered = await context.node.coordinators.hanging_watch.list_all()
     page = Links(request).list_of(HangingTransactionDataList, PATH, [_resource(one) for one in found.first])
-    page.total_count, page.unanswered = found.total_count, unanswered
+    page.total_count = found.total_count
+    page.unanswered = unanswered
     return page
 
 

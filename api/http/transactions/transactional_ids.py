@@ -148,7 +148,8 @@ async def abort_transaction(request: web.Request, context: Context) -> Transacti
 
     The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.
     """
-    found, transactions = await _find(request), context.node.transactions
+    found = await _find(request)
+    transactions = context.node.transactions
     name = found.transaction.transactional_id
     try:
         with transaction_errors(), audited({"change": "abort transaction", "name": name}):
@@ -170,7 +171,8 @@ async def _find(request: web.Request) -> Entry:
 
 
 def _with_partitions(request: web.Request, entry: Entry) -> TransactionData:
-    node, rights = context_of(request).node, client_rights()
+    node = context_of(request).node
+    rights = client_rights()
     resource = _resource(Links(request), entry, node.clock.wall_ms())
     resource.partitions = [
         _partition(node, one)
@@ -198,7 +200,9 @@ def _resource(links: Links, entry: Entry, now_ms: int) -> TransactionData:
 
 
 def _partition(node: Node, one: TransactionPartition) -> TransactionPartitionData:
-    image, leader_id, problem = node.image, None, None
+    image = node.image
+    leader_id = None
+    problem = None
     if image.partition(one.topic_id, one.partition) is not None:  # a deleted one needs no marker
         condition = condition_of(image, image.topics[one.topic_id], one.partition, node.topic_defaults)
         leader_id = condition.leader_id

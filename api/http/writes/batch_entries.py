@@ -68,7 +68,8 @@ class DataColumn:
         if size != self._size or kind is not self._kind:
             # The previous receipt is reused for the same type and size, except for encoded data, whose receipt also
             # names its schema.
-            self._kind, self._size = None if kind is _ENCODED else kind, size
+            self._kind = None if kind is _ENCODED else kind
+            self._size = size
             self._receipt = _RECEIPTS[kind].get(size) or _prepare_receipt(data, size)
         self.receipts[index] = self._receipt
         return content

@@ -22,7 +22,9 @@ _OUTSIDE: Final = re.compile(rb'["{}\[\]]')
 _INSIDE: Final = re.compile(rb'["\\]')
 _CONTENT: Final = re.compile(rb"[^ \t\r\n\x1e]")  # 0x1e separates records in application/json-seq (RFC 7464)
 
-_QUOTE, _OPEN, _BACKSLASH = ord('"'), b"{[", ord("\\")
+_QUOTE = ord('"')
+_OPEN = b"{["
+_BACKSLASH = ord("\\")
 
 
 class DocumentStream:
@@ -127,7 +129,8 @@ class DocumentStream:
         return self._scan()
 
     def _scan(self) -> int | None:
-        buffer, position = self._buffer, self._scanned
+        buffer = self._buffer
+        position = self._scanned
         while True:
             found = (_INSIDE if self._in_string else _OUTSIDE).search(buffer, position)
             if found is None:

@@ -83,7 +83,9 @@ class _Joined:
     __slots__ = ("first_request", "options", "partition", "record_count", "size_bytes", "topic", "writes")
 
     def __init__(self, topic: Topic, partition: int, options: ProduceOptions) -> None:
-        self.topic, self.partition, self.options = topic, partition, options
+        self.topic = topic
+        self.partition = partition
+        self.options = options
         self.first_request = copy_context()
         """The context variables of the first write's request, which name its client. The append runs with them."""
         self.writes: list[_Write] = []
@@ -229,7 +231,8 @@ class JoinedWrites:
 
     async def _append(self, joined: _Joined, writes: list[_Write]) -> list[_Write]:
         """Append the writes together and give each its result. Return the writes that must be tried again."""
-        context, topic = self._context, joined.topic
+        context = self._context
+        topic = joined.topic
         records = [record for write in writes for record in write.records]
         clients = tuple({write.client for write in writes})
         try:
@@ -280,7 +283,8 @@ def _without_suspects(writes: list[_Write], invalid: set[int] | None) -> list[_W
     `invalid` has the indexes of the invalid records among the records of all `writes`. If it is None, the cause is
     unknown, and every write must append alone.
     """
-    others, start = [], 0
+    others = []
+    start = 0
     for write in writes:
         end = start + len(write.records)
         if invalid is None or not invalid.isdisjoint(range(start, end)):

@@ -39,7 +39,8 @@ def join_rows(columns: Sequence[Column], count: int, *, before: bytes, after: by
 
     The text of a row is its text from each column, in the order of the columns.
     """
-    shared, varying = [b""], []
+    shared = [b""]
+    varying = []
     for column in columns:
         if isinstance(column, bytes):
             shared[-1] += column

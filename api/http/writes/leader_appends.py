@@ -123,12 +123,14 @@ def split_for_batches(
 
     A record that is too large by itself is yielded as a run of its own.
     """
-    start, size = 0, HEADER_BYTES
+    start = 0
+    size = HEADER_BYTES
     for index, record in enumerate(records):
         added = record_bytes(record)
         if size + added > limit_bytes and index > start:
             yield records[start:index], size
-            start, size = index, HEADER_BYTES
+            start = index
+            size = HEADER_BYTES
         size += added
     yield records[start:], size
 
@@ -146,7 +148,8 @@ async def build_batches(
     bound = records_bytes_max + HEADER_BYTES + RECORD_OVERHEAD_BYTES * len(records)
     if bound <= limit_bytes and not _is_long(bound, packing):
         return build_batch(records, **packing)
-    batches, pace = bytearray(), Pace()
+    batches = bytearray()
+    pace = Pace()
     runs = [(records, sum(map(record_bytes, records)))] if bound <= limit_bytes else None
     for run, size_bytes in runs or split_for_batches(records, limit_bytes):
         await pace.pause_if_due()
@@ -170,7 +173,8 @@ async def build_idempotent_batch(
 
     Raises ApiError if they do not fit into one batch: 413 for a single record, and 400 for several.
     """
-    limit_bytes, packing = message_bytes_max(context, topic), _packing(context, topic)
+    limit_bytes = message_bytes_max(context, topic)
+    packing = _packing(context, topic)
     is_long = _is_long(records_bytes_max + RECORD_OVERHEAD_BYTES * len(records), packing)
     batch = await in_thread_if(is_long, partial(build_batch, records, **packing, **producer._asdict()))
     if len(batch) <= limit_bytes:
@@ -228,7 +232,8 @@ async def append_batches(
     """
     clients = clients or (current_client(),)
     clock = asyncio.get_running_loop().time
-    started, started_ms = clock(), context.node.clock.wall_ms()
+    started = clock()
+    started_ms = context.node.clock.wall_ms()
     deadline = started + options.timeout_ms / 1000
     target = Target(context, topic, partition, options.may_forward)
     header = read_header(batches)
@@ -262,7 +267,8 @@ async def append_batches(
         )
 
     async def remotely(leader: Broker) -> AppendedRecords:
-        sent_ms, expected = correct_times(), options.expected_offset
+        sent_ms = correct_times()
+        expected = options.expected_offset
         call = AppendRecords(topic.topic_id, partition, batches, options.acks, left_ms(), sent_ms, expected, clients)
         return await _append_remotely(target, leader, call, is_idempotent=is_idempotent)
 

@@ -59,7 +59,9 @@ async def write_fields(
     This is the most frequent request, so the usual case goes straight to its partition. Idempotent writes, redirects,
     large bodies and unknown partitions are left to `write`.
     """
-    context, topic, options = produce.context, produce.topic, produce.options
+    context = produce.context
+    topic = produce.topic
+    options = produce.options
     is_plain = options.producer is None and not produce.wants_redirect and body_bytes <= LOOP_KEY_BYTES_MAX
     if not is_plain or (partition is not None and partition >= len(topic.partitions)):
         written = await write(produce, [fields], [partition], body_bytes=body_bytes)

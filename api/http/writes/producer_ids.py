@@ -48,7 +48,8 @@ async def post_producers(context: Context, body: KnownProducer) -> ProducerData:
     """
     if (body.producer_id is None) != (body.producer_epoch is None):
         raise bad_request("producer_id and producer_epoch belong together: give both to raise the epoch, or neither")
-    producer_ids, timeout_s = context.node.producer_ids, context.settings.admin_timeout_s
+    producer_ids = context.node.producer_ids
+    timeout_s = context.settings.admin_timeout_s
     if body.producer_id is None or body.producer_epoch is None:
         producer = await producer_ids.allocate(timeout_s=timeout_s)
     else:

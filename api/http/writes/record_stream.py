@@ -65,7 +65,8 @@ async def error_if_no_record(documents: Sequence[bytes]) -> ApiError | None:
 
     Such a body usually consists of plain lines of JSON, whose sender has left out their content type.
     """
-    first, pace = None, Pace()
+    first = None
+    pace = Pace()
     for document in documents:
         await pace.pause_if_due()
         try:
@@ -87,7 +88,8 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
     outcomes: list[Any] = [None] * len(documents)
     good: list[tuple[int, RecordV3]] = []
     named: list[int | None] = []
-    items_count, pace = len(documents), Pace()
+    items_count = len(documents)
+    pace = Pace()
     for index, document in enumerate(documents):
         await pace.pause_if_due()
         try:
@@ -151,7 +153,8 @@ async def _write_good(
 
 async def post_stream(produce: Produce, partition: int | None) -> web.StreamResponse:
     """Write the records of a chunked JSON body as they arrive, and stream their receipts back."""
-    request, settings = produce.request, produce.context.settings
+    request = produce.request
+    settings = produce.context.settings
     documents = DocumentStream(document_bytes_max=settings.body_bytes_max)
     held = request_bytes()
     pieces = stream_body(request, settings)
@@ -165,7 +168,8 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
         raise refusal
     answer = web.StreamResponse(headers={"Content-Type": JSON})
     await answer.prepare(request)
-    found, rights = first, client_rights()
+    found = first
+    rights = client_rights()
     try:
         while True:
             for some in runs(found, settings.batch_entries_max):

@@ -161,7 +161,8 @@ async def post_to_topic(
 ) -> web.StreamResponse:
     """Write one or more records to a topic."""
     produce = open_produce(context, request, topic, query)
-    media_type, partition = content_type(request), query.partition_id
+    media_type = content_type(request)
+    partition = query.partition_id
     if partition is not None and media_type == JSON:
         raise bad_request(
             "partition_id in the query can't be combined with JSON, where each record can name its own: write it in "
@@ -197,7 +198,8 @@ async def _refuse_media_type(request: web.Request, media_type: str) -> web.Strea
 
 
 async def _post_json(produce: Produce, partition: int | None) -> web.StreamResponse:
-    request, context = produce.request, produce.context
+    request = produce.request
+    context = produce.context
     is_idempotent = produce.options.producer is not None
     if hdrs.CONTENT_LENGTH not in request.headers and request.can_read_body and not is_idempotent:
         return await post_stream(produce, partition)
@@ -288,7 +290,8 @@ async def _batches_in(produce: Produce, body: bytearray) -> list[RecordBatch]:
 
 async def _post_batches(produce: Produce, partition: int | None) -> web.Response:
     """Append a body of Kafka's record batches as the client has built them. The leader validates them."""
-    context, topic = produce.context, produce.topic
+    context = produce.context
+    topic = produce.topic
     if partition is None:
         raise bad_request("record batches need a partition: POST to .../partitions/{p}/records, or name partition_id")
     check_partition(topic, partition)

@@ -130,7 +130,8 @@ def _receipts(
     mismatches: Sequence[ProduceBatchResponseFailureEntry] = (),
 ) -> bytes:
     """Return the JSON of a `ProduceBatchResponse`. `mismatches` are the entries that did not fit their schemas."""
-    errors, count = written.errors, len(entries.ids)
+    errors = written.errors
+    count = len(entries.ids)
     failures = [*mismatches, *(failure(entries.ids[index], error) for index, error in sorted(errors.items()))]
     if len(errors) == count:
         return encode(ProduceBatchResponse([], failures))

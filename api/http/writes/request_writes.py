@@ -157,7 +157,8 @@ async def write(
     body, which serves as an upper bound for the size of the records. A failure of the request as a whole raises
     ApiError.
     """
-    context, topic = produce.context, produce.topic
+    context = produce.context
+    topic = produce.topic
     if produce.options.producer is not None:
         return await _write_idempotent(produce, records, one_named_partition(named), body_bytes)
     if named.count(None) == len(named) and are_unkeyed(records):
@@ -219,7 +220,8 @@ async def _write_idempotent(
     produce: Produce, records: Sequence[RecordFields], partition: int, body_bytes: int
 ) -> WriteResult:
     """Append the records of an idempotent request as one batch, so that either all are written or none."""
-    context, topic = produce.context, produce.topic
+    context = produce.context
+    topic = produce.topic
     check_partition(topic, partition)
     if produce.wants_redirect:
         redirect_to_leader(context, produce.request, topic, partition)
@@ -260,7 +262,8 @@ async def _write_group(
 
     If single records are refused, the append is repeated without them.
     """
-    context, topic = produce.context, produce.topic
+    context = produce.context
+    topic = produce.topic
     partition = written.partitions[group[0]]
     try:
         if partition >= len(topic.partitions):
@@ -331,7 +334,8 @@ async def _batches_of(produce: Produce, indexes: list[int], records: Sequence[Re
 
 
 def _store_result(written: WriteResult, group: list[int], appended: AppendedRecords) -> None:
-    offsets, times = written.offsets, written.append_times_ms
+    offsets = written.offsets
+    times = written.append_times_ms
     assert isinstance(offsets, list)
     assert isinstance(times, list)
     for offset, index in enumerate(group, appended.base_offset):
@@ -348,7 +352,8 @@ async def _await_time(context: Context) -> None:
     Raises ApiError (503) if that takes too long. Only the image shows whether clocks are compared, so the wait includes
     the arrival of the image.
     """
-    node, now_s = context.node, asyncio.get_running_loop().time
+    node = context.node
+    now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + TIME_WAIT_S
     while not node.image.brokers or node.clock_check.is_awaited():
         if context.is_draining or now_s() >= deadline_s:

@@ -127,7 +127,8 @@ async def encode_documents(
 
     The bytes begin with the prefix that has the schema's id.
     """
-    prefix, results = prefix_of(known.schema.schema_id), list[bytes | str]()
+    prefix = prefix_of(known.schema.schema_id)
+    results = list[bytes | str]()
     while len(results) < len(documents):
         try:
             some = await client.converter.convert(
@@ -180,9 +181,11 @@ async def _encode_some(
             # Missing rights or an unavailable registry fail the whole request, not single records.
             raise
         return dict.fromkeys(documents, error)
-    schema_id, data_type = known.schema.schema_id, DATA_TYPES[known.schema.source.schema_type]
+    schema_id = known.schema.schema_id
+    data_type = DATA_TYPES[known.schema.source.schema_type]
     results = iter(await encode_documents(client, known, [one for one in documents.values() if one != _NULL]))
-    errors, pace = {}, Pace()
+    errors = {}
+    pace = Pace()
     for index, document in documents.items():
         await pace.pause_if_due()
         result = None if document == _NULL else next(results)

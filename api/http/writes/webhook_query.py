@@ -45,10 +45,12 @@ def has_senders_parameters(request: web.Request) -> bool:
 
 def parse_webhook_query(request: web.Request) -> WebhookQuery:
     """Return Kraft's parameters. Raises ApiError (400) if one is repeated, or if any other may not be stored."""
-    query, own_names = query_of(request, WebhookQuery), fields_of(WebhookQuery)
+    query = query_of(request, WebhookQuery)
+    own_names = fields_of(WebhookQuery)
     if not request.rel_url.raw_query_string:
         return query
-    given, named = request.query, {name.strip() for name in query.params.split(",")}
+    given = request.query
+    named = {name.strip() for name in query.params.split(",")}
     for name in own_names:
         if len(given.getall(name, ())) > 1:
             raise bad_request(f"the query parameter {name!r} is given twice: give it once")

@@ -53,7 +53,8 @@ async def _create_all(
     async def grow(topic: CreatePartitionsTopic) -> None:
         if topic.name in twice:
             raise RefusedError(ErrorCode.INVALID_REQUEST, "the topic is named twice: name it once")
-        given, known = topic.assignments, call.node.image.topic(topic.name)
+        given = topic.assignments
+        known = call.node.image.topic(topic.name)
         asked = PartitionsRequest(
             name=topic.name,
             partitions_count=topic.count,

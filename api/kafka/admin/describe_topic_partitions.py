@@ -50,7 +50,8 @@ def _needs(
             request.topics, lambda topic: rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, topic.name)
         )
     else:
-        allowed, refused = [TopicRequest(name) for name in rights.described_topics()], []
+        allowed = [TopicRequest(name) for name in rights.described_topics()]
+        refused = []
     start = "" if request.cursor is None else request.cursor.topic_name
     refusals = [
         DescribeTopicPartitionsResponseTopic(error.code, topic.name) for topic, error in refused if topic.name >= start

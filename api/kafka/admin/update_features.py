@@ -89,7 +89,8 @@ def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[Adm
 def _check_level(update: FeatureUpdateKey) -> None:
     """Raise RefusedError if this release does not know the feature, or does not support the requested level."""
     supported = {feature.name: range(feature.min_version, feature.max_version + 1) for feature in SUPPORTED_FEATURES}
-    name, level = update.feature, update.max_version_level
+    name = update.feature
+    level = update.max_version_level
     if name not in supported:
         raise _invalid(f"there is no feature {name}: this cluster has {', '.join(supported)}")
     if level not in supported[name]:

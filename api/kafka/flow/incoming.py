@@ -104,7 +104,9 @@ class IncomingRequests:
         try:
             frames = self._wire.received(count)
         except InvalidFrameError as error:
-            self._begun_bytes, self._begun_s, self._has_whole_size = 0, None, False
+            self._begun_bytes = 0
+            self._begun_s = None
+            self._has_whole_size = False
             if error.frame_bytes is not None:
                 error.args = (self._refusal_text(error.frame_bytes),)
             raise
@@ -122,7 +124,8 @@ class IncomingRequests:
 
     def keep(self, frame: RequestFrame, until: asyncio.Future[None]) -> None:
         """Count the memory of a request that its handler still holds, until the future `until` is done."""
-        size_bytes, change = frame.size_bytes, self._account.requests.change
+        size_bytes = frame.size_bytes
+        change = self._account.requests.change
         change(size_bytes)
         until.add_done_callback(lambda _: change(-size_bytes))
 

@@ -206,13 +206,15 @@ class OutgoingAnswers:
 
     def _feed(self) -> None:
         """Pass pieces of the queue to the transport until it has to buffer bytes, or the queue or the step ends."""
-        queue, step_bytes = self._queue, 0
+        queue = self._queue
+        step_bytes = 0
         while queue and not self._is_paused and not self._is_step_due and not self._transport.is_closing():
             if step_bytes >= self._step_bytes_max:
                 self._end_step()
                 break
             step_bytes += self._piece_bytes
-            first, start = queue[0], self._sent_of_first
+            first = queue[0]
+            start = self._sent_of_first
             end = start + self._piece_bytes
             if end < len(first):
                 self._sent_of_first = end
@@ -241,7 +243,9 @@ class OutgoingAnswers:
 
         Joining saves slow writes, because an answer may have two buffers for each partition.
         """
-        queue, parts, size_bytes = self._queue, [first], len(first)
+        queue = self._queue
+        parts = [first]
+        size_bytes = len(first)
         while queue and size_bytes + len(queue[0]) <= self._piece_bytes:
             parts.append(queue.popleft())
             size_bytes += len(parts[-1])
@@ -257,7 +261,8 @@ class OutgoingAnswers:
         self._transport.close()
 
     def _write_queue_now(self) -> None:
-        queue, start = self._queue, self._sent_of_first
+        queue = self._queue
+        start = self._sent_of_first
         buffers = list(itertools.islice(queue, WRITEV_MAX))
         if start:
             buffers[0] = memoryview(buffers[0])[start:]

@@ -59,7 +59,8 @@ class StalledProducers:
 
         If the producer seems stuck, call `close`, which must close the producer's connection.
         """
-        key, loop = hash((transactional_id, offsets)), asyncio.get_running_loop()
+        key = hash((transactional_id, offsets))
+        loop = asyncio.get_running_loop()
         known_epoch = FIRST_LEADER_EPOCH
         if (earlier := self._latest.pop(key, None)) is not None:
             earlier.check.cancel()

@@ -88,7 +88,8 @@ async def _describe(caller: Caller, group_id: str, operations: int, pace: Pace) 
         reason = "not found" if group is None else "is not a consumer group"
         return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id[:1000]} {reason}.", group_id)
     # The targets and the members are copied, because the group may change while `pace` pauses.
-    image, targets = node.image, dict(group.targets)
+    image = node.image
+    targets = dict(group.targets)
     return DescribedGroup(
         group_id=group_id,
         group_state=group.state,

@@ -60,7 +60,8 @@ def handle(
     try:
         check_groups(context.node.image, "group.protocol=consumer")
         if request.member_epoch < JOIN_EPOCH and is_leave(request):
-            first, member = context.node.groups.consumer_heartbeat(beat), (request.member_id, request.instance_id)
+            first = context.node.groups.consumer_heartbeat(beat)
+            member = (request.member_id, request.instance_id)
             leaves = context.node.coordinators.leaves
             return leaves.follow_heartbeat(first, request.group_id, member, epoch=request.member_epoch)
         if (renewed := context.node.groups.renew_consumer(beat)) is not None:

@@ -57,7 +57,8 @@ async def _delete_all(caller: Caller, group_ids: list[str]) -> DeleteGroupsRespo
 
 
 async def _delete(caller: Caller, group_id: str) -> DeletableGroupResult:
-    node, is_share_group = caller.listener.context.node, False
+    node = caller.listener.context.node
+    is_share_group = False
     with suppress(RefusedError):  # `delete_group` refuses too, and logs it
         is_share_group = node.groups.is_share_group(group_id)
     if not is_share_group:

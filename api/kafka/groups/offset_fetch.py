@@ -95,9 +95,11 @@ def _scope(_: Caller, request: OffsetFetchRequest) -> Scope:
     ),
 )
 def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -> NowOrLater[OffsetFetchResponse]:
-    version, stable = header.api_version, request.require_stable
+    version = header.api_version
+    stable = request.require_stable
     queries = request.groups if version >= MANY_SINCE else [_only_query(request)]
-    node, groups = caller.listener.context.node, []
+    node = caller.listener.context.node
+    groups = []
     by_shard: dict[GroupShard, list[str]] = {}
     for query in queries:
         try:
@@ -142,7 +144,8 @@ def _response(
 ) -> OffsetFetchResponse:
     if version >= MANY_SINCE:
         return OffsetFetchResponse(groups=groups)
-    found, topics = groups[0], queries[0].topics
+    found = groups[0]
+    topics = queries[0].topics
     if found.error_code and version < ERROR_SINCE:
         return OffsetFetchResponse(topics=[_refused_topic(one, found.error_code) for one in topics or ()])
     older = [
@@ -160,7 +163,8 @@ def _refused_topic(query: OffsetFetchRequestTopic | OffsetFetchRequestTopics, co
 def _group(
     shard: GroupShard, image: Image, version: int, query: OffsetFetchRequestGroup, *, stable: bool
 ) -> OffsetFetchResponseGroup:
-    offsets, group = shard.offsets.committed(query.group_id), shard.groups.get(query.group_id)
+    offsets = shard.offsets.committed(query.group_id)
+    group = shard.groups.get(query.group_id)
     if group is not None and (refusal := group.fetch_error(query.member_id, query.member_epoch)):
         return OffsetFetchResponseGroup(query.group_id, error_code=refusal)
     unstable = shard.offsets.unstable_partitions(query.group_id) if stable else ()

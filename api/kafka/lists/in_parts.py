@@ -96,7 +96,9 @@ class _Division:
             yield None if is_repeat else (entry, self._part_entries if asks_for_all else weight)
             return
         share: list[Any] = []
-        share_weight, rest, identity = 0, path[1:], (parents, values)
+        share_weight = 0
+        rest = path[1:]
+        identity = (parents, values)
         for one in inner:
             for part in self.parts(one, rest, identity):
                 if part is None:
@@ -104,7 +106,8 @@ class _Division:
                     continue
                 if share and share_weight + part[1] > self._part_entries:
                     yield structs.replace(entry, **{name: share}), weight + share_weight
-                    share, share_weight = [], 0
+                    share = []
+                    share_weight = 0
                 share.append(part[0])
                 share_weight += part[1]
         if share:
@@ -141,7 +144,8 @@ class _JoinedEntry:
 
     def add(self, share: Any) -> None:
         """Add the piece `share` that one part has answered. The first piece with an error replaces the whole entry."""
-        name, rest = self._path[0], self._path[1:]
+        name = self._path[0]
+        rest = self._path[1:]
         if self.entry is not None and getattr(self.entry, ERROR_CODE, None):
             return
         if self.entry is None:

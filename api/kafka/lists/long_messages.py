@@ -28,7 +28,8 @@ async def answer_long_request(caller: Caller, handle: Handler, rule: ListRule, f
 
     Raise DecodeError, which closes the connection, if the request is refused and no answer can report that.
     """
-    header, pace = frame.header, Pace()
+    header = frame.header
+    pace = Pace()
     try:
         request = await pace.finish(
             decode_request_in_steps(frame.api.request, frame.body, header.api_version, ENTRIES_MAX)

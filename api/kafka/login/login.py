@@ -347,7 +347,8 @@ def _principal_of_certificate(listener: ListenerContext, transport: asyncio.Tran
     If no rule matches the certificate, abort the connection. Return ANONYMOUS if the listener asks for no certificate,
     if the client has shown none, or if the listener uses SASL, where the later login decides the principal.
     """
-    principal_of, tls = listener.security.principal_of_certificate, transport.get_extra_info("ssl_object")
+    principal_of = listener.security.principal_of_certificate
+    tls = transport.get_extra_info("ssl_object")
     if (
         listener.security.mechanisms
         or principal_of is None

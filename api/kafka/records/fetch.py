@@ -118,7 +118,8 @@ def _scope(caller: Caller, request: FetchRequest) -> Scope:
 
 @kafka_api(needs=_needs, reads=_scope, lists=ListRule(at_once=4_000), one_at_a_time=True)
 def handle(caller: Caller, header: RequestHeader, request: FetchRequest) -> Message | asyncio.Future[Message]:
-    context, count = caller.listener.context, _partitions_count(request)
+    context = caller.listener.context
+    count = _partitions_count(request)
     is_long = count > AT_ONCE
     try:
         fetch = _Fetch(caller, context, header, request, count)
@@ -185,7 +186,8 @@ class _Fetch:
         or a permission. A fetch that begins later, in steps or in its turn, could miss such a change. And while ACLs
         only report, every fetch must be checked, so that the report is complete.
         """
-        context, request = self._context, self._request
+        context = self._context
+        request = self._request
         authorizer = context.node.authorizer
         if (
             count > AT_ONCE
@@ -204,7 +206,8 @@ class _Fetch:
     def open_session(self) -> None:
         """Open a fetch session if the client has asked for a new session. Call this after adding the partitions."""
         if self._request.session_epoch == FULL_EPOCH:
-            sessions, uses_ids = self._context.sessions, self._version >= IDS_SINCE
+            sessions = self._context.sessions
+            uses_ids = self._version >= IDS_SINCE
             self._session = sessions.open(self.fetched, uses_topic_ids=uses_ids, connection=self._caller)
 
     def begin(self) -> Message | asyncio.Future[Message]:
@@ -212,7 +215,8 @@ class _Fetch:
 
         Return a future if the fetch waits for records, or if it has so many partitions that it is answered in steps.
         """
-        request, context = self._request, self._context
+        request = self._request
+        context = self._context
         max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max)
         if self.fetched.follower is None:
             self.fetched.set_isolation(committed_only=request.isolation_level == READ_COMMITTED)
@@ -227,7 +231,8 @@ class _Fetch:
             turn=self._caller.turn if self.fetched.follower is None else None,
         )
         if self._caller.skips_long_poll:
-            self._caller.skips_long_poll, bounds.max_wait_ms = False, 0
+            self._caller.skips_long_poll = False
+            bounds.max_wait_ms = 0
         answer: Message | asyncio.Future[Message]
         if len(self.fetched) > AT_ONCE:
             read: Answers | asyncio.Future[Answers] = context.fetches.fetch(self.fetched, bounds, _as_read)
@@ -244,7 +249,8 @@ class _Fetch:
 
     def _rack_reader(self) -> RackReader:
         """Return the connection's `RackReader`, which is created for its first fetch with this rack."""
-        reader, node = self._caller.rack_reader, self._context.node
+        reader = self._caller.rack_reader
+        node = self._context.node
         if reader is None or reader.rack != self._request.rack_id:
             reader = self._caller.rack_reader = RackReader(node, node.dynamic_config, self._request.rack_id)
         return reader
@@ -271,7 +277,8 @@ class _Fetch:
         """Wait until the unread answers of other consumers leave enough memory, then fetch and return the answer."""
         memory = self._context.bytes_in_flight
         await memory.answers.turn()
-        size_bytes, answer = memory.answer_bytes_max, self.begin()
+        size_bytes = memory.answer_bytes_max
+        answer = self.begin()
         if not isinstance(answer, Message):
             return await answer
         # Many fetches get their turn together, and all of them read before a connection counts the first answer.
@@ -341,7 +348,8 @@ class _Fetch:
             if self._is_incremental and not has_changed(partition, answered):
                 return False
             note_sent(partition, answered)
-        replica, found = partition.replica, answered.fetched
+        replica = partition.replica
+        found = answered.fetched
         if self.fetched.follower is None and replica is not None and found is not None:
             read_bytes = len(found.slice.data)
             if read_bytes:
@@ -356,7 +364,8 @@ class _Fetch:
         if self._is_above_quota(self._limits(), answers):
             return self._answer_without_records()
         by_topic: dict[TopicKey, list[PartitionData]] = {}
-        has_refusals, pace = False, Pace()
+        has_refusals = False
+        pace = Pace()
         for some in runs(answers.items(), AT_ONCE):
             has_refusals = self._add_answers(by_topic, dict(some)) or has_refusals
             await pace.pause_if_due()
@@ -433,7 +442,8 @@ class _Fetch:
         code = refused.code if self._version >= IDS_SINCE else code_by_name(refused.code)
         leader = NO_LEADER
         if code in NOT_LEADING:
-            node, topic = self._context.node, partition.topic
+            node = self._context.node
+            topic = partition.topic
             topic_id = topic if isinstance(topic, UUID) else node.image.topic_ids.get(topic)
             leader = current_leader(node, topic_id, partition.index)
         return PartitionData(

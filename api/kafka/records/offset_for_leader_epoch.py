@@ -76,7 +76,8 @@ def _end_offset(
         topic = topic_by_name(image, name)
         replica = led_replica(caller, topic, asked.partition, current_leader_epoch=asked.current_leader_epoch)
         end = replica.end_offset_for_epoch(asked.leader_epoch)
-        epoch, end_offset = end.epoch, end.end_offset
+        epoch = end.epoch
+        end_offset = end.end_offset
     except RefusedError as refused:
         return OffsetForLeaderPartitionResult(code_by_name(refused.code), asked.partition)
     # S23: a replaced leader has all committed records of its own epoch and of earlier ones, so only its answer for a

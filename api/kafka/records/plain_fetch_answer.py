@@ -65,7 +65,9 @@ def encode_plain(
         for partition in partitions:
             found = answers[partition].fetched
             assert found is not None
-            end, stable, start = found.high_watermark, found.last_stable_offset, found.log_start_offset
+            end = found.high_watermark
+            stable = found.last_stable_offset
+            start = found.log_start_offset
             records = found.slice.data
             records_bytes = len(records)
             parts.append(pack_partition(partition.index, end, stable, start, aborted_length, _NO_REPLICA))

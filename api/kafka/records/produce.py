@@ -193,7 +193,9 @@ class _Produce:
         This generator is run by `RecordChecks`. It yields a future whenever it must wait, for the verification of the
         transaction, for the pace of first writes, or for a check in a thread.
         """
-        led, by_id, acks = self._caller.listener.context.led, self._version >= IDS_SINCE, self._request.acks
+        led = self._caller.listener.context.led
+        by_id = self._version >= IDS_SINCE
+        acks = self._request.acks
         name = self._request.transactional_id
         transaction = None if name is None else ProducedTransaction(self._caller.listener.context, name, self._version)
         if transaction is not None and (verifying := transaction.verify(self._request)) is not None:
@@ -241,7 +243,8 @@ class _Produce:
         A producer that also writes other topics is not paced, because their records would wait too. Nor is one with
         acks=0, which may close its connection at once.
         """
-        request, node = self._request, self._caller.listener.context.node
+        request = self._request
+        node = self._caller.listener.context.node
         if (
             len(topic.partitions) < PACED_PARTITIONS_MIN
             or not self._caller.record_checks.only_topic
@@ -266,7 +269,8 @@ class _Produce:
         """
         if validation is not None:
             return self._begin_validation(replica, records, validation)
-        config, size_bytes = replica.log.config, len(records)
+        config = replica.log.config
+        size_bytes = len(records)
         clock = self._caller.listener.context.node.clock
         reads_all = size_bytes >= HEADER_BYTES and (
             needs_walk(records, config, self._version, clock) or self._caller.record_checks.is_due(records)
@@ -287,10 +291,8 @@ class _Produce:
 
     def _start_check(self, check: Coroutine[None, None, CheckedBatches]) -> asyncio.Future[CheckedBatches]:
         """Run the check as this client's work, so that it does not wait behind all checks of another client (L9)."""
-        queue, flow = (
-            self._caller.listener.context.node.work_queue,
-            partial(flow_of, self._header, self._caller.identity),
-        )
+        queue = self._caller.listener.context.node.work_queue
+        flow = partial(flow_of, self._header, self._caller.identity)
         return adopt(asyncio.ensure_future(check), ClientRequest(queue, flow))
 
     def _begin_validation(
@@ -300,7 +302,8 @@ class _Produce:
 
         The connection's sample of batches is not used here, because the validation reads every record anyway.
         """
-        node, config = self._caller.listener.context.node, replica.log.config
+        node = self._caller.listener.context.node
+        config = replica.log.config
         now_ms = node.clock.wall_ms()
         self._validated_weight += weight_of_batch(records) if len(records) >= HEADER_BYTES else 0
         if self._validated_weight <= QUICK_WEIGHT_MAX:
@@ -376,7 +379,9 @@ class _Produce:
 
         The wait starts right after the append, while later batches of the same request may still be being checked.
         """
-        key, threshold, purgatory = wait.replica.safe_key, wait.appended.last_offset + 1, self._purgatory
+        key = wait.replica.safe_key
+        threshold = wait.appended.last_offset + 1
+        purgatory = self._purgatory
         self._left += 1
         self._waiters.append(
             purgatory.wait(key, threshold, timeout_ms=self._timeout_ms, complete=partial(self._on_wait_end, wait))
@@ -412,7 +417,8 @@ class _Produce:
         """
         if replica is None or self._request.acks == ACKS_NONE or not rests_on_log_end(error):
             return
-        position, unconfirmed = len(answers) - 1, replica.unconfirmed_error()
+        position = len(answers) - 1
+        unconfirmed = replica.unconfirmed_error()
 
         def on_result(confirmation: asyncio.Future[bool]) -> None:
             if not confirmation.result():

@@ -76,7 +76,8 @@ class Destination:
         self.timeout_ms = timeout_ms
         # To find the numbers in the answer, encode it once with zeros and once with -1. After the correlation id,
         # the first byte that differs is the start of the base offset.
-        low, high = self._encoded(0), self._encoded(-1)
+        low = self._encoded(0)
+        high = self._encoded(-1)
         start = next(at for at in range(CORRELATION_ID_END, len(low)) if low[at] != high[at])
         self._size = low[: CORRELATION_ID_END - _LENGTH.size]
         self._before = low[CORRELATION_ID_END:start]

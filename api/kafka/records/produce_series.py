@@ -87,7 +87,8 @@ class ProduceSeries:
         """
         if len(self._batches) < 2:
             return []
-        destination, replica = self._destination, self._destination.replica
+        destination = self._destination
+        replica = self._destination.replica
         buffer = bytearray().join(self._batches)
         try:
             checked = check_append(buffer, replica.log.config, now_ms=self._clock.wall_ms(), reads_all=self._reads_all)
@@ -103,7 +104,8 @@ class ProduceSeries:
         # The replica has counted the whole series as one request.
         replica.counts.produces += len(checked.batches) - 1
         results: list[AppendResult] = []
-        offset, timestamp_ms = whole.base_offset, whole.timestamp_ms
+        offset = whole.base_offset
+        timestamp_ms = whole.timestamp_ms
         for batch in checked.batches:
             results.append(AppendResult(offset, offset + batch.last_offset_delta, batch.size_bytes, timestamp_ms))
             offset += batch.record_count

@@ -107,7 +107,8 @@ def divide(
     items: Iterable[Item], refusal: Callable[[Item], RefusedError | None]
 ) -> tuple[list[Item], list[tuple[Item, RefusedError]]]:
     """Return the items for which `refusal` gives None, and a list of the other items with their refusals."""
-    allowed, refused = list[Item](), list[tuple[Item, RefusedError]]()
+    allowed = list[Item]()
+    refused = list[tuple[Item, RefusedError]]()
     for item in items:
         if (error := refusal(item)) is None:
             allowed.append(item)

@@ -48,7 +48,9 @@ def session_of(caller: Caller, request: ShareFetchRequest | ShareAcknowledgeRequ
 
     Raise RefusedError if the request is invalid or does not fit a session.
     """
-    context, group_id, member_id = caller.listener.context, request.group_id, request.member_id
+    context = caller.listener.context
+    group_id = request.group_id
+    member_id = request.member_id
     check_groups(context.node.image, "a share group")
     if not group_id or not member_id or len(member_id) > MEMBER_ID_LENGTH_MAX:
         reason = f"the request needs a GroupId, and a MemberId of 1 to {MEMBER_ID_LENGTH_MAX} characters"
@@ -98,10 +100,12 @@ def _spans(batches: list[AcknowledgementBatch], *, may_renew: bool) -> list[tupl
 
     Raise RefusedError(INVALID_REQUEST) if the offsets do not rise or a type is invalid.
     """
-    spans, end = [], 0
+    spans = []
+    end = 0
     type_max = Verdict.RENEW if may_renew else Verdict.REJECT
     for batch in batches:
-        first, types = batch.first_offset, batch.acknowledge_types
+        first = batch.first_offset
+        types = batch.acknowledge_types
         if not end <= first <= batch.last_offset:
             raise RefusedError(ErrorCode.INVALID_REQUEST, "the offsets of acknowledgements must rise")
         end = batch.last_offset + 1
@@ -123,7 +127,8 @@ def _spans(batches: list[AcknowledgementBatch], *, may_renew: bool) -> list[tupl
 def _apply(queue: "Queue", member_id: str, spans: list[tuple[int, int, int]]) -> Stored:
     if not queue.is_open:
         raise RefusedError(ErrorCode.INVALID_RECORD_STATE, "the locks of members have ended with the former leader")
-    now_ms, core = queue.end_due_locks(), queue.core
+    now_ms = queue.end_due_locks()
+    core = queue.core
     # Everything is checked before the first change, so that a refusal leaves the queue as it was.
     spans_by_kind: dict[int, list[tuple[int, int]]] = {}  # one call for each kind, however scattered its offsets are
     for first, end, kind in spans:

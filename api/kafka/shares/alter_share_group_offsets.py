@@ -44,9 +44,12 @@ def handle(
 
 async def _alter(caller: Caller, request: AlterShareGroupOffsetsRequest) -> AlterShareGroupOffsetsResponse:
     node = caller.listener.context.node
-    image, offsets, responses = node.image, {}, []
+    image = node.image
+    offsets = {}
+    responses = []
     for topic in request.topics:
-        topic_id, partitions = image.topic_ids.get(topic.topic_name, NO_UUID), []
+        topic_id = image.topic_ids.get(topic.topic_name, NO_UUID)
+        partitions = []
         for one in topic.partitions:
             index = one.partition_index
             if image.partition(topic_id, index) is None:

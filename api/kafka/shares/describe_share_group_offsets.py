@@ -84,7 +84,8 @@ async def _describe_all(caller: Caller, request: DescribeShareGroupOffsetsReques
 
 
 async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
-    node, views = caller.listener.context.node, []
+    node = caller.listener.context.node
+    views = []
     try:
         check_groups(node.image, "a share group")
         views = await node.shares.coordinator.inspect(asked.group_id)

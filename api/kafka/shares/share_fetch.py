@@ -127,7 +127,9 @@ class _ShareFetch:
         self._held_bytes = 0
 
     def begin(self) -> NowOrLater[ShareFetchResponse]:
-        request, session, context = self._request, self._session, self._caller.listener.context
+        request = self._request
+        session = self._session
+        context = self._caller.listener.context
         if request.share_session_epoch == CLOSE_EPOCH:
             context.share_sessions.close(session)
         elif request.max_records > 0 and request.max_bytes > 0 and not request.is_renew_ack:
@@ -159,7 +161,8 @@ class _ShareFetch:
         return self._future.result() if self._future.done() else self._future
 
     def _find_queues(self) -> None:
-        caller, session = self._caller, self._session
+        caller = self._caller
+        session = self._session
         is_checked = not caller.listener.context.node.authorizer.is_off
         for partition, known in session.partitions.items():
             if known is not None and known.is_open and known.leads and not (is_checked or known.replica.is_isolated):
@@ -225,7 +228,8 @@ class _ShareFetch:
 
         Return None if the client is above its quota, or if the unread answers of other clients take all the memory.
         """
-        request, context = self._request, self._caller.listener.context
+        request = self._request
+        context = self._caller.listener.context
         if context.bytes_in_flight.answers.must_wait:
             return None
         max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max, context.bytes_in_flight.answer_bytes_max)
@@ -292,7 +296,8 @@ class _ShareFetch:
         if self._future.cancelled():
             self.give_back()
             return
-        errors, caller = self._errors, self._caller
+        errors = self._errors
+        caller = self._caller
         errors.update((queue.partition, queue.error) for queue in self._queues if queue.error is not None)
         named = (SharedPartition(t.topic_id, one.partition_index) for t in self._request.topics for one in t.partitions)
         by_topic: dict[UUID, list[PartitionData]] = {}
@@ -310,7 +315,8 @@ class _ShareFetch:
         )
 
     def _partition_data(self, partition: SharedPartition) -> PartitionData:
-        error, failure = self._errors.get(partition), error_of(self._outcomes.get(partition))
+        error = self._errors.get(partition)
+        failure = error_of(self._outcomes.get(partition))
         acquired = self._deliver(partition)
         return PartitionData(
             partition.partition,

@@ -105,7 +105,8 @@ async def _answer_client(
 async def _answer_broker(
     caller: Caller, version: int, request: AddPartitionsToTxnRequest
 ) -> AddPartitionsToTxnResponse:
-    results, pace = [], Pace()
+    results = []
+    pace = Pace()
     for one in request.transactions:
         results.append(AddPartitionsToTxnResult(one.transactional_id, await _add(caller, version, one)))
         await pace.pause_if_due()
@@ -114,7 +115,8 @@ async def _answer_broker(
 
 async def _add(caller: Caller, version: int, transaction: AddPartitionsToTxnTransaction) -> Results:
     node = caller.listener.context.node
-    image, topics = node.image, transaction.topics
+    image = node.image
+    topics = transaction.topics
     named = dict.fromkeys((topic.name, index) for topic in topics for index in topic.partitions)
     if any(partition_error(image, *one) for one in named):
         return _not_added(image, topics, {})

@@ -74,7 +74,8 @@ async def _select(node: Node, request: ListTransactionsRequest) -> list[ListedTr
 
     As in Kafka, an id that has no transaction passes every filter for a duration.
     """
-    states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
+    states = set(request.state_filters)
+    producer_ids = set(request.producer_id_filters)
     now_ms = node.clock.wall_ms()
 
     def is_selected(one: Transaction) -> bool:

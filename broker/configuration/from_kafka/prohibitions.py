@@ -107,7 +107,8 @@ def unmet_prohibitions(settings: Mapping[str, Setting], config: NodeConfig) -> I
 
 
 def _between_nodes(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[str]:
-    name, setting = config.replication_listener, settings.get(INTER_BROKER_PROTOCOL)
+    name = config.replication_listener
+    setting = settings.get(INTER_BROKER_PROTOCOL)
     if name is not None and setting is not None:
         has = {"SSL": name in config.kafka_tls, "SASL": bool(config.listener_security[name].mechanisms)}
         if any(part in setting.value.upper() and not is_there for part, is_there in has.items()):

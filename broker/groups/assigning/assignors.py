@@ -78,7 +78,8 @@ def assign_uniform(members: Members, topics: Topics, owners: Owners) -> Assignme
 
     An owner that is still subscribed loses a partition only to a subscriber that has at least two partitions fewer.
     """
-    pools, loads = _pools(members, topics), [0] * len(members)
+    pools = _pools(members, topics)
+    loads = [0] * len(members)
     positions = {member_id: position for position, member_id in enumerate(members)}
     holdings: list[dict[int, list[Partition]]] = []
     free: list[list[Partition]] = []

@@ -41,7 +41,8 @@ def assign_ranges(members: Subscriptions, counts: PartitionCounts) -> Assignment
 def assign_round_robin(members: Subscriptions, counts: PartitionCounts) -> Assignments:
     """Deal the partitions to the members in turn, skipping members that don't subscribe to a partition's topic."""
     assignments: Assignments = {member_id: [] for member_id in members}
-    step, order = 0, sorted(members)
+    step = 0
+    order = sorted(members)
     for partition in _partitions(members, counts):
         while partition.topic not in members[order[step % len(order)]].topics:
             step += 1
@@ -88,7 +89,8 @@ def _owners(members: Subscriptions, partitions: list[TopicPartition]) -> dict[To
         for one in subscription.owned:
             if one not in known or one.topic not in subscription.topics:
                 continue
-            claim, other = (subscription.generation_id, member_id), claims.get(one, (NO_GENERATION - 1, ""))
+            claim = (subscription.generation_id, member_id)
+            other = claims.get(one, (NO_GENERATION - 1, ""))
             if claim[0] > other[0]:
                 claims[one] = claim
                 disputed.discard(one)

@@ -126,7 +126,8 @@ class ClassicGroup(ClassicFacts):
 
     def join(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
         request = joining.request
-        member_id, protocols = request.member_id, joining.protocols
+        member_id = request.member_id
+        protocols = joining.protocols
         if not self._has_capacity(request, protocols):
             if (member := self.members.get(member_id)) is not None:
                 self._remove_and_rebalance(member, now, Cause.TOO_LARGE)
@@ -151,7 +152,9 @@ class ClassicGroup(ClassicFacts):
 
         During a rebalance only the members that have joined it count, so the first to join are admitted, as in Kafka.
         """
-        member_id, instance_id, limit = request.member_id, request.group_instance_id, self._settings.members_max
+        member_id = request.member_id
+        instance_id = request.group_instance_id
+        limit = self._settings.members_max
         member = self.members.get(member_id) if instance_id is None else self.members.of_instance(instance_id)
         if self.members.bytes_with(member, protocols) > self._settings.group_metadata_bytes_max:
             return False
@@ -170,7 +173,8 @@ class ClassicGroup(ClassicFacts):
     def _join_again(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
         """Handle a JoinGroup with a member id, from a known member or from a new member that has just got its id."""
         request = joining.request
-        member_id, instance_id = request.member_id, request.group_instance_id
+        member_id = request.member_id
+        instance_id = request.group_instance_id
         if member_id in self._pending and instance_id is None:
             self._forget_pending(member_id)
             self._add(call, joining.as_member(member_id, knows_its_id=True), now, request.protocol_type)
@@ -256,7 +260,8 @@ class ClassicGroup(ClassicFacts):
         If the write fails, the client gets an error and retries. The old id stays fenced, because the log may have the
         new id after all.
         """
-        member_id, response = member.member_id, rejoin_response(self, member, joining, old_leader)
+        member_id = member.member_id
+        response = rejoin_response(self, member, joining, old_leader)
         answer = self._effects.once(call)
 
         def committed(_: Now) -> None:

@@ -125,7 +125,8 @@ class ClassicMembers:
     def update(self, member: ClassicMember, new: ClassicMember) -> None:
         """Copy the client, timeouts and protocols from `new` to `member`, which keeps its ids and its assignment."""
         self._count(member, -1)
-        member.client_id, member.client_host = new.client_id, new.client_host
+        member.client_id = new.client_id
+        member.client_host = new.client_host
         member.session_timeout_ms = new.session_timeout_ms
         member.rebalance_timeout_ms = new.rebalance_timeout_ms
         member.protocols = new.protocols

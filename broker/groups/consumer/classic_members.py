@@ -25,7 +25,8 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResponse], None], now: Now) -> None:
     """Handle a JoinGroup: add or update the member, move it toward its target, and answer once that is committed."""
     request = joining.request
-    member_id, instance_id = request.member_id or joining.new_member_id, request.group_instance_id
+    member_id = request.member_id or joining.new_member_id
+    instance_id = request.group_instance_id
     subscription = _subscription(joining)
     old = group.members.get(member_id) if instance_id is None else group.members.of_instance(instance_id)
     refusal = ErrorCode.INCONSISTENT_GROUP_PROTOCOL if subscription is None else _join_error(group, joining, old)
@@ -38,7 +39,8 @@ def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResp
     member = group.put(_member(joining, member_id, subscription, old), now)
     group.restart_session(member, now)
     group.assign_if_due(now)
-    known_epoch, before = member.current_assignment.epoch, member
+    known_epoch = member.current_assignment.epoch
+    before = member
     member = group.reconcile(member, set(group.by_id(subscription.owned)), known_epoch, now)
     if member is before:
         # Write the unchanged record again, because only a commit proves that no other broker is the coordinator (G1).
@@ -68,7 +70,9 @@ def _subscription(joining: Joining) -> Subscription | None:
 
 
 def _join_error(group: ConsumerGroup, joining: Joining, old: ConsumerMember | None) -> ErrorCode:
-    request, members, settings = joining.request, group.members, group.context.settings
+    request = joining.request
+    members = group.members
+    settings = group.context.settings
     has_both_ids = request.member_id and request.group_instance_id is not None
     if has_both_ids and (refusal := group.find_member(request.member_id, request.group_instance_id)[1]):
         return refusal
@@ -148,7 +152,8 @@ def _has_step(group: ConsumerGroup, member: ConsumerMember) -> bool:
 
     A member that waits for partitions joins only when all of them are free, because each join may pause the member.
     """
-    current, holders = member.current_assignment, group.members.holders
+    current = member.current_assignment
+    holders = group.members.holders
     if current.epoch < group.assignment_epoch or current.revoking:
         return True
     target = group.targets.get(member.member_id, NO_TARGET)

@@ -62,7 +62,8 @@ def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[Clas
     A member holds its last assignment. During a rebalance it may still own more partitions, which its subscription
     names. It holds those too, unless another member already does.
     """
-    epoch, holders = classic.generation_id, dict[Partition, str]()
+    epoch = classic.generation_id
+    holders = dict[Partition, str]()
 
     def claim(member: ClassicMember, partitions: list[Partition]) -> dict[Partition, int]:
         free = [one for one in partitions if one not in holders]
@@ -108,7 +109,8 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
     """
     context = group.context
     classic = ClassicGroup(group.group_id, context, wall_ms=group.state_since_ms)
-    classic.protocol_type, classic.stored_count = CONSUMER, 1
+    classic.protocol_type = CONSUMER
+    classic.stored_count = 1
     classic.generation_id = next((one.current_assignment.epoch for one in group.members), group.generation_id)
     for one in group.members:
         member = ClassicMember(

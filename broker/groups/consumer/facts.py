@@ -62,7 +62,8 @@ class ConsumerFacts(Group):
 
     def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
         assert isinstance(member, ConsumerMember), member
-        current, target = member.current_assignment, self.targets.get(member.member_id, NO_TARGET)
+        current = member.current_assignment
+        target = self.targets.get(member.member_id, NO_TARGET)
         if current.revoking or not target.issuperset(current.assigned):
             return "REVOKE"
         # A member whose next partitions are still held by another is itself waiting, and delays nothing.
@@ -123,7 +124,9 @@ class ConsumerFacts(Group):
         epoch is accepted for any partition, as in Kafka and in a classic group. That is because many applications
         commit all partitions that they have ever read, and most clients raise an exception if one partition is refused.
         """
-        epoch, current, topic_ids = commit.generation_id, member.current_assignment, self.context.image().topic_ids
+        epoch = commit.generation_id
+        current = member.current_assignment
+        topic_ids = self.context.image().topic_ids
         if not 0 <= epoch < current.epoch:
             return epoch == current.epoch >= 0
         held = (current.held_since((topic_ids[name], at)) if name in topic_ids else None for name, at in commit.offsets)

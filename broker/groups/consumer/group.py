@@ -119,8 +119,10 @@ class ConsumerGroup(ConsumerFacts):
         `known_epoch` is the epoch in the member's request. `owned` has the partitions that the member says it owns, or
         is None if the request does not say.
         """
-        member_id, holders = member.member_id, self.members.holders
-        topics, subscribed = self.context.image().topics, self.members.topics[member_id]
+        member_id = member.member_id
+        holders = self.members.holders
+        topics = self.context.image().topics
+        subscribed = self.members.topics[member_id]
         target = {
             one
             for one in self.targets.get(member_id, NO_TARGET)
@@ -181,7 +183,8 @@ class ConsumerGroup(ConsumerFacts):
         """Compute a new target assignment if members or their topics have changed, unless the last is too recent."""
         if now.monotonic_ms < self._next_assignment_ms or self.is_up_to_date():
             return
-        image, is_outdated = self.context.image(), self.generation_id > self.assignment_epoch
+        image = self.context.image()
+        is_outdated = self.generation_id > self.assignment_epoch
         self._checked_index = image.applied_index
         topics = self.members.subscriptions.existing_topics(image)
         if not is_outdated and topics == self.assigned_topics:
@@ -236,10 +239,13 @@ class ConsumerGroup(ConsumerFacts):
         before = self.assignment_epoch
 
         def undo(now: Now) -> None:
-            self.assignment_epoch, self.assigned_topics, self._checked_index = before, None, -1
+            self.assignment_epoch = before
+            self.assigned_topics = None
+            self._checked_index = -1
             self.update_state(now)
 
-        self.assignment_epoch, self.assigned_topics = self.generation_id, topics
+        self.assignment_epoch = self.generation_id
+        self.assigned_topics = topics
         self._write([records.assignment_record(self.group_id, self.assignment_epoch, now.wall_ms)], undo)
         self.update_state(now)
 
@@ -299,7 +305,8 @@ class ConsumerGroup(ConsumerFacts):
 
     def all_records(self, now: Now) -> list[LogRecord]:
         """Return all records of a group that was just converted. Its members are classic, so it has no patterns."""
-        group_id, written = self.group_id, [records.epoch_record(self.group_id, self.generation_id)]
+        group_id = self.group_id
+        written = [records.epoch_record(self.group_id, self.generation_id)]
         for member in self.members:
             target = records.target_record(group_id, member.member_id, self.targets[member.member_id])
             written += [
@@ -328,7 +335,8 @@ class ConsumerGroup(ConsumerFacts):
         else:
             state = GroupState.STABLE
         if state is not self.state:
-            self.state, self.state_since_ms = state, now.wall_ms
+            self.state = state
+            self.state_since_ms = now.wall_ms
 
     def _store(self, member: ConsumerMember, now: Now, *written: LogRecord) -> None:
         old = self.members.get(member.member_id)
@@ -336,7 +344,8 @@ class ConsumerGroup(ConsumerFacts):
         self._write(list(written), lambda now: self._set_in_memory(member.member_id, old, now))
 
     def _drop(self, member: ConsumerMember, now: Now) -> None:
-        member_id, target = member.member_id, self.targets.get(member.member_id, NO_TARGET)
+        member_id = member.member_id
+        target = self.targets.get(member.member_id, NO_TARGET)
 
         def undo(now: Now) -> None:
             self._set_in_memory(member_id, member, now)

@@ -69,7 +69,8 @@ def check_request(request: ConsumerGroupHeartbeatRequest, settings: GroupSetting
         text = getattr(request, name)
         if text is not None and (not text.strip() or len(text.encode()) > TEXT_BYTES_MAX):
             raise _invalid(f"{name} must have from 1 to {TEXT_BYTES_MAX} bytes")
-    names, epoch = request.subscribed_topic_names, request.member_epoch
+    names = request.subscribed_topic_names
+    epoch = request.member_epoch
     if epoch < STATIC_LEAVE_EPOCH or (epoch == STATIC_LEAVE_EPOCH and request.instance_id is None):
         raise _invalid(f"member_epoch can't be {epoch}: -1 leaves the group, and -2 needs an instance_id")
     if request.rebalance_timeout_ms < UNCHANGED:
@@ -134,7 +135,8 @@ def stay(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
     """Handle a heartbeat with a positive epoch, which comes from a member that is already in the group."""
     request = beat.request
     member = _find(group, request)
-    current, epoch = member.current_assignment, request.member_epoch
+    current = member.current_assignment
+    epoch = request.member_epoch
     # The member has received its epoch, so stop accepting the previous epoch. Otherwise a late copy of an earlier
     # request could seem to confirm that the member has given up partitions.
     if epoch == current.epoch != current.previous_epoch:
@@ -200,7 +202,8 @@ def unknown_member() -> RefusedError:
 
 
 def _check_size(group: ConsumerGroup, names: list[str] | None) -> None:
-    subscriptions, limit = group.members.subscriptions, group.context.settings.group_metadata_bytes_max
+    subscriptions = group.members.subscriptions
+    limit = group.context.settings.group_metadata_bytes_max
     if names and subscriptions.names_bytes > limit and frozenset(names) not in subscriptions:
         raise RefusedError(
             ErrorCode.GROUP_MAX_SIZE_REACHED,
@@ -218,7 +221,8 @@ def _answer_member(
     group: ConsumerGroup, before: ConsumerMember | None, beat: Heartbeat, answer: Answer, now: Now
 ) -> None:
     """Apply a heartbeat to its member, move the member toward its target, and answer. `before` is None if it is new."""
-    request, member_id = beat.request, beat.request.member_id
+    request = beat.request
+    member_id = beat.request.member_id
     member = _update(group, before, beat, now)
     group.restart_session(member, now)
     if member.current_assignment.epoch == STATIC_LEAVE_EPOCH:  # the same process has come back
@@ -252,14 +256,17 @@ def _answer_member(
 
 def _update(group: ConsumerGroup, old: ConsumerMember | None, beat: Heartbeat, now: Now) -> ConsumerMember:
     """Create or update the member with the fields of the heartbeat, and return the member."""
-    request, matches = beat.request, beat.matches
+    request = beat.request
+    matches = beat.matches
     before = Interest() if old is None else old.interest
     interest = _interest(Interest() if request.member_epoch == JOIN_EPOCH else before, beat)
     timeout_ms = request.rebalance_timeout_ms
     if old is None or request.member_epoch == JOIN_EPOCH:
-        instance_id, rack_id = request.instance_id, request.rack_id
+        instance_id = request.instance_id
+        rack_id = request.rack_id
     else:
-        instance_id, rack_id = old.instance_id, request.rack_id or old.rack_id
+        instance_id = old.instance_id
+        rack_id = request.rack_id or old.rack_id
         timeout_ms = old.rebalance_timeout_ms if timeout_ms == UNCHANGED else timeout_ms
     new = ConsumerMember(
         member_id=request.member_id,
@@ -284,8 +291,10 @@ def _update(group: ConsumerGroup, old: ConsumerMember | None, beat: Heartbeat, n
 
 
 def _interest(before: Interest, beat: Heartbeat) -> Interest:
-    request, matches = beat.request, beat.matches
-    names, pattern = request.subscribed_topic_names, request.subscribed_topic_regex
+    request = beat.request
+    matches = beat.matches
+    names = request.subscribed_topic_names
+    pattern = request.subscribed_topic_regex
     pattern = before.pattern if pattern is None else pattern
     if matches is not None and matches.pattern == pattern:
         matching = matches.topics

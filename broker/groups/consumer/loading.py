@@ -91,7 +91,8 @@ def _only_own(member: ConsumerMember, holders: dict[Partition, str]) -> CurrentA
     current = member.current_assignment
     if all(holders[one] == member.member_id for one in current.partitions()):
         return current
-    assigned, revoking = own(current.assigned), own(current.revoking)
+    assigned = own(current.assigned)
+    revoking = own(current.revoking)
     progress = AssignmentState.REVOKING if revoking else AssignmentState.WAITING
     return current._replace(progress=progress, assigned=assigned, revoking=revoking)
 

@@ -202,7 +202,8 @@ def group_tombstones(group_id: str) -> list[LogRecord]:
 def read_member(member_id: str, value: ConsumerGroupMemberMetadataValue, matches: Iterable[str]) -> ConsumerMember:
     """Build a member without partitions from its metadata record. `matches` has the topics that match its pattern."""
     classic = value.classic_member_metadata or ClassicMemberMetadata()
-    names, pattern = frozenset(value.subscribed_topic_names), value.subscribed_topic_regex or ""
+    names = frozenset(value.subscribed_topic_names)
+    pattern = value.subscribed_topic_regex or ""
     return ConsumerMember(
         member_id=member_id,
         instance_id=value.instance_id,
@@ -228,7 +229,8 @@ def read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) ->
             for index, since in zip(topic.partitions, topic.assignment_epochs or (), strict=False)
         }
 
-    assigned, revoking = grants(value.assigned_partitions), grants(value.partitions_pending_revocation)
+    assigned = grants(value.assigned_partitions)
+    revoking = grants(value.partitions_pending_revocation)
     waits = AssignmentState.SETTLED if value.state == AssignmentState.SETTLED else AssignmentState.WAITING
     progress = AssignmentState.REVOKING if revoking else waits
     return CurrentAssignment(value.member_epoch, value.previous_member_epoch, progress, assigned, revoking)

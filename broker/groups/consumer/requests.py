@@ -33,7 +33,8 @@ class ConsumerRequests:
 
     def heartbeat(self, call: Call[ConsumerGroupHeartbeatResponse], beat: Heartbeat, now: Now) -> None:
         """Handle a ConsumerGroupHeartbeat. An answer with a new epoch or assignment waits until the log commits it."""
-        request, answer = beat.request, partial(self._context.effects.answer, call)
+        request = beat.request
+        answer = partial(self._context.effects.answer, call)
         try:
             heartbeats.check_request(request, self._context.settings)
             group = self._find(request, now)
@@ -91,7 +92,8 @@ class ConsumerRequests:
         return group
 
     def _check_capacity(self, group: ConsumerGroup | ClassicGroup, request: ConsumerGroupHeartbeatRequest) -> None:
-        members, limit = group.members, self._context.settings.members_max
+        members = group.members
+        limit = self._context.settings.members_max
         is_known = members.get(request.member_id) or members.of_instance(request.instance_id or "")
         if not is_known and len(members) >= limit:
             raise RefusedError(ErrorCode.GROUP_MAX_SIZE_REACHED, f"the group has {limit} members (group.max.size)")
@@ -106,7 +108,8 @@ class ConsumerRequests:
 
     def join(self, call: Call[JoinGroupResponse], group: ConsumerGroup, joining: Joining, now: Now) -> None:
         """Handle a classic member's JoinGroup. A group without members first becomes a classic group."""
-        answer, member_id = partial(self._context.effects.answer, call), joining.request.member_id
+        answer = partial(self._context.effects.answer, call)
+        member_id = joining.request.member_id
         if group.members:
             classic_members.join(group, joining, answer, now)
             return

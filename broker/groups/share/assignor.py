@@ -54,7 +54,8 @@ class Plan:
 
     def _seat(self, names: list[str], member_ids: list[str], former: Mapping[str, Collection[int]]) -> None:
         """Give one leader to each of these members, which all subscribe to the topics `names`."""
-        seats, unseated = self._seats(names, len(member_ids)), []
+        seats = self._seats(names, len(member_ids))
+        unseated = []
         for name in names:
             self._subscribers[name] += member_ids
         for member_id in member_ids:
@@ -74,7 +75,8 @@ class Plan:
 
         A leader without members gets a member first. The rest are divided in proportion to the leaders' partitions.
         """
-        sizes, staff = Counter[int](), dict[int, int]()
+        sizes = Counter[int]()
+        staff = dict[int, int]()
         for name in names:
             for leader, partitions in self.placement[name].items():
                 if leader != NO_LEADER:
@@ -114,7 +116,8 @@ class Plan:
 
         Usually these are all the leader's partitions. In a large group they are a slice, to keep within `PAIRS_MAX`.
         """
-        partitions, holders = self.placement[name][leader], self._holders[name, leader]
+        partitions = self.placement[name][leader]
+        holders = self._holders[name, leader]
         count = len(partitions)
         own_count = max(PAIRS_MAX // len(self._subscribers[name]), -(-count // len(holders)))
         if own_count >= count:

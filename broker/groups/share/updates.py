@@ -56,7 +56,8 @@ class Chain(NamedTuple):
         length = self.length + 1
         if self.rewritten is not None:
             state, earlier = self.rewritten
-            length, change = self.length, _joined(state, [earlier, change])
+            length = self.length
+            change = _joined(state, [earlier, change])
         update = ShareStateUpdate(state.epoch, state.sequence, change)
         if (change_bytes := size_bytes(change)) <= REWRITTEN_BYTES_MAX:
             return Chain(length, self.closed_bytes, (state, change)), update
@@ -96,7 +97,8 @@ def replayed(snapshot: ShareState, updates: Mapping[int, ShareStateUpdate]) -> t
     The chain ends before the first update that is missing or does not fit. That update is older than the snapshot, or
     follows a damaged record.
     """
-    last, changes = snapshot, list[ShareState]()
+    last = snapshot
+    changes = list[ShareState]()
     while update := updates.get(len(changes)):
         if (update.base_epoch, update.base_sequence) != (last.epoch, last.sequence):
             break

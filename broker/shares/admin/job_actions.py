@@ -19,7 +19,8 @@ NO_DEAD_LETTERS: Final = f"the queue has no dead-letter queue, so the job would 
 
 async def run_jobs_now(queue: Queue, call: RunJobsNow) -> dict[int, str]:
     """End the delays of these jobs, and store that. Return why, by offset, for each job that was left alone."""
-    problems, pace = {}, Pace()
+    problems = {}
+    pace = Pace()
     for offset, delivery_count in call.jobs:
         await pace.pause_if_due()
         if not queue.is_open:
@@ -35,7 +36,9 @@ async def run_jobs_now(queue: Queue, call: RunJobsNow) -> dict[int, str]:
 
 async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None:
     """Reject a delayed or waiting job in the operator's name, and store that. Return None, or why nothing was done."""
-    core, offset, problem = queue.core, call.offset, None
+    core = queue.core
+    offset = call.offset
+    problem = None
     run = core.run_at(offset)
     if not core.limits.has_dead_letters:
         problem = NO_DEAD_LETTERS
@@ -73,7 +76,8 @@ async def cancel_key(queue: Queue, call: CancelKey, now_ms: float) -> KeyCancell
 
 def _cancel(queue: Queue, first: int, end: int, operator: str, now_ms: float) -> int:
     """Reject the waiting and delayed jobs of one key in [first, end) in the operator's name. Return their number."""
-    cancelled, reason = queue.core.cancel(first, end, now_ms), (CANCELLED_BY + operator)[:REASON_LENGTH_MAX]
+    cancelled = queue.core.cancel(first, end, now_ms)
+    reason = (CANCELLED_BY + operator)[:REASON_LENGTH_MAX]
     for offsets in cancelled:
         failure = queue.letters.reason(offsets.start)  # the later jobs of a run have been waiting for this one
         queue.letters.note_reason(offsets, reason)

@@ -35,7 +35,8 @@ def position_in_list(job: JobReport) -> tuple[object, ...]:
 
 async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobListing:
     """Return the first jobs of these open queues, in the order of `position_in_list`."""
-    pace, total_count = Pace(), 0
+    pace = Pace()
+    total_count = 0
     heads: list[tuple[JobReport, int, Queue]] = []  # the first job of each run, and the offset at which the run ends
     for queue in queues:
         offset = 0
@@ -66,7 +67,9 @@ def _of_same_run(queue: Queue, head: JobReport, offset: int) -> JobReport:
 
 async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
     """Return the state of the record at `offset`. Raises RefusedError if the log can't be read now."""
-    core, replica, position = queue.core, queue.replica, (queue.partition, offset)
+    core = queue.core
+    replica = queue.replica
+    position = (queue.partition, offset)
     if (run := core.run_at(offset)) is not None:
         return _report(queue, run, offset, now_ms)
     is_new = offset >= core.next_offset

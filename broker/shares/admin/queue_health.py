@@ -50,7 +50,8 @@ def is_full_of_blocked(queue: Queue) -> bool:
 
     A few free slots still count as full, because a busy key frees a slot with each job that it finishes.
     """
-    core, limit = queue.core, queue.core.limits.unfinished_max
+    core = queue.core
+    limit = queue.core.limits.unfinished_max
     is_full = 2 * core.counts[BLOCKED] >= limit and 10 * core.free_count() <= limit
     return is_full and core.next_offset < queue.replica.high_watermark and not queue.settings.is_paused
 

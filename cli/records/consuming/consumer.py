@@ -104,7 +104,8 @@ class TopicConsumer:
 
     def _begin(self, span: Span) -> None:
         """Set all the state that belongs to the topic's present id."""
-        topic, partitions = self.topic, self._partitions
+        topic = self.topic
+        partitions = self._partitions
         self._span = span
         self._topic_id = self._api.get_topic(topic).get("topic_id")
         self.positions: dict[int, int] = {}
@@ -276,7 +277,8 @@ class TopicConsumer:
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": self._fetch_size.bytes if self._client.is_far else POLL_BYTES,
         }
-        decoded, retry = self._decoded, wait_ms is not None
+        decoded = self._decoded
+        retry = wait_ms is not None
         call = CALLS.consume_records(
             self.topic,
             "-",
@@ -311,8 +313,10 @@ class TopicConsumer:
 
     def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
         """Advance the partition's position to `next_offset`, and return the new records that lie in the range."""
-        partition, offsets = records.partition, records.offsets
-        floor, end = max(self._floors[partition], self.positions[partition]), self._ends.get(partition)
+        partition = records.partition
+        offsets = records.offsets
+        floor = max(self._floors[partition], self.positions[partition])
+        end = self._ends.get(partition)
         self.unreadable.pop(partition, None)
         self._ahead_since_s.pop(partition, None)
         self._has_read.update([partition] if records else [])
@@ -325,7 +329,8 @@ class TopicConsumer:
         # A node that the command has just switched to may not list an added partition yet.
         for partition in sorted(self._without_position & listed.keys()):
             entry = listed[partition]
-            earliest, latest = entry["log_start_offset"], entry["high_watermark"]
+            earliest = entry["log_start_offset"]
+            latest = entry["high_watermark"]
             if self._isolation is None:
                 latest = entry.get("last_stable_offset", latest)
             if earliest is None or latest is None:
@@ -353,7 +358,8 @@ class TopicConsumer:
         self, listed: Mapping[int, PartitionData], bounds: Mapping[int, tuple[int, int]]
     ) -> Iterator[tuple[int, int | None]]:
         """Yield the offsets at which the span starts and ends in each partition of `bounds`."""
-        start, until = self._span.start, self._span.until
+        start = self._span.start
+        until = self._span.until
 
         def find(partition: int) -> tuple[int, int | None]:
             known = listed[partition], bounds[partition]
@@ -397,7 +403,9 @@ class TopicConsumer:
             offsets = deque(self._record_offsets(partition, start, end), maxlen=count)
             if len(offsets) == count:
                 return offsets[0]
-            end, count, window = start, count - len(offsets), 2 * window
+            end = start
+            count = count - len(offsets)
+            window = 2 * window
         return earliest
 
     def _record_offsets(self, partition: int, start: int, end: int) -> Iterator[int]:
@@ -431,7 +439,8 @@ class TopicConsumer:
                 self.positions.pop(partition, None)
 
     def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
-        partition, next_offset = part["partition_id"], part["next_offset"]
+        partition = part["partition_id"]
+        next_offset = part["next_offset"]
         assert next_offset > self.positions[partition], part
         notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(self.positions[partition], part)}")
         self.positions[partition] = next_offset
@@ -475,6 +484,7 @@ def _why_without_offsets(entry: PartitionData) -> str:
     if entry["log_end_offset"] is None:
         return "its leader does not respond"
     if entry.get("is_under_min_isr"):
-        present, needed = len(entry["in_sync_replica_ids"]), entry["min_in_sync_replicas"]
+        present = len(entry["in_sync_replica_ids"])
+        needed = entry["min_in_sync_replicas"]
         return f"it waits for in-sync replicas: it has {present}, and min.insync.replicas is {needed}"
     return "its new leader waits for its followers to confirm which records are committed"

@@ -80,7 +80,9 @@ def _avro_kinds(schema: Any) -> Kinds:
 
 def _json_parts(schema: Any, root: Any) -> list[dict[str, Any]]:
     """Return a JSON Schema and its parts: the schemas in allOf, anyOf and oneOf, and the targets of local `$ref`s."""
-    parts, waiting, references = [], [schema], 0
+    parts = []
+    waiting = [schema]
+    references = 0
     while waiting:
         if not isinstance(part := waiting.pop(), dict):
             continue

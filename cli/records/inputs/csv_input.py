@@ -77,7 +77,8 @@ class _Lines:
         """Whether the present row began with a byte-order mark, as a further file in the input may."""
         self._source = source
         self._rest = ""
-        self._row_number, self._row_characters = 1, 0
+        self._row_number = 1
+        self._row_characters = 0
 
     def fill(self) -> None:
         """Wait for the next piece of the input, and add its complete lines to `waiting`."""
@@ -90,7 +91,8 @@ class _Lines:
 
     def begin_row(self) -> int:
         """Start a new row, whose length is counted from 0, and return the number of its first line."""
-        self._row_number, self._row_characters = self.taken + 1, 0
+        self._row_number = self.taken + 1
+        self._row_characters = 0
         self.row_lines = []
         self.has_byte_order_mark = bool(self.waiting) and self.waiting[0].startswith(BYTE_ORDER_MARK)
         if self.has_byte_order_mark:
@@ -161,7 +163,9 @@ class CsvReader:
 
     def _read_sample(self) -> list[str]:
         """Skip the lines above the header, choose the separator, and return the next lines without consuming them."""
-        lines, source, separator = self._lines, self._source, self._options.separator
+        lines = self._lines
+        source = self._source
+        separator = self._options.separator
         while lines.taken < self._options.skip_lines:
             lines.begin_row()
             if next(lines, None) is None:
@@ -221,7 +225,8 @@ class CsvReader:
         Two such quotes would merge all rows between them into one cell. With commas and semicolons, quotes are the
         rule, so a cell that only resembles several rows gets a notice and not a refusal.
         """
-        texts, separator = self._lines.row_lines, self._separator
+        texts = self._lines.row_lines
+        separator = self._separator
         choice = "--no-quotes reads quotes as ordinary characters, and --quotes as the ends of a cell"
         if len(texts) == 1:
             if '"' in texts[0] and not self._header_has_quotes and _NEEDLESS_QUOTES.search(texts[0]):
@@ -251,7 +256,8 @@ class CsvReader:
 
     def _is_header(self, row: Row) -> bool:
         """Return whether the row is a header, and if so use it for the next rows. Raise Failure if that is unclear."""
-        options, number = self._options, row.number
+        options = self._options
+        number = row.number
         if self._watch is None or number in options.header_lines:
             self._take_header(row)
             return True
@@ -275,7 +281,8 @@ class CsvReader:
 
     def _take_names(self, names: list[str], width: int, origin: str) -> None:
         self._names, self._watch = names, HeaderWatch(names)
-        self._header_width, self._width_max = width, 0
+        self._header_width = width
+        self._width_max = 0
         key_field = self._options.key_field
         if key_field is not None and key_field not in (names[0] or INDEX_NAME, *filter(None, names)):
             raise Failure(f"--key-field {key_field}: {origin} has only {_listed(names)}")
@@ -297,7 +304,8 @@ class CsvReader:
             self._notice_once("export", export.replace("would become", "becomes"))
 
     def _check_width(self, row: Row) -> None:
-        cells, columns = len(row.cells), len(self._names)
+        cells = len(row.cells)
+        columns = len(self._names)
         # Some programs end each row with a separator, but not the header.
         self._width_max = self._width_max or max(self._header_width, cells)
         if columns <= cells <= self._width_max and (cells == columns or extent(row.cells) <= columns):

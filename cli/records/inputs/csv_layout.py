@@ -44,7 +44,8 @@ def sample_rows(lines: Sequence[str], first_number: int, separator: str, *, has_
     """
     quoting: Final = csv.QUOTE_MINIMAL if has_quotes else csv.QUOTE_NONE
     reader = csv.reader(lines, delimiter=separator, skipinitialspace=True, quoting=quoting)
-    rows, number = [], first_number
+    rows = []
+    number = first_number
     for cells in reader:
         if extent(cells):
             rows.append(Row(number, cells))

@@ -51,9 +51,11 @@ def read_head(descriptor: int, size_bytes: int, *, bytes_min: int = 1) -> bytes:
         if head.startswith(magic):
             raise Failure(f"the input is {kind}, not text: {way}; {whole}")
     if program := next((name for magic, name in _COMPRESSIONS.items() if head.startswith(magic)), None):
-        kind, unpacking = f"compressed with {program}", f"{program} -dc"
+        kind = f"compressed with {program}"
+        unpacking = f"{program} -dc"
     elif _TAR.match(head):
-        kind, unpacking = "a tar archive", "tar -xOf -"
+        kind = "a tar archive"
+        unpacking = "tar -xOf -"
     else:
         return head
     pipe = f"{unpacking} < {file}" if (file := input_file(descriptor)) else f"... | {unpacking}"
@@ -71,7 +73,8 @@ def file_name_advice(topic: str, value: str) -> str | None:
             head = file.read(512)
     except OSError:  # also for a value that is too long for a name
         return None
-    command, name = f"kraft produce {topic}", shlex.quote(value)
+    command = f"kraft produce {topic}"
+    name = shlex.quote(value)
     kind = _INPUTS.get(path.suffix.lower())
     kind = "ndjson" if PRINTED_RECORD.match(head) else kind
     if kind is not None:

@@ -109,7 +109,8 @@ class JsonReader:
         added = self._source.read()
         while len(added) < min(len(rest), RECORD_CHARACTERS_MAX - len(rest)) and self._source.has_more:
             added += self._source.read()
-        self._text, self._position = rest + added, 0
+        self._text = rest + added
+        self._position = 0
 
     def _element(self) -> Generator[None, None, Line]:
         while (end := self._find_end()) is None:
@@ -127,7 +128,8 @@ class JsonReader:
 
     def _find_end(self) -> int | None:
         """Return where the next element ends; None if more input is needed to know that."""
-        text, may_go_on = self._text, not self._source.is_over
+        text = self._text
+        may_go_on = not self._source.is_over
         try:
             _, end = _find_value(text, self._position)
         except json.JSONDecodeError as error:

@@ -57,7 +57,9 @@ class InputRun:
             return runs[0]
         if any(run.others is not None for run in runs):
             return cls.of([line for run in runs for line in run])
-        numbers, keys, values = list[int](), list[bytes](), list[bytes]()
+        numbers = list[int]()
+        keys = list[bytes]()
+        values = list[bytes]()
         for run in runs:
             numbers += run.numbers
             keys += run.keys or ()

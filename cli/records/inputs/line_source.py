@@ -53,7 +53,8 @@ class LineFormat(NamedTuple):
 
         If a key separator is set, a line without it is skipped if it is blank, and otherwise raises Failure.
         """
-        key, value = self.key, text
+        key = self.key
+        value = text
         if self.key_separator is not None:
             key, found, value = text.partition(self.key_separator)
             if not found:
@@ -74,12 +75,14 @@ class LineFormat(NamedTuple):
         """
         if self.skips_blank_lines and not all(map(bytes.strip, texts)):
             return None
-        keys, values = None if self.key is None else [self.key] * len(texts), texts
+        keys = None if self.key is None else [self.key] * len(texts)
+        values = texts
         if self.key_separator is not None:
             pairs = list(map(bytes.partition, texts, repeat(self.key_separator)))
             if not all(map(itemgetter(1), pairs)):
                 return None
-            keys, values = list(map(itemgetter(0), pairs)), list(map(itemgetter(2), pairs))
+            keys = list(map(itemgetter(0), pairs))
+            values = list(map(itemgetter(2), pairs))
         if self.null_marker is not None and (self.null_marker in values or self.null_marker in (keys or ())):
             return None
         return InputRun(range(first_number, first_number + len(texts)), keys, values)
@@ -137,7 +140,8 @@ class Input:
     def read(self) -> list[bytes]:
         """Wait for input, and return the texts that it completes. Raise Failure for a file that is not text."""
         piece = read_head(self._descriptor, READ_BYTES) if self._checks_head else os.read(self._descriptor, READ_BYTES)
-        self._checks_head, self.is_over = False, not piece
+        self._checks_head = False
+        self.is_over = not piece
         texts = self._splitter.feed(piece if self._converter is None else self._converter.convert(piece))
         return texts + self._splitter.finish() if self.is_over and self.fault is None else texts
 
@@ -171,7 +175,8 @@ def runs(
     to need another option.
     """
     source = Input(descriptor, delimiter, encoding)
-    splitter, count = RunSplitter(scale or RunScale()), 0
+    splitter = RunSplitter(scale or RunScale())
+    count = 0
     while not source.is_over:
         texts = source.read()
         if texts and count == 0 and (hint := parser.advice(texts[0], delimiter, encoding)) is not None:

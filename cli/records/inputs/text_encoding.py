@@ -44,7 +44,8 @@ def advice(first: bytes, delimiter: bytes | None, encoding: str | None) -> str |
     for name, zeros, letters in (("utf-16-le", first[1::2], first[::2]), ("utf-16-be", first[::2], first[1::2])):
         if encoding is None and len(first) >= 4 and not any(zeros) and all(letters):
             return f"the records look like pieces of UTF-16: --encoding {name} converts them to UTF-8"
-    found, options = [], []
+    found = []
+    options = []
     if first.startswith(codecs.BOM_UTF8) and encoding is None:
         found.append("a byte-order mark")
         options.append("--encoding utf-8")

@@ -38,7 +38,8 @@ def time_count(number: str, time_type: str, meaning: str | None) -> int:
     """
     if not _PLAIN_NUMBER.fullmatch(number):
         raise ValueError(f"{number[:60]} is not a time: write it in ISO 8601, such as 2025-01-31T08:00:00Z")
-    unit_ns, is_time_of_day = TIME_TYPES[time_type], time_type.startswith("time-")
+    unit_ns = TIME_TYPES[time_type]
+    is_time_of_day = time_type.startswith("time-")
     if meaning is None:
         if time_type == "date" and len(number) == len("20250131"):
             meaning = "yyyymmdd"  # ISO 8601 allows this spelling

@@ -170,7 +170,8 @@ def json_documents(records: ConsumedRecords, separator: str) -> bytes:
     location = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
     form = location.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
     headers = map(json_text, map(json_headers, records.headers)) if any(records.headers) else repeat("[]")
-    keys, values = _json_texts(records.keys), _json_texts(records.values)
+    keys = _json_texts(records.keys)
+    values = _json_texts(records.values)
     documents = map(form.__mod__, zip(records.offsets, records.timestamps_ms, keys, values, headers, strict=False))
     return escape_late_controls(separator.join(documents)).encode()
 
@@ -208,7 +209,8 @@ def parse_records(topic: str, partition: int, records: Sequence[FetchedRecord]) 
     )
     if any(headers):
         headers = [[(header["name"], _decode_base64(header["value"])) for header in some] for some in headers]
-    keys, values = list(map(_data, keys)) if any(keys) else keys, list(map(_data, values))
+    keys = list(map(_data, keys)) if any(keys) else keys
+    values = list(map(_data, values))
     return ConsumedRecords(topic, partition, offsets, timestamps_ms, keys, values, headers)
 
 

@@ -22,7 +22,8 @@ def failure_report(producer: Producer, resumption: Resumption, noun: str, descri
     """
     if descriptor is not None and os.isatty(descriptor) and not (producer.doubts or producer.resume_point().later):
         return f"{count(producer.receipts.records, 'record')} acknowledged"  # nobody types the same lines again
-    lines, point = [*_state_lines(producer, resumption, noun)], producer.resume_point()
+    lines = [*_state_lines(producer, resumption, noun)]
+    point = producer.resume_point()
     if point == ResumePoint() and not producer.doubts:
         return "\nkraft: ".join(lines)
     lines.append(f"--resume-at does not check the {noun}s that it skips, so they must be the same, in the same order")
@@ -44,7 +45,8 @@ def failure_report(producer: Producer, resumption: Resumption, noun: str, descri
 
 def _state_lines(producer: Producer, resumption: Resumption, noun: str) -> Iterator[str]:
     """Yield the lines that say how many records are written, how to go on, and which records are in doubt."""
-    point, acknowledged = producer.resume_point(), f"{count(producer.receipts.records, 'record')} acknowledged"
+    point = producer.resume_point()
+    acknowledged = f"{count(producer.receipts.records, 'record')} acknowledged"
     if not producer.receipts.records and not producer.is_resumed:
         yield acknowledged
     elif point.later:

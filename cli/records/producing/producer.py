@@ -204,7 +204,9 @@ class Producer:
         self._acknowledged.clear()
         self._stamps.clear()
         self._unfinished = run
-        earlier_bytes, began_s, parts = self.receipts.bytes, time.monotonic(), self._split_by_partition(run)
+        earlier_bytes = self.receipts.bytes
+        began_s = time.monotonic()
+        parts = self._split_by_partition(run)
         self._uploads_ahead = pays_to_upload_ahead(self._options.run_scale.factor, len(parts))
         try:
             list(self._concurrent.map(lambda part: self._send(*part), parts.items()))
@@ -289,7 +291,8 @@ class Producer:
             self._count_partitions()
         if partition < self._partitions_count:
             return partition
-        options, last = self._options, self._partitions_count - 1
+        options = self._options
+        last = self._partitions_count - 1
         raise Failure(
             f"{options.noun} {line.number} is of partition {partition}, but topic {options.topic} has only 0 to {last}:"
             " --by-key chooses others",
@@ -310,7 +313,8 @@ class Producer:
 
     def _look_up_leaders(self) -> None:
         """Find out again which partitions take records, because a batch can't change its partition once it is sent."""
-        began_s, api = time.monotonic(), self._client.api.using(retry=False, timeout_s=self._session.attempt_s)
+        began_s = time.monotonic()
+        api = self._client.api.using(retry=False, timeout_s=self._session.attempt_s)
         with contextlib.suppress(Failure):  # the write reports the failure if it lasts
             self._partitions = self._choose(api.list_partitions(self._options.topic)["data"])
         now_s = time.monotonic()
@@ -357,7 +361,8 @@ class Producer:
 
     async def _post(self, partition: int, lines: InputRun, following: InputRun | None) -> Answer | None:
         """Send a batch. Return the answer, or None if it has no offsets."""
-        topic, acks = self._options.topic, self._options.acks
+        topic = self._options.topic
+        acks = self._options.acks
 
         def build(lines: InputRun, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
             self._stamps[partition, lines.numbers[0]] = stamp
@@ -376,7 +381,8 @@ class Producer:
         )
 
     def _build_batch(self, lines: InputRun, stamp: Stamp | None) -> bytearray:
-        headers, now_ms = self._options.headers, time.time_ns() // 1_000_000
+        headers = self._options.headers
+        now_ms = time.time_ns() // 1_000_000
         fields: dict[str, Any] = {"compression": self._compression}
         fields |= {} if stamp is None else stamp._asdict()
         if lines.others is None:

@@ -99,7 +99,8 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
                 "command's records, write the whole input without --resume or --resume-at, and ignore the advice below"
             )
             raise self._uncertain(Failure(problem))
-        start, batches = ResumePoint.parse(self.resume_at), self.batches
+        start = ResumePoint.parse(self.resume_at)
+        batches = self.batches
         if batches:
             current().notice(f"Searching {count(len(batches), 'partition')} for the batches with an unknown outcome.")
             time.sleep(max(0, min(SETTLING_S, self.ended_s + SETTLING_S - time.time())))
@@ -142,7 +143,9 @@ def _is_written(client: HttpClient, topic: str, sent: SentBatch) -> bool:
         if failure.status != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
             raise
     offset = gap_start = sent.offset_min
-    end, gap_max, moved_s = math.inf, 0, time.monotonic()
+    end = math.inf
+    gap_max = 0
+    moved_s = time.monotonic()
     while offset < end:
         call = fetch(offset=str(offset), timeout=0 if end == math.inf else 500)
         answer = client.request(call._replace(accept=RECORD_BATCH))
@@ -154,7 +157,8 @@ def _is_written(client: HttpClient, topic: str, sent: SentBatch) -> bool:
             gap_max, gap_start = max(gap_max, batch.base_offset - gap_start), batch.next_offset
         end = min(end, int(answer.headers["log-end-offset"]))
         if (next_offset := int(answer.headers["stream-next-offset"])) > offset:
-            offset, moved_s = next_offset, time.monotonic()
+            offset = next_offset
+            moved_s = time.monotonic()
         elif time.monotonic() > moved_s + client.timeout_s:
             raise Failure(f"partition {sent.partition} has records that are not committed yet", ExitCode.UNAVAILABLE)
     # Compaction leaves gaps. So does a transaction's marker, but a gap that is smaller than the batch can't hide it.

@@ -98,9 +98,12 @@ class InputDigest(NamedTuple):
             run = run.select([at for at, one in enumerate(run.numbers) if one < within.first or one in within.later])
         if not run:
             return self
-        keys, values, details = run.keys or (), run.values, self.details or 0
+        keys = run.keys or ()
+        values = run.values
+        details = self.details or 0
         if run.others is not None:
-            keys, values = [line.key or b"" for line in run], [line.value or b"" for line in run]
+            keys = [line.key or b"" for line in run]
+            values = [line.value or b"" for line in run]
             details = zlib.crc32(b"".join(map(_details_of, run)), details)
         values_crc = zlib.crc32(b"\n".join(values), zlib.crc32(b"\n", self.values))
         return InputDigest(run.numbers[-1], zlib.crc32(b"".join(keys), self.keys), values_crc, details)
@@ -142,7 +145,8 @@ class Resumption:
 
     def unwritten(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the runs without the records that are written. Raise Failure instead if those records have moved."""
-        later, rests = self._start.later, self._from_start(runs)
+        later = self._start.later
+        rests = self._from_start(runs)
         self._checked = self._checked_runs(rests)
         for run in chain(self._checked, rests):
             self._digest = self._digest.after(self._undigested)

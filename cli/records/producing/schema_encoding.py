@@ -53,7 +53,8 @@ class SchemaEncoder:
         If a record does not fit the schema, yield the records before it and then raise Failure.
         """
         for run in runs:
-            lines, failure = list(run), None
+            lines = list(run)
+            failure = None
             contents = [getattr(line, self._part) for line in lines]
             results = iter(self._encode([content for content in contents if content is not None]))
             for index, line in enumerate(lines):
@@ -61,7 +62,8 @@ class SchemaEncoder:
                     continue
                 if "error" in (result := next(results)):
                     reason = f"the {self._part} does not fit schema {self._choice['schema_id']}: {result['error']}"
-                    lines, failure = lines[:index], Failure(printable(f"{self._noun} {line.number}: {reason}"))
+                    lines = lines[:index]
+                    failure = Failure(printable(f"{self._noun} {line.number}: {reason}"))
                     break
                 encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
                 lines[index] = line._replace(**encoded)

@@ -46,7 +46,8 @@ def parse_server(text: str, default_scheme: str = "http") -> Server:
     """Parse `[http[s]://]host[:port][/path]`, where an IPv6 host is in brackets. Raises ValueError."""
     scheme, separator, rest = text.partition("://")
     if not separator:
-        scheme, rest = default_scheme, text
+        scheme = default_scheme
+        rest = text
     # These two messages do not repeat the text, because it may have a password or a token.
     if "@" in rest:
         raise ValueError("an address can't contain credentials: pass the user and password separately")
@@ -55,7 +56,8 @@ def parse_server(text: str, default_scheme: str = "http") -> Server:
     endpoint, slash, path = rest.rstrip("/").partition("/")
     host, colon, port = endpoint.rpartition(":")
     if lacks_port := not colon or endpoint.endswith("]"):
-        host, port = endpoint, str(FIRST_HTTP_PORT)
+        host = endpoint
+        port = str(FIRST_HTTP_PORT)
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     elif ":" in host:
@@ -64,5 +66,6 @@ def parse_server(text: str, default_scheme: str = "http") -> Server:
         raise ValueError(f"{text}: expected host[:port] of an HTTP listener, such as 127.0.0.1:8082")
     if not re.fullmatch(_PREFIX, slash + path):
         raise ValueError(f"{text}: expected host[:port] and then a plain path, such as https://example.com:443/kafka")
-    guesses_port, chooses_plaintext = lacks_port and scheme == "https", text.startswith("http://")
+    guesses_port = lacks_port and scheme == "https"
+    chooses_plaintext = text.startswith("http://")
     return Server(scheme, host, int(port), slash + path, guesses_port, chooses_plaintext)

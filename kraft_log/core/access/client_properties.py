@@ -99,7 +99,9 @@ def read_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> dict
 
     `security.protocol` is either missing or one of Kafka's four protocols, in capitals.
     """
-    text, written, lines = read_text(path), {}, {}
+    text = read_text(path)
+    written = {}
+    lines = {}
     for syntax in (_OF_LIBRDKAFKA, _OF_PYTHON):
         for match in syntax.finditer(text):
             key, line = match[1].replace("_", "."), text.count("\n", 0, match.start()) + 1
@@ -172,7 +174,8 @@ def login_problem(path: Path, found: Mapping[str, str], default_mechanism: str =
 
 
 def _truststore_problem(path: Path, found: Mapping[str, str]) -> str | None:
-    kind, location = found.get("ssl.truststore.type", "JKS").upper(), found.get("ssl.truststore.location")
+    kind = found.get("ssl.truststore.type", "JKS").upper()
+    location = found.get("ssl.truststore.location")
     if not location or kind == "PEM" or _is_pem(Path(location)):
         return None
     return (

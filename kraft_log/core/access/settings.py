@@ -112,7 +112,8 @@ class BaseClient:
 
     def _present_settings(self) -> Settings:
         """Return the client's own settings, or those for the cluster to which the running test redirects it."""
-        find, own = redirection.find_test_servers, self._settings
+        find = redirection.find_test_servers
+        own = self._settings
         if find is None or self._names_cluster or (servers := find()) is None:
             return own
         if redirection.names_cluster(addresses := ",".join(map(str, own.servers)), servers):
@@ -284,7 +285,8 @@ def _find_servers(
     text = variable if given is None else given if isinstance(given, str) else ",".join(given)
     servers = named_servers(text, file.bootstrap_servers, is_encrypted=is_encrypted)
     if servers is None:
-        scheme, local = "https" if is_encrypted else "http", read_listeners(default_folder())
+        scheme = "https" if is_encrypted else "http"
+        local = read_listeners(default_folder())
         servers = [Server("https" if one.trusted_file else scheme, HOST, one.http_port) for one in local]
         return servers or [Server(scheme, HOST, FIRST_HTTP_PORT)], local
     if not servers:

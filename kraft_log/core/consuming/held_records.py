@@ -94,7 +94,8 @@ class HeldRecords:
                 first, end = self.finished.get(partition, (start, start))
                 # The member has lost the partition and got it back, so it has begun again at the committed offset.
                 if record.offset < end:
-                    first, self.is_void = start, self.is_in_batch
+                    first = start
+                    self.is_void = self.is_in_batch
                 self.finished[partition] = first, record.offset + 1
             self.in_hand = ()
 
@@ -164,6 +165,7 @@ class HeldRecords:
             finished = {partition: span for partition, span in self.finished.items() if stays(partition)}
             self.is_void |= len(in_hand) < len(self.in_hand) or (self.awaits_commit and finished != self.finished)
             self.losses_count += finished != self.finished
-            self.in_hand, self.finished = in_hand, finished
+            self.in_hand = in_hand
+            self.finished = finished
             self.polled = deque(record for record in self.polled if stays((record.topic, record.partition)))
             self._skipped = {partition: firsts for partition, firsts in self._skipped.items() if stays(partition)}

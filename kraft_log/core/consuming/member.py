@@ -147,7 +147,8 @@ class ClientMember:
 
     def stop(self) -> None:
         """End the wait for records, and all waits for an unreachable cluster. A signal handler may call this."""
-        self._is_hurried, self._instance.keeps_trying = True, False
+        self._is_hurried = True
+        self._instance.keeps_trying = False
 
     # ---- entering and leaving
 
@@ -190,7 +191,8 @@ class ClientMember:
 
     async def _await_leaving(self) -> None:
         try:
-            leaving, began_s = Background(self.runtime, self._leave()), monotonic()
+            leaving = Background(self.runtime, self._leave())
+            began_s = monotonic()
         except RuntimeError:  # no thread can be started, and the group would wait for this member's timeout
             await self._leave()
             return
@@ -235,14 +237,17 @@ class ClientMember:
         self._check_entered()
         if self._holder is not None:
             self._put_back_abandoned()
-        held, now_s = self._held, monotonic()
+        held = self._held
+        now_s = monotonic()
         held.finish()
         # Nearly every call finds its records waiting, and is spared the cost of the loop below.
         is_usual = not (self.is_stopped or held.must_release) and self._is_confirmed(now_s)
         if is_usual and (records := held.take(count, takes_fewer=False)):
             self._holder = holder
             return records
-        deadline_s, filled_s, has_stepped = now_s + timeout_s, math.inf, False
+        deadline_s = now_s + timeout_s
+        filled_s = math.inf
+        has_stepped = False
         while not self.is_stopped:
             if held.must_release and held.awaits_commit and self._yields_for_commit(can_return=timeout_s < math.inf):
                 break
@@ -297,7 +302,8 @@ class ClientMember:
 
         The background work passes `only_if_ended`, because `asyncio.timeout` cancels a task that then goes on.
         """
-        holder, held = self._holder, self._held
+        holder = self._holder
+        held = self._held
         if holder is None or not held.in_hand or held.is_in_batch:
             return
         if holder.has_failed() or (not only_if_ended and holder.is_being_cancelled()):
@@ -443,7 +449,8 @@ class ClientMember:
 
     async def _poll(self, until_s: float) -> None:
         """Poll for more records, or only ask the coordinator whether the polled records may still be handed out."""
-        held, now_s = self._held, monotonic()
+        held = self._held
+        now_s = monotonic()
         if held.polled and not self._is_confirmed(now_s):
             held.must_release = await self._instance.ask_for_rebalance()
             return

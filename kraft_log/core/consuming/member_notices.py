@@ -47,7 +47,9 @@ class Notices:
 
     def warn_of_reset(self, reset: PositionReset, start: str) -> None:
         """Say that the member goes on at `start`, because its partition lacks the offset that it had reached."""
-        partition, offset, next_offset = f"{reset['topic']}-{reset['partition']}", reset["offset"], reset["next_offset"]
+        partition = f"{reset['topic']}-{reset['partition']}"
+        offset = reset["offset"]
+        next_offset = reset["next_offset"]
         if offset < next_offset:
             self.warn(
                 f"skipped offsets {offset} to {next_offset - 1} of {partition}, because retention or a trim has"

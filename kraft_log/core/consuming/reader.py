@@ -315,7 +315,8 @@ class Reader:
         # A reader of the whole topic adds the other partitions by itself, and the new topic may have fewer.
         partitions = [0] if self._reads_all else self._positions
         self._positions, self._unread = dict.fromkeys(partitions, 0), set(partitions)
-        self._topic_id, self._failing_since_s = None, {}
+        self._topic_id = None
+        self._failing_since_s = {}
 
     @property
     def _reads_all(self) -> bool:
@@ -350,7 +351,10 @@ class Reader:
 
     async def _begin(self) -> None:
         """Find the start and the end of each partition that is to be read."""
-        self._topic_id, self._positions, self._ends, self._unread = None, {}, {}, set()
+        self._topic_id = None
+        self._positions = {}
+        self._ends = {}
+        self._unread = set()
         if self._others_start is not None:
             await self._begin_at(self._others_start)
         if self._start or self._others_start is None:
@@ -404,7 +408,8 @@ class Reader:
         An isolated leader refuses a read at a partition's end, which must not keep the reader from the others.
         """
         answer = await self._session.request(self._consume_call(request, 0))
-        parts, self._topic_id = self._parse_partitions(answer), answer.headers.get(TOPIC_ID)
+        parts = self._parse_partitions(answer)
+        self._topic_id = answer.headers.get(TOPIC_ID)
         offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
         timestamp = request.get("timestamp")
         usual = None if timestamp is not None else "earliest" if request.get("from_beginning") else "latest"
@@ -416,7 +421,8 @@ class Reader:
                 )
                 with contextlib.suppress(Unavailable):
                     headers = (await self._session.request(call, retry=False, _retry_after_429=True)).headers
-                    part.next_offset, part.error_code = int(headers["stream-next-offset"]), None
+                    part.next_offset = int(headers["stream-next-offset"])
+                    part.error_code = None
                     part.last_stable_offset = int(headers.get("last-stable-offset", headers["high-watermark"]))
         return parts
 
@@ -426,14 +432,17 @@ class Reader:
         if len(request.partitions) > 1:
             return await self._read_together(request)
         [partition] = request.partitions
-        position, end = self._positions[partition], self._ends[partition]
+        position = self._positions[partition]
+        end = self._ends[partition]
         answer = await self._request_page(request)
         if self._schema:
             [part] = self._parse_partitions(answer)
-            records, following = part.records, part.next_offset
+            records = part.records
+            following = part.next_offset
         else:
             page = _decode_page(answer.body)
-            records, following = page.records, page.next_offset
+            records = page.records
+            following = page.next_offset
             for record in records:
                 record.topic = self._topic
         if following <= position < end:  # a new leader has not learnt yet how much is committed

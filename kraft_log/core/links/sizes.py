@@ -38,7 +38,8 @@ class TransferSize:
 
 def batch_slices(sizes: Iterable[int]) -> Iterator[slice]:
     """Divide records of these sizes into batches. A record above `BATCH_BYTES_MAX` is a batch of its own."""
-    totals, start = [0, *accumulate(sizes)], 0
+    totals = [0, *accumulate(sizes)]
+    start = 0
     while start < len(totals) - 1:
         fitting_end = bisect_right(totals, totals[start] + BATCH_BYTES_MAX) - 1
         end = max(start + 1, min(fitting_end, start + BATCH_RECORDS_MAX))

@@ -197,7 +197,9 @@ class PartitionWriter:
     def _take(self, sender_number: int) -> list[PendingWrite]:
         """Remove and return the writes for the next request. If there are none, mark the writer as idle."""
         writes: list[PendingWrite] = []
-        size, count, now_s = 0, 0, monotonic()
+        size = 0
+        count = 0
+        now_s = monotonic()
         # A request has the deadline of its oldest write. A write with little time left fails unsent, because its
         # timeout would leave the outcome unknown for all writes in the request.
         too_late_s = now_s + min(STALLED_S, self._session.timeout_s / 4)
@@ -338,5 +340,6 @@ def own_copy(error: BaseException) -> BaseException:
     if not isinstance(error, KraftError):
         return error
     own = type(error)(str(error), error.status, error.details)
-    own.retry_after_s, own.__cause__ = error.retry_after_s, error.__cause__
+    own.retry_after_s = error.retry_after_s
+    own.__cause__ = error.__cause__
     return own

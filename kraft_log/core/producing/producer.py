@@ -102,10 +102,14 @@ class Producer:
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
         """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
         row, partition = to_row(message, schema=schema)
-        topic, size, now_s, session = self._topic(name), row.size, monotonic(), self._session
+        topic = self._topic(name)
+        size = row.size
+        now_s = monotonic()
+        session = self._session
         write = PendingWrite([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
         if topic.waiters or (count := session.known_size(name, now_s)) is None:
-            count, now_s = await self._size(topic, size), monotonic()
+            count = await self._size(topic, size)
+            now_s = monotonic()
         if partition is not None:
             writer = topic.writer(partition)
         else:
@@ -301,11 +305,19 @@ class _BulkSend:
 
     async def write(self) -> None:
         """Write the gathered messages. Raises KraftError, whose `progress` says which messages were written."""
-        rows, named, size, first = self._rows, self._named, self._size, self.written_count
-        self._rows, self._named, self._size, self._due_s = [], {}, 0, 0.0
+        rows = self._rows
+        named = self._named
+        size = self._size
+        first = self.written_count
+        self._rows = []
+        self._named = {}
+        self._size = 0
+        self._due_s = 0.0
         # A request that is full of tiny records counts like any other full request.
-        counted_bytes, began_s = max(size, self._full_bytes - REQUEST_BYTES_MAX), monotonic()
-        self._full_bytes, self._full_count = REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX
+        counted_bytes = max(size, self._full_bytes - REQUEST_BYTES_MAX)
+        began_s = monotonic()
+        self._full_bytes = REQUEST_BYTES_MAX
+        self._full_count = REQUEST_RECORDS_MAX
         if not rows:
             return
         self.has_failed = True
@@ -345,7 +357,8 @@ def partition_for_key(key: bytes, partitions_count: int) -> int:
     """
     if partitions_count == 1:
         return 0
-    value, whole = _SEED ^ len(key), len(key) & ~3
+    value = _SEED ^ len(key)
+    whole = len(key) & ~3
     for (word,) in struct.iter_unpack("<I", key[:whole]):
         mixed = (word * _MULTIPLIER) & _MASK
         value = ((value * _MULTIPLIER) ^ ((mixed ^ (mixed >> 24)) * _MULTIPLIER)) & _MASK

@@ -25,18 +25,21 @@ def to_row(message: Message, *, schema: bool) -> tuple[Row, int | None]:
     """
     value = message.value
     if not isinstance(value, MAY_WRAP_VALUES):
-        row, partition = Row(to_document(value) if schema else to_bytes(value)), None
+        row = Row(to_document(value) if schema else to_bytes(value))
+        partition = None
     elif isinstance(value, Message):
         row, partition = to_row(value, schema=schema)
     elif isinstance(value, Record):
         # The record's partition is not kept, because it belongs to the topic from which the record was read.
-        row, partition = Row(value.value, value.key, value.all_headers, _known_time(value.timestamp)), None
+        row = Row(value.value, value.key, value.all_headers, _known_time(value.timestamp))
+        partition = None
     elif isinstance(value, ScheduledMessage) or (value and isinstance(value[0], ScheduledMessage)):
         raise TypeError("a ScheduledMessage would lose its time here: pass it to schedule_many, in a list")
     elif value and isinstance(value[0], Message | Record):
         raise TypeError(f"a {type(value).__name__} of messages would be written as one record: pass it to send_many")
     else:
-        row, partition = Row(to_bytes(value)), None
+        row = Row(to_bytes(value))
+        partition = None
     if message.key is not None:
         row.key = _to_key(message.key)
     if message.headers is not None:
@@ -84,5 +87,6 @@ def application_level() -> int:
     """Return the `stacklevel` at which a warning of the calling function names the application's own line."""
     frame, level = sys._getframe(1), 1  # noqa: SLF001 - inspect does the same, and is slow to import
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("kraft_log."):
-        frame, level = frame.f_back, level + 1
+        frame = frame.f_back
+        level = level + 1
     return level

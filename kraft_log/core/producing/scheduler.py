@@ -51,7 +51,8 @@ async def schedule_many(
             doubtful_count = 0
             raise
         check_receipts(answer["data"], len(entries))
-        written_count, doubtful_count = written_count + len(answer["data"]), 0
+        written_count = written_count + len(answer["data"])
+        doubtful_count = 0
         stored.extend(_stored(topic, sent[0], receipt) for sent, receipt in zip(entries, answer["data"], strict=True))
 
     try:
@@ -77,7 +78,9 @@ def _requests(messages: Iterable[ScheduledMessage], *, schema: bool) -> Iterator
         # An id that comes a second time goes into the next request, where it replaces the first schedule.
         if entries and (is_full or message.id in ids):
             yield entries
-            entries, ids, size_bytes = [], set(), 0
+            entries = []
+            ids = set()
+            size_bytes = 0
         entries.append((message, entry))
         size_bytes += len(entry)
         if message.id is not None:

@@ -164,13 +164,16 @@ class Sequencer:
         Call it only through `send_in_halves`, because the halves of a refused batch inherit that batch's numbers.
         """
         if self._identity is None or self._sequence is None:
-            self._identity, self._sequence = await self._identity_after(self._identity, deadline_s), 0
+            self._identity = await self._identity_after(self._identity, deadline_s)
+            self._sequence = 0
         # The epoch counts as spent from here on, so that every way out without a success leaves it spent.
         sequence, self._sequence = self._sequence, None
-        attempt_s, left_s = self._sender.attempt_s, deadline_s - monotonic()
+        attempt_s = self._sender.attempt_s
+        left_s = deadline_s - monotonic()
         # The node gives up a little before the client does, so that its answer says what has become of the records.
         timeout_ms = max(1, int(min(attempt_s, left_s) * 900))
-        stamp, next_sequence = Stamp(*self._identity, sequence), (sequence + len(records)) % _SEQUENCES
+        stamp = Stamp(*self._identity, sequence)
+        next_sequence = (sequence + len(records)) % _SEQUENCES
         request, self._ahead = self._ahead, None
         options: Options = {"repeatable": True, "patient": True, "attempt_s": attempt_s, "timeout_s": left_s}
         if run_scale > 1:

@@ -86,7 +86,8 @@ class Writers:
         try:
             writer, sequence = self._idle.pop()
         except IndexError:
-            writer, sequence = f"python-{os.urandom(12).hex()}", 1
+            writer = f"python-{os.urandom(12).hex()}"
+            sequence = 1
         request: AtomicBatchRequest = {
             "atomic": True,
             "entries": entries,

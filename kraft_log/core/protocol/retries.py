@@ -124,7 +124,8 @@ class Attempts:
         Even a single address gets a limit, because it may be a load balancer that has chosen a frozen node. It may also
         be a slow node, so the limit grows with each timeout, and has doubled when every address has been tried.
         """
-        usual_s, left_s = ANSWER_S_MAX, self._deadline_s - now_s
+        usual_s = ANSWER_S_MAX
+        left_s = self._deadline_s - now_s
         if self._is_repeatable and not self._call.is_write:
             rounds = min(self._timeouts_count / self._servers_count, 16)
             usual_s = min(usual_s, min(READ_ATTEMPT_S, self._timeout_s / 2) * 2**rounds)
@@ -217,9 +218,11 @@ class Attempts:
         is_unknown = details.get("outcome", "unknown" if says_nothing else None) in ("unknown", "written")
         self.is_in_doubt |= is_unknown and self._call.is_write
         may_retry = (answer.status in _RETRIED or passes_in_s is not None) and (self._is_repeatable or not is_unknown)
-        pause_s, wants_retry = PAUSE_S, self._options.get("retry", True)
+        pause_s = PAUSE_S
+        wants_retry = self._options.get("retry", True)
         if passes_in_s is not None:
-            pause_s, wants_retry = passes_in_s, True
+            pause_s = passes_in_s
+            wants_retry = True
             self._discount_long_poll(now_s)  # a change of the password ends one at any time
         elif answer.status == ABOVE_QUOTA:
             pause_s = retry_after_s(answer)

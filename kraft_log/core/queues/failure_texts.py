@@ -30,7 +30,8 @@ def stored_traceback(text: str | None, secrets: Iterable[str], bytes_max: int) -
         return None
     encoded = _masked(text, secrets).encode(errors="replace")
     if len(encoded) > bytes_max and len(parts := _FRAME.split(encoded)) > 1:
-        texts, frames = parts[::3], [*parts[1::3], b""]
+        texts = parts[::3]
+        frames = [*parts[1::3], b""]
         encoded = b"".join(_ends(one, bytes_max // 8) + frame for one, frame in zip(texts, frames, strict=True))
     return encoded[-bytes_max:].decode(errors="ignore")
 

@@ -185,7 +185,8 @@ def deciding_error(error: BaseException) -> BaseException:
 
 def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
     """Return the verdict on a job whose function has raised an exception, and log it unless it is a planned retry."""
-    error, text = deciding_error(raised), ""
+    error = deciding_error(raised)
+    text = ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
         text = str(error)[:REASON_LENGTH_MAX].encode(errors="replace").decode()
     traceback = _traceback_of(raised) if isinstance(error, Reject) or job.is_last_delivery else None

@@ -166,7 +166,8 @@ class JobLocks:
 
     def close(self) -> None:
         """Let `run` return when it holds no more jobs."""
-        self._is_closed, self.expects_jobs = True, False
+        self._is_closed = True
+        self.expects_jobs = False
         self.wake()
 
     async def run(self) -> None:
@@ -252,11 +253,13 @@ class JobLocks:
             await self._on_failed_request(error, request, named)
             return
         self.note_success()
-        renewed, settled = set(request["renew"]), []
+        renewed = set(request["renew"])
+        settled = []
         for held in named:
             failure = failures.get(held.receipt)
             if failure is None and held.receipt in renewed:
-                held.renewal_due_s, held.is_troubled = began_s + held.lock_s / 3, False
+                held.renewal_due_s = began_s + held.lock_s / 3
+                held.is_troubled = False
             elif failure is None:
                 settled.append(held)
             elif failure.error_code == RETRIABLE:

@@ -44,6 +44,8 @@ class Prefetch:
     def on_answer(self, count: int, wanted_count: int, now_s: float) -> None:
         """Note that a request for `wanted_count` jobs has got `count`."""
         if count < wanted_count:
-            self._head_start_end_s, self._has_paused, self._is_prefetching = None, False, False
+            self._head_start_end_s = None
+            self._has_paused = False
+            self._is_prefetching = False
         elif self._head_start_end_s is None:
             self._head_start_end_s = now_s + HEAD_START_S

@@ -168,7 +168,9 @@ class LoneJobWait:
 
     def end(self) -> None:
         """Note that the worker is idle, or that no such job waits any more."""
-        self.due_s, self._since_s, self._awaited = 0.0, math.inf, []
+        self.due_s = 0.0
+        self._since_s = math.inf
+        self._awaited = []
 
 
 class Worker:
@@ -279,7 +281,8 @@ class Worker:
 
     def _fail(self, error: BaseException) -> None:
         """Stop the worker. `run` raises the first such error after the running jobs have ended."""
-        self._failure, self._is_stopping = self._failure or error, True
+        self._failure = self._failure or error
+        self._is_stopping = True
 
     async def _work(self) -> None:
         settling = Background(self._session.runtime, self._locks.run())
@@ -299,7 +302,8 @@ class Worker:
             self.stop_waiting()
             for held in self._locks.held_jobs() if self._is_stopping else ():
                 held.job.is_stopping = True
-            now_s, wait_s = monotonic(), min(WATCH_S, max(self._time_limit_s, PAUSE_S))
+            now_s = monotonic()
+            wait_s = min(WATCH_S, max(self._time_limit_s, PAUSE_S))
             for held in self._locks.held_jobs() if self._time_limit_s < math.inf else ():
                 if held.started_s is None or held.interrupt is None or held.verdict is not None or held.job.is_overdue:
                     continue
@@ -319,13 +323,17 @@ class Worker:
         and one request then accepts the old job and renews the lock of the new job. So the renewal before the start
         costs no request of its own.
         """
-        locks, must_be_alone, lone_job, ahead_from_s = self._locks, False, LoneJobWait(), 0.0
+        locks = self._locks
+        must_be_alone = False
+        lone_job = LoneJobWait()
+        ahead_from_s = 0.0
         while True:
             await self._gather_short_jobs()
             locks.slot_freed.clear()
             if self.must_stop():
                 return
-            jobs, is_ahead = locks.held_jobs(), locks.expects_jobs
+            jobs = locks.held_jobs()
+            is_ahead = locks.expects_jobs
             taken = [held for held in jobs if held.verdict is not ACCEPT or held.is_troubled] if is_ahead else jobs
             free_count = min(self._slots_count() - len(taken), 2 * self._order.concurrency - len(jobs))
             free_count = min(free_count, self._acquire_size.jobs_max)
@@ -384,7 +392,8 @@ class Worker:
         Asking for one new job as soon as the first has ended would double the number of requests, which are nearly
         the whole cost of such jobs.
         """
-        locks, short_s = self._locks, 2 * self._request_s
+        locks = self._locks
+        short_s = 2 * self._request_s
         if not locks.expects_jobs or self._last_run_s > short_s:
             return
         await self._wait_for_first_renewals()
@@ -404,7 +413,8 @@ class Worker:
 
         Slots that were once filled by two requests, as after a worker's first job, would otherwise always need two.
         """
-        locks, deadline_s = self._locks, monotonic() + RENEWAL_WAIT_S
+        locks = self._locks
+        deadline_s = monotonic() + RENEWAL_WAIT_S
         while (left_s := deadline_s - monotonic()) > 0:
             locks.slot_freed.clear()
             if all(held.renewal_due_s or held.is_troubled or held.verdict for held in locks.held_jobs()):
@@ -444,7 +454,9 @@ class Worker:
                 await self._wait_out(error, max(expected_s, monotonic() - timeout_s))
             return None
         self._locks.note_success()
-        self._failing_since_s, self._has_reported_absence, self._doubts_login = math.inf, False, False
+        self._failing_since_s = math.inf
+        self._has_reported_absence = False
+        self._doubts_login = False
         if not waits:
             self._request_s = self._locks.answered_s - expected_s
         acquired = _decode_acquired(answer.body)
@@ -481,7 +493,8 @@ class Worker:
         await self._session.runtime.sleep(PAUSE_S)
 
     async def _is_drained(self) -> bool:
-        began_s, order = monotonic(), self._order
+        began_s = monotonic()
+        order = self._order
         try:
             return await is_drained(self._session, order.group, self._topics, only_ready=order.drain == "ready")
         except KraftError as error:
@@ -553,7 +566,8 @@ class Worker:
             self._mark_overdue(held.job)  # `_watch` misses a job that has blocked the event loop
             verdict = JobOutcome("release", self._overdue_reason)
         elif verdict.name == "accept":
-            verdict, self._last_run_s = ACCEPT, run_s
+            verdict = ACCEPT
+            self._last_run_s = run_s
         elif verdict.name == "give_back" or (verdict.name == "release" and self._is_cancelled):
             verdict = GIVE_BACK
         else:
@@ -576,12 +590,14 @@ class Worker:
         if job.delivery_count in self._explained_deliveries:
             return
         self._explained_deliveries.add(job.delivery_count)
-        name, delay = job_name(job), "the group's delay"
+        name = job_name(job)
+        delay = "the group's delay"
         if settings := self._group_settings:
             delays_ms = settings.get("share.retry.delays.ms", "").split(",")
             if not (delay_ms := int(delays_ms[: job.delivery_count][-1] or 0)):  # the last delay repeats
                 return
-            name, delay = f"{name} of {settings['share.delivery.count.limit']}", f"a delay of {delay_ms / 1000:g} s"
+            name = f"{name} of {settings['share.delivery.count.limit']}"
+            delay = f"a delay of {delay_ms / 1000:g} s"
         group = escaped(shlex.quote(self._order.group))
         log.warning("%s: the retry comes after %s. To see the delayed jobs: kraft group jobs %s", name, delay, group)
 

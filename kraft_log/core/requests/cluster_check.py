@@ -129,7 +129,8 @@ class ClusterCheck(Generic[S]):
 
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
         """Raise NoAnswerError or QuestionThrottledError unless a request may be sent to this server."""
-        now_s, endpoint = monotonic(), _endpoint(server)
+        now_s = monotonic()
+        endpoint = _endpoint(server)
         if now_s >= self._next_check_s:
             await self._check_given(ask)
         if self._is_confirmed(endpoint, now_s, last_silence_s):
@@ -189,7 +190,8 @@ class ClusterCheck(Generic[S]):
     async def _check_given(self, ask: Question[S]) -> None:
         """Ask one of the given addresses for its cluster, because the requests may all go to learned addresses."""
         self._next_check_s = monotonic() + CONFIRMED_S
-        servers, former = [*self._given.values()], self.identity
+        servers = [*self._given.values()]
+        former = self.identity
         server = servers[self._checks_count % len(servers)]
         self._checks_count += 1
         with contextlib.suppress(NoAnswerError, QuestionThrottledError):
@@ -219,7 +221,9 @@ class ClusterCheck(Generic[S]):
             self.replacement = f"{server} led to cluster {_cluster_id(former)}, and now leads to {other_cluster}"
             if not self.follows:
                 return False
-            self.identity, self._confirmed_s, self._next_check_s = found, {}, math.inf
+            self.identity = found
+            self._confirmed_s = {}
+            self._next_check_s = math.inf
             self.changes_count += 1
         self._on_change(f"{self.replacement}: switching to that cluster")
         return True
@@ -237,7 +241,8 @@ def is_misdirected(answer: Answer) -> bool:
 
 def are_of_different_clusters(first: Answer, second: Answer) -> bool:
     """Whether both answers name their clusters, and these differ."""
-    one, other = first.headers.get("kraft-cluster"), second.headers.get("kraft-cluster")
+    one = first.headers.get("kraft-cluster")
+    other = second.headers.get("kraft-cluster")
     return one is not None and other is not None and _differ(one, other)
 
 

@@ -223,7 +223,8 @@ class Requester(Generic[S]):
                 self._silent_s[server.host, server.port] = monotonic()
                 raise
 
-        race, cluster = Race(self.runtime, send, self.warn), self.cluster
+        race = Race(self.runtime, send, self.warn)
+        cluster = self.cluster
         winner, answer = await race.run(
             servers, lambda one: self._attempt(one, call, options, attempts, cluster.identity)
         )
@@ -273,7 +274,8 @@ class Requester(Generic[S]):
         The public port often belongs to another service, which must not get the login. So the question has none.
         """
         # A firewall may drop the connection to the usual port, which must leave time for the other port.
-        limit_s, tls = attempts.connect_s(monotonic()), self._credentials.tls_context(server)
+        limit_s = attempts.connect_s(monotonic())
+        tls = self._credentials.tls_context(server)
         question = Attempt(server, tls, Routes().list_clusters(), {HEADER: NO_CLUSTER}, limit_s / 2, limit_s)
         try:
             await self._send(question)
@@ -290,7 +292,9 @@ class Requester(Generic[S]):
         except NoAnswerError as silence:
             silence.reason = f"{usual_reason}; at port {PUBLIC_PORT}: {silence.reason}"
             # The caller's request has not left, and a node may still start at the usual port.
-            silence.server, silence.is_sent, silence.is_final = server, False, False
+            silence.server = server
+            silence.is_sent = False
+            silence.is_final = False
             raise
         if is_throttled(answer):
             raise QuestionThrottledError(answer)
@@ -307,7 +311,8 @@ class Requester(Generic[S]):
         The caller must cancel the attempt in the end, whether or not `request` has used it.
         """
         assert not call.is_write
-        server, identity = preferred or self.servers[0], self.cluster.identity
+        server = preferred or self.servers[0]
+        identity = self.cluster.identity
         if server.guesses_port or not self.cluster.admits_at_once(server, last_silence_s=self.last_silence_s(server)):
             return None
         if self._may_be_tls_port(server):
@@ -371,7 +376,8 @@ class Requester(Generic[S]):
                 raise QuestionThrottledError(answer)
             return answer
 
-        cluster, timeout_s = self.cluster, attempts.connect_s(monotonic())
+        cluster = self.cluster
+        timeout_s = attempts.connect_s(monotonic())
         await cluster.admit(server, ask, timeout_s=timeout_s, last_silence_s=self.last_silence_s(server))
         # A second try goes to the cluster that the client has followed to.
         for _ in range(2):
@@ -392,7 +398,8 @@ class Requester(Generic[S]):
         server = cast("S", attempt.server)
         if self._may_be_tls_port(server) and _has_secret(attempt):
             attempt = await self._check_plain_http(attempt)
-        began_s, runtime = monotonic(), attempt.runtime or self.runtime
+        began_s = monotonic()
+        runtime = attempt.runtime or self.runtime
         try:
             answer = await (attempt.exchange(runtime, attempt) if attempt.exchange else runtime.exchange(attempt))
         except NoAnswerError as silence:
@@ -435,7 +442,8 @@ class Requester(Generic[S]):
         """
         if not self.cluster.has_worked(server):
             return False
-        now_s, limit_s = monotonic(), self.timeout_s - min(LAST_ATTEMPTS_S, self.timeout_s / 2)
+        now_s = monotonic()
+        limit_s = self.timeout_s - min(LAST_ATTEMPTS_S, self.timeout_s / 2)
         return now_s < self._unrouted_s.setdefault(str(server), now_s) + limit_s
 
     def _may_be_tls_port(self, server: S) -> bool:
@@ -447,7 +455,9 @@ class Requester(Generic[S]):
 
         The TLS port of a proxy answers plain HTTP too, with an error page or a redirect.
         """
-        server, began_s, limit_s = attempt.server, monotonic(), min(attempt.connect_s, attempt.answer_s)
+        server = attempt.server
+        began_s = monotonic()
+        limit_s = min(attempt.connect_s, attempt.answer_s)
         question = Attempt(server, None, Routes().list_clusters(), {HEADER: NO_CLUSTER}, attempt.connect_s, limit_s)
         try:
             answer = await self._send(question)
@@ -488,7 +498,9 @@ class Requester(Generic[S]):
         now_s = monotonic()
         runtime = options.get("_long_polls") if call.wait_s else None
         limits_s = attempts.connect_s(now_s), attempts.answer_s(now_s)
-        total_s, exchange, is_given_up = attempts.total_s(now_s), options.get("_exchange"), options.get("_is_given_up")
+        total_s = attempts.total_s(now_s)
+        exchange = options.get("_exchange")
+        is_given_up = options.get("_is_given_up")
         return Attempt(server, tls, call, headers, *limits_s, runtime, total_s, exchange, is_given_up=is_given_up)
 
 
@@ -507,7 +519,8 @@ def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerErro
         outcome = f"{result.status} with error_code {error['error_code']}"
     else:
         outcome = str(result.status)
-    path, milliseconds = call.target.partition("?")[0], (monotonic() - began_s) * 1000
+    path = call.target.partition("?")[0]
+    milliseconds = (monotonic() - began_s) * 1000
     _log.debug("%s %s%s -> %s after %.0f ms", call.method, server, path, outcome, milliseconds)
 
 

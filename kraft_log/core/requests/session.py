@@ -89,7 +89,8 @@ class Session:
         The nodes get arbitrary broker ids until the session asks for the nodes itself. That does no harm, because the
         ids only find a partition's leader, and any other node passes a request on.
         """
-        self._nodes, self._has_adopted_nodes = dict(enumerate(advertised)), True
+        self._nodes = dict(enumerate(advertised))
+        self._has_adopted_nodes = True
         self._requester.cluster.identity = identity
         if cluster_id is not None:
             self._requester.cluster.learn(cluster_id, advertised)
@@ -209,7 +210,10 @@ class Session:
 
     def _forget_cluster(self, notice: str) -> None:
         """Drop all that was learned from a cluster that the given addresses no longer lead to."""
-        self._nodes, self._nodes_read_s, self._leaders, self._sizes = {}, -math.inf, {}, {}
+        self._nodes = {}
+        self._nodes_read_s = -math.inf
+        self._leaders = {}
+        self._sizes = {}
         logging.getLogger("kraft_log").warning("%s", notice)
 
     # ---- topics

@@ -133,7 +133,8 @@ class _Watch:
     def on_response(self, response: aiohttp.ClientResponse) -> None:
         if self._upload is not None:
             discard_at_close(self._upload[1], discards=False)
-        self.response, self._upload = response, None
+        self.response = response
+        self._upload = None
 
     def stop(self) -> None:
         if self._upload is not None and self._upload[1].fileno() >= 0:
@@ -258,7 +259,8 @@ class AsyncRuntime:
             self.start_task(self._close_session(session))
 
     async def _exchange(self, session: aiohttp.ClientSession, attempt: Attempt, watch: _Watch) -> Answer:
-        server, call = attempt.server, attempt.call
+        server = attempt.server
+        call = attempt.call
         host = f"[{server.host}]" if ":" in server.host else server.host
         url = URL(f"{server.scheme}://{host}:{server.port}{attempt.target}", encoded=True)
         timeout = aiohttp.ClientTimeout(total=None, connect=attempt.connect_s)

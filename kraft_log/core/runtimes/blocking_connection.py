@@ -36,7 +36,8 @@ class _WatchedSocket(io.RawIOBase):
         self._head = b""
 
     def watch(self, transfer: Transfer) -> None:
-        self._transfer, self._received_bytes = transfer, 0
+        self._transfer = transfer
+        self._received_bytes = 0
         self._check_after(transfer.interval_s)
 
     def _check_after(self, wait_s: float) -> None:
@@ -88,7 +89,8 @@ class Connection:
 
     def __init__(self, attempt: Attempt) -> None:
         """Connect to the attempt's server."""
-        host, port = attempt.server.host, attempt.server.port
+        host = attempt.server.host
+        port = attempt.server.port
         self._http = (
             http.client.HTTPConnection(host, port, timeout=attempt.connect_s)
             if attempt.tls is None
@@ -118,7 +120,8 @@ class Connection:
 
     async def send(self, attempt: Attempt) -> None:
         """Write the request to the socket."""
-        call, transfer = attempt.call, self.watch(attempt)
+        call = attempt.call
+        transfer = self.watch(attempt)
         self._is_writing = not call.counts_only_silence
         if self._is_writing:
             discard_at_close(self.sock, discards=True)
@@ -137,7 +140,8 @@ class Connection:
         with self._http.getresponse() as response:
             if self._is_writing:
                 discard_at_close(self.sock, discards=False)
-            began_s, headers = monotonic(), {name.lower(): text for name, text in response.getheaders()}
+            began_s = monotonic()
+            headers = {name.lower(): text for name, text in response.getheaders()}
             return Answer(response.status, headers, response.read(), monotonic() - began_s, self._peer)
 
     def close(self) -> None:

@@ -196,7 +196,8 @@ class BlockingRuntime:
 
     async def finish(self, connection: Connection, attempt: Attempt, *, is_sent: bool) -> Answer:
         """Send the request unless it `is_sent`, read its answer, and keep the connection. Raises NoAnswerError."""
-        closings_count, idle = self._closings_count, self._idle_to(attempt)
+        closings_count = self._closings_count
+        idle = self._idle_to(attempt)
         self._busy.append(connection)
         try:
             answer = await self._ask(connection, attempt, is_sent=is_sent)

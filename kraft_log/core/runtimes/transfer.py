@@ -63,7 +63,8 @@ class Transfer:
             self._moved_s = max(self._moved_s, now_s - self.interval_s)
         if (left_s := min(self._moved_s + self.silence_s, self._deadline_s) - now_s) > 0:
             return max(0.001, min(left_s, self.interval_s))
-        sent_bytes, seconds = self._body_bytes - unsent_bytes, now_s - self._began_s
+        sent_bytes = self._body_bytes - unsent_bytes
+        seconds = now_s - self._began_s
         if received_bytes:
             raise PartialTransferError(f"timed out after receiving {amount_and_rate(received_bytes, seconds)}")
         if sent_bytes > 0 and (unsent_bytes or self._moved_s > self._began_s + self.interval_s):

@@ -81,7 +81,8 @@ class Parameters:
         """Return the given arguments by name. Defaults are left out, because an older worker may not know them."""
         if self._refusal:
             raise TypeError(self._refusal)
-        stored, decoders = {}, self.decoders
+        stored = {}
+        decoders = self.decoders
         for name, value in bind_arguments(self._task_name, self.signature, args, kwargs).items():
             try:
                 stored[name] = msgspec.Raw(_encode(value))
@@ -92,7 +93,8 @@ class Parameters:
 
     def from_json(self, args: Sequence[msgspec.Raw], kwargs: Mapping[str, msgspec.Raw]) -> dict[str, Any]:
         """Return the arguments for the function by name. Raises TypeError if they do not fit."""
-        values, decoders = {}, self.decoders
+        values = {}
+        decoders = self.decoders
         if args or not self.required_names <= kwargs.keys() <= decoders.keys():  # binding is slow, and seldom needed
             kwargs = bind_arguments(self._task_name, self.signature, args, kwargs)
         for name, content in kwargs.items():
@@ -144,7 +146,8 @@ def _check_equal(given: Any, arrived: Any) -> None:
 
     `==` alone would refuse a class without `__eq__`, and a time in the hour that repeats when summer time ends.
     """
-    kind, is_equal = type(given), type(given) is type(arrived)
+    kind = type(given)
+    is_equal = type(given) is type(arrived)
     if isinstance(given, dt.datetime):
         is_equal = real_type(kind) is real_type(type(arrived)) and given.isoformat() == arrived.isoformat()
     elif isinstance(given, dt.time):  # without a date, a named zone has no offset that could be stored

@@ -103,11 +103,13 @@ class OldNode:
         with ThreadPoolExecutor(1) as thread:
             writing = thread.submit(self._keep_writing, is_over)
             self._figures[probe.ITERATION] = 0.0
-            began_s, began_cpu_s = time.monotonic(), self.node.cpu_seconds()
+            began_s = time.monotonic()
+            began_cpu_s = self.node.cpu_seconds()
             try:
                 work()
             finally:
-                cpu_s, seconds = self.node.cpu_seconds() - began_cpu_s, time.monotonic() - began_s
+                cpu_s = self.node.cpu_seconds() - began_cpu_s
+                seconds = time.monotonic() - began_s
                 is_over.set()
             writer_ms = statistics.median(writing.result())
         return Cost(1000 * (cpu_s - self._idle_share * seconds), 1000 * self._figures[probe.ITERATION], writer_ms)

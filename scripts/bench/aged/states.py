@@ -65,11 +65,13 @@ def tiered_history(old: OldNode, scale: int) -> Steps:
 
 def hourly_segments(old: OldNode, scale: int) -> Steps:
     """Two partitions with a segment for each hour. The files are written while the node is stopped."""
-    count, topics = 800 * scale, ("expiring", "trimmed")
+    count = 800 * scale
+    topics = ("expiring", "trimmed")
     times_ms = [now_ms() - (count - hour) * HOUR_MS for hour in range(count)]
     for topic in topics:
         old.create(topic, retention_ms=-1, segment_ms=HOUR_MS)
-        first, last = [(None, b"x", (), times_ms[0])] * (count - 1), [(None, b"x", (), times_ms[-1])]
+        first = [(None, b"x", (), times_ms[0])] * (count - 1)
+        last = [(None, b"x", (), times_ms[-1])]
         old.write(topic, [build_batch(first), build_batch(last)])
     with old.stopped():
         for folder in map(old.folder, topics):
@@ -98,7 +100,8 @@ def hourly_segments(old: OldNode, scale: int) -> Steps:
 
 
 def short_lived_producers(old: OldNode, scale: int) -> Steps:
-    count, partitions = 60 * scale, 250
+    count = 60 * scale
+    partitions = 250
     old.create("orders", partitions)
 
     def run_producers(runs: int) -> None:
@@ -129,7 +132,8 @@ def jobs(count: int) -> bytearray:
 
 
 def discarded_dead_letters(old: OldNode, scale: int) -> Steps:
-    count, path = 10_000 * scale, f"{CLUSTER}/share-groups/mails/dead-letters"
+    count = 10_000 * scale
+    path = f"{CLUSTER}/share-groups/mails/dead-letters"
     old.create("mails")
     old.write("mails", [jobs(1_000)] * (count // 1_000))
     work_on(old, "mails", count, lambda receipts: {"reject": receipts})
@@ -148,7 +152,8 @@ def discarded_dead_letters(old: OldNode, scale: int) -> Steps:
 
 def delayed_jobs(old: OldNode, scale: int) -> Steps:
     """A queue in which every other job has failed and waits for its retry."""
-    count, partitions = 150 * scale, 100
+    count = 150 * scale
+    partitions = 100
 
     def fail_half(receipts: list[str]) -> "AcknowledgeRequest":
         return {"accept": receipts[::2], "release": receipts[1::2], "delay_ms": HOUR_MS, "reason": "no response"}
@@ -170,7 +175,9 @@ def delayed_jobs(old: OldNode, scale: int) -> Steps:
 
 def compacted_table(old: OldNode, scale: int) -> Steps:
     """A table in batches of nearly 1 MB, as librdkafka writes them, with one tombstone at its end."""
-    count, batch_records, kept_s = 35_000 * scale, 7_000, 3 + 2 * scale
+    count = 35_000 * scale
+    batch_records = 7_000
+    kept_s = 3 + 2 * scale
     old.create("table", segment_bytes=1 << 20, delete_retention_ms=1000 * kept_s)
     keys = [[b"customer-%09d" % key for key in range(at, at + batch_records)] for at in range(0, count, batch_records)]
     rows = [build_batch([(key, b"v" * 100, (), now_ms()) for key in run]) for run in keys]
@@ -233,7 +240,8 @@ def administration(old: OldNode, _scale: int) -> Steps:
 def refused_schedules(old: OldNode, scale: int) -> Steps:
     """Due schedules whose records have become too large for their topic. They come last, since they never end."""
     yield None
-    count, delay_s = 3_000 * scale, 20
+    count = 3_000 * scale
+    delay_s = 20
     old.create("refusing")
     old.client.schedule_many("refusing", (ScheduledMessage(os.urandom(500), delay_s=delay_s) for _ in range(count)))
     old.configure("refusing", "max.message.bytes", 200)

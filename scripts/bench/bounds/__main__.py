@@ -66,7 +66,9 @@ class Target:
 
     def call(self, method: str, path: str, document: object) -> None:
         """Send a request that prepares the node. Retry a 503, which comes while the node opens many partitions."""
-        case, body, deadline_s = HttpCase("", method, path), json.dumps(document).encode(), time.monotonic() + TIMEOUT_S
+        case = HttpCase("", method, path)
+        body = json.dumps(document).encode()
+        deadline_s = time.monotonic() + TIMEOUT_S
         while (outcome := self.http(case, body)).startswith("503") and time.monotonic() < deadline_s:
             time.sleep(1)
         if not outcome.startswith("2"):
@@ -110,7 +112,8 @@ class Target:
         except TimeoutError:
             outcome = NO_ANSWER
         self._settle()
-        hold_ms, taken = 1000 * self._figures[ITERATION], self._peak_bytes() - before
+        hold_ms = 1000 * self._figures[ITERATION]
+        taken = self._peak_bytes() - before
         is_within = outcome != NO_ANSWER and hold_ms <= HOLD_MS_MAX and taken <= 64 * MIB + 10 * len(body)
         return {
             "request": case.name,
@@ -162,7 +165,8 @@ def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
 
 def init_producer(target: Target) -> None:
     """Let the requests of transactions name a valid producer; its coordinator has to be created first."""
-    client, deadline_s = ClientConnection("bench"), time.monotonic() + TIMEOUT_S
+    client = ClientConnection("bench")
+    deadline_s = time.monotonic() + TIMEOUT_S
     target.kafka(client, frame(client, ApiKey.FIND_COORDINATOR, 3, FindCoordinatorRequest(WIDE, key_type=1)))
     while time.monotonic() < deadline_s:
         (answer,) = target.kafka(

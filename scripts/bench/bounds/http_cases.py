@@ -156,9 +156,12 @@ def _batch_of_headers(count: int) -> bytes:
 
 
 def _hard_bodies() -> Iterator[HttpCase]:
-    value, n = b'{"value":{"type":"JSON","data":%b}}', BODY_BYTES
-    as_gzip, batch = {"Content-Encoding": "gzip"}, bytes(build_batch([(None, b"", (), 0)]))
-    lines, packed = {"Content-Type": "application/x-ndjson"}, {"Content-Type": "application/msgpack"}
+    value = b'{"value":{"type":"JSON","data":%b}}'
+    n = BODY_BYTES
+    as_gzip = {"Content-Encoding": "gzip"}
+    batch = bytes(build_batch([(None, b"", (), 0)]))
+    lines = {"Content-Type": "application/x-ndjson"}
+    packed = {"Content-Type": "application/msgpack"}
     batches = {"Content-Type": "application/vnd.kafka.recordbatch"}
     bodies: list[tuple[str, Callable[[], bytes], Mapping[str, str]]] = [
         ("50,000 documents", lambda: value % (b'"%b"' % (b"x" * 280)) * 50_000, {}),
@@ -190,7 +193,8 @@ def _hard_bodies() -> Iterator[HttpCase]:
     yield HttpCase("POST records: 100,000 in a batch", "POST", path, lambda: bytes(tiny()), batches)
     yield HttpCase("GET records: from the middle of that batch", "GET", f"{path}?offset=50000")
     for topic, count in (("n2", RUN_HEADERS_MAX - 100), ("n3", 1_000_000)):
-        path, name = f"{C}/topics/{topic}/partitions/0/records", f"a record of {count:,} headers"
+        path = f"{C}/topics/{topic}/partitions/0/records"
+        name = f"a record of {count:,} headers"
         yield HttpCase(f"POST records: {name}", "POST", path, partial(_batch_of_headers, count), batches)
         yield HttpCase(f"GET records: {name}", "GET", path)
         yield HttpCase(f"GET records: {name}, by time", "GET", f"{path}?timestamp=0")

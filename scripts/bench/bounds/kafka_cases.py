@@ -64,7 +64,8 @@ def kafka_cases() -> Iterator[KafkaCase]:
         if key is ApiKey.TXN_OFFSET_COMMIT:
             add = partial(build, API[ApiKey.ADD_OFFSETS_TO_TXN].request, 3, (), 0)
             yield KafkaCase("AddOffsetsToTxn: for the commits", ApiKey.ADD_OFFSETS_TO_TXN, 3, add)
-        api, last = API[key], BY_NAME_UNTIL.get(key, versions[-1])
+        api = API[key]
+        last = BY_NAME_UNTIL.get(key, versions[-1])
         paths = {path: version for version in range(versions[0], last + 1) for path in list_paths(api.request, version)}
         for path, version in paths.items():
             for count in sorted({max(1, load_api(key).lists.at_once - len(path) + 1), _allowed_count(key, path)}):

@@ -32,9 +32,11 @@ def measure(figures: "memoryview[float]") -> None:
     put_packages_first()
     from api import garbage_collection  # noqa: PLC0415 - only importable now
 
-    select, loop_thread = selectors.DefaultSelector.select, threading.get_ident()
+    select = selectors.DefaultSelector.select
+    loop_thread = threading.get_ident()
     collect_all = garbage_collection.collect_all
-    began_s, collector_s = thread_time(), 0.0
+    began_s = thread_time()
+    collector_s = 0.0
 
     def on_collection(phase: str, _: object) -> None:
         nonlocal collector_s
@@ -51,7 +53,8 @@ def measure(figures: "memoryview[float]") -> None:
         figures[WAITS_SINCE] = 0.0 if timeout == 0 else monotonic()
         events = select(selector, timeout)
         figures[WAITS_SINCE] = 0.0
-        began_s, collector_s = thread_time(), 0.0
+        began_s = thread_time()
+        collector_s = 0.0
         return events
 
     def measured_collect_all() -> None:
@@ -59,7 +62,8 @@ def measure(figures: "memoryview[float]") -> None:
         before_s = thread_time()
         collect_all()
         figures[WHOLE_COLLECTION] = max(figures[WHOLE_COLLECTION], thread_time() - before_s)
-        began_s, collector_s = began_s + thread_time() - before_s, 0.0
+        began_s = began_s + thread_time() - before_s
+        collector_s = 0.0
 
     def measured_run(handle: asyncio.Handle) -> None:
         before_s = thread_time() - began_s

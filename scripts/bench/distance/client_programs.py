@@ -85,7 +85,8 @@ def _librdkafka_settings() -> dict[str, Any]:
 def confluent_write(topic: str, count: int, *, has_keys: bool = False) -> None:
     from confluent_kafka import Producer  # noqa: PLC0415 - its import must not count for the other programs
 
-    producer, errors = Producer(_librdkafka_settings() | {"enable.idempotence": True}), []
+    producer = Producer(_librdkafka_settings() | {"enable.idempotence": True})
+    errors = []
     for value in values(count):
         producer.produce(
             topic, value, value[:8] if has_keys else None, on_delivery=lambda error, _: errors.append(error)

@@ -64,7 +64,8 @@ class ClientSite:
         try:
             self.prepare(before, host)
             self._network.link(host, NODE, link)
-            began_s, earlier_bytes = time.monotonic(), self._link_bytes(host)
+            began_s = time.monotonic()
+            earlier_bytes = self._link_bytes(host)
             error = self._run(host, line)
             outcome = Outcome(time.monotonic() - began_s, self._link_bytes(host) - earlier_bytes, error)
             self._network.link(host, NODE, Link())

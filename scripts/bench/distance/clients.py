@@ -128,7 +128,8 @@ def measure_bulk(options: argparse.Namespace, count: int = BULK_RECORDS) -> Tabl
 
 
 def measure_thin(options: argparse.Namespace) -> Tables:
-    transfers, partitions = _chosen(options), 4
+    transfers = _chosen(options)
+    partitions = 4
     with client_site(options, len(transfers)) as site, ThreadPoolExecutor(len(transfers)) as threads:
         _fill(site, partitions, THIN_RECORDS)
         site.prepare(f"kraft topic create jobs; program send_jobs jobs {JOBS}")
@@ -148,7 +149,8 @@ def measure_thin(options: argparse.Namespace) -> Tables:
 
 
 def measure_wide(options: argparse.Namespace) -> Tables:
-    link, rows = Link(round_trip_ms=300), []
+    link = Link(round_trip_ms=300)
+    rows = []
     lines = {
         "kraft produce with keys": "seq -f %g:value 200 | kraft produce wide-{count} -K :",
         "Client.read": "program read wide-{count} 200",
@@ -169,7 +171,9 @@ def measure_wide(options: argparse.Namespace) -> Tables:
 def measure_near(options: argparse.Namespace) -> Tables:
     if options.against is None:
         return
-    other_path, partitions, rows = shlex.quote(str(Path(options.against, ".venv/bin").absolute())), 6, []
+    other_path = shlex.quote(str(Path(options.against, ".venv/bin").absolute()))
+    partitions = 6
+    rows = []
 
     def seconds(transfer: Transfer, *, is_other: bool) -> float:
         before, line, after = _lines_of(site, partitions, NEAR_RECORDS, transfer)

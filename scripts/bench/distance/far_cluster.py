@@ -84,7 +84,8 @@ class FarCluster:
 
     def ask(self, path: str, body: object = None, *, node_id: int = 1, method: str | None = None) -> Any:
         """Send one request to exactly this node, without a retry. Raise OSError unless it succeeds."""
-        data, headers = None if body is None else json.dumps(body).encode(), {"Content-Type": "application/json"}
+        data = None if body is None else json.dumps(body).encode()
+        headers = {"Content-Type": "application/json"}
         request = urllib.request.Request(f"{self.url(node_id)}/v3/clusters/-/{path}", data, headers, method=method)  # noqa: S310 - a node's URL
         with self._opener.open(request, timeout=WAIT_S_MAX) as response:
             return json.loads(response.read() or "null")

@@ -31,7 +31,8 @@ def _move(cluster: FarCluster, link: Link, megabytes: int) -> dict[str, object]:
         cluster.network.link(near, "3", link)
     cluster.create("orders", NODE_IDS)
     cluster.create(topic := "archive", *[(1, 2)] * PARTITIONS)
-    filler, writer = cluster.producer(batch_size=110_000, linger_ms=20), cluster.producer()
+    filler = cluster.producer(batch_size=110_000, linger_ms=20)
+    writer = cluster.producer()
     for number in range(megabytes * 1_000_000 // RECORD_BYTES):
         filler.produce(topic, b"x" * RECORD_BYTES, partition=number % PARTITIONS)
     assert not filler.flush(WAIT_S_MAX)
@@ -67,7 +68,8 @@ def measure_stability(options: argparse.Namespace) -> Iterator[tuple[str, list[d
         producer = cluster.producer(enable_idempotence=True)
         written_count = len(write_steadily(producer, "orders", 3))
         _run_job(cluster, 1)
-        term, changes_count = cluster.ask("quorum")["term"], len(cluster.log_lines("in-sync replicas changed"))
+        term = cluster.ask("quorum")["term"]
+        changes_count = len(cluster.log_lines("in-sync replicas changed"))
         writing = pool.submit(write_steadily, producer, "orders", 60 * options.minutes)
         checks: list[bool] = []
         while not writing.done():

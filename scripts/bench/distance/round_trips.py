@@ -49,7 +49,8 @@ def _topic_at(cluster: FarCluster, leader_id: int) -> str:
 
 
 def _writes(cluster: FarCluster) -> Iterator[Figure]:
-    topic, producer = _topic_at(cluster, 1), cluster.producer()
+    topic = _topic_at(cluster, 1)
+    producer = cluster.producer()
     write_steadily(producer, topic, 1)
     yield "write", median(_timed(lambda: cluster.ask(f"topics/{topic}/records", RECORD)) for _ in range(REPEATS)), None
     yield "first forwarded write", _timed(lambda: cluster.ask(f"topics/{topic}/records", RECORD, node_id=2)), None
@@ -96,7 +97,8 @@ def _jobs(cluster: FarCluster) -> Iterator[Figure]:
 @contextmanager
 def _working(client: Client, topic: str, slots: int = 1) -> Iterator[Callable[[], float]]:
     """Run a Python worker. Yield a function that waits for the time at which the next job has started."""
-    starts_s, stop = queue.SimpleQueue[float](), threading.Event()
+    starts_s = queue.SimpleQueue[float]()
+    stop = threading.Event()
     with ThreadPoolExecutor(1) as pool:
         worker = pool.submit(
             client.work, topic, lambda _: starts_s.put(time.monotonic()), group=topic, concurrency=slots, stop=stop
@@ -109,7 +111,8 @@ def _working(client: Client, topic: str, slots: int = 1) -> Iterator[Callable[[]
 
 
 def _until_start(cluster: FarCluster, leader_id: int, node_id: int) -> float:
-    topic, times_s = _topic_at(cluster, leader_id), []
+    topic = _topic_at(cluster, leader_id)
+    times_s = []
     with Client(cluster.url(node_id)) as client, _working(client, topic) as next_start_s:
         for _ in range(REPEATS):
             time.sleep(0.4)  # the worker accepts its last job, and waits again

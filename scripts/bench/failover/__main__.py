@@ -55,7 +55,9 @@ def main() -> None:
     options.add_argument("--minutes", type=float, default=20.0)
     options.add_argument("--busy", type=int, default=0, help="10 makes a load average of about 10")
     chosen = options.parse_args()
-    directory, settings, as_json = chosen.directory, chosen.set, chosen.json
+    directory = chosen.directory
+    settings = chosen.set
+    as_json = chosen.json
     if "kills" in chosen.only:
         pauses = kills.of_kraft(chosen.rounds, directory=directory, settings=settings)
         show("Kraft: kill -9 of each node in turn", rows_of(pauses, dict(BOUNDS_S)), as_json=as_json)

@@ -74,7 +74,8 @@ def start_coordinated(workload: Workload, settings: dict[str, Any]) -> None:
     """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
     Producer(settings | {"transactional.id": "first"}).init_transactions(TIMEOUT_S)
     topics = AdminClient(settings).list_topics(timeout=TIMEOUT_S).topics
-    groups, transactions = offsets_topic(settings), topics["__transaction_state"]
+    groups = offsets_topic(settings)
+    transactions = topics["__transaction_state"]
     for name in one_for_each_node("readers", groups):
         workload.start(
             partial(_consume, workload, settings | {"group.id": name}, [workload.add(GROUP) for _ in range(3)])
@@ -88,7 +89,8 @@ def start_coordinated(workload: Workload, settings: dict[str, Any]) -> None:
 
 
 def one_for_each_node(prefix: str, coordinators: Any) -> list[str]:
-    shards, names = coordinators.partitions, dict[int, str]()
+    shards = coordinators.partitions
+    names = dict[int, str]()
     for name in (f"{prefix}-{number}" for number in range(1000)):
         names.setdefault(shards[key_hash(name) % len(shards)].replicas[0], name)
     return list(names.values())

@@ -60,7 +60,8 @@ def create_topics(settings: dict[str, Any], *, other_partitions: int = 3) -> Non
 
 def settle(settings: dict[str, Any]) -> None:
     """Return when all replicas are in sync and the preferred ones lead, so that each kill hits a leader."""
-    admin, deadline_s = AdminClient(settings), time.monotonic() + TIMEOUT_S
+    admin = AdminClient(settings)
+    deadline_s = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline_s:
         with contextlib.suppress(KafkaException):
             topics = admin.list_topics(timeout=10).topics
@@ -103,7 +104,9 @@ class Servers:
     """Three processes of another system, each of which can be killed and started again."""
 
     def __init__(self, stack: contextlib.ExitStack, commands: Sequence[Sequence[str]], folders: Sequence[Path]) -> None:
-        self._stack, self._commands, self._folders = stack, commands, folders
+        self._stack = stack
+        self._commands = commands
+        self._folders = folders
         self._processes = [self._start(index) for index in range(3)]
 
     def _start(self, index: int) -> subprocess.Popen[bytes]:
@@ -129,8 +132,10 @@ def scratch(directory: str | None) -> Iterator[tuple[Path, contextlib.ExitStack]
 def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
     with scratch(directory) as (folder, stack), Workload() as workload:
         folders, ports, command = kafka_servers.prepared_kafka(folder, nodes=3)
-        servers, client = Servers(stack, [command] * 3, folders), client_settings(ports)
-        admin, deadline_s = AdminClient(client), time.monotonic() + TIMEOUT_S
+        servers = Servers(stack, [command] * 3, folders)
+        client = client_settings(ports)
+        admin = AdminClient(client)
+        deadline_s = time.monotonic() + TIMEOUT_S
         while len(admin.list_topics(timeout=TIMEOUT_S).brokers) < 3 and time.monotonic() < deadline_s:
             time.sleep(0.2)
         create_topics(client)

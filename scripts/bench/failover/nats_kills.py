@@ -29,7 +29,8 @@ class _Client:
     """NATS's text protocol, as far as this bench needs it."""
 
     def __init__(self, port: int, inbox: str) -> None:
-        self.socket, self._inbox = connect(port), inbox
+        self.socket = connect(port)
+        self._inbox = inbox
         self._lines = self.socket.makefile("rb", buffering=0)
         self.socket.sendall(f'CONNECT {{"verbose":false}}\r\nSUB {inbox} 1\r\n'.encode())
 
@@ -92,8 +93,10 @@ def _run(
 
 
 def of_nats(rounds: int, *, directory: str | None) -> Pauses:
-    program, all_ports = nats_program(), free_ports(6)
-    ports, routes = all_ports[:3], [f"nats://127.0.0.1:{port}" for port in all_ports[3:]]
+    program = nats_program()
+    all_ports = free_ports(6)
+    ports = all_ports[:3]
+    routes = [f"nats://127.0.0.1:{port}" for port in all_ports[3:]]
     options = ["-a", "127.0.0.1", "-js", "-sd", ".", "--cluster_name", "bench", "--routes", ",".join(routes)]
     commands = [[program, *options, "-n", f"n{at}", "-p", str(ports[at]), "--cluster", routes[at]] for at in range(3)]
     with scratch(directory) as (folder, stack), Workload() as workload:

@@ -39,14 +39,17 @@ def count_fences(*, minutes: float, busy: int, directory: str | None, settings: 
             spinner = subprocess.Popen([sys.executable, "-c", SPIN, str(os.getpid())], start_new_session=True)
             stack.enter_context(spinner)
             stack.callback(spinner.kill)
-        elections_before, began_s, loads = made.count_log_lines("became active controller"), time.perf_counter(), []
+        elections_before = made.count_log_lines("became active controller")
+        began_s = time.perf_counter()
+        loads = []
         epochs_before = _sum_leader_epochs(made)
         while (left_s := began_s + 60 * minutes - time.perf_counter()) > 0:
             time.sleep(min(left_s, REPORT_S))
             loads.append(os.getloadavg()[0])
             print(f"  load {loads[-1]:.1f}, fences {_count_fences(made)}", file=sys.stderr, flush=True)
         workload.wait_until_steady(for_s=0)
-        fences, moved = _count_fences(made), _sum_leader_epochs(made) - epochs_before
+        fences = _count_fences(made)
+        moved = _sum_leader_epochs(made) - epochs_before
         return {
             "minutes": minutes,
             "median load": statistics.median(loads),

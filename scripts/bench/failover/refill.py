@@ -61,7 +61,8 @@ class SteadyProducer:
         return [acknowledged_s - sent_s for sent_s, acknowledged_s in sent if since_s <= sent_s < until_s]
 
     def _run(self) -> None:
-        began_s, number = time.perf_counter(), 0
+        began_s = time.perf_counter()
+        number = 0
         while not self._stopping.is_set():
             due_s = began_s + number / self._per_s
             while (left_s := due_s - time.perf_counter()) > 0:

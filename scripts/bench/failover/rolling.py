@@ -97,7 +97,8 @@ def measure(rounds: int, *, directory: str | None, settings: Sequence[str]) -> l
             "librdkafka, members come and go": (partial(_kafka_member, client), False),
         }
         ledgers: dict[str, list[Ledger]] = {row: [] for row in kinds}
-        stops_s, coordinators = [0.0], clients.offsets_topic(client)
+        stops_s = [0.0]
+        coordinators = clients.offsets_topic(client)
         for index, (row, (member, is_steady)) in enumerate(kinds.items()):
             for group in clients.one_for_each_node(f"rolling-{index}", coordinators):
                 ledgers[row].append(ledger := Ledger(workload, row))

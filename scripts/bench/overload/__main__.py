@@ -69,7 +69,9 @@ class Figure(NamedTuple):
 
 
 def figures_of(result: Result, seconds: float) -> list[Figure]:
-    tally, events, waits_s = result.tally, result.events, result.seen.longest_waits_s
+    tally = result.tally
+    events = result.events
+    waits_s = result.seen.longest_waits_s
     capacity = result.capacity_per_s * seconds
     return [
         Figure("capacity, a second", result.capacity_per_s),
@@ -133,7 +135,8 @@ def _choose_nodes(checkout: Path | None, *, is_compiled: bool) -> str:
 
 
 def main() -> None:
-    options, usual = parser(__doc__ or ""), Setup()
+    options = parser(__doc__ or "")
+    usual = Setup()
     options.add_argument("--only", nargs="+", choices=FLOODS, default=[*FLOODS], metavar="FLOOD", help="floods to run")
     options.add_argument("--seconds", type=float, default=usual.seconds, help="the length of each flood")
     options.add_argument("--cores", type=float, default=usual.cores, help="the limit of each node")

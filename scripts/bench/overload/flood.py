@@ -115,14 +115,16 @@ class Flood(ABC):
         for count in self.few_clients:
             async with running(self.run_client(number, Pace(0, 0)) for number in range(count)):
                 await asyncio.sleep(self.warm_up_s)
-                self.tally, began_s = Tally(), time.monotonic()
+                self.tally = Tally()
+                began_s = time.monotonic()
                 await asyncio.sleep(seconds / len(self.few_clients))
                 rates.append(self.tally.useful / (time.monotonic() - began_s))
         return max(rates)
 
     async def offer(self, per_s: float, *, until_s: float) -> Tally:
         """Let many clients ask for this much work a second, and return what came of it. Then they disconnect."""
-        count, now_s = self.count_clients(per_s), time.monotonic()
+        count = self.count_clients(per_s)
+        now_s = time.monotonic()
         spacing_s = 0 if self.begins_at_once else 1 / per_s
         self.tally = Tally()
         async with running(self.run_client(n, Pace(count / per_s, now_s + n * spacing_s)) for n in range(count)):

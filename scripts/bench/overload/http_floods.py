@@ -37,7 +37,8 @@ class Writes(Flood):
             {"id": str(at), "partition_id": number // 3 % PARTITIONS, "value": {"type": "STRING", "data": value}}
             for at, value in enumerate(values)
         ]
-        path, body = f"{CLUSTER}/topics/{TOPIC}/records:batch", json.dumps({"entries": entries}).encode()
+        path = f"{CLUSTER}/topics/{TOPIC}/records:batch"
+        body = json.dumps({"entries": entries}).encode()
         before, _, after = self.target.request(AGENT, "POST", path, body).partition(VALUE % 0)
         with self._http_link(number) as link:
             while True:
@@ -190,7 +191,8 @@ class Workers(Flood):
         self.repeated_jobs += position in self._started
         self._started.add(position)
         try:
-            has_lock, end_s = True, time.monotonic() + job_s
+            has_lock = True
+            end_s = time.monotonic() + job_s
             renewal_due_s = time.monotonic() + LOCK_S / 3
             while has_lock and renewal_due_s < end_s:
                 await asyncio.sleep(renewal_due_s - time.monotonic())

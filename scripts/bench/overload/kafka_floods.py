@@ -103,7 +103,8 @@ class KafkaFlood(Flood):
         yield
 
     async def _find_coordinator(self, key: str, number: int, key_type: int = GROUP) -> KafkaLink:
-        request, ports = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key]), self.target.kafka_ports
+        request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
+        ports = self.target.kafka_ports
         with KafkaLink(self.network, ports[number % len(ports)], AGENT) as link:
             while True:
                 found = await link.ask(
@@ -140,7 +141,8 @@ class NumberedProduce:
         request = ProduceRequest(acks=acks, timeout_ms=round(1000 * LONG_TIMEOUT_S), topic_data=[data])
         frame = b"".join(ClientConnection(AGENT).send(ApiKey.PRODUCE, PRODUCE_VERSION, request)[1])
         checked_at = len(frame) - len(batch) + ATTRIBUTES_AT
-        self._start, self._middle = frame[:8], frame[12 : checked_at - 4]
+        self._start = frame[:8]
+        self._middle = frame[12 : checked_at - 4]
         self._before, _, self._after = frame[checked_at:].partition(VALUE % 0)
 
     def encode(self, number: int) -> bytes:
@@ -181,7 +183,8 @@ class Producers(KafkaFlood):
         await link.send(b"".join([requests.encode(next(self._numbers)) for _ in range(count)]))
 
     async def _keep_sending(self, link: Link, requests: NumberedProduce, interval_s: float) -> None:
-        began_s, sent = time.monotonic(), 0
+        began_s = time.monotonic()
+        sent = 0
         while True:
             await asyncio.sleep(TICK_S)
             count = min(int((time.monotonic() - began_s) / interval_s) - sent, 1000)
@@ -336,7 +339,8 @@ class Transactions(KafkaFlood):
                 commit = EndTxnRequest(name, producer_id, epoch, committed=True)
                 ended = await coordinator.ask(ApiKey.END_TXN, commit, EndTxnResponse, timeout_s=LONG_TIMEOUT_S)
                 _check(ended.error_code)
-                producer_id, epoch = ended.producer_id, ended.producer_epoch
+                producer_id = ended.producer_id
+                epoch = ended.producer_epoch
                 self.tally.useful += 1
                 self.acknowledged.append(number)
 
@@ -392,7 +396,8 @@ class Consumers(KafkaFlood):
             self.tally.useful += 1
 
     async def _run_member(self, number: int) -> None:
-        group, member_id = f"group-{number // GROUP_SIZE}", ""
+        group = f"group-{number // GROUP_SIZE}"
+        member_id = ""
         while True:
             with suppress(OSError), await self._find_coordinator(group, number) as link:
                 member_id, generation = await self._join(link, group, member_id)

@@ -66,7 +66,8 @@ class Network:
         if target.password is not None:
             # The bench has started these nodes itself. A check of their certificates would only cost CPU time.
             self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE
+            self.tls.check_hostname = False
+            self.tls.verify_mode = ssl.CERT_NONE
             self.tls.set_ecdh_curve("X25519")  # with the default groups, a ClientHello has taken 20 times as long
             if is_other_program:
                 self.tls.set_alpn_protocols(["http/1.1", "a" * 200, "b" * 200])  # OpenSSL pads a hello to 512 bytes
@@ -132,7 +133,8 @@ class Link:
         self._waiters.clear()
 
     async def send(self, data: bytes) -> None:
-        opened, left = self._socket or await self.open(), memoryview(data)
+        opened = self._socket or await self.open()
+        left = memoryview(data)
         while left:
             try:
                 left = left[opened.send(left) :]
@@ -163,7 +165,8 @@ class Link:
             return plain
         await self._changed()  # the socket is connected, or refused
         plain.getpeername()
-        descriptor, self._socket = plain.fileno(), None
+        descriptor = plain.fileno()
+        self._socket = None
         try:
             self._socket = secure = self._network.tls.wrap_socket(plain, do_handshake_on_connect=False)
         except OSError:  # it has closed the socket
@@ -199,9 +202,11 @@ class HttpLink(Link):
         data = await self.receive()
         while (head_end := data.find(b"\r\n\r\n")) < 0:
             data += await self.receive()
-        head, body = data[: head_end + 2].lower(), data[head_end + 4 :]
+        head = data[: head_end + 2].lower()
+        body = data[head_end + 4 :]
         length = head.partition(b"\r\ncontent-length:")[2].partition(b"\r")[0]
-        left_bytes, is_chunked = int(length or 0) - len(body), b"\r\ntransfer-encoding: chunked" in head
+        left_bytes = int(length or 0) - len(body)
+        is_chunked = b"\r\ntransfer-encoding: chunked" in head
         while not body.endswith(LAST_CHUNK) if is_chunked else left_bytes > 0:
             data = await self.receive()
             left_bytes -= len(data)

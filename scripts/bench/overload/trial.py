@@ -112,7 +112,8 @@ def _disk(sync_delay_s: float, parent: str | None) -> Iterator[str | None]:
 
 
 async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
-    nodes, security = made.nodes, made.directory / "security"
+    nodes = made.nodes
+    security = made.directory / "security"
     password = (security / "admin-password").read_text().strip() if kind.is_secure else None
     target = Target([node.port for node in nodes], [kafka_port(node.directory) for node in nodes], password)
     with ExitStack() as stack:
@@ -133,7 +134,8 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
             before = await _count_events(made, client, network)
             for limit in limits:
                 limit.set(setup.cores)
-            cpu_s, began_s = _cpu_s(nodes), time.monotonic()
+            cpu_s = _cpu_s(nodes)
+            began_s = time.monotonic()
             capacity_per_s = await flood.measure_capacity(setup.capacity_s)
             cpu_share = (_cpu_s(nodes) - cpu_s) / (time.monotonic() - began_s) / (len(nodes) * setup.cores)
             if not capacity_per_s:
@@ -141,7 +143,8 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
             end_s = time.monotonic() + 1 + setup.seconds
             watching = asyncio.wrap_future(bystanders.submit(observe, target, nodes, end_s))
             await asyncio.sleep(1)  # the bystanders connect
-            cpu_s, lags_s = time.process_time(), [0.0]
+            cpu_s = time.process_time()
+            lags_s = [0.0]
             async with running([_measure_lag(lags_s)]):
                 tally = await flood.offer(setup.times * capacity_per_s, until_s=end_s)
             client_cores = (time.process_time() - cpu_s) / setup.seconds

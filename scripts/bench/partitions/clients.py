@@ -123,8 +123,10 @@ def run(
     """Write for so long or until `is_over`, and wait for all answers."""
     latencies_s = client.latencies_s
     latencies_s.clear()
-    cpu_s, machine_s = sum(node.cpu_seconds() for node in nodes), _machine_seconds()
-    began_s, count = time.perf_counter(), 0
+    cpu_s = sum(node.cpu_seconds() for node in nodes)
+    machine_s = _machine_seconds()
+    began_s = time.perf_counter()
+    count = 0
     while (now_s := time.perf_counter()) < began_s + seconds and not (is_over and count and is_over()):
         due_s = now_s if per_s is None else began_s + count / per_s
         if due_s <= now_s and count - len(latencies_s) < RECORDS_IN_FLIGHT_MAX:

@@ -41,7 +41,8 @@ def beside_writer(event: Event, side: Side, _: object) -> Iterator[Callable[[flo
 
         def measure(seconds: float, action: Callable[[], None]) -> Figures:
             usual = write(seconds=seconds)
-            began_s, running = time.perf_counter(), pool.submit(action)
+            began_s = time.perf_counter()
+            running = pool.submit(action)
             during = write(seconds=SETTLED_S_MAX, is_over=running.done)
             running.result()
             took_s = time.perf_counter() - began_s

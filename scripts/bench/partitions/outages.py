@@ -54,7 +54,8 @@ def deletion(side: Side, java: JavaClient) -> dict[str, float]:
 
     The iteration is measured from outside, as the longest wait for `/healthz`, so it includes waits for the disk.
     """
-    topic, is_over = side.topic(1_000), threading.Event()
+    topic = side.topic(1_000)
+    is_over = threading.Event()
     java.write(side.port, topic, per_s=PER_S, seconds=BUSY_S)
     java.close_producers()
     with ThreadPoolExecutor() as pool:

@@ -78,7 +78,9 @@ def _java_load(
 
 def _with_counts(side: Side, measure: Measure, seconds: float) -> Figures:
     """Add the leaders that have moved during a run, and the writes a second that each volume has finished."""
-    changes, writes, began_s = side.leader_changes(), side.writes_count(), time.perf_counter()
+    changes = side.leader_changes()
+    writes = side.writes_count()
+    began_s = time.perf_counter()
     figures = measure(seconds)
     if side.volumes:
         figures["writes_per_s"] = (side.writes_count() - writes) / (time.perf_counter() - began_s)

@@ -75,7 +75,8 @@ class Event:
 def traced_side(kraft: str, directory: str | None) -> Iterator[tuple[Side, mmap.mmap]]:
     """Start three nodes with `stages.c`. Their trace lies in memory, so that it does not keep the disk busy."""
     with tempfile.TemporaryDirectory() as folder, os.fdopen(os.memfd_create("trace"), "r+b") as file:
-        library, source = f"{folder}/stages.so", Path(__file__).with_suffix(".c")
+        library = f"{folder}/stages.so"
+        source = Path(__file__).with_suffix(".c")
         subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
         file.write(bytes(TRACE_BYTES))
         with (
@@ -96,7 +97,8 @@ def trace_run(side: Side, trace: mmap.mmap, java: JavaClient, topic: str) -> lis
 
 def read_events(data: bytes, loops: Container[int]) -> list[Event]:
     """Return the events of the threads `loops`. A node's loop runs in the thread that has the id of its process."""
-    events, at = [], 0
+    events = []
+    at = 0
     while at + EVENT.size <= len(data):
         time_ns, channel, thread, kind, size = EVENT.unpack_from(data, at)
         at += EVENT.size + abs(size)  # a node may still have been writing the last event
@@ -124,7 +126,8 @@ def stage_times(events: Sequence[Event]) -> Iterator[list[float]]:
 
 def _writes(connection: Sequence[Event]) -> Iterator[tuple[bytes, float, float]]:
     """Yield the key, the time of `send` and the time of the answer for each record of a producer's connection."""
-    requests, answers = Frames(TRACE_BYTES), Frames(TRACE_BYTES)
+    requests = Frames(TRACE_BYTES)
+    answers = Frames(TRACE_BYTES)
     frames = [frame for one in connection if one.kind == RECEIVED for frame in requests.receive(one.data)]
     answered_ms = [one.time_ms for one in connection if one.kind == SENT for _ in answers.receive(one.data)]
     for frame, time_ms in zip(frames, answered_ms, strict=False):
@@ -147,7 +150,8 @@ def _moments(way: Sequence[Event]) -> list[float]:
     leader, follower = ({one.kind: one for one in way if one.node == node} for node in (last.node, copies[0].node))
     if SUBMITTED not in follower:
         return []
-    copy, frame = follower[RECEIVED], follower[SUBMITTED]
+    copy = follower[RECEIVED]
+    frame = follower[SUBMITTED]
     steps = leader[RECEIVED], leader[APPENDED], last, copy, follower[APPENDED], frame
     return [*(step.time_ms for step in steps), frame.reply_ms, copy.reply_ms, last.reply_ms]
 

@@ -19,7 +19,11 @@ REQUEST_BYTES_MAX: Final = 1 << 20
 BURST_S: Final = 0.1
 """An idle volume saves up its operations and bytes for so long, as real volumes allow short bursts."""
 
-_GETATTR, _OPEN, _READ, _WRITE, _INIT = 3, 14, 15, 16, 26
+_GETATTR = 3
+_OPEN = 14
+_READ = 15
+_WRITE = 16
+_INIT = 26
 _WITHOUT_ANSWER: Final = {2, 36, 42}  # FORGET, INTERRUPT and BATCH_FORGET
 _FEATURES: Final = 1 | 1 << 5 | 1 << 15 | 1 << 22  # ASYNC_READ, BIG_WRITES, ASYNC_DIO and MAX_PAGES
 _REQUESTS_MAX: Final = 1024
@@ -54,7 +58,8 @@ class Throttle:
 
 def serve(fuse: int, backing: int, limits: Limits) -> None:
     """Answer the kernel's requests on the descriptor `fuse` until the file is unmounted."""
-    throttle, request = Throttle(limits), memoryview(bytearray(2 * REQUEST_BYTES_MAX))
+    throttle = Throttle(limits)
+    request = memoryview(bytearray(2 * REQUEST_BYTES_MAX))
     writes: deque[tuple[float, int, int]] = deque()  # the end, the number and the written bytes of each open write
     while True:
         while writes and writes[0][0] <= time.monotonic():

@@ -35,7 +35,8 @@ def write(
     syncs: bool = False,
 ) -> Work:
     """Append the batch, at most `most` times; returns the records. With `syncs`, responses wait for fdatasync."""
-    request, count = len(batch).to_bytes(4, "big") + batch, EqualFrames(bytes(4), ())
+    request = len(batch).to_bytes(4, "big") + batch
+    count = EqualFrames(bytes(4), ())
     with connect(server.port) as connection:
         if syncs:
             connection.sendall((2).to_bytes(4, "big") + bytes(2))

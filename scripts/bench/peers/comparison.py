@@ -106,7 +106,8 @@ def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:
     if side.prepare is not None:
         side.prepare()
         time.sleep(SETTLE_S)
-    before_s, jit_before_s = server.cpu_seconds(), server.exact_cpu_seconds(named=JIT_THREADS)
+    before_s = server.cpu_seconds()
+    jit_before_s = server.exact_cpu_seconds(named=JIT_THREADS)
     measured = side.run(seconds)
     if settle_s:
         time.sleep(settle_s)

@@ -165,7 +165,8 @@ def produce_by_library(
     ]
     for producer in clients:
         producer.list_topics(topic, timeout=TIMEOUT_S)  # so that the time does not include connecting
-    value, sent = os.urandom(1024), 0
+    value = os.urandom(1024)
+    sent = 0
     began_s = time.perf_counter()
     while time.perf_counter() - began_s < seconds:
         for producer, partition in itertools.product(clients, range(partitions)):
@@ -199,7 +200,8 @@ def consume_by_library(server: Server, topic: str, *, seconds: float) -> Work:
     )
     start = TopicPartition(topic, 0, 0)
     consumer.assign([start])
-    count, began_s = 0, 0.0
+    count = 0
+    began_s = 0.0
     while not began_s or time.perf_counter() - began_s < seconds:
         # The call waits for its whole timeout when it gets fewer messages, as it does at each end of the log.
         messages = consumer.consume(1000, timeout=0.01 if began_s else TIMEOUT_S)

@@ -53,13 +53,15 @@ def kraft_with_tls(folder: Path, *, checkout: Path | None = None) -> Iterator[Se
     settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}"]
     (authority, chain), (tls_port,) = _write_certificates(folder), free_ports(1)
     with cluster(directory=str(folder), settings=settings, kraft=_command(checkout)) as made:
-        file, port = made.nodes[0].directory / "server.properties", kafka_port(made.nodes[0].directory)
+        file = made.nodes[0].directory / "server.properties"
+        port = kafka_port(made.nodes[0].directory)
         made.stop()
         text = re.sub(r"(?m)^listeners=.*", rf"\g<0>,SSL://127.0.0.1:{tls_port}", file.read_text(encoding="utf-8"))
         text += f"\nkafka.ssl.certificate={chain}\nkafka.ssl.key={chain}\nkafka.ssl.authorities={authority}\n"
         file.write_text(text, encoding="utf-8")
         made.start()
-        location, pids = "" if checkout is None else f"in {checkout}", [made.nodes[0].pid]
+        location = "" if checkout is None else f"in {checkout}"
+        pids = [made.nodes[0].pid]
         yield Server(name="Kraft", version=location, pids=pids, port=port, tls_port=tls_port, authority=authority)
 
 
@@ -74,7 +76,8 @@ def kafka_with_tls(folder: Path) -> Iterator[Server]:
     file.write_text(f"{text}ssl.keystore.type=PEM\nssl.keystore.location={chain}\n", encoding="utf-8")
     with running(_java("kafka.Kafka", "server.properties"), one) as process:
         wait_for_port(tls_port, process, one)
-        pids, port = [process.pid], _port(one)
+        pids = [process.pid]
+        port = _port(one)
         yield Server(name="Kafka", version=version(), pids=pids, port=port, tls_port=tls_port, authority=authority)
 
 
@@ -123,7 +126,9 @@ def secure_kafka(folder: Path, *, nodes: int) -> Iterator[Server]:
 
 def _write_certificates(folder: Path) -> tuple[Path, Path]:
     """Return the file of a new authority's certificate, and a file with a node's key and certificates."""
-    authority, authority_file, chain_file = Authority.create("bench"), folder / "authority.pem", folder / "node.pem"
+    authority = Authority.create("bench")
+    authority_file = folder / "authority.pem"
+    chain_file = folder / "node.pem"
     node = authority.certify_node(1, ["127.0.0.1", "localhost"])
     authority_file.write_bytes(authority.certificate)
     chain_file.touch(mode=0o600)

@@ -57,7 +57,8 @@ def pump(
     def send(count: int) -> None:
         connection.sendall(request * count if isinstance(request, bytes) else b"".join(itertools.islice(cycle, count)))
 
-    sent, done = min(in_flight, requests_max), 0
+    sent = min(in_flight, requests_max)
+    done = 0
     began_s = ended_s = time.perf_counter()
     send(sent)
     while done < sent * each:

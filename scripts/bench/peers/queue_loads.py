@@ -56,7 +56,8 @@ class JobQueue(ABC):
 
     def work(self, *, seconds: float) -> Work:
         """Returns the jobs that were accepted."""
-        before, began_s = self._left, time.perf_counter()
+        before = self._left
+        began_s = time.perf_counter()
         self._end_s = began_s + seconds
         asyncio.run(self._run_workers())
         return Work(before - self._left, time.perf_counter() - began_s)
@@ -103,7 +104,8 @@ class ShareQueue(JobQueue):
 
     def _join(self) -> None:
         """One member gets the partition; neither server asks whether the others are members."""
-        epoch, deadline_s = 0, time.monotonic() + START_S_MAX
+        epoch = 0
+        deadline_s = time.monotonic() + START_S_MAX
         with connect(self.server.port) as connection:
             while time.monotonic() < deadline_s:
                 kafka_loads.ask(connection, ApiKey.FIND_COORDINATOR, 3, FindCoordinatorRequest(self.name))
@@ -123,7 +125,9 @@ class ShareQueue(JobQueue):
 
     async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """As Kafka's clients do, it sends its acknowledgements with the next fetch."""
-        wire, epoch, held = ClientConnection("bench"), 0, list[AcknowledgementBatch]()
+        wire = ClientConnection("bench")
+        epoch = 0
+        held = list[AcknowledgementBatch]()
         member_id = uuid.uuid4().hex[:21] + "A"
         while epoch >= 0:
             epoch = epoch if not epoch or self._goes_on() else -1
@@ -181,7 +185,8 @@ class NatsQueue(JobQueue):
         nats.publish(self.server, "jobs", VALUE_BYTES, seconds=600, most=count)
 
     async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        inbox, wanted = f"_INBOX.{uuid.uuid4().hex}", json.dumps({"batch": HELD})
+        inbox = f"_INBOX.{uuid.uuid4().hex}"
+        wanted = json.dumps({"batch": HELD})
         writer.write(f'CONNECT {{"verbose":false}}\r\nSUB {inbox} 1\r\n'.encode())
         while self._goes_on():
             writer.write(f"PUB $JS.API.CONSUMER.MSG.NEXT.jobs.workers {inbox} {len(wanted)}\r\n{wanted}\r\n".encode())
@@ -223,7 +228,8 @@ class RabbitQueue(JobQueue):
                 fail(f"RabbitMQ closed the channel: {content!r}")
 
     async def _open(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        login, kind = b"\0guest\0guest", b"\x0cx-queue-typeS\0\0\0\x06quorum"
+        login = b"\0guest\0guest"
+        kind = b"\x0cx-queue-typeS\0\0\0\x06quorum"
         steps = (
             (b"AMQP\0\0\x09\x01", (10, 10)),
             (self._method((10, 11), b"\0\0\0\0\x05PLAIN" + struct.pack(">I", 12) + login + b"\x05en_US"), (10, 30)),

@@ -23,8 +23,18 @@ IN_FLIGHT: Final = 5
 PROGRAMS: Final = ("/usr/lib/rabbitmq/bin/rabbitmq-server", "rabbitmq-server")
 """Debian's command on the PATH changes the user."""
 
-DECLARE_PUBLISHER, PUBLISH, CONFIRM, PUBLISH_ERROR, SUBSCRIBE, DELIVER = 1, 2, 3, 4, 7, 8
-CREATE, PEER_PROPERTIES, HANDSHAKE, AUTHENTICATE, TUNE, OPEN = 13, 17, 18, 19, 20, 21
+DECLARE_PUBLISHER = 1
+PUBLISH = 2
+CONFIRM = 3
+PUBLISH_ERROR = 4
+SUBSCRIBE = 7
+DELIVER = 8
+CREATE = 13
+PEER_PROPERTIES = 17
+HANDSHAKE = 18
+AUTHENTICATE = 19
+TUNE = 20
+OPEN = 21
 OK: Final = 1
 
 
@@ -95,7 +105,8 @@ def publish(server: Server, stream: str, value_bytes: int, *, seconds: float, mo
 
 def read(server: Server, stream: str, messages: int, *, seconds: float) -> Work:
     """Read all messages of the stream again and again."""
-    first, credit = 1, 0xFFFF
+    first = 1
+    credit = 0xFFFF
     request = struct.pack(">hhiB", SUBSCRIBE, 1, 1, 0) + _text(stream) + struct.pack(">hH", first, credit) + _map({})
 
     def one_pass() -> Work:
@@ -113,7 +124,9 @@ class Records:
 
     def __call__(self, data: bytes) -> int:
         self._received += data
-        received, at, count = self._received, 0, 0
+        received = self._received
+        at = 0
+        count = 0
         while len(received) - at >= 4:
             (size,) = struct.unpack_from(">I", received, at)
             if len(received) - at - 4 < size:

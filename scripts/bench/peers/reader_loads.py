@@ -60,7 +60,8 @@ class Backlog:
             KafkaConnection(*self._address) as connection,
         ):
             reading = pool.submit(_read_backlog, self.server.port, self._old.topic_id, fetch_bytes, seconds)
-            began_s, sent = time.perf_counter(), 0
+            began_s = time.perf_counter()
+            sent = 0
             while not reading.done() or len(took_s) < sent:
                 while not reading.done() and began_s + sent * WRITE_EVERY_S <= time.perf_counter():
                     connection.send(ApiKey.PRODUCE, PRODUCE_VERSION, request)
@@ -79,7 +80,8 @@ def _read_backlog(port: int, topic_id: UUID, fetch_bytes: int, seconds: float) -
     space = memoryview(bytearray(min(fetch_bytes, PARTITIONS * MIB) + MIB))
     offsets: dict[int, int] = {}
     with connect(port) as connection:
-        began_s, read_bytes = time.perf_counter(), 0
+        began_s = time.perf_counter()
+        read_bytes = 0
         while time.perf_counter() - began_s < seconds:
             offsets = {at: offset for at, offset in offsets.items() if offset < BATCHES * BATCH_RECORDS}
             offsets = offsets or dict.fromkeys(range(PARTITIONS), 0)
@@ -117,8 +119,10 @@ class ManyReaders(NamedTuple):
 def write_to_waiting_readers(server: Server, topic: str, batch: bytes, *, seconds: float) -> ManyReaders:
     """Let 200 readers wait at the end of partition 0, write a batch, and wait until all have it. Repeat that."""
     topic_id = Leaders(("127.0.0.1", server.port), topic).topic_id
-    request, space = produce_request(topic_id, [0], batch, 1), memoryview(bytearray(2 * MIB))
-    records_count, took_s = next(iterate_batches(batch)).record_count, []
+    request = produce_request(topic_id, [0], batch, 1)
+    space = memoryview(bytearray(2 * MIB))
+    records_count = next(iterate_batches(batch)).record_count
+    took_s = []
     with ExitStack() as stack:
         readers = [stack.enter_context(connect(server.port)) for _ in range(READERS)]
         writer = stack.enter_context(KafkaConnection("127.0.0.1", server.port))
@@ -130,7 +134,8 @@ def write_to_waiting_readers(server: Server, topic: str, batch: bytes, *, second
 
         end_offset = write()
         time.sleep(WAITING_S)  # for the server to accept the connections
-        until_s, cpu_s = time.perf_counter() + seconds, server.exact_cpu_seconds()
+        until_s = time.perf_counter() + seconds
+        cpu_s = server.exact_cpu_seconds()
         while time.perf_counter() < until_s:
             fetch = encoded_fetch(topic_id, {0: end_offset})
             for reader in readers:

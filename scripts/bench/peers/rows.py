@@ -86,7 +86,8 @@ def synced(servers: Servers) -> Row:
 
 def by_default(servers: Servers, *, producers: int) -> Row:
     """The minimal client, whose producers all write to one partition."""
-    sides, batch = [], batch_of(16, KIB - 8)
+    sides = []
+    batch = batch_of(16, KIB - 8)
     for server in servers.kafka_protocol():
         topic = create_topic(server, f"default-{producers}")
         load = partial(kafka_loads.produce, server, topic, batch, records=1, acks=-1, in_flight=IN_FLIGHT)
@@ -174,7 +175,8 @@ def compressed_writes(servers: Servers, *, compression: Compression) -> Row:
 
 
 def tls_writes(servers: Servers) -> Row:
-    sides, batch = [], batch_of(100, KIB)
+    sides = []
+    batch = batch_of(100, KIB)
     for server in servers.with_tls():
         topic = create_topic(server, "tls-writes", flush_messages=NEVER)
         load = partial(kafka_loads.produce, server, topic, batch, records=100, acks=1, in_flight=IN_FLIGHT)
@@ -197,7 +199,8 @@ def tls_reads(servers: Servers) -> Row:
 
 def reads(servers: Servers) -> Row:
     """Each side goes through a log of 100 MB, as a real reader does, so that it gains nothing from its last answer."""
-    sides, batch = [_fetched(server, None) for server in servers.kafka_protocol()], batch_of(100, KIB)
+    sides = [_fetched(server, None) for server in servers.kafka_protocol()]
+    batch = batch_of(100, KIB)
     for server in servers.others("C loop"):
         c_loop.empty(server)
         c_loop.write(server, batch, records=100, in_flight=IN_FLIGHT, seconds=60, most=BACKLOG // 100)

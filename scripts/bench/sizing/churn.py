@@ -42,7 +42,8 @@ WAIT_S: Final = 120
 
 def churn(made: Cluster) -> Iterator[Figure]:
     """Replace all tenants of a secure node in each round. They overlap, so that collections meet them alive."""
-    peaks_bytes, rounds_count = [], 0
+    peaks_bytes = []
+    rounds_count = 0
     with ThreadPoolExecutor(8) as threads, _connect(made) as admin:
         tenants: list[ExitStack] = []
         for period in range(1, PERIODS + 1):

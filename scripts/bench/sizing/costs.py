@@ -104,7 +104,8 @@ def connections(made: Cluster) -> Iterator[Figure]:
 
 def rush(made: Cluster) -> Iterator[Figure]:
     """Let many HTTP clients write and read a megabyte at the same time. A refusal (429) counts as an answer."""
-    node, path = made.nodes[0], partition_records("rush", 0)
+    node = made.nodes[0]
+    path = partition_records("rush", 0)
     write = encode_request("POST", path, os.urandom(1_000_000), "application/octet-stream")
     read = encode_request("GET", f"{path}?offset=0&max_bytes={MIB}", accept=RECORD_BATCH)
 

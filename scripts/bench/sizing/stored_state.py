@@ -71,7 +71,8 @@ def deduplicated_jobs(made: LimitedCluster) -> Iterator[Figure]:
 
 
 def due_schedules(made: LimitedCluster) -> Iterator[Figure]:
-    names, due = [f"mails-{number}" for number in range(50)], dt.datetime.now(dt.UTC) + dt.timedelta(seconds=90)
+    names = [f"mails-{number}" for number in range(50)]
+    due = dt.datetime.now(dt.UTC) + dt.timedelta(seconds=90)
     with client_of(made) as kraft:
         for name in names:
             kraft.create_topic(name)

@@ -63,7 +63,8 @@ def _fetch_of(topic: str) -> FetchRequest:
 
 def _download_slowly(stack: ExitStack, port: int, request: bytes) -> threading.Thread:
     """Begin a download with the small packets and buffers of a distant client. It ends with the stack."""
-    link, is_over = stack.enter_context(socket.socket()), threading.Event()
+    link = stack.enter_context(socket.socket())
+    is_over = threading.Event()
     link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32 * KIB)
     link.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
     link.settimeout(WAIT_S)
@@ -95,7 +96,8 @@ def https_streams(made: LimitedCluster) -> Iterator[Figure]:
     with client_of(made) as kraft, ExitStack() as stack:
         kraft.create_topic("events")
         kraft.send("events", os.urandom(SNAPSHOT_BYTES // 2).hex())
-        before_bytes, padded = memory_bytes(made.nodes[0]), b"{}".ljust(SNAPSHOT_BYTES // 2)
+        before_bytes = memory_bytes(made.nodes[0])
+        padded = b"{}".ljust(SNAPSHOT_BYTES // 2)
         for _ in range(STREAMS):
             link = http.client.HTTPSConnection("127.0.0.1", port, context=trust, timeout=WAIT_S)
             stack.enter_context(closing(link))

@@ -83,7 +83,8 @@ def _measure(row: Row, side: str, chosen: argparse.Namespace) -> Run:
 
 def latency_lines(row: Row, runs: Mapping[str, Run]) -> list[Line]:
     """Return a line for each side. Kraft's has the verdict, if all sides that the bound needs have run."""
-    lines, p99_ms = {}, {}
+    lines = {}
+    p99_ms = {}
     for side, run in runs.items():
         figures = percentiles_ms(run.latencies_us, 0.5, 0.99, 0.999, 1)
         p99_ms[side] = figures[1]
@@ -103,7 +104,8 @@ def latency_lines(row: Row, runs: Mapping[str, Run]) -> list[Line]:
 
 
 def _latency_row(name: str, chosen: argparse.Namespace) -> list[Line]:
-    row, runs = ROWS[name], {}
+    row = ROWS[name]
+    runs = {}
     for side in chosen.sides:
         runs[side] = _measure(row, side, chosen)
         print("bench:", *latency_lines(row, {side: runs[side]})[0].values(), sep=" | ", file=sys.stderr, flush=True)
@@ -148,7 +150,9 @@ def _some_of(*choices: str) -> Callable[[str], list[str]]:
 
 
 def parse() -> argparse.Namespace:
-    options, rows, others = parser(__doc__), [*ROWS, "tools"], ["Kafka", BARE]
+    options = parser(__doc__)
+    rows = [*ROWS, "tools"]
+    others = ["Kafka", BARE]
     options.add_argument("--rows", type=_some_of(*rows), default=rows, help="with commas (default: all)")
     options.add_argument("--beside", type=_some_of(*others), default=others, help="(default: 'Kafka,bare loop')")
     options.add_argument("--against", metavar="PATH", type=Path, help="also run another checkout, with its own .venv")

@@ -64,11 +64,13 @@ def through_server(server: Server, *, per_s: int, seconds: int, warm_up_s: float
 
         def run(seconds: int) -> Run:
             assert client.stdout is not None
-            cpu_s, jit_s = server.cpu_seconds(), server.exact_cpu_seconds(named=JIT_THREADS)
+            cpu_s = server.cpu_seconds()
+            jit_s = server.exact_cpu_seconds(named=JIT_THREADS)
             print(seconds, file=client.stdin, flush=True)
             if (line := client.stdout.readline().strip()) != "done":
                 fail(f"Java's clients of {server.name}: {line or 'they have ended; they need a JDK, not only a JRE'}")
-            cpu_s, jit_s = server.cpu_seconds() - cpu_s, server.exact_cpu_seconds(named=JIT_THREADS) - jit_s
+            cpu_s = server.cpu_seconds() - cpu_s
+            jit_s = server.exact_cpu_seconds(named=JIT_THREADS) - jit_s
             return Run(array("i", Path(file.name).read_bytes()), per_s, cpu_s, jit_s)
 
         try:
@@ -83,7 +85,9 @@ def through_server(server: Server, *, per_s: int, seconds: int, warm_up_s: float
 
 def through_bare_loop(folder: Path, *, per_s: int, seconds: int) -> Run:
     """Append the records that are due to one file and call fdatasync, whenever they fill a batch."""
-    latencies_us, total, record = array("i"), per_s * seconds, os.urandom(RECORD_BYTES)
+    latencies_us = array("i")
+    total = per_s * seconds
+    record = os.urandom(RECORD_BYTES)
     with (folder / "bare").open("wb", buffering=0) as file:
         began_s = time.monotonic()
         while (done := len(latencies_us)) < total:

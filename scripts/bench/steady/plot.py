@@ -19,7 +19,9 @@ def plot(title: str, series: Mapping[str, Sequence[float]]) -> str:
     """Return a panel for each series, which has milliseconds for each second. All share one logarithmic scale."""
     values = [value for one in series.values() for value in one]
     powers = range(math.floor(math.log10(min(values))), math.floor(math.log10(max(values))) + 2)
-    seconds, bottom, parts = max(map(len, series.values())), TOP, list[str]()
+    seconds = max(map(len, series.values()))
+    bottom = TOP
+    parts = list[str]()
     for (name, one), color in zip(series.items(), cycle(COLORS)):
         bottom += PANEL_GAP + PANEL_HEIGHT
         parts.append(f'<text x="{LEFT}" y="{bottom - PANEL_HEIGHT - 8}" fill="{color}">{escape(name)}</text>')

@@ -18,7 +18,8 @@ PARTITIONS: Final = 6
 def kraft(folder: Path, nodes: int, checkout: Path | None = None) -> Iterator[Server]:
     command = KRAFT if checkout is None else str(checkout.resolve() / ".venv/bin/kraft")
     with cluster(nodes, directory=str(folder), kraft=command) as made:
-        pids, port = [node.pid for node in made.nodes], kafka_port(made.nodes[0].directory)
+        pids = [node.pid for node in made.nodes]
+        port = kafka_port(made.nodes[0].directory)
         yield Server(name="Kraft", version="", pids=pids, port=port)
 
 

@@ -15,8 +15,11 @@ LABEL = "topology.kubernetes.io/zone"
 
 
 def main() -> None:
-    account, target, name = Path(sys.argv[1]), Path(sys.argv[2]), os.environ["NODE_NAME"]
-    host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+    account = Path(sys.argv[1])
+    target = Path(sys.argv[2])
+    name = os.environ["NODE_NAME"]
+    host = os.environ["KUBERNETES_SERVICE_HOST"]
+    port = int(os.environ["KUBERNETES_SERVICE_PORT"])
     tls = ssl.create_default_context(cafile=account / "ca.crt")
     # Python 3.13 demands extensions that the authorities of older clusters lack. Chain and name are still checked.
     tls.verify_flags &= ~ssl.VERIFY_X509_STRICT

@@ -75,7 +75,8 @@ async def _removed(acls: list[Acl]) -> DeleteAclsFilterResult:
 
 
 def _matching(acl: Acl) -> DeleteAclsMatchingAcl:
-    pattern, entry = acl.pattern, acl.entry
+    pattern = acl.pattern
+    entry = acl.entry
     return DeleteAclsMatchingAcl(
         error_message=None,
         resource_type=pattern.resource_type,

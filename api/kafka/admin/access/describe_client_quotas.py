@@ -86,7 +86,8 @@ def _filter(request: DescribeClientQuotasRequest) -> Callable[[QuotaEntity], boo
 
 
 def _check(component: QuotaFilterComponent) -> bool:
-    kind, match_type = component.entity_type, component.match_type
+    kind = component.entity_type
+    match_type = component.match_type
     if kind not in FIELDS:
         raise RefusedError(
             ErrorCode.UNSUPPORTED_VERSION, f"quotas have no entity type {kind[:64]!r}: there are {', '.join(FIELDS)}"

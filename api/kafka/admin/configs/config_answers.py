@@ -73,7 +73,8 @@ def broker_config(
 
 def logger_config(level: str, *, with_synonyms: bool) -> DescribeConfigsResourceResult:
     """Return the answer's entry for `root`, the node's only logger. `level` is the node's `log.level`."""
-    source, value = _SOURCES[ConfigSource.LOGGER], level.upper()
+    source = _SOURCES[ConfigSource.LOGGER]
+    value = level.upper()
     return DescribeConfigsResourceResult(
         "root",
         value,
