@@ -92,7 +92,7 @@ def lint_imports(tree: Path) -> tuple[int, str]:
 def test_empty_packages_keep_every_contract(tmp_path):
     create_empty_packages(tmp_path)
     code, output = lint_imports(tmp_path)
-    assert 0 == code, output
+    assert code == 0, output
 
 
 @pytest.mark.long
@@ -103,9 +103,9 @@ def test_a_broken_contract_is_reported(tmp_path, contract, lines):
         (tmp_path / file).write_text(line + "\n", encoding="utf-8")
     name = next(entry["name"] for entry in SETTINGS["contracts"] if entry["id"] == contract)
     code, output = lint_imports(tmp_path)
-    assert 1 == code, output
+    assert code == 1, output
     assert f"{name} BROKEN" in output
 
 
 def test_every_contract_has_a_violation():
-    assert {entry["id"] for entry in SETTINGS["contracts"]} == {contract for contract, _ in VIOLATIONS}
+    assert {contract for contract, _ in VIOLATIONS} == {entry["id"] for entry in SETTINGS["contracts"]}

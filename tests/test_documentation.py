@@ -57,7 +57,7 @@ def rows(text, heading):
 
 @pytest.mark.parametrize("page", PAGES_WITH_SETTINGS, ids=lambda page: page.stem)
 def test_the_tables_of_settings_say_what_is_declared(page):
-    assert filled(page) == page.read_text(), "run scripts/check --fix, which fills the tables, and see git diff"
+    assert page.read_text() == filled(page), "run scripts/check --fix, which fills the tables, and see git diff"
 
 
 def test_every_setting_has_a_row():
@@ -69,14 +69,14 @@ def test_every_setting_has_a_row():
     missing = "add a row that begins with | `the.key` | to the table where it belongs, then run scripts/check --fix"
     documented += keys(GROUP_SETTINGS, "Defaults for all groups")
     assert sorted(GROUP_CONFIGS) == sorted(keys(GROUP_SETTINGS, SETTINGS)), missing
-    assert sorted(KEYS) == sorted([*documented, *keys(TOPIC_SETTINGS, DEFAULTS)]), missing
+    assert sorted([*documented, *keys(TOPIC_SETTINGS, DEFAULTS)]) == sorted(KEYS), missing
     assert sorted(TOPIC_CONFIGS) == sorted(keys(TOPIC_SETTINGS, SETTINGS)), missing
 
 
 def test_defaults_that_other_settings_make_are_those_of_a_node_without_any():
     shown = {entry.name: entry.value for entry in describe_broker(load_config(None, {}, [])[0], {})}
     said = {name: re.fullmatch("`([^`]+)`", key.default_text) for name, key in KEYS.items() if key.field in COMBINED}
-    assert {name: text[1] for name, text in said.items()} == {name: shown[name] for name in said}
+    assert {name: shown[name] for name in said} == {name: text[1] for name, text in said.items()}
 
 
 # -- routes.md and http-errors.md -------------------------------------------------------------------------------------
@@ -93,9 +93,9 @@ def test_the_tables_list_every_route_once_and_say_what_is_declared():
 
     listed = [route for page in route_tables.PAGES for route in route_tables.routes_in(page)]
     parts_of_the_console = {route for route in served_routes() if route.startswith("GET /console/")}
-    assert sorted(served_routes() - parts_of_the_console) == sorted(listed), "add or remove a row | `GET C/path` | |"
+    assert sorted(listed) == sorted(served_routes() - parts_of_the_console), "add or remove a row | `GET C/path` | |"
     for page in route_tables.PAGES:
-        assert route_tables.filled(page) == page.read_text(), "run scripts/check --fix, which fills the tables"
+        assert page.read_text() == route_tables.filled(page), "run scripts/check --fix, which fills the tables"
 
 
 def test_every_address_in_an_example_is_a_route():
@@ -116,11 +116,11 @@ def test_every_error_code_is_in_the_table():
 
     codes = {
         value for name, value in {**vars(errors), **vars(group_errors)}.items()
-        if name.isupper() and isinstance(value, int) and 400 <= value and not name.endswith(("_S", "_MAX"))
+        if name.isupper() and isinstance(value, int) and value >= 400 and not name.endswith(("_S", "_MAX"))
     }  # fmt: skip
     table = "\n".join(line for line in HTTP_ERRORS.splitlines() if line.startswith("|"))
     named = {int(number) for number in re.findall(r"\b(\d{3}|\d{5})\b", table)}
-    assert set() == {code for code in codes if code not in named and code != errors.PAYLOAD}
+    assert {code for code in codes if code not in named and code != errors.PAYLOAD} == set()
 
 
 # -- kafka-apis.md and limits.md --------------------------------------------------------------------------------------
@@ -134,7 +134,7 @@ def test_the_page_lists_every_kafka_api_in_its_versions_and_no_other():
         return str(versions[0]) if len(versions) == 1 else f"{versions[0]}-{versions[-1]}"
 
     served = [[str(key.value), API[key].name, shown(VERSIONS[key])] for key in sorted(VERSIONS)]
-    assert served == rows(KAFKA_APIS, "What is served")
+    assert rows(KAFKA_APIS, "What is served") == served
 
 
 def test_the_page_has_the_limits_of_the_kafka_api():
@@ -148,7 +148,7 @@ def test_the_page_has_the_limits_of_the_kafka_api():
         "wait of a write for its replicas": f"{settings.produce_timeout_ms_max // 1000} s",
         "requests in flight on a connection": str(settings.pipelined_requests_max),
     }
-    assert wanted == {row[0]: row[1] for row in rows(LIMITS, "Kafka") if row[0] in wanted}
+    assert {row[0]: row[1] for row in rows(LIMITS, "Kafka") if row[0] in wanted} == wanted
 
 
 # -- commands --------------------------------------------------------------------------------------------------------
@@ -222,7 +222,7 @@ def test_every_command_and_option_that_is_named_exists():
             option = word.split("=")[0]
             if re.match(r"--?[A-Za-z]", option) and option not in known | {"--help", "-h"}:
                 problems.append(f"{page}: `{text}`: {command.name} has no option {option}")
-    assert [] == problems
+    assert problems == []
     assert count > 20, "the commands in the pages are not found any more"
 
 
@@ -244,13 +244,13 @@ def test_the_reference_has_every_method_of_the_client():
                 owners = {f"{owner.__name__}{method}".lower() for owner in one.__mro__}
                 assert method.startswith("_") or owners & classes, f"{name}.{method}"
     listed = re.findall(r"\| `(\w+)\(", (references.FOLDER / "routes.md").read_text())
-    assert sorted(name for name in vars(Routes) if name[0] != "_") == sorted(listed)
+    assert sorted(listed) == sorted(name for name in vars(Routes) if name[0] != "_")
 
 
 def test_the_declared_metrics_are_those_that_a_node_reports():
     sources = "".join(path.read_text() for path in (ROOT / "api" / "http" / "metrics").glob("*_series.py"))
-    assert set(METRICS) == set(re.findall(r'"((?:kafka|kraft|process)_\w+)"', sources))
-    assert [] == [name for name, metric in METRICS.items() if name.endswith("_total") != (metric.kind is Kind.COUNTER)]
+    assert set(re.findall(r'"((?:kafka|kraft|process)_\w+)"', sources)) == set(METRICS)
+    assert [name for name, metric in METRICS.items() if name.endswith("_total") != (metric.kind is Kind.COUNTER)] == []
 
 
 # -- the pages -------------------------------------------------------------------------------------------------------
@@ -285,14 +285,14 @@ def test_each_invariant_is_named_by_the_files_that_uphold_it_and_by_the_tests_th
     assert sections
     assert "\n|" not in INVARIANTS, "state an invariant in a section like the others, not in a table"
     malformed = [section.splitlines()[0] for section in sections if not INVARIANT.fullmatch(section)]
-    assert [] == malformed, "an invariant has a number, a rule, a reason, its files and its tests"
+    assert malformed == [], "an invariant has a number, a rule, a reason, its files and its tests"
     silent = [
         f"{path} does not name {invariant['number']}"
         for invariant in map(INVARIANT.fullmatch, sections)
         for path in re.findall(r"`([\w/]+\.py)`", invariant["files"])
         if not re.search(rf"(?i)(?<![a-z0-9]){invariant['number']}(?![0-9])", (ROOT / path).read_text())
     ]
-    assert [] == silent
+    assert silent == []
 
 
 def test_the_files_that_a_page_names_exist():
@@ -304,42 +304,42 @@ def test_the_files_that_a_page_names_exist():
         )
     )
     assert named
-    assert set() == {name for name in named if not (ROOT / name).exists()}
+    assert {name for name in named if not (ROOT / name).exists()} == set()
 
 
 def test_every_page_is_in_an_index_and_so_in_the_navigation_of_the_site():
     listed = re.findall(r"'([\w/-]+\.md)'", repr(site.navigation(site.INDEX)))
     names = [str(page.relative_to(ROOT / "docs")).replace("README", "index") for page in PAGES]
-    assert [] == [name for name in names if name not in listed], "add a line to the README.md of the page's folder"
+    assert [name for name in names if name not in listed] == [], "add a line to the README.md of the page's folder"
 
 
 def test_the_folders_and_patterns_in_the_table_of_features_exist():
     table = rows((ROOT / "CONTRIBUTING.md").read_text(), "Where each feature is")
     paths = [path for row in table for path in re.findall(r"`([^`]+)`", row[1] + row[2])]
     assert paths
-    assert [] == [path for path in paths if not any(ROOT.glob(path))]
+    assert [path for path in paths if not any(ROOT.glob(path))] == []
 
 
 def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_needs():
     """A new cluster has the latest version, so the other pages would burden most readers with the past."""
     pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
     naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
-    assert {"upgrade.md"} == naming
+    assert naming == {"upgrade.md"}
 
 
 def test_the_table_of_conditions_says_what_is_declared():
     """The test of links then checks that each recipe exists."""
-    assert condition_table.filled() == condition_table.PAGE.read_text(), "run scripts/check --fix"
+    assert condition_table.PAGE.read_text() == condition_table.filled(), "run scripts/check --fix"
 
 
 def test_the_table_of_features_says_what_is_declared():
-    assert feature_table.filled() == feature_table.PAGE.read_text(), "run scripts/check --fix"
+    assert feature_table.PAGE.read_text() == feature_table.filled(), "run scripts/check --fix"
 
 
 def test_every_alert_leads_to_a_recipe():
     operate = ROOT / "docs" / "operate"
     alerts = re.findall(r"- alert: (\w+)", (operate / "monitoring" / "alerts.yml").read_text())
-    assert sorted(alerts) == sorted(re.findall(r"`(Kraft[A-Z]\w+)`", (operate / "troubleshooting.md").read_text()))
+    assert sorted(re.findall(r"`(Kraft[A-Z]\w+)`", (operate / "troubleshooting.md").read_text())) == sorted(alerts)
 
 
 def test_the_pages_that_code_names_exist():
@@ -353,7 +353,7 @@ def test_the_pages_that_code_names_exist():
     )
     if sources.returncode > 1:
         pytest.skip("not a git checkout: there is no list of the project's files")
-    assert [] == sorted(name for name in set(sources.stdout.split()) if not (ROOT / name).exists())
+    assert sorted(name for name in set(sources.stdout.split()) if not (ROOT / name).exists()) == []
 
 
 def test_the_page_has_the_limits_of_the_http_api():
@@ -371,4 +371,4 @@ def test_the_page_has_the_limits_of_the_http_api():
         "time to send a body while the node is short of memory": f"{config.http_body_timeout_ms // 1000} s",
         "silence in a streamed body": f"{settings.stream_idle_s:.0f} s",
     }
-    assert wanted == {row[0]: row[1] for row in rows(LIMITS, "HTTP") if row[0] in wanted}
+    assert {row[0]: row[1] for row in rows(LIMITS, "HTTP") if row[0] in wanted} == wanted

@@ -56,7 +56,7 @@ def test_a_node_starts_tasks_only_through_their_owner():
         if any(f"{starter}(" in source or f".{starter}," in source for starter in STARTERS):
             # The connection awaits the answer that a handler of Kafka's protocol returns.
             starters[name] = task_starters(source, may_return_tasks=name.startswith("api/kafka/"))
-    assert AWAITED_BY_THEIR_CALLER == {name: functions for name, functions in starters.items() if functions}, (
+    assert {name: functions for name, functions in starters.items() if functions} == AWAITED_BY_THEIR_CALLER, (
         "start the task with `node.tasks.start`, which reports its exception; "
         "if a caller always waits for the task, list the function in AWAITED_BY_THEIR_CALLER"
     )
@@ -73,4 +73,4 @@ def test_a_node_starts_tasks_only_through_their_owner():
     ],
 )
 def test_each_way_to_start_a_task_is_noticed(statement):
-    assert {"duty"} == task_starters(f"def duty():\n    {statement}", may_return_tasks=True)
+    assert task_starters(f"def duty():\n    {statement}", may_return_tasks=True) == {"duty"}

@@ -151,7 +151,7 @@ def test_only_code_counts_against_a_cap(tmp_path):
     source.write_text(
         '"""A module,\nexplained."""\nimport os\n\ndef f():\n    """Why."""\n    # Because.\n    return os  # too\n'
     )
-    assert {5, 8} == code_lines_of(source)
+    assert code_lines_of(source) == {5, 8}
 
 
 def test_a_module_fits_in_a_head():
@@ -169,7 +169,7 @@ def test_a_folder_of_the_product_can_be_seen_at_once():
     modules = Counter(
         str(path.parent.relative_to(PROJECT)) for package in PACKAGES for path in (PROJECT / package).rglob("*.py")
     )
-    assert {"wire/messages"} == {folder for folder, count in modules.items() if count > FOLDER_FILES_MAX}
+    assert {folder for folder, count in modules.items() if count > FOLDER_FILES_MAX} == {"wire/messages"}
 
 
 def test_a_folder_of_tests_can_be_seen_at_once():
@@ -428,7 +428,7 @@ def test_no_further_route_answers_differently_when_a_node_asks():
 
 def test_a_cited_invariant_is_defined():
     defined = re.findall(r"^### ([DSTLGMQCVRHPE]\d+): ", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
-    assert len(defined) == len(set(defined)), "docs/internals/invariants.md defines a number twice"
+    assert len(set(defined)) == len(defined), "docs/internals/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:
         for path in committed():
@@ -443,7 +443,7 @@ def test_decisions_are_numbered():
     decisions = [path for path in committed() if path.parts[:3] == ("docs", "internals", "decisions")]
     numbers = [path.name[:4] for path in decisions]
     assert all(map(str.isdigit, numbers)), "a decision's name begins with its number, such as 0028"
-    assert len(numbers) == len(set(numbers)), "docs/internals/decisions/ uses a number twice: rename the newer one"
+    assert len(set(numbers)) == len(numbers), "docs/internals/decisions/ uses a number twice: rename the newer one"
 
 
 def test_links_between_pages_lead_somewhere():

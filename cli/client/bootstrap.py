@@ -100,7 +100,7 @@ def nodes_at(cluster: LocalCluster, found: Iterable[Server]) -> list[LocalNode]:
 
 
 def is_default_address(found: Sequence[Server]) -> bool:
-    return [(HOST, FIRST_HTTP_PORT)] == [(server.host, server.port) for server in found]
+    return [(server.host, server.port) for server in found] == [(HOST, FIRST_HTTP_PORT)]
 
 
 def _named_servers(bootstrap_servers: str | None, chosen: ServerAccess) -> list[Server]:

@@ -24,7 +24,7 @@ async def test_a_bug_in_a_task_of_the_http_api_stops_the_node(tmp_path, monkeypa
         node = api.cluster.running_nodes[0]
         monkeypatch.setattr(lag_history.LagHistory, "take_samples", take_samples)
         await until(node.failed.is_set)
-        assert ["in the task 'lag history'"] == node.failure.__notes__
+        assert node.failure.__notes__ == ["in the task 'lag history'"]
 
 
 async def test_a_node_that_has_stopped_leaves_no_task_behind(tmp_path):
@@ -34,7 +34,7 @@ async def test_a_node_that_has_stopped_leaves_no_task_behind(tmp_path):
         await api("POST", "/consumers/g", json={"name": "reader"})
         await api("POST", "/consumers/g/instances/reader/subscription", json={"topics": ["t"]})
         await api("GET", "/metrics")
-    assert before == asyncio.all_tasks()
+    assert asyncio.all_tasks() == before
 
 
 async def test_a_client_may_delete_an_expired_instance_while_the_sweep_ends_another(tmp_path):

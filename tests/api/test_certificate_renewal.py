@@ -63,9 +63,9 @@ class Links:
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(KEYS, 2)))
 def test_every_link_shows_the_renewed_certificate_whatever_the_kind_of_its_key(tmp_path, old, new):
     links = Links(tmp_path, named("old", KEYS[old]()))
-    assert {"old"} == links.shown()
+    assert links.shown() == {"old"}
     named("new", KEYS[new]()).write(tmp_path)
-    assert {"new"} == links.shown()
+    assert links.shown() == {"new"}
 
 
 @pytest.mark.ci
@@ -87,17 +87,17 @@ async def test_the_log_says_when_files_are_taken_and_once_why_they_are_not(tmp_p
     with structlog.testing.capture_logs() as log:
         shutil.copyfile(new["certificate"], links.files["certificate"])  # its key is still missing
         await until(lambda: log)
-        assert {"old"} == links.shown()
+        assert links.shown() == {"old"}
         shutil.copyfile(new["key"], links.files["key"])
         await until(lambda: log[-1]["event"] == "certificate renewed")
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
-    assert {"new"} == links.shown()
-    assert [
+    assert links.shown() == {"new"}
+    assert [(entry["event"], entry["file"]) for entry in log] == [
         ("certificate not renewed", str(links.files["certificate"])),
         ("certificate renewed", str(links.files["certificate"])),
-    ] == [(entry["event"], entry["file"]) for entry in log]
+    ]
     assert "is not the key of" in log[0]["reason"]
 
 
@@ -113,7 +113,7 @@ def test_a_reload_reads_everything_at_once_and_repeats_what_is_wrong(tmp_path):
         renewal.reload()
         named("new").write(tmp_path)
         renewal.reload()
-    assert ["certificate not renewed"] * 2 + ["certificate renewed"] == [entry["event"] for entry in log]
+    assert [entry["event"] for entry in log] == ["certificate not renewed"] * 2 + ["certificate renewed"]
 
 
 def lifetime(issued) -> Lifetime:
@@ -127,17 +127,17 @@ def test_the_expiry_is_that_of_the_loaded_certificate_or_of_its_authority(tmp_pa
     files = Kind([first], [unrelated, root]).write(tmp_path)
     tls, _ = node_tls(files)
     links = ("HTTPS listener", "peer link", "listener SSL")
-    assert {link: [lifetime(first), lifetime(root)] for link in links} == tls.lifetimes
+    assert tls.lifetimes == {link: [lifetime(first), lifetime(root)] for link in links}
     files["certificate"].write_bytes(renewed.pem)
     CertificateRenewal(tls).reload()
-    assert lifetime(first) == tls.lifetimes["peer link"][0], "without its key, the new certificate is not in use"
+    assert tls.lifetimes["peer link"][0] == lifetime(first), "without its key, the new certificate is not in use"
     Kind([renewed], [unrelated, root]).write(tmp_path)
     CertificateRenewal(tls).reload()
-    assert {link: [lifetime(renewed), lifetime(root)] for link in links} == tls.lifetimes
+    assert tls.lifetimes == {link: [lifetime(renewed), lifetime(root)] for link in links}
     alone = issue("node", None, NAMES)
     Kind([alone], [alone]).write(tmp_path)
     CertificateRenewal(tls).reload()
-    assert [lifetime(alone)] == tls.lifetimes["peer link"], "a certificate that signs itself is no second one"
+    assert tls.lifetimes["peer link"] == [lifetime(alone)], "a certificate that signs itself is no second one"
 
 
 def root_with_key_id(days):

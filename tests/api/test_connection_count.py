@@ -46,17 +46,17 @@ def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_
     assert count.keep_for_probe(probe)
     assert count.keep_for_node(node)
     slots += map(add, range(UNIDENTIFIED_MAX + 3))
-    assert [0, 1, 2] == evicted
+    assert evicted == [0, 1, 2]
     assert not count.keep_for_probe(slots[3])
     assert not count.keep_for_node(slots[3])
     for keep in [count.keep_for_probe, count.keep_for_node] * 200:
         slots.append(add("more"))
         keep(slots[-1])
-    assert (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX) == (count.total, overflow_count(count))
-    assert {"probe"} == {"client", "probe", "node"}.intersection(evicted)
+    assert (count.total, overflow_count(count)) == (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX)
+    assert {"client", "probe", "node"}.intersection(evicted) == {"probe"}
     for slot in 2 * slots:
         count.remove(slot)
-    assert (0, 0) == (count.total, overflow_count(count))
+    assert (count.total, overflow_count(count)) == (0, 0)
 
 
 @pytest.mark.parametrize("routes", [["listKafkaClusters", "listKafkaTopics"], ["updateKafkaClusterConfig"] * 2])
@@ -67,7 +67,7 @@ def test_listings_and_changes_of_the_limits_evict_no_scrape(scrapes_count, route
         with contextlib.suppress(ApiError):
             OverflowSlot(count, count.add("10.0.0.1", partial(evicted.append, name))).check(name, is_signed=False)
     assert "getMetrics" not in evicted
-    assert (scrapes_count < PROBES_MAX) == bool(evicted)
+    assert bool(evicted) == (scrapes_count < PROBES_MAX)
 
 
 def test_health_names_the_limit_and_the_addresses_until_a_while_after_the_last_refusal():
@@ -75,12 +75,12 @@ def test_health_names_the_limit_and_the_addresses_until_a_while_after_the_last_r
     count = ConnectionCount(connections_max=3, per_address_max=2, now_s=lambda: now_s)
     first, *_ = [count.add("10.0.0.1", list) for _ in range(3)]
     assert "from 10.0.0.1 at max.connections.per.ip=2:" in count.findings(1)[0].text
-    assert [False, True] == ["max.connections=3" in str(count.add("10.0.0.2", list).refusal) for _ in range(2)]
+    assert ["max.connections=3" in str(count.add("10.0.0.2", list).refusal) for _ in range(2)] == [False, True]
     assert "max.connections=3 (10.0.0.1 has 2, 10.0.0.2 has 1):" in count.findings(1)[0].text
     count.remove(first)
-    assert [Condition.CONNECTIONS_FULL] == [finding.condition for finding in count.findings(1)]
+    assert [finding.condition for finding in count.findings(1)] == [Condition.CONNECTIONS_FULL]
     now_s += REPORTED_S
-    assert [] == count.findings(1)
+    assert count.findings(1) == []
 
 
 @pytest.mark.parametrize(
@@ -102,11 +102,11 @@ def test_health_says_how_the_limit_that_applies_can_be_raised(limits, can_grow, 
 
 def test_a_forbidden_address_gets_no_probe_and_does_not_trouble_health():
     count = ConnectionCount(connections_max=3, per_address_max=2, overrides={"10.0.0.7": 0})
-    assert (False, []) == (count.keep_for_probe(count.add("10.0.0.7", list)), count.findings(1))
+    assert (count.keep_for_probe(count.add("10.0.0.7", list)), count.findings(1)) == (False, [])
 
 
 def test_the_probes_are_routes_that_only_read():
-    assert PROBES == {route.name for route in STAGES[-1]() if route.name in PROBES and not route.is_write}
+    assert {route.name for route in STAGES[-1]() if route.name in PROBES and not route.is_write} == PROBES
 
 
 @pytest.mark.sampled(1)
@@ -131,19 +131,19 @@ async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, monk
             client = await RawClient.connect(leader.listener.port)
             client.send(key, request)
             if key is ApiKey.FETCH and not has_secret:
-                assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == (await client.answer()).error_code
+                assert (await client.answer()).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
             else:
-                assert b"" == await client.closed()
+                assert await client.closed() == b""
             client.close()
         silent = [await RawClient.connect(leader.listener.port) for _ in range(UNIDENTIFIED_MAX + 1)]
-        assert b"" == await silent[0].closed()
+        assert await silent[0].closed() == b""
         for connection in list(leader.listener._connections):
             connection.check_deadlines(leader.node.loop.time() + login.NODE_LOGIN_S)
         for client in silent:
-            assert b"" == await client.closed()
+            assert await client.closed() == b""
             client.close()
         assert any(one in leader.listener._connections for one in followers)
-        assert 1 == replica.log.log_end_offset
+        assert replica.log.log_end_offset == 1
 
 
 async def ask(member, method, path, **more):
@@ -151,7 +151,7 @@ async def ask(member, method, path, **more):
     async with aiohttp.request(method, url, connector=(connector := aiohttp.TCPConnector()), **more) as answer:
         text = await answer.text()
     await connector.close()
-    assert "close" == answer.headers["Connection"]
+    assert answer.headers["Connection"] == "close"
     return answer.status, text
 
 
@@ -160,19 +160,19 @@ async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client
     async with RealCluster(tmp_path, size=3, http=HttpSettings(connections_max=0)) as cluster:
         full, other, _ = cluster.nodes
         for path in "/healthz", "/readyz", "/caughtupz", "/metrics", f"{CLUSTER}/health":
-            assert 200 == (await ask(full, "GET", path))[0]
+            assert (await ask(full, "GET", path))[0] == 200
         for headers in {}, {"Kraft-Forwarded": "2"}:
             status, text = await ask(full, "POST", f"{CLUSTER}/topics", json={"topic_name": "t"}, headers=headers)
-            assert 429 == status
+            assert status == 429
             assert "max.connections=0" in text
         reader, writer = await asyncio.open_connection(LOOPBACK, full.http.port)
         writer.write(2 * b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        assert 1 == (await reader.read()).count(b"HTTP/1.1")
+        assert (await reader.read()).count(b"HTTP/1.1") == 1
         writer.close()
         forwarder = forwarder_of(other.http._app[CONTEXT])
         for _ in range(2):
             answer = await forwarder.get(other.node.image.brokers[1], "/brokers/1", timeout_s=30)
-            assert (200, None) == (answer.status, answer.headers.get("Connection"))
+            assert (answer.status, answer.headers.get("Connection")) == (200, None)
         await forwarder.close()
         await until(lambda: not overflow_count(full.http._count))
 
@@ -180,12 +180,12 @@ async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client
 async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without_the_right(tmp_path):
     settings = ["authorizer.class.name=StandardAuthorizer"]
     async with RealCluster(tmp_path, settings=settings, http=HttpSettings(connections_max=0)) as cluster:
-        assert 200 == (await ask(cluster.nodes[0], "GET", "/healthz"))[0]
+        assert (await ask(cluster.nodes[0], "GET", "/healthz"))[0] == 200
         for path in "/metrics", f"{CLUSTER}/health":
             assert (await ask(cluster.nodes[0], "GET", path))[0] in (401, 403)
         status, _ = await ask(cluster.nodes[0], "PUT", f"{CLUSTER}/broker-configs/max.connections", json={"value": "9"})
         assert status in (401, 403)
-        assert {} == dict(cluster.nodes[0].node.image.broker_configs)
+        assert dict(cluster.nodes[0].node.image.broker_configs) == {}
 
 
 @pytest.mark.ci
@@ -199,8 +199,8 @@ async def test_a_full_node_serves_changes_of_the_limits_and_of_no_other_setting(
                 ("log.cleaner.backoff.ms", 429),
             ):
                 changes = [{"name": one, "value": "50"} for one in sorted({name, "max.connections"})]
-                assert status == (await ask(full, "POST", f"{path}:alter", json={"data": changes}))[0]
-                assert status == (await ask(full, "DELETE", f"{path}/{name}"))[0]
-                assert status == (await ask(full, "PUT", f"{path}/{name}", json={"value": "70"}))[0]
+                assert (await ask(full, "POST", f"{path}:alter", json={"data": changes}))[0] == status
+                assert (await ask(full, "DELETE", f"{path}/{name}"))[0] == status
+                assert (await ask(full, "PUT", f"{path}/{name}", json={"value": "70"}))[0] == status
         expected = {"max.connections": "50", "max.connections.per.ip": "70"}
-        assert [expected, expected] == [*full.node.image.broker_configs.values()]
+        assert [*full.node.image.broker_configs.values()] == [expected, expected]

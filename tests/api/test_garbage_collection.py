@@ -94,7 +94,7 @@ async def grow_and_drop():
     del dropped
     for _ in range(2):
         await collection.check_heap()
-    assert (1, None) == (len(collections), first())
+    assert (len(collections), first()) == (1, None)
     for task in tasks:
         task.cancel()
 

@@ -44,19 +44,19 @@ async def test_both_listeners_change_and_show_the_same_settings(tmp_path):
                 [result] = (await kafka.ask(ApiKey.DESCRIBE_CONFIGS, request)).results
                 return [(one.value, one.config_source) for one in result.configs]
 
-            assert [("700", 4), ("45000", 5)] == await described()
-            assert ErrorCode.NONE == await alter("a/b", SESSION, "900")
-            assert ErrorCode.INVALID_CONFIG == await alter("a/b", SESSION, "99")
-            assert ErrorCode.INVALID_REQUEST == await alter("", SESSION, "900")
+            assert await described() == [("700", 4), ("45000", 5)]
+            assert await alter("a/b", SESSION, "900") == ErrorCode.NONE
+            assert await alter("a/b", SESSION, "99") == ErrorCode.INVALID_CONFIG
+            assert await alter("", SESSION, "900") == ErrorCode.INVALID_REQUEST
             shown = (await api("GET", f"{CONFIGS}/{SESSION}")).body
-            assert ("900", "DYNAMIC_GROUP_CONFIG", False) == (shown["value"], shown["source"], shown["is_default"])
-            assert 204 == (await api("PUT", f"{CONFIGS}/{INTERVAL}", json={"value": 200})).status
-            assert 204 == (await api("DELETE", f"{CONFIGS}/{SESSION}")).status
-            assert [("200", 8), ("45000", 5)] == await described()
+            assert (shown["value"], shown["source"], shown["is_default"]) == ("900", "DYNAMIC_GROUP_CONFIG", False)
+            assert (await api("PUT", f"{CONFIGS}/{INTERVAL}", json={"value": 200})).status == 204
+            assert (await api("DELETE", f"{CONFIGS}/{SESSION}")).status == 204
+            assert await described() == [("200", 8), ("45000", 5)]
             listed = await kafka.ask(ApiKey.LIST_CONFIG_RESOURCES, ListConfigResourcesRequest([GROUP]))
-            assert ["a/b"] == [one.resource_name for one in listed.config_resources]
+            assert [one.resource_name for one in listed.config_resources] == ["a/b"]
             typo = await api("GET", f"{CONFIGS}/consumer.session.timeout")
-            assert 404 == typo.status
+            assert typo.status == 404
             assert f"did you mean '{SESSION}'" in typo.body["message"]
 
 
@@ -69,21 +69,21 @@ async def test_every_node_shows_the_presets_or_says_that_it_cannot(tmp_path, mon
         other_id, path = coordinator_id % 3 + 1, f"{C}/groups/{queue.name}/configs"
         in_force = (await queue.described())["settings"]
         listed = {row["name"]: row for row in (await api("GET", path, node=other_id)).body["data"]}
-        assert in_force == {name: listed[name]["value"] for name in in_force}
-        assert "PRESET_CONFIG" == listed[DEAD_LETTERS]["source"]
+        assert {name: listed[name]["value"] for name in in_force} == in_force
+        assert listed[DEAD_LETTERS]["source"] == "PRESET_CONFIG"
         overridden = [synonym["source"] for synonym in listed["share.isolation.level"]["synonyms"]]
-        assert ["DYNAMIC_GROUP_CONFIG", "PRESET_CONFIG", "DEFAULT_CONFIG"] == overridden
+        assert overridden == ["DYNAMIC_GROUP_CONFIG", "PRESET_CONFIG", "DEFAULT_CONFIG"]
         with closing(await RawClient.connect(api.cluster.members[other_id].clients.port)) as kafka:
             request = DescribeConfigsRequest([DescribeConfigsResource(GROUP, queue.name, list(in_force))])
             [result] = (await kafka.ask(ApiKey.DESCRIBE_CONFIGS, request)).results
-            assert in_force == {config.name: config.value for config in result.configs}
+            assert {config.name: config.value for config in result.configs} == in_force
 
             await api.cluster.members[coordinator_id].stop()
             monkeypatch.setattr(service, "PRESETS_WAIT_S", 0.1)
             [result] = (await kafka.ask(ApiKey.DESCRIBE_CONFIGS, request)).results
-            assert ErrorCode.COORDINATOR_NOT_AVAILABLE == result.error_code
-        assert 503 == (await api("GET", path, node=other_id)).status
-        assert 200 == (await api("GET", f"{path}/{SESSION}", node=other_id)).status
+            assert result.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert (await api("GET", path, node=other_id)).status == 503
+        assert (await api("GET", f"{path}/{SESSION}", node=other_id)).status == 200
 
 
 async def test_naming_a_topic_for_dead_letters_needs_the_right_to_write_it_on_every_way(tmp_path):
@@ -115,11 +115,11 @@ async def test_naming_a_topic_for_dead_letters_needs_the_right_to_write_it_on_ev
 
             allowed, refused = [0] * 5, [403] * 3 + [ErrorCode.TOPIC_AUTHORIZATION_FAILED] * 2
             await set_acls(node, configures)
-            assert refused == await outcomes("dlq.billing") == await outcomes(" dlq.billing ")
+            assert await outcomes("dlq.billing") == await outcomes(" dlq.billing ") == refused
             assert "own" not in node.image.group_configs
-            assert allowed == await outcomes("dlq.own") == await outcomes("")
+            assert await outcomes("dlq.own") == await outcomes("") == allowed
             await set_acls(node, configures, allow("eve", Operation.WRITE, ResourceType.TOPIC, "dlq.billing"))
-            assert allowed == await outcomes("dlq.billing")
+            assert await outcomes("dlq.billing") == allowed
             await set_acls(node, configures)
-            assert allowed == await outcomes("dlq.billing"), "it is stored already"
-            assert refused == await outcomes("dlq.other")
+            assert await outcomes("dlq.billing") == allowed, "it is stored already"
+            assert await outcomes("dlq.other") == refused

@@ -51,11 +51,11 @@ async def add_kafka_clients(connect, queue, name):
 async def add_http_clients(api, stack, queue, name):
     assert await queue.acquire(1, timeout=30_000)
     instance = await api("POST", f"/consumers/{name}-http", json={"name": "i", "auto.offset.reset": "earliest"})
-    assert 200 == instance.status, instance
+    assert instance.status == 200, instance
     path = f"/consumers/{name}-http/instances/i"
-    assert 204 == (await api("POST", f"{path}/subscription", json={"topics": [name]})).status
-    assert 200 == (await api("GET", f"{path}/records?timeout=0")).status
-    assert 200 == (await api("POST", f"{C}/topics/{name}/schedules", json={"delay_s": 86_400})).status
+    assert (await api("POST", f"{path}/subscription", json={"topics": [name]})).status == 204
+    assert (await api("GET", f"{path}/records?timeout=0")).status == 200
+    assert (await api("POST", f"{C}/topics/{name}/schedules", json={"delay_s": 86_400})).status == 200
     other = await api.cluster.create(f"{name}-quiet")
     waiting = api("GET", f"{C}/topics/{other.name}/partitions/0/records?offset=0&timeout=60000")
     stack.callback(asyncio.create_task(waiting).cancel)

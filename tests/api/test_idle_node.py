@@ -73,10 +73,10 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     ran = subprocess.run(
         [sys.executable, "-P", "-c", IDLE_NODE, *arguments], capture_output=True, text=True, timeout=120, check=False
     )
-    assert ["200", "200"] == ran.stdout.split()[:2], ran.stderr
+    assert ran.stdout.split()[:2] == ["200", "200"], ran.stderr
     modules = ran.stdout.split()[2:]
     assert "kraft_log.core.release" in modules, "a later import could read the version of an upgrade"
-    assert [] == [name for name in modules if any(fnmatch(name, pattern) for pattern in UNUSED)], (
+    assert [name for name in modules if any(fnmatch(name, pattern) for pattern in UNUSED)] == [], (
         "import these where the feature is first used; `python -X importtime` shows what imports them"
     )
 
@@ -97,11 +97,11 @@ def test_no_route_takes_a_request_that_is_meant_for_a_later_stage():
     for earlier, later in itertools.pairwise(stages):
         assert earlier < later
         pairs = itertools.product(earlier, later - earlier)
-        assert [] == [
+        assert [
             (path, later_path)
             for (method, path), (later_method, later_path) in pairs
             if method == later_method and may_match_one_path(path, later_path)
-        ]
+        ] == []
 
 
 @pytest.mark.ci
@@ -110,9 +110,9 @@ async def test_the_first_requests_find_their_routes_also_if_they_arrive_together
     async with group_cluster(tmp_path, size=1) as api:
         paths = [f"{C}/consumer-groups", "/nothing", "/openapi.json", "/readyz"] * 3
         answers = await asyncio.gather(*(api("GET", path) for path in paths))
-        assert [200, 404, 200, 200] * 3 == [answer.status for answer in answers]
+        assert [answer.status for answer in answers] == [200, 404, 200, 200] * 3
         assert any("consumer-groups" in path for path in answers[2].body["paths"])
-    assert 1 == builds.call_count
+    assert builds.call_count == 1
 
 
 async def test_requests_that_arrive_together_load_their_routes_in_one_thread(tmp_path, monkeypatch):
@@ -130,5 +130,5 @@ async def test_requests_that_arrive_together_load_their_routes_in_one_thread(tmp
         answers = asyncio.gather(*(api("GET", f"{C}/consumer-groups") for _ in range(5)))
         await until(lambda: len(resolving) >= 5)
         may_load.set()
-        assert [200] * 5 == [answer.status for answer in await answers]
-    assert [True] == loads
+        assert [answer.status for answer in await answers] == [200] * 5
+    assert loads == [True]

@@ -79,7 +79,7 @@ async def api(tmp_path, monkeypatch):
             await made("GET", GROUPS)  # waits until all shards are loaded
             made.shard = made.cluster.running_nodes[0].groups.shard("g")
             made.shard.core.groups["g"] = Queue("g")
-            assert ErrorCode.NONE == await commit(made.kafka, 1, member="w", generation=0)
+            assert await commit(made.kafka, 1, member="w", generation=0) == ErrorCode.NONE
             yield made
 
 
@@ -100,16 +100,16 @@ async def test_over_http(api):
         body = (await api("GET", f"{GROUPS}{path}")).body
         return [tuple(one[name] for name in names) for one in body.get("data", [body])]
 
-    assert [("g", "QUEUE"), ("old", "CLASSIC")] == await fields("", "consumer_group_id", "type")
-    assert [("STABLE", "simple", 1)] == await fields("/g", "state", "partition_assignor", "members_count")
-    assert [("w", "c")] == await fields("/g/consumers", "consumer_id", "client_id")
-    assert [("t", 0)] == await fields("/g/consumers/w/assignments", "topic_name", "partition_id")
-    assert [("w", 2)] == await fields("/g/lags", "consumer_id", "lag")
+    assert await fields("", "consumer_group_id", "type") == [("g", "QUEUE"), ("old", "CLASSIC")]
+    assert await fields("/g", "state", "partition_assignor", "members_count") == [("STABLE", "simple", 1)]
+    assert await fields("/g/consumers", "consumer_id", "client_id") == [("w", "c")]
+    assert await fields("/g/consumers/w/assignments", "topic_name", "partition_id") == [("t", 0)]
+    assert await fields("/g/lags", "consumer_id", "lag") == [("w", 2)]
     in_use = {"partitions": [{"topic_name": "t", "partition_id": 0}]}
-    assert 409 == (await api("POST", f"{GROUPS}/g/offsets:delete", json=in_use)).status
-    assert 409 == (await api("DELETE", f"{GROUPS}/g")).status
+    assert (await api("POST", f"{GROUPS}/g/offsets:delete", json=in_use)).status == 409
+    assert (await api("DELETE", f"{GROUPS}/g")).status == 409
     await end_session(api)
-    assert 204 == (await api("DELETE", f"{GROUPS}/g")).status
+    assert (await api("DELETE", f"{GROUPS}/g")).status == 204
     assert is_deleted(api)
 
 
@@ -121,21 +121,21 @@ async def test_over_kafka(api):
     async def delete():
         return (await api.kafka.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["g"]))).results[0].error_code
 
-    assert {"g", "old"} == {one.group_id for one in await listed()}
-    assert [ListedGroup("g", "consumer", "Stable", "queue")] == await listed("Queue")
+    assert {one.group_id for one in await listed()} == {"g", "old"}
+    assert await listed("Queue") == [ListedGroup("g", "consumer", "Stable", "queue")]
     [group] = (await api.kafka.ask(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(["g"]))).groups
-    assert ("Stable", "simple") == (group.group_state, group.protocol_data)
-    assert [DescribedGroupMember("w", None, "c", "/h", b"wants", b"has")] == group.members
-    assert ErrorCode.ILLEGAL_GENERATION == await commit(api.kafka, 2, member="former", generation=0)
-    assert ErrorCode.NON_EMPTY_GROUP == await delete()
+    assert (group.group_state, group.protocol_data) == ("Stable", "simple")
+    assert group.members == [DescribedGroupMember("w", None, "c", "/h", b"wants", b"has")]
+    assert await commit(api.kafka, 2, member="former", generation=0) == ErrorCode.ILLEGAL_GENERATION
+    assert await delete() == ErrorCode.NON_EMPTY_GROUP
     await end_session(api)
-    assert ErrorCode.NONE == await delete()
+    assert await delete() == ErrorCode.NONE
     assert is_deleted(api)
 
 
 async def test_members_of_other_kinds_cannot_take_part(api):
     request = ConsumerGroupHeartbeatRequest("g", "m", 1)
-    assert ErrorCode.GROUP_ID_NOT_FOUND == (await api.kafka.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)).error_code
-    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == (await api.kafka.ask(ApiKey.JOIN_GROUP, joining())).error_code
+    assert (await api.kafka.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)).error_code == ErrorCode.GROUP_ID_NOT_FOUND
+    assert (await api.kafka.ask(ApiKey.JOIN_GROUP, joining())).error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     beat = await api.kafka.ask(ApiKey.HEARTBEAT, HeartbeatRequest("g", 0, "w"))
-    assert ErrorCode.UNKNOWN_MEMBER_ID == beat.error_code
+    assert beat.error_code == ErrorCode.UNKNOWN_MEMBER_ID

@@ -69,8 +69,8 @@ async def test_a_kafka_client_that_reads_fast_gets_its_answers_in_steps_and_in_o
     answers.close()
     growth = await growth_by_iteration(lambda: len(transport.taken), transport.is_closing)
     assert max(growth) <= (WRITE_BYTES_MAX if is_direct else STEP_BYTES)
-    assert b"".join(buffers) + b"the next answer" == transport.taken
-    assert 0 == account.held_bytes
+    assert transport.taken == b"".join(buffers) + b"the next answer"
+    assert account.held_bytes == 0
 
 
 async def test_an_http_client_that_reads_fast_gets_its_answer_in_steps():
@@ -87,8 +87,8 @@ async def test_an_http_client_that_reads_fast_gets_its_answer_in_steps():
             transport.write(self.body or b"")
 
     task = asyncio.ensure_future(sending.send(SimpleNamespace(transport=transport, method="GET"), Response(body=body)))
-    assert STEP_BYTES == max(await growth_by_iteration(lambda: len(transport.taken), task.done))
-    assert body == transport.taken
+    assert max(await growth_by_iteration(lambda: len(transport.taken), task.done)) == STEP_BYTES
+    assert transport.taken == body
 
 
 async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_meanwhile(monkeypatch):
@@ -103,5 +103,5 @@ async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_
     positions = {index: Position(None, index, 0) for index in range(8)}
     limits, left = ReadLimits(8 * MIB, MAX_INT32, READ_COMMITTED), RecordsLeft(MAX_INT32)
     task = asyncio.ensure_future(read_available(context, positions, limits, left, lists_all=True))
-    assert 1 == max(await growth_by_iteration(lambda: len(held), task.done))
-    assert ([index * MIB for index in range(8)], 0) == (held, context.in_flight.held_bytes)
+    assert max(await growth_by_iteration(lambda: len(held), task.done)) == 1
+    assert (held, context.in_flight.held_bytes) == ([index * MIB for index in range(8)], 0)

@@ -95,7 +95,7 @@ async def test_an_http_read_waits_for_its_turn_while_small_reads_pass(api, route
         await until(lambda: batches.waiting)
         assert b"small" in (await read(api, served, f"{path}/records?offset=1"))[1]
         assert not reading.done()
-    assert 1 == (await reading)[1].count(LARGE)
+    assert (await reading)[1].count(LARGE) == 1
     await until(lambda: not (batches.held_bytes or memory_of(served).large.held_bytes or memory_of(served).held_bytes))
 
 
@@ -105,11 +105,11 @@ async def test_a_stream_skips_no_record_that_is_large_only_after_decompression(a
     queue, leader, _ = await written(api, b"x-first", LARGE, b"x-last", compression=Compression.ZSTD)
     path, batches = f"topics/{queue.name}/partitions/0", memory_of(leader).large
     with occupied(batches):
-        assert 429 == (await read(api, leader, f"{path}/records?offset=1"))[0]
+        assert (await read(api, leader, f"{path}/records?offset=1"))[0] == 429
         reading = asyncio.create_task(read(api, leader, f"{path}/{route}"))
         await until(lambda: batches.waiting)
     _, body = await reading
-    assert [1, 1, 1] == [body.count(value) for value in (b"x-first", LARGE, b"x-last")]
+    assert [body.count(value) for value in (b"x-first", LARGE, b"x-last")] == [1, 1, 1]
     await until(lambda: not batches.held_bytes)
 
 
@@ -124,7 +124,7 @@ async def test_a_stream_does_not_end_while_its_leader_on_another_node_has_no_tur
         reading = asyncio.create_task(read(api, other, f"topics/{queue.name}/partitions/0/{STREAM}"))
         await until(lambda: len(refusals) > reader.FAILURES_SHOWN or reading.done())
     _, body = await reading
-    assert (1, 0) == (body.count(LARGE), body.count(b"gap"))
+    assert (body.count(LARGE), body.count(b"gap")) == (1, 0)
 
 
 @pytest.mark.long
@@ -141,7 +141,7 @@ async def test_a_read_of_many_partitions_holds_two_large_batches_at_most_and_sta
         delivered |= {one["partition_id"] for one in json.loads(body)["partition_data_list"] if one["records"]}
         await until(lambda: not memory_of(served).large.held_bytes)
     assert max(fetched_sizes) < 3 * len(LARGE)
-    assert set(range(6)) == delivered
+    assert delivered == set(range(6))
 
 
 async def test_a_backup_waits_for_its_turn(api):
@@ -149,7 +149,7 @@ async def test_a_backup_waits_for_its_turn(api):
     with occupied(batches := memory_of(leader).large):
         reading = asyncio.create_task(read(api, leader, f"topics/{queue.name}/partitions/0/batches?offset=0"))
         await until(lambda: batches.waiting)
-    assert 1 == (await reading)[1].count(LARGE)
+    assert (await reading)[1].count(LARGE) == 1
     await until(lambda: not batches.held_bytes)
 
 
@@ -158,7 +158,7 @@ async def test_a_read_whose_turn_does_not_come_gets_429_and_leaves_the_queue(api
     queue, leader, _ = await written(api, LARGE)
     with occupied(batches := memory_of(leader).large):
         status, body = await read(api, leader, f"topics/{queue.name}/partitions/0/records?offset=0")
-        assert (429, True, {}) == (status, b"queued.max.request.bytes" in body, batches.waiting)
+        assert (status, b"queued.max.request.bytes" in body, batches.waiting) == (429, True, {})
 
 
 @pytest.mark.sampled(1)
@@ -168,12 +168,12 @@ async def test_a_large_job_waits_for_its_turn_without_using_up_a_delivery(api, i
     served, batches = (other, memory_of(leader).forwarded) if is_forwarded else (leader, memory_of(leader).large)
     if is_forwarded:
         with occupied(memory_of(other).large):
-            assert 429 == (await queue.ask(node=other.node.broker_id, timeout=30_000)).status
+            assert (await queue.ask(node=other.node.broker_id, timeout=30_000)).status == 429
         await until(lambda: not batches.held_bytes)
     with occupied(batches):
         acquiring = asyncio.create_task(queue.acquire(node=served.node.broker_id, timeout=30_000))
         await until(lambda: batches.waiting)
-    assert [(len(LARGE), 1)] == [(len(job["value"]["data"]), job["delivery_count"]) for job in await acquiring]
+    assert [(len(job["value"]["data"]), job["delivery_count"]) for job in await acquiring] == [(len(LARGE), 1)]
     await until(lambda: not (batches.held_bytes or memory_of(served).large.held_bytes))
 
 
@@ -190,11 +190,11 @@ async def test_a_consumer_that_stops_reading_delays_only_other_consumers_of_larg
             await until(lambda: memory.large.waiting)
             assert memory.is_pressed
             assert memory.held_bytes < len(LARGE) + MIB
-            assert [b"small"] == values(fetched(await small.ask(ApiKey.FETCH, fetch(topic_id, 1))))
+            assert values(fetched(await small.ask(ApiKey.FETCH, fetch(topic_id, 1)))) == [b"small"]
             batch = build_batch([(None, LARGE, (), 1)])
             await leader.node.replica(topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=60_000)
             assert not reading.done()
-        assert [len(LARGE)] == list(map(len, values(fetched(await reading))))
+        assert list(map(len, values(fetched(await reading)))) == [len(LARGE)]
         await until(lambda: not memory.held_bytes)
 
 
@@ -224,7 +224,7 @@ async def test_replication_and_readers_of_many_partitions_make_progress_beside_s
     slow, served, _ = await written(api, LARGE)
     wide = await HttpQueue(api).create(partitions=6, replicas=3)
     async with downloading(api, slow, served, ["records?offset=0", "batches?offset=0", STREAM, None, None]):
-        await until(lambda: [TurnState.SLOW] * 5 == downloads_of(served))
+        await until(lambda: downloads_of(served) == [TurnState.SLOW] * 5)
         for index, value in enumerate([b"small", *[LARGE] * 5]):
             replica = api.cluster.leader(wide.topic, index).node.replica(wide.topic.topic_id, index)
             await replica.append(build_batch([(None, value, (), 1)]), acks=ACKS_ALL, timeout_ms=60_000)
@@ -232,12 +232,12 @@ async def test_replication_and_readers_of_many_partitions_make_progress_beside_s
         for _ in range(6):  # the small record is in each response, so these reads never join the queue
             _, body = await read(api, served, path, {"from_beginning": True})
             delivered |= {one["partition_id"] for one in json.loads(body)["partition_data_list"] if one["records"]}
-            await until(lambda: 5 == len(downloads_of(served)))
-        assert set(range(6)) == delivered
+            await until(lambda: len(downloads_of(served)) == 5)
+        assert delivered == set(range(6))
         with contextlib.closing(await RawClient.connect(served.listener.port)) as consumer:
             response = await consumer.ask(ApiKey.FETCH, fetch(slow.topic.topic_id))
-        assert [len(LARGE)] == list(map(len, values(fetched(response))))
-        assert 5 == downloads_of(served).count(TurnState.SLOW), "no slow client was disconnected"
+        assert list(map(len, values(fetched(response)))) == [len(LARGE)]
+        assert downloads_of(served).count(TurnState.SLOW) == 5, "no slow client was disconnected"
 
 
 @pytest.mark.ci
@@ -248,14 +248,14 @@ async def test_health_names_the_downloads_for_which_a_retrying_reader_waits(api,
     monkeypatch.setattr(leader_reads, "TURN_WAIT_S", 0.0)
     monkeypatch.setattr(node_memory, "READERS_WAIT_S", 0.0)
     async with downloading(api, queue, served, ["records?offset=0", None]):
-        assert [] == list(memory.findings())
-        assert 429 == (await read(api, served, path))[0]
+        assert list(memory.findings()) == []
+        assert (await read(api, served, path))[0] == 429
         [finding] = memory.findings()
-    assert "readers_wait" == finding.condition.label
+    assert finding.condition.label == "readers_wait"
     assert '3 MiB for address "127.0.0.1", program "far?away on ' in finding.text
-    assert 2 == finding.text.count("MiB for")
-    assert 200 == (await read(api, served, path))[0]
-    assert [] == list(memory.findings())
+    assert finding.text.count("MiB for") == 2
+    assert (await read(api, served, path))[0] == 200
+    assert list(memory.findings()) == []
 
 
 async def test_a_wait_lasts_across_retries_and_ends_when_the_readers_have_gone(monkeypatch):
@@ -264,7 +264,7 @@ async def test_a_wait_lasts_across_retries_and_ends_when_the_readers_have_gone(m
         for now_s in (100, 104, 108, 112):
             clock.setattr(asyncio.get_running_loop(), "time", lambda now_s=now_s: now_s)
             assert not Turn(batches).take(60)
-        assert [13, 0] == [batches.waited_s(113), batches.waited_s(118)]
+        assert [batches.waited_s(113), batches.waited_s(118)] == [13, 0]
 
 
 async def test_a_batch_that_needs_most_of_the_memory_is_not_built_beside_slow_downloads(monkeypatch):
@@ -299,7 +299,7 @@ async def test_a_granted_turn_that_is_not_used_goes_to_the_next_reader(monkeypat
     monkeypatch.setattr(large_batches, "UNUSED_S", 0.0)
     batches = LargeBatches(100, lambda: 0)
     absent, following = Turn(batches).ask(60), Turn(batches).ask(60)
-    assert (True, False) == (absent.done(), following.done())
+    assert (absent.done(), following.done()) == (True, False)
     await until(following.done)
 
 
@@ -319,7 +319,7 @@ async def test_turns_keep_their_order_and_their_limit_in_any_history(seed, monke
         elif not turn.take(size_bytes):
             waits.setdefault(turn, (turn.ask(size_bytes), size_bytes))
         granted = [one for one, (wait, _) in waits.items() if wait.done()]
-        assert list(waits)[: len(granted)] == granted
+        assert granted == list(waits)[: len(granted)]
         assert all(one.take(waits.pop(one)[1]) for one in granted)
         used = [one.used_bytes for one in turns if one.used_bytes and one.state is not TurnState.SLOW]
         slow_bytes = sum(one.used_bytes for one in turns if one.state is TurnState.SLOW)
@@ -328,4 +328,4 @@ async def test_turns_keep_their_order_and_their_limit_in_any_history(seed, monke
         assert used or slow_bytes or not waits
     for turn in turns:
         turn.close()
-    assert (False, 0) == (turns[0].take(1), batches.held_bytes)
+    assert (turns[0].take(1), batches.held_bytes) == (False, 0)

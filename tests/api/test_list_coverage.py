@@ -102,14 +102,14 @@ def test_each_route_that_gives_a_list_is_known():
         if any(map(lists_of, route.answers.values()))
     }
     known = {*ANSWERED_IN_STEPS.split(), *ANSWERED_UP_TO_A_LIMIT.split(), *SHORT_ANSWERS.split()}
-    assert set() == giving - known, "answer with `Links.reply` if the list grows with the cluster, and name it above"
+    assert giving - known == set(), "answer with `Links.reply` if the list grows with the cluster, and name it above"
 
 
 @pytest.mark.ci
 def test_the_benchmark_has_each_list():
     assert set(LIST_RULES) <= {case.key for case in kafka_cases()}
     with_body = [case for case in http_cases() if ": 16 MB of " in case.name]
-    assert sum(len(lists_of(route.body)) for route in routes()) == len(with_body)
+    assert len(with_body) == sum(len(lists_of(route.body)) for route in routes())
 
 
 def test_the_benchmark_can_send_each_list():

@@ -66,8 +66,8 @@ def events_of(statements):
 @pytest.mark.ci
 def test_a_stall_is_logged_with_its_task_and_stack():
     event = max(events_of("asyncio.run(watched(request(0.2)))"), key=lambda event: event["late_ms"])
-    assert ("event loop stalled", "slow_request in the task 'a request'") == (event["event"], event["callback"])
-    assert ["block", "slow_request"] == [line.split()[-1] for line in event["stack"]]
+    assert (event["event"], event["callback"]) == ("event loop stalled", "slow_request in the task 'a request'")
+    assert [line.split()[-1] for line in event["stack"]] == ["block", "slow_request"]
     assert event["cpu_ms"] < 100 < event["late_ms"]
 
 
@@ -75,7 +75,7 @@ def test_a_stall_is_logged_with_its_task_and_stack():
 def test_code_without_python_frames_is_named_by_its_callback():
     statements = "work = in_c(); asyncio.run(watched(lambda: asyncio.get_running_loop().call_soon(work)))"
     event = max(events_of(statements), key=lambda event: event["cpu_ms"])
-    assert ("pbkdf2_hmac", []) == (event["callback"], event["stack"])
+    assert (event["callback"], event["stack"]) == ("pbkdf2_hmac", [])
     assert event["cpu_ms"] >= 50
 
 
@@ -92,7 +92,7 @@ loop_stalls.HANG_S = 0.3
 asyncio.run(watched(request(600)))
 """
     event = events_of(statements)[-1]
-    assert ("event loop hangs", "block") == (event["event"], event["stack"][0].split()[-1])
+    assert (event["event"], event["stack"][0].split()[-1]) == ("event loop hangs", "block")
 
 
 def test_repeated_stalls_get_a_line_only_if_they_are_much_longer_or_a_minute_later(monkeypatch):
@@ -104,7 +104,7 @@ def test_repeated_stalls_get_a_line_only_if_they_are_much_longer_or_a_minute_lat
             now_s += pause_s + late_s
             watch._on_alarm(0, None)
             watch._on_late()
-    assert [(200, 0), (500, 2), (200, 1)] == [(event["late_ms"], event["left_out"]) for event in events]
+    assert [(event["late_ms"], event["left_out"]) for event in events] == [(200, 0), (500, 2), (200, 1)]
 
 
 def test_a_hang_is_reported_once_if_alarms_interrupt_the_report(monkeypatch):

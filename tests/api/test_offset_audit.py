@@ -31,7 +31,7 @@ async def connect(api) -> closing[RawClient]:
 
 def changes(events) -> list[tuple]:
     found = [one for one in events if one["event"] == "administrative change"]
-    assert all(("User:ANONYMOUS", "127.0.0.1", "g") == (one["principal"], one["host"], one["name"]) for one in found)
+    assert all((one["principal"], one["host"], one["name"]) == ("User:ANONYMOUS", "127.0.0.1", "g") for one in found)
     return [(one["change"], one.get("offsets") or one.get("partitions"), one["outcome"]) for one in found]
 
 
@@ -48,9 +48,9 @@ async def test_every_change_is_logged_once_over_both_protocols(api):
         await commit(client, 1)
         await api("DELETE", G)
         member = await stable(client)
-        assert ErrorCode.NONE == await commit(client, 2, member=member.member_id, generation=member.generation_id)
+        assert await commit(client, 2, member=member.member_id, generation=member.generation_id) == ErrorCode.NONE
         await commit(client, 0)
-    assert [
+    assert changes(events) == [
         ("set offsets", {"t-0": 1}, "done"),
         ("set offsets", {"t-0": 2}, "done"),
         ("delete offsets", ["t-0"], "done"),
@@ -59,7 +59,7 @@ async def test_every_change_is_logged_once_over_both_protocols(api):
         ("set offsets", {"t-0": 1}, "done"),
         ("delete group", None, "done"),
         ("set offsets", {"t-0": 0}, "UNKNOWN_MEMBER_ID"),
-    ] == changes(events)
+    ]
 
 
 @pytest.mark.ci
@@ -70,5 +70,5 @@ async def test_a_consumer_without_membership_neither_floods_the_log_nor_hides_an
         await commit(administrator, 500)
         api.cluster.running_nodes[0].groups.audit.end_period()
         await commit(consumer, 501)
-    assert [*range(LINES_MAX), 50, 500, 99, 501] == [offsets["t-0"] for _, offsets, _ in changes(events)]
-    assert [100 - LINES_MAX] == [one["repeated"] for one in events if "repeated" in one]
+    assert [offsets["t-0"] for _, offsets, _ in changes(events)] == [*range(LINES_MAX), 50, 500, 99, 501]
+    assert [one["repeated"] for one in events if "repeated" in one] == [100 - LINES_MAX]

@@ -75,8 +75,8 @@ def report_overload(node):
 
 async def test_a_late_write_is_refused_and_not_written(api):
     refused = await late(api, "POST", RECORDS, json=RECORD)
-    assert (429, 42901, "1") == (refused.status, refused.body["error_code"], refused.headers["Retry-After"])
-    assert [] == await api.values()
+    assert (refused.status, refused.body["error_code"], refused.headers["Retry-After"]) == (429, 42901, "1")
+    assert await api.values() == []
     metrics = (await api("GET", "/metrics")).body.decode()
     assert "\nkraft_overload_refusals_total 1\n" in metrics
     assert "\nkraft_work_queue_wait_seconds_count 1\n" in metrics
@@ -93,7 +93,7 @@ async def test_a_write_whose_client_has_given_up_is_dropped(api):
         hold.pass_time(1)
         await hold.serve_all()
     await until(lambda: not client_tasks())
-    assert [] == await api.values()
+    assert await api.values() == []
 
 
 async def test_the_bodies_of_waiting_requests_count_as_memory(api):
@@ -103,7 +103,7 @@ async def test_the_bodies_of_waiting_requests_count_as_memory(api):
         await until(lambda: hold.waiting_count)
         assert in_flight.held_bytes > 100_000
         await hold.serve_all()
-    assert (200, 0) == ((await asking).status, in_flight.held_bytes)
+    assert ((await asking).status, in_flight.held_bytes) == (200, 0)
 
 
 @pytest.mark.ci
@@ -111,16 +111,16 @@ async def test_a_refused_poll_does_not_move_the_position_and_a_commit_is_never_r
     await api.produce("t", 0, "a", "b")
     client = await Client(api, nodes=(1,)).make(["t"])
     await until(lambda: instance_of(api, client).assignment)
-    assert 429 == (await late(api, "GET", f"{client.path}/records")).status
-    assert ["a", "b"] == await client.values(2)
-    assert 204 == (await late(api, "POST", f"{client.path}/offsets")).status
-    assert {("t", 0): 2} == await api.committed("g")
+    assert (await late(api, "GET", f"{client.path}/records")).status == 429
+    assert await client.values(2) == ["a", "b"]
+    assert (await late(api, "POST", f"{client.path}/offsets")).status == 204
+    assert await api.committed("g") == {("t", 0): 2}
 
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("path", ["/healthz", "/readyz", "/caughtupz", "/console/health.js"])
 async def test_a_probe_or_a_file_of_the_console_is_never_refused(api, path):
-    assert 200 == (await late(api, "GET", path)).status
+    assert (await late(api, "GET", path)).status == 200
 
 
 def test_the_urgent_routes_exist():
@@ -135,7 +135,7 @@ async def test_a_poll_builds_its_response_through_the_queue(api, monkeypatch):
     with held(node_of(api).work_queue, is_crowded=False) as hold:
         polling = asyncio.create_task(client.values(1))
         await until(lambda: hold.waiting_count)
-    assert ["a" * 100_000] == await polling
+    assert await polling == ["a" * 100_000]
 
 
 @pytest.mark.ci
@@ -147,7 +147,7 @@ async def test_an_idle_instance_expires_later_while_a_node_is_overloaded(api, mo
     instance = instance_of(api, client)
     made_s = instance.last_used_s
     await until(lambda: instance.last_used_s > made_s + 1.1)
-    assert 200 == (await client("GET", "/assignments")).status
+    assert (await client("GET", "/assignments")).status == 200
 
 
 @pytest.mark.ci
@@ -159,13 +159,13 @@ async def test_the_requests_of_a_kafka_connection_wait_in_their_order(api):
             client.send(ApiKey.PRODUCE, produce(topic_id, b"%d" % number))
             client.send(ApiKey.API_VERSIONS, ApiVersionsRequest())
             await until(lambda: hold.waiting_count)
-            assert number or 0 == node_of(api).replica(topic_id, 0).log.log_end_offset
+            assert number or node_of(api).replica(topic_id, 0).log.log_end_offset == 0
             hold.pass_time(LATE_S)
             await hold.serve_once()
     responses = [await client.answer() for _ in range(60)]
     client.close()
-    assert list(range(30)) == [produced(response).base_offset for response in responses[::2]]
-    assert list(map(str, range(30))) == await api.values()
+    assert [produced(response).base_offset for response in responses[::2]] == list(range(30))
+    assert await api.values() == list(map(str, range(30)))
 
 
 @pytest.mark.ci
@@ -173,16 +173,16 @@ async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
     async with group_cluster(tmp_path) as api:
         await api.replicated("t", [[1, 2]])
         await api.cluster.led("t", 1)
-        assert 200 == (await api("POST", RECORDS, json=RECORD, node=2)).status  # opens the links
+        assert (await api("POST", RECORDS, json=RECORD, node=2)).status == 200  # opens the links
         with held(node_of(api).work_queue) as hold:
             forwarded = asyncio.create_task(api("POST", RECORDS, json=RECORD, node=2))
             await until(lambda: hold.waiting_count)
-            assert ["forwarded AppendRecords"] == [
-                flow.kind for kind in node_of(api).work_queue._waiting for flow in kind.new
+            assert [flow.kind for kind in node_of(api).work_queue._waiting for flow in kind.new] == [
+                "forwarded AppendRecords"
             ]
             hold.pass_time(LATE_S + 1)
             await hold.serve_all()
-            assert 1 == (await forwarded).body["offset"], "the follower has fetched it while the queue stood still"
+            assert (await forwarded).body["offset"] == 1, "the follower has fetched it while the queue stood still"
 
 
 @pytest.mark.ci
@@ -198,8 +198,8 @@ async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_e
     monkeypatch.setattr(stream, "batches_to_parse", scan_later)
     path = f"{RECORDS}:stream?offset=0&contains=needle"
     endless = [await api.cluster.client.get(api.cluster.url(path)) for _ in range(search.AT_ONCE)]
-    assert 429 == (await api("GET", f"{path}&timeout=0")).status
-    assert 1 == node_of(api).work_queue.refusals_count
+    assert (await api("GET", f"{path}&timeout=0")).status == 429
+    assert node_of(api).work_queue.refusals_count == 1
     monkeypatch.setattr(stream, "LATE_S", 30)
     may_scan.set()
     assert b"needle" in (await api("GET", f"{path}&timeout=0")).body
@@ -212,15 +212,15 @@ async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path)
     async with group_cluster(tmp_path) as api:
         busy, other = node_of(api, 1), node_of(api, 2)
         busy.reporter.requests_wait_ms = lambda: 60_000.0
-        assert 60_000 == busy.reporter.report().requests_wait_ms
+        assert busy.reporter.report().requests_wait_ms == 60_000
         report_overload(busy)
-        assert 0 == busy.reporter.report().requests_wait_ms
+        assert busy.reporter.report().requests_wait_ms == 0
         await until(other.reporter.is_any_node_overloaded)
         health = (await api("GET", f"{C}/health", node=2)).body
         (found,) = [one for one in health["conditions"] if one["name"] == "node_overloaded"]
         assert "node 1 is overloaded" in found["message"]
         assert 'Produce, 100% of it from address "10.0.0.7"' in found["message"]
-        assert 200 == (await api("GET", "/readyz")).status
+        assert (await api("GET", "/readyz")).status == 200
 
 
 @pytest.mark.ci
@@ -230,8 +230,8 @@ async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
     await until(lambda: instance_of(api, client).assignment)
     in_flight.change(held_bytes := 3 * in_flight.bytes_max // 4)
     with held(node_of(api).work_queue):
-        assert 429 == (await api("POST", RECORDS, json=RECORD)).status
-    assert 204 == (await late(api, "POST", f"{client.path}/offsets", json={"offsets": []})).status
+        assert (await api("POST", RECORDS, json=RECORD)).status == 429
+    assert (await late(api, "POST", f"{client.path}/offsets", json={"offsets": []})).status == 204
     in_flight.change(-held_bytes)
 
 
@@ -255,7 +255,7 @@ async def test_the_last_writes_of_a_tls_producer_that_closes_at_once_are_kept(ap
         await until(lambda: any(connection._is_queued for connection in listener._connections))
     await until(lambda: not listener.connections)
     await listener.stop()
-    assert 2 == node.replica(node.image.topic("t").topic_id, 0).log.log_end_offset
+    assert node.replica(node.image.topic("t").topic_id, 0).log.log_end_offset == 2
 
 
 async def test_a_long_kafka_response_is_built_through_the_queue(api, monkeypatch):
@@ -266,8 +266,8 @@ async def test_a_long_kafka_response_is_built_through_the_queue(api, monkeypatch
         await until(lambda: hold.waiting_count)
         await hold.serve_once()
         await until(lambda: hold.waiting_count)
-        assert 1 == len(queue._kinds["Metadata"].paused)
-    assert ["t"] == [topic.name for topic in (await client.answer()).topics]
+        assert len(queue._kinds["Metadata"].paused) == 1
+    assert [topic.name for topic in (await client.answer()).topics] == ["t"]
     client.close()
 
 
@@ -290,7 +290,7 @@ async def test_a_job_whose_worker_leaves_while_its_response_waits_is_given_back(
     leaving.cancel()
     await until(lambda: api.cluster.members[1].http._count.total < connections)
     may_continue.set()
-    assert [1] == [job["delivery_count"] for job in (await api(*request, json=wanted)).body["records"]]
+    assert [job["delivery_count"] for job in (await api(*request, json=wanted)).body["records"]] == [1]
 
 
 async def test_a_large_read_is_refused_while_many_others_wait_to_be_built_but_a_small_one_is_not(api, monkeypatch):
@@ -301,16 +301,16 @@ async def test_a_large_read_is_refused_while_many_others_wait_to_be_built_but_a_
         first = asyncio.create_task(api.fetch())
         await until(lambda: hold.waiting_count)
         monkeypatch.setattr(node_of(api).work_queue, "must_wait", lambda: False)  # as if they had begun together
-        assert (429, 200) == ((await api.fetch()).status, (await api.fetch(query="offset=1")).status)
-    assert 200 == (await first).status
+        assert ((await api.fetch()).status, (await api.fetch(query="offset=1")).status) == (429, 200)
+    assert (await first).status == 200
 
 
 async def test_a_late_webhook_is_stored_and_counted_for_its_client_id_and_user(api, monkeypatch):
     monkeypatch.setattr(node_of(api).work_queue, "take_usage", QueueUsage)
-    assert 200 == (await late(api, "POST", f"{C}/topics/t/webhook", data="a", headers={"Client-Id": "shop"})).status
-    assert ["a"] == await api.values()
+    assert (await late(api, "POST", f"{C}/topics/t/webhook", data="a", headers={"Client-Id": "shop"})).status == 200
+    assert await api.values() == ["a"]
     flows = node_of(api).work_queue._usage.cpu_s
-    assert {("shop", "User:ANONYMOUS")} == {(flow.client_id, flow.principal) for flow in flows}
+    assert {(flow.client_id, flow.principal) for flow in flows} == {("shop", "User:ANONYMOUS")}
 
 
 async def test_clients_changes_of_metadata_wait_for_a_slot_but_the_nodes_own_do_not(api):
@@ -324,15 +324,15 @@ async def test_clients_changes_of_metadata_wait_for_a_slot_but_the_nodes_own_do_
                 node, CreateTopicRequest(name="own"), timeout_s=0.001, late_code=ErrorCode.REQUEST_TIMED_OUT
             )
         await node.admin(CreateTopicRequest(name="own"), timeout_s=30)
-    assert 201 == (await creating).status
+    assert (await creating).status == 201
 
 
 async def test_a_route_that_calls_all_coordinators_is_refused_without_a_slot(api, monkeypatch):
     monkeypatch.setattr(overload, "FAN_OUTS_MAX", 1)
     monkeypatch.setattr(overload, "FAN_OUT_WAIT_S", 0)
-    assert 200 == (await api("GET", f"{C}/schedules")).status
+    assert (await api("GET", f"{C}/schedules")).status == 200
     async with api.cluster.members[1].http._app[CONTEXT].route_slots["countKraftSchedules"].hold():
-        assert 429 == (await api("GET", f"{C}/schedules")).status
+        assert (await api("GET", f"{C}/schedules")).status == 429
 
 
 @pytest.mark.parametrize("is_overloaded", [False, True])
@@ -342,4 +342,4 @@ async def test_a_forwarded_request_that_times_out_blames_the_port_only_without_o
         report_overload(node)
     with held(node.work_queue), pytest.raises(ApiError, match="did not respond"):
         await forwarder.get(node.image.brokers[1], "/topics", timeout_s=0.01)
-    assert is_overloaded == (not node.unserved._refusals)
+    assert (not node.unserved._refusals) == is_overloaded

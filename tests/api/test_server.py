@@ -114,22 +114,22 @@ TOPICS = "/v3/clusters/-/topics"
 @pytest.mark.ci
 def test_a_new_node_serves_and_keeps_what_it_acknowledged_through_kill_9(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
-    assert 201 == node.ask("POST", TOPICS, {"topic_name": "pay"})[0]
+    assert node.ask("POST", TOPICS, {"topic_name": "pay"})[0] == 201
     sent, receipt = node.ask("POST", f"{TOPICS}/pay/records", {"value": {"type": "STRING", "data": "a"}})
-    assert (200, 0) == (sent, receipt["offset"])
+    assert (sent, receipt["offset"]) == (200, 0)
     node.stop(signal.SIGKILL)
     node.start().ready()
     status, fetched = node.ask("GET", f"{TOPICS}/pay/partitions/0/records?offset=0")
-    assert 200 == status
-    assert ["a"] == [record["value"]["data"] for record in fetched["records"]]
+    assert status == 200
+    assert [record["value"]["data"] for record in fetched["records"]] == ["a"]
 
 
 def test_sigterm_ends_in_good_order_with_exit_code_0(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
-    assert 0 == node.stop()
+    assert node.stop() == 0
     log = (node.directory.parent / "log").read_text().splitlines()
     events = [json.loads(line)["event"] for line in log if line.startswith("{")]
-    assert "stopped" == events[-1]
+    assert events[-1] == "stopped"
     assert (node.directory / "data" / ".kraft_cleanshutdown").exists()
 
 
@@ -139,8 +139,8 @@ def test_an_unread_ready_line_stops_no_node(node: NodeProcess) -> None:
     os.close(reader)
     node.start("--format-directory", "--ready-line", "started", stdout=writer)
     os.close(writer)
-    assert 201 == node.ready().ask("POST", TOPICS, {"topic_name": "pay"})[0]
-    assert 0 == node.stop()
+    assert node.ready().ask("POST", TOPICS, {"topic_name": "pay"})[0] == 201
+    assert node.stop() == 0
 
 
 @pytest.mark.ci
@@ -148,7 +148,7 @@ def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProces
     (port,) = free_ports(1)
     listens = (f"listeners=PLAINTEXT://127.0.0.1:{port}",)
     node.start("--format-directory", settings=listens).ready()
-    assert 201 == node.ask("POST", TOPICS, {"topic_name": "pay"})[0]
+    assert node.ask("POST", TOPICS, {"topic_name": "pay"})[0] == 201
     wire = ClientConnection("test")
     with socket.create_connection(("127.0.0.1", port), timeout=START_S) as client:
         asked = FetchRequest(max_wait_ms=60_000, min_bytes=1, topics=[FetchTopic("pay", partitions=[FetchPartition()])])
@@ -161,8 +161,8 @@ def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProces
         node.process.send_signal(signal.SIGTERM)
         ((_, fetched),) = wire.receive(client.recv(1 << 16))
         assert isinstance(fetched, FetchResponse)
-        assert b"" == client.recv(1), "and its connection is closed"
-    assert 0 == node.process.wait(START_S)
+        assert client.recv(1) == b"", "and its connection is closed"
+    assert node.process.wait(START_S) == 0
 
 
 @pytest.mark.ci
@@ -178,7 +178,7 @@ def test_the_first_metadata_after_a_restart_names_a_broker_and_a_controller(node
         client.sendall(b"".join(wire.send(ApiKey.METADATA, 12, MetadataRequest([]))[1]))
         ((_, metadata),) = wire.receive(client.recv(1 << 16))
     assert isinstance(metadata, MetadataResponse)
-    assert ([1], 1) == ([broker.node_id for broker in metadata.brokers], metadata.controller_id)
+    assert ([broker.node_id for broker in metadata.brokers], metadata.controller_id) == ([1], 1)
 
 
 def connected(port: int) -> socket.socket:
@@ -195,7 +195,7 @@ def connected(port: int) -> socket.socket:
 @pytest.mark.ci
 def test_an_unformatted_directory_is_refused_with_what_to_do(node: NodeProcess) -> None:
     code, line = node.refused()
-    assert 2 == code
+    assert code == 2
     assert "is not formatted" in line
     assert "--format" in line
 
@@ -203,7 +203,7 @@ def test_an_unformatted_directory_is_refused_with_what_to_do(node: NodeProcess) 
 @pytest.mark.ci
 def test_a_typo_is_refused_with_the_right_name(node: NodeProcess) -> None:
     code, line = node.refused(settings=("num.partition=3",))
-    assert 2 == code
+    assert code == 2
     assert "did you mean num.partitions?" in line
 
 
@@ -211,16 +211,16 @@ def test_a_typo_is_refused_with_the_right_name(node: NodeProcess) -> None:
 def test_a_port_in_use_is_refused_in_one_line_that_names_it(node: NodeProcess) -> None:
     with socket.create_server(("127.0.0.1", node.http_port)):
         code, line = node.refused("--format-directory")
-    assert 1 == code
+    assert code == 1
     assert f"http://127.0.0.1:{node.http_port}" in line
     with socket.create_server(("127.0.0.1", node.peer_port)):
         code, line = node.refused()
-    assert 1 == code
+    assert code == 1
     assert str(node.peer_port) in line
     with socket.create_server(("127.0.0.1", 0)) as taken:
         kafka = f"PLAINTEXT://127.0.0.1:{taken.getsockname()[1]}"
         code, line = node.refused(settings=(f"listeners={kafka}",))
-    assert 1 == code
+    assert code == 1
     assert f"can't open the Kafka listener {kafka}" in line
 
 
@@ -229,7 +229,7 @@ def test_another_nodes_directory_is_refused(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
     node.stop()
     code, line = node.refused(settings=("node.id=2", f"controller.quorum.voters=2@127.0.0.1:{node.peer_port}"))
-    assert 2 == code
+    assert code == 2
     assert "belongs to node 1" in line
 
 
@@ -240,9 +240,9 @@ def test_s16_a_voter_that_lost_its_journal_does_not_form_the_cluster_again(node:
     for file in (node.directory / "metadata").iterdir():
         file.unlink()
     code, line = node.refused()
-    assert 2 == code
+    assert code == 2
     assert "this node was the only voter" in line
-    assert (2, line) == node.refused("--format-directory"), "a second cluster under the first one's data is no way out"
+    assert node.refused("--format-directory") == (2, line), "a second cluster under the first one's data is no way out"
 
 
 @pytest.mark.ci
@@ -252,19 +252,19 @@ def test_a_new_cluster_never_begins_on_the_records_of_another(node: NodeProcess)
     for file in (*(node.directory / "metadata").iterdir(), node.directory / "meta.properties"):
         file.unlink()
     code, line = node.refused("--format-directory")
-    assert 2 == code
+    assert code == 2
     assert "log.dirs belongs to cluster" in line
-    assert (2, line) == node.refused("--format-directory")
+    assert node.refused("--format-directory") == (2, line)
 
 
 @pytest.mark.ci
 def test_metadata_of_another_version_is_refused_in_one_line_that_says_what_to_do(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
-    assert 201 == node.ask("POST", TOPICS, {"topic_name": "pay"})[0]
+    assert node.ask("POST", TOPICS, {"topic_name": "pay"})[0] == 201
     node.stop()
     written_by_another_version(node.directory / "metadata")
     code, line = node.refused()
-    assert 1 == code
+    assert code == 1
     assert "not in the format of this version of Kraft" in line
     assert "Start every node with the version that wrote it" in line
     said = (node.directory.parent / "log").read_text()
@@ -293,13 +293,13 @@ def written_by_another_version(metadata: Path) -> None:
 def test_a_listener_beyond_this_machine_needs_the_word_for_it(node: NodeProcess) -> None:
     beyond = (f"http.listeners=http://0.0.0.0:{node.http_port}",)
     code, line = node.refused("--format-directory", settings=beyond)
-    assert 2 == code
+    assert code == 2
     assert "insecure" in line
     node.start(
         "--format-directory", "--insecure-listeners", settings=(*beyond, "advertised.http.listeners=http://127.0.0.1:1")
     ).ready()
     warnings = [line for line in (node.directory.parent / "log").read_text().splitlines() if "insecure" in line]
-    assert 1 <= len(warnings)
+    assert len(warnings) >= 1
 
 
 @pytest.mark.ci
@@ -313,12 +313,12 @@ def test_a_log_directory_of_another_cluster_is_refused_in_one_line(node: NodePro
         code, line = other_node.refused("--format-directory", settings=(f"log.dirs={node.directory / 'data'}",))
     finally:
         other_node.close()
-    assert 2 == code
+    assert code == 2
     assert "belongs to cluster" in line
 
 
 @pytest.mark.ci
 def test_a_log_directory_that_cant_be_made_names_the_key(node: NodeProcess) -> None:
     code, line = node.refused("--format-directory", settings=("log.dirs=/proc/nope",))
-    assert 2 == code
+    assert code == 2
     assert "log.dirs: /proc/nope can't be used" in line

@@ -44,14 +44,14 @@ def test_a_node_reports_that_it_has_started_lives_and_stops(systemd, tmp_path):
             wait_for(systemd, "WATCHDOG=1")
             node.send_signal(signal.SIGTERM)
             wait_for(systemd, "STOPPING=1")
-            assert 0 == node.wait(WAIT_S)
+            assert node.wait(WAIT_S) == 0
         finally:
             node.kill()
 
 
 def test_another_process_than_the_watched_one_does_not_answer_for_it():
     environment = {"NOTIFY_SOCKET": "@x", "WATCHDOG_USEC": "200000"}
-    assert 0.2 == Systemd.of(environment | {"WATCHDOG_PID": "7"}, 7)._watchdog_s
+    assert Systemd.of(environment | {"WATCHDOG_PID": "7"}, 7)._watchdog_s == 0.2
     assert Systemd.of(environment | {"WATCHDOG_PID": "7"}, 8)._watchdog_s is None
 
 
@@ -65,4 +65,4 @@ def test_a_socket_may_have_an_abstract_name():
         messages.bind("")  # Linux chooses one
         messages.settimeout(WAIT_S)
         Systemd("@" + messages.getsockname()[1:].decode()).started("ready")
-        assert b"READY=1\nSTATUS=ready" == messages.recv(100)
+        assert messages.recv(100) == b"READY=1\nSTATUS=ready"

@@ -64,10 +64,10 @@ def test_any_node_takes_any_request_although_only_a_private_authority_vouches_fo
     for node in (two, three):
         wait_until(lambda node=node: node.ask("GET", f"{TOPICS}/orders")[0] == 200, "all know the topic")
     status, receipt, headers = two.ask("POST", f"{TOPICS}/orders/records", record(partition, "paid"))
-    assert (200, 0) == (status, receipt["offset"]), receipt
-    assert one.url == headers["X-Leader-Url"]
+    assert (status, receipt["offset"]) == (200, 0), receipt
+    assert headers["X-Leader-Url"] == one.url
     status, fetched, _ = three.ask("GET", f"{TOPICS}/orders/partitions/{partition}/records?offset=0")
-    assert (200, ["paid"]) == (status, [each["value"]["data"] for each in fetched["records"]])
+    assert (status, [each["value"]["data"] for each in fetched["records"]]) == (200, ["paid"])
 
 
 def test_a_client_that_speaks_plain_http_to_an_https_port_learns_nothing(cluster: SecureCluster) -> None:
@@ -76,9 +76,9 @@ def test_a_client_that_speaks_plain_http_to_an_https_port_learns_nothing(cluster
     with socket.create_connection(("127.0.0.1", node.port), timeout=10) as connection:
         connection.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
         with contextlib.suppress(ConnectionResetError):
-            assert b"" == connection.recv(1024)
+            assert connection.recv(1024) == b""
     assert node.is_ready()
-    assert before == node.log()
+    assert node.log() == before
 
 
 def test_a_client_that_never_begins_its_handshake_holds_a_connection_no_longer_than_one_without_a_head(
@@ -87,7 +87,7 @@ def test_a_client_that_never_begins_its_handshake_holds_a_connection_no_longer_t
     address = ("127.0.0.1", cluster.nodes[0].port)
     timeout_s = 30 * HEADER_TIMEOUT_MS / 1000
     with socket.create_connection(address, timeout=timeout_s) as silent, contextlib.suppress(ConnectionResetError):
-        assert b"" == silent.recv(1)
+        assert silent.recv(1) == b""
 
 
 # -- Kafka -----------------------------------------------------------------------------------------------------------
@@ -113,7 +113,7 @@ def test_brokers_copy_from_each_other_and_clients_with_a_certificate_read_it(clu
     message = client.poll(30)
     client.close()
     assert message is not None
-    assert (None, b"safe") == (message.error(), message.value())
+    assert (message.error(), message.value()) == (None, b"safe")
 
 
 def test_the_replication_listener_refuses_clients_without_a_certificate(cluster: SecureCluster) -> None:
@@ -125,7 +125,7 @@ def test_the_replication_listener_refuses_clients_without_a_certificate(cluster:
         context.wrap_socket(plain, server_hostname="127.0.0.1") as connection,
     ):
         connection.sendall(bytes(100))  # in TLS 1.3 a client learns that it is refused from what comes back
-        assert b"" == connection.recv(1)
+        assert connection.recv(1) == b""
 
 
 # -- the command line ------------------------------------------------------------------------------------------------
@@ -145,19 +145,19 @@ def test_the_command_line_speaks_https_and_trusts_who_ssl_cert_file_names(cluste
     cluster.create("shell", 1, through=cluster.nodes[0])
     where = ("-b", cluster.nodes[1].url)
     sent = kraft("produce", "shell", *where, trusted=cluster.authority.file, stdin="a\nb\n")
-    assert 0 == sent.returncode, sent.stderr
+    assert sent.returncode == 0, sent.stderr
     received = kraft("consume", "shell", "-o", "start", "-n", "2", *where, trusted=cluster.authority.file)
-    assert (0, "a\nb\n") == (received.returncode, received.stdout), received.stderr
+    assert (received.returncode, received.stdout) == (0, "a\nb\n"), received.stderr
 
 
 @pytest.mark.ci
 def test_the_command_line_says_how_to_trust_a_private_authority(cluster: SecureCluster, tmp_path: Path) -> None:
     url = cluster.nodes[0].url
     unknown = kraft("topic", "list", "-b", url, trusted=None)
-    assert 1 == unknown.returncode
+    assert unknown.returncode == 1
     assert f"the certificate at {url} is not trusted" in unknown.stderr
     assert "SSL_CERT_FILE=ca.pem" in unknown.stderr
-    assert 1 == len(unknown.stderr.splitlines())
+    assert len(unknown.stderr.splitlines()) == 1
     missing = kraft("topic", "list", "-b", url, trusted=tmp_path / "none.pem")
     assert f"SSL_CERT_FILE={tmp_path / 'none.pem'} is not a file" in missing.stderr
     other_name = kraft(
@@ -171,7 +171,7 @@ def test_the_command_line_says_how_to_trust_a_private_authority(cluster: SecureC
 def test_the_command_line_suggests_https_when_it_was_given_http(cluster: SecureCluster) -> None:
     node = cluster.nodes[0]
     ended = kraft("topic", "list", "-b", f"127.0.0.1:{node.port}", trusted=None)
-    assert 5 == ended.returncode
+    assert ended.returncode == 5
     assert f"if that is an HTTPS listener: -b {node.url}" in ended.stderr
 
 
@@ -191,14 +191,14 @@ def test_a_node_whose_certificate_another_authority_signed_stays_outside_and_the
         cluster.create("without-two", 1, through=one)
         time.sleep(1.0)  # sleeps: a dozen further attempts, each of which could be logged or let in
         assert not two.is_ready()
-        assert 1 == len([reason for reason in three.reasons() if "certificate verify failed" in reason])
-        assert 1 == len(set(two.reasons()))
-        assert 1 == two.log().count(f"peer.ssl.certificate={foreign.certificate}: ")
-        assert 0 == two.stop()
+        assert len([reason for reason in three.reasons() if "certificate verify failed" in reason]) == 1
+        assert len(set(two.reasons())) == 1
+        assert two.log().count(f"peer.ssl.certificate={foreign.certificate}: ") == 1
+        assert two.stop() == 0
     finally:
         two.close()
         two.start().wait_ready()
-    assert 200 == two.ask("GET", f"{TOPICS}/without-two")[0]
+    assert two.ask("GET", f"{TOPICS}/without-two")[0] == 200
 
 
 @pytest.mark.ci
@@ -224,10 +224,10 @@ def test_the_certificate_of_another_node_is_refused(cluster: SecureCluster) -> N
                 reader.feed(received)
             frame = reader.next_frame()
         assert frame is not None
-        assert FrameKind.REFUSAL == frame[0]
-        assert reason == decode_body(*frame).reason
+        assert frame[0] == FrameKind.REFUSAL
+        assert decode_body(*frame).reason == reason
     said = one.log()[log_start:]
-    assert 1 == said.count(reason)
+    assert said.count(reason) == 1
     assert "disconnected" not in said, "the real node 3 noticed nothing"
 
 
@@ -320,9 +320,9 @@ def test_clients_need_no_certificate_where_brokers_do_not_replicate(settings: Se
     two = "PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9094"
     tls, _ = settings.read(listeners=two)
     assert tls.fetcher is None
-    assert ssl.CERT_NONE == tls.kafka["SSL"].current.verify_mode
+    assert tls.kafka["SSL"].current.verify_mode == ssl.CERT_NONE
     tls, _ = settings.read(listeners=two, inter_broker_listener_name="SSL")
-    assert ssl.CERT_REQUIRED == tls.kafka["SSL"].current.verify_mode
+    assert tls.kafka["SSL"].current.verify_mode == ssl.CERT_REQUIRED
 
 
 @pytest.mark.sampled(1)
@@ -342,8 +342,8 @@ def test_certificates_can_stand_in_the_configuration_itself(
         "ssl_truststore_certificates": authority.file.read_text().strip().replace("\n", line_end),
     }
     tls, warnings = settings.read(**none, **texts, ssl_key_password="opensesame")
-    assert (ssl.CERT_REQUIRED, []) == (tls.kafka["SSL"].current.verify_mode, warnings)
-    assert ["authority"] == trusted_names(tls.kafka["SSL"])
+    assert (tls.kafka["SSL"].current.verify_mode, warnings) == (ssl.CERT_REQUIRED, [])
+    assert trusted_names(tls.kafka["SSL"]) == ["authority"]
     message = settings.refusal(**none, **texts, ssl_key_password="wrong")
     assert message.startswith("ssl.keystore.key: can't be used")
     assert "PRIVATE" not in message
@@ -357,7 +357,7 @@ def test_a_certificate_without_the_nodes_name_serves_clients_that_log_in(
     own = {"kafka_ssl_certificate": files.certificate, "kafka_ssl_key": files.key}
     at = {"listeners": "SASL_SSL://127.0.0.1:9092", "advertised_listeners": "SASL_SSL://Kafka.Example.com:9092"}
     tls, warnings = settings.read(**own, **at)
-    assert (ssl.CERT_NONE, []) == (tls.kafka["SASL_SSL"].current.verify_mode, warnings)
+    assert (tls.kafka["SASL_SSL"].current.verify_mode, warnings) == (ssl.CERT_NONE, [])
     _, (warning,) = settings.read(**own, **at | {"advertised_listeners": "SASL_SSL://other.example.com:9092"})
     assert "does not carry the name node-1" in warning
 
@@ -367,8 +367,8 @@ def test_a_wrong_file_stops_the_process_with_one_line(cluster: SecureCluster, tm
     spare = SecureNode(1, tmp_path, 0, cluster.authority.file)
     (tmp_path / "server.properties").write_text((cluster.nodes[0].directory / "server.properties").read_text())
     code, said = spare.refused(f"peer.ssl.authorities={tmp_path / 'server.properties'}")
-    assert 2 == code
-    assert 1 == len(said.splitlines()), said
+    assert code == 2
+    assert len(said.splitlines()) == 1, said
     assert f"peer.ssl.authorities={tmp_path / 'server.properties'}: holds no certificate" in said
 
 
@@ -386,7 +386,7 @@ def test_the_proxy_trusts_http_ssl_authorities_alone_else_those_of_the_peer_link
     settings: Settings, tmp_path: Path
 ) -> None:
     outside = Authority(tmp_path, "outside").file
-    assert ["outside"] == trusted_names(settings.read(http_ssl_authorities=outside)[0].proxy)
+    assert trusted_names(settings.read(http_ssl_authorities=outside)[0].proxy) == ["outside"]
     assert "authority" in trusted_names(settings.read()[0].proxy)
     behind_a_gateway = {"http_listeners": "http://127.0.0.1:8082", "http_ssl_certificate": None, "http_ssl_key": None}
     tls, _ = settings.read(**behind_a_gateway, advertised_http_listeners="https://kraft.example:443")
@@ -397,9 +397,9 @@ def test_the_proxy_trusts_http_ssl_authorities_alone_else_those_of_the_peer_link
 def test_http_ssl_authorities_without_https_give_a_warning(settings: Settings) -> None:
     plain = {"http_listeners": "http://127.0.0.1:8082", "http_ssl_certificate": None, "http_ssl_key": None}
     tls, warnings = settings.read(**plain, http_ssl_authorities=settings.values["peer.ssl.authorities"])
-    assert (NodeTls(None, None), 1) == (
-        tls._replace(kafka={}, fetcher=None, peer=None, lifetimes={}, authorities={}),
-        len(warnings),
+    assert (tls._replace(kafka={}, fetcher=None, peer=None, lifetimes={}, authorities={}), len(warnings)) == (
+        NodeTls(None, None),
+        1,
     )
     assert "http.ssl.authorities has no effect" in warnings[0]
 
@@ -415,9 +415,9 @@ def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
     try:
         two.start(f"http.ssl.authorities={Authority(tmp_path, 'outside').file}").wait_ready()
         status, _, _ = two.ask("POST", f"{TOPICS}/distrust/records", record(partition, "x"))
-        assert 200 == status, "records take the replication listener, whose authorities are right"
+        assert status == 200, "records take the replication listener, whose authorities are right"
         status, refusal, _ = two.ask("GET", f"{TOPICS}/distrust/partitions/{partition}/offset")
-        assert 503 == status
+        assert status == 503
         assert "presents a certificate" in refusal["message"]
         assert "http.ssl.authorities" in refusal["message"]
         with (
@@ -426,7 +426,7 @@ def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
                 connection, server_hostname="127.0.0.1"
             ),
         ):
-            assert 0 == two.stop(), "an idle client that never says goodbye delays nothing"
+            assert two.stop() == 0, "an idle client that never says goodbye delays nothing"
     finally:
         two.close()
         two.start().wait_ready()

@@ -52,8 +52,8 @@ def refusals(files: dict[str, Path], monkeypatch) -> dict[str, str | None]:
 @pytest.mark.parametrize("kind", ACCEPTED)
 def test_what_java_accepts_is_accepted_on_every_link(tmp_path, monkeypatch, kind):
     files = ACCEPTED[kind].write(tmp_path)
-    assert {} == {link: reason for link, reason in refusals(files, monkeypatch).items() if reason}
-    assert [] == node_tls(files)[1]
+    assert {link: reason for link, reason in refusals(files, monkeypatch).items() if reason} == {}
+    assert node_tls(files)[1] == []
 
 
 @pytest.mark.sampled(2)
@@ -61,7 +61,7 @@ def test_what_java_accepts_is_accepted_on_every_link(tmp_path, monkeypatch, kind
 def test_what_java_refuses_and_the_stated_limits_are_refused_on_every_link(tmp_path, monkeypatch, kind):
     refused, reason = (REFUSED | OF_JAVA_ONLY)[kind]
     found = refusals(refused.write(tmp_path), monkeypatch)
-    assert {} == {link: said for link, said in found.items() if reason not in (said or "")}
+    assert {link: said for link, said in found.items() if reason not in (said or "")} == {}
 
 
 @pytest.mark.ci
@@ -71,7 +71,7 @@ def test_the_manuals_recipe_serves_every_link_and_strict_clients(tmp_path, monke
     subprocess.run(["sh", "-ec", recipe[1]], cwd=tmp_path, check=True, capture_output=True)
     names = {"certificate": "node-1.chain.pem", "key": "node-1.key", "authorities": "ca.pem"}
     files = {name: tmp_path / file for name, file in names.items()}
-    assert {None} == set(refusals(files, monkeypatch).values())
+    assert set(refusals(files, monkeypatch).values()) == {None}
     strict = ssl.create_default_context(cafile=files["authorities"])
     strict.verify_flags |= ssl.VERIFY_X509_STRICT  # as Python's clients from 3.13 on
     strict.check_hostname = False
@@ -89,7 +89,7 @@ def test_a_lone_certificate_without_authorities_gives_a_warning(tmp_path):
         read_node_tls(config, found)
         return found
 
-    assert [] == warnings("the root of a chain") == warnings("a certificate that signs itself")
+    assert warnings("the root of a chain") == warnings("a certificate that signs itself") == []
     assert "a node with the same authorities rejects it" in warnings("the issuing authority alone")[0]
 
 
@@ -104,7 +104,7 @@ def test_only_one_module_makes_contexts():
     makes = re.compile(r"\b(create_default_context|_create_\w+_context|SSLContext)\(")
     folders = ("api", "broker", "cli", "kraft", "kraft_bundle", "runtime")
     files = [file for folder in folders for file in (PROJECT / folder).rglob("*.py")]
-    assert [PROJECT / "runtime/tls/contexts.py"] == [file for file in files if makes.search(file.read_text())]
+    assert [file for file in files if makes.search(file.read_text())] == [PROJECT / "runtime/tls/contexts.py"]
 
 
 @pytest.mark.ci
@@ -124,12 +124,12 @@ async def test_a_refused_client_gets_an_alert_and_the_log_has_each_reason_once_a
     listener = node_tls(files)[0].kafka["SSL"]
     async with await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", 0, ssl=listener) as server:
         with structlog.testing.capture_logs() as log:
-            assert ["SSLV3_ALERT_CERTIFICATE_EXPIRED"] * 5 == [await alert(late) for _ in range(5)]
-            assert "TLSV13_ALERT_CERTIFICATE_REQUIRED" == await alert(without)
+            assert [await alert(late) for _ in range(5)] == ["SSLV3_ALERT_CERTIFICATE_EXPIRED"] * 5
+            assert await alert(without) == "TLSV13_ALERT_CERTIFICATE_REQUIRED"
             monkeypatch.setattr(refused_handshakes, "REPEATED_AFTER_S", 0.0)
             await alert(late)
-    assert [
+    assert [(entry["event"], entry["link"], entry["reason"], entry["repeated"]) for entry in log] == [
         ("certificate refused", "listener SSL", "certificate has expired", 0),
         ("TLS handshake refused", "listener SSL", "peer did not return a certificate", 0),
         ("certificate refused", "listener SSL", "certificate has expired", 4),
-    ] == [(entry["event"], entry["link"], entry["reason"], entry["repeated"]) for entry in log]
+    ]

@@ -33,20 +33,20 @@ async def has_voters(cluster: RealCluster, *voter_ids: int) -> None:
 async def test_voters_are_changed_by_hand_until_the_cluster_keeps_them_again(three):
     leader = three.running_nodes[0].quorum.leader_id
     other, last = sorted({1, 2, 3} - {leader})
-    assert 3 == (await ask(three, "GET", "keeping"))[1]["wanted_voters"]
+    assert (await ask(three, "GET", "keeping"))[1]["wanted_voters"] == 3
     for _ in range(2):
         status, body = await ask(three, "DELETE", f"quorum/voters/{leader}", node=other)
-        assert (200, [other, last]) == (status, body["voter_ids"])
-    assert 200 == (await ask(three, "DELETE", f"quorum/voters/{other}", node=leader))[0]
+        assert (status, body["voter_ids"]) == (200, [other, last])
+    assert (await ask(three, "DELETE", f"quorum/voters/{other}", node=leader))[0] == 200
     status, body = await ask(three, "DELETE", f"quorum/voters/{last}")
-    assert 409 == status
+    assert status == 409
     assert "last voter" in body["message"]
-    assert [404, 400] == [(await ask(three, "PUT", f"quorum/voters/{text}"))[0] for text in ("9", "one")]
+    assert [(await ask(three, "PUT", f"quorum/voters/{text}"))[0] for text in ("9", "one")] == [404, 400]
     await has_voters(three, last)
-    assert 0 == (await ask(three, "GET", "keeping"))[1]["wanted_voters"]
+    assert (await ask(three, "GET", "keeping"))[1]["wanted_voters"] == 0
 
-    assert 400 == (await ask(three, "PUT", "keeping", {"wanted_voters": 2}))[0]
-    assert 200 == (await ask(three, "PUT", "keeping", {"wanted_voters": 3}))[0]
+    assert (await ask(three, "PUT", "keeping", {"wanted_voters": 2}))[0] == 400
+    assert (await ask(three, "PUT", "keeping", {"wanted_voters": 3}))[0] == 200
     await has_voters(three, 1, 2, 3)
 
 
@@ -63,14 +63,14 @@ async def test_kafkas_apis_change_a_voter_only_with_its_directory_id(three):
         return (await client.ask(ApiKey.ADD_RAFT_VOTER, request, version)).error_code
 
     try:
-        assert ErrorCode.DUPLICATE_VOTER == await add(own, 0)
-        assert ErrorCode.INCONSISTENT_CLUSTER_ID == await remove("another", node_id, own)
-        assert ErrorCode.VOTER_NOT_FOUND == await remove(cluster_id, node_id, uuid4())
-        assert ErrorCode.NONE == await remove(None, node_id, own)
-        assert ErrorCode.VOTER_NOT_FOUND == await remove(None, node_id, own)
-        assert ErrorCode.INVALID_REQUEST == await add(uuid4(), 1)
+        assert await add(own, 0) == ErrorCode.DUPLICATE_VOTER
+        assert await remove("another", node_id, own) == ErrorCode.INCONSISTENT_CLUSTER_ID
+        assert await remove(cluster_id, node_id, uuid4()) == ErrorCode.VOTER_NOT_FOUND
+        assert await remove(None, node_id, own) == ErrorCode.NONE
+        assert await remove(None, node_id, own) == ErrorCode.VOTER_NOT_FOUND
+        assert await add(uuid4(), 1) == ErrorCode.INVALID_REQUEST
         await has_voters(three, *sorted({1, 2, 3} - {node_id}))
-        assert ErrorCode.NONE == await add(own, 1)
+        assert await add(own, 1) == ErrorCode.NONE
         await has_voters(three, 1, 2, 3)
     finally:
         client.close()

@@ -37,11 +37,11 @@ async def test_a_voter_that_waits_is_alive_and_says_for_what_and_then_frees_its_
     await until(lambda: is_open(ports[3]))
     async with aiohttp.ClientSession(f"http://127.0.0.1:{ports[3]}") as client:
         async with client.get("/healthz?from=probe") as answer:
-            assert (200, {"status": "alive"}) == (answer.status, await answer.json())
+            assert (answer.status, await answer.json()) == (200, {"status": "alive"})
         for request in (client.get("/readyz"), client.get("/caughtupz"), client.post("/topics/a", data=bytes(500_000))):
             async with request as answer:
                 document = await answer.json()
-                assert (503, RETRIABLE) == (answer.status, document["error_code"])
+                assert (answer.status, document["error_code"]) == (503, RETRIABLE)
                 assert "voter 3 is not connected" in document["reasons"]
     await asyncio.gather(form(2), form(3))
     first.cancel()  # the first voter would now wait until the other two run as nodes
@@ -56,7 +56,7 @@ async def test_a_port_in_use_is_named_and_a_silent_client_is_dropped(monkeypatch
         with pytest.raises(StartError, match=str(at.port)):
             await waiting_listeners.answering([at], None, list).__aenter__()
         reader, writer = await asyncio.open_connection(at.host, at.port)
-        assert b"" == await reader.read()
+        assert await reader.read() == b""
         writer.close()
 
 
@@ -74,7 +74,7 @@ async def test_a_node_is_alive_while_it_recovers_its_logs(tmp_path, monkeypatch)
         await until(has_begun.is_set)
         for path, status in {"/healthz": 200, "/readyz": 503, "/caughtupz": 503}.items():
             async with cluster.client.get(cluster.url(path)) as answer:
-                assert status == answer.status
+                assert answer.status == status
     finally:
         may_end.set()
         await starting

@@ -30,7 +30,7 @@ class Seaweed:
     def new_bucket(self):
         """The URL of a store in a new bucket."""
         bucket = uuid.uuid4().hex
-        assert 200 == self.make_bucket(bucket)
+        assert self.make_bucket(bucket) == 200
         return self.url(bucket)
 
     def make_bucket(self, bucket):

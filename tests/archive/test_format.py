@@ -36,20 +36,20 @@ async def test_every_offset_is_found_in_its_block_also_next_to_holes(store, monk
     stored = an_object(2, 60, [b"".join(batches[:3]), b"", b"".join(batches[3:])])
     (entry,) = (await files.append(files.empty_manifest(number=1, offset=2), stored, WRITER)).objects
     head = await files.read_head(entry)
-    assert (12, 1050) == (head.last_leader_epoch, entry.newest_ms)
+    assert (head.last_leader_epoch, entry.newest_ms) == (12, 1050)
     assert 2 < len(head.blocks) < len(offsets)
-    assert b"".join(batches) == (await files.read_object(entry)).batches == await files.read_blocks(entry, head.blocks)
+    assert (await files.read_object(entry)).batches == await files.read_blocks(entry, head.blocks) == b"".join(batches)
     for offset in range(2, 52):
         data = await files.read_blocks(entry, [head.blocks[head.block_index(offset)]])
         assert next(one for one in offsets if one + 2 > offset) in [one.base_offset for one in iterate_batches(data)]
-    assert len(head.blocks) == head.block_index(52)
+    assert head.block_index(52) == len(head.blocks)
 
 
 def test_a_read_gets_only_the_aborts_of_its_range():
     """With one that has ended, a client would drop the producer's next, committed transaction."""
     head = an_object(10, 20, aborts=[(1, 2, 12), (2, 16, 40)]).head
-    assert ((1, 2),) == head.aborted_transactions(12, 16)
-    assert ((2, 16),) == head.aborted_transactions(13, 17)
+    assert head.aborted_transactions(12, 16) == ((1, 2),)
+    assert head.aborted_transactions(13, 17) == ((2, 16),)
 
 
 def test_an_object_is_part_of_another_only_with_equal_bytes_and_aborts(monkeypatch):
@@ -83,17 +83,17 @@ async def test_a_manifest_moves_full_pages_out_and_is_trimmed_within_them(store,
     draft = files.empty_manifest(number=1, offset=0)
     for offset in range(0, 32, 4):
         draft = await files.append(draft, an_object(offset, offset + 4), WRITER)
-    assert (2, 2) == (len(draft.pages), len(draft.objects))
+    assert (len(draft.pages), len(draft.objects)) == (2, 2)
     for start in (0, 3, 4, 11, 12, 17, 25, 32, 40):
         draft = await files.trim(files.next_manifest(draft), start)
         manifest = await files.read_manifest(await files.put_manifest(draft, WRITER))
         entries = [entry async for entry in files.objects_from(manifest, 0)]
-        assert list(range(start // 4 * 4, 32, 4)) == [entry.base_offset for entry in entries]
-        assert (start, max(start, 32)) == (manifest.start_offset, manifest.end_offset)
-        assert sum(entry.size_bytes for entry in entries) == manifest.size_bytes
+        assert [entry.base_offset for entry in entries] == list(range(start // 4 * 4, 32, 4))
+        assert (manifest.start_offset, manifest.end_offset) == (start, max(start, 32))
+        assert manifest.size_bytes == sum(entry.size_bytes for entry in entries)
     keys = [parse_key(key) async for key in store.list("")]
-    assert {(TOPIC, 3, WRITER.writer_id)} == {(key.topic_id, key.partition, key.writer_id) for key in keys}
-    assert list(range(2, 11)) == sorted(key.number for key in keys if key.kind is FileKind.MANIFEST)
+    assert {(key.topic_id, key.partition, key.writer_id) for key in keys} == {(TOPIC, 3, WRITER.writer_id)}
+    assert sorted(key.number for key in keys if key.kind is FileKind.MANIFEST) == list(range(2, 11))
 
 
 async def test_an_intact_object_under_the_name_of_another_is_damage(store):
@@ -109,6 +109,6 @@ async def test_a_number_has_one_checkpoint(store):
     first, other, tenth = (
         Checkpoint(number=number, created_ms=5, cluster_id=name) for number, name in [(9, "a"), (9, "b"), (10, "a")]
     )
-    assert [True, False, True] == [await create_checkpoint(store, one) for one in (first, other, tenth)]
-    assert [9, 10] == await checkpoint_numbers(store)
-    assert first == await read_checkpoint(store, 9)
+    assert [await create_checkpoint(store, one) for one in (first, other, tenth)] == [True, False, True]
+    assert await checkpoint_numbers(store) == [9, 10]
+    assert await read_checkpoint(store, 9) == first

@@ -11,5 +11,5 @@ async def test_a_written_file_is_durable_with_all_its_folders(tmp_path, monkeypa
     syncs, store = RealSyncs(tmp_path, monkeypatch), FolderStore(str(tmp_path / "backup"))
     store.make_folder()
     await write(store, "topics/orders/file", b"content")
-    assert b"content" == syncs.durable().get("backup/topics/orders/file")
+    assert syncs.durable().get("backup/topics/orders/file") == b"content"
     assert "backup/topics/orders/file" not in syncs.paths, "the file had its name before its content was durable"

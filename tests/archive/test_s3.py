@@ -37,9 +37,9 @@ async def test_the_url_wins_and_a_variable_counts_where_it_is_silent(bucket, mon
         monkeypatch.setenv("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true")
         await store_at(f"{bucket.url}&region=eu-north-1").put("named", b"x")
         silent = store_at("s3://bucket/all")
-        assert f"{other.url}&region=eu-west-1" == silent.url
+        assert silent.url == f"{other.url}&region=eu-west-1"
         await silent.put("silent", b"x")
-    assert ({"all/named": b"x"}, {"all/silent": b"x"}) == (bucket.files, other.files)
+    assert (bucket.files, other.files) == ({"all/named": b"x"}, {"all/silent": b"x"})
     assert "/eu-north-1/" in bucket.requests[0].headers["Authorization"]
     assert "/eu-west-1/" in other.requests[0].headers["Authorization"]
 
@@ -62,14 +62,14 @@ def test_the_library_knows_every_option_and_gets_it_without_a_line_end():
     }
     url = parse_store_url("s3://bucket?endpoint=http://127.0.0.1:1")
     config = open_store(url, values | KEYS)._reader.config
-    assert len(s3_settings._VARIABLES) + 1 == len(config)  # and the bucket
+    assert len(config) == len(s3_settings._VARIABLES) + 1  # and the bucket
     assert not any("\r" in value for value in config.values())
 
 
 def test_the_role_of_the_machine_wins_over_keys_if_the_url_names_it():
     url = parse_store_url("s3://bucket?endpoint=http://127.0.0.1:1&credentials=instance")
     options = choose_settings(url, KEYS | {"AWS_TOKEN": "made-up", "AWS_ROLE_ARN": "a-role"}).options
-    assert "a-role" == options["role_arn"]
+    assert options["role_arn"] == "a-role"
     assert not options.keys() & {"access_key_id", "secret_access_key", "session_token"}
 
 
@@ -106,16 +106,16 @@ async def test_every_request_is_repeated_while_the_server_asks_for_that(bucket, 
     store = store_at(bucket.url)
     await store.put("one", b"1")
     assert await store.create("two", b"22")
-    assert b"22" == await store.read("two")
-    assert {"one": 1, "two": 2} == await store.sizes("")
+    assert await store.read("two") == b"22"
+    assert await store.sizes("") == {"one": 1, "two": 2}
     await store.delete(["one"])
-    assert ({"all/two": b"22"}, 30) == (bucket.files, len(bucket.requests))
+    assert (bucket.files, len(bucket.requests)) == ({"all/two": b"22"}, 30)
 
 
 async def test_a_creation_whose_answer_is_lost_has_succeeded(bucket):
     store = store_at(bucket.url)
     bucket.answers = [hang_up]
-    assert [True, False] == [await store.create("file", data) for data in (b"first", b"second")]
+    assert [await store.create("file", data) for data in (b"first", b"second")] == [True, False]
 
 
 @pytest.mark.ci
@@ -123,7 +123,7 @@ async def test_a_listing_goes_on_after_a_failure_and_has_each_key_once(bucket):
     keys = [f"topics/{number:04}" for number in range(2500)]
     bucket.files = {f"all/{key}": b"" for key in keys}
     bucket.answers = [None, refusal(503, "SlowDown"), None, hang_up]
-    assert keys == [key async for key in store_at(bucket.url).list("topics/")]
+    assert [key async for key in store_at(bucket.url).list("topics/")] == keys
 
 
 async def test_an_exhausted_retry_limit_is_reported_once_and_reset_by_a_success(bucket, monkeypatch):
@@ -134,11 +134,11 @@ async def test_an_exhausted_retry_limit_is_reported_once_and_reset_by_a_success(
     bucket.rule = lambda _: refusal(503, "SlowDown")
     with pytest.raises(StoreError, match="responds with SlowDown"):
         await store.put("file", b"x")
-    assert 1 == len(delays)
+    assert len(delays) == 1
     bucket.requests.clear()
     with pytest.raises(StoreError, match="responds with SlowDown"):
         await store.put("file", b"x")
-    assert 1 == len(bucket.requests)
+    assert len(bucket.requests) == 1
     bucket.answers = [None, refusal(503, "SlowDown"), None]
     await store.put("file", b"x")
     await store.put("file", b"x")
@@ -160,7 +160,7 @@ async def test_a_server_that_refuses_checksums_gets_no_more(bucket, answer):
     store = store_at(bucket.url)
     assert await store.create("one", b"x")
     await store.put("two", b"x")
-    assert [True, False, False] == [CHECKSUM in request.headers for request in bucket.requests]
+    assert [CHECKSUM in request.headers for request in bucket.requests] == [True, False, False]
 
 
 async def test_a_missing_right_is_named_at_once(bucket):
@@ -171,7 +171,7 @@ async def test_a_missing_right_is_named_at_once(bucket):
     for call in (store.delete(["file"]), store.delete(["file"]), store.put("file", b"x"), store.read("file")):
         with pytest.raises(DeniedError, match=r"denies it \(AccessDenied\)"):
             await call
-    assert 4 == len(bucket.requests)
+    assert len(bucket.requests) == 4
 
 
 @pytest.mark.ci
@@ -204,8 +204,8 @@ async def test_transfers_that_are_slow_but_steady_succeed(bucket, monkeypatch):
     monkeypatch.setattr(s3_store, "STALL_S", 0.6)
     bucket.rule = lambda request: take_slowly if request.method == "PUT" else give_slowly
     store = store_at(bucket.url)
-    assert [None, b"x" * 20] == await asyncio.gather(store.put("up", bytes(400_000)), store.read("down"))
-    assert 2 == len(bucket.requests)
+    assert await asyncio.gather(store.put("up", bytes(400_000)), store.read("down")) == [None, b"x" * 20]
+    assert len(bucket.requests) == 2
 
 
 async def test_a_request_that_stalls_is_repeated(bucket, monkeypatch):
@@ -215,7 +215,7 @@ async def test_a_request_that_stalls_is_repeated(bucket, monkeypatch):
     bucket.answers = [never_answer, None, never_answer]
     async with asyncio.timeout(20):  # an unknown line would get more than a minute for these bytes
         await store.put("file", bytes(2 << 20))
-    assert bytes(2 << 20) == await store.read("file")
+    assert await store.read("file") == bytes(2 << 20)
 
 
 # ---- the end of a process
@@ -235,4 +235,4 @@ run_and_exit(lambda: {ending})
     ended = subprocess.run(
         [sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=False
     )
-    assert (code, "done", code == 1) == (ended.returncode, ended.stdout, "ZeroDivisionError" in ended.stderr)
+    assert (ended.returncode, ended.stdout, "ZeroDivisionError" in ended.stderr) == (code, "done", code == 1)

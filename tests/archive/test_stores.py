@@ -20,19 +20,19 @@ async def keys(store, prefix=""):
 
 
 async def test_files_are_written_read_by_ranges_listed_and_deleted(store):
-    assert [] == await keys(store)
+    assert await keys(store) == []
     await store.put("topics/a/0/one", b"replaced")
     await store.put("topics/a/0/one", memoryview(b"0123456789"))
     await store.put("topics/ab/0/two", bytearray(b"x"))
-    assert b"0123456789" == await store.read("topics/a/0/one")
-    assert b"234" == await store.read("topics/a/0/one", 2, 5)
-    assert b"789" == await store.read("topics/a/0/one", 7)
-    assert ["topics/a/0/one"] == await keys(store, "topics/a/")
-    assert {"topics/a/0/one": 10, "topics/ab/0/two": 1} == await store.sizes("topics/")
+    assert await store.read("topics/a/0/one") == b"0123456789"
+    assert await store.read("topics/a/0/one", 2, 5) == b"234"
+    assert await store.read("topics/a/0/one", 7) == b"789"
+    assert await keys(store, "topics/a/") == ["topics/a/0/one"]
+    assert await store.sizes("topics/") == {"topics/a/0/one": 10, "topics/ab/0/two": 1}
     await store.put("topics/file", b"")
-    assert [["a", "ab"], ["0"], []] == [sorted(await store.folders(one)) for one in ("topics/", "topics/a/", "none/")]
+    assert [sorted(await store.folders(one)) for one in ("topics/", "topics/a/", "none/")] == [["a", "ab"], ["0"], []]
     await store.delete(["topics/a/0/one", "topics/a/0/never", "topics/file"])
-    assert ["topics/ab/0/two"] == await keys(store)
+    assert await keys(store) == ["topics/ab/0/two"]
     with pytest.raises(MissingFileError, match="topics/a/0/one is missing"):
         await store.read("topics/a/0/one")
 
@@ -46,10 +46,10 @@ async def test_a_range_beyond_the_end_is_damage_not_a_short_answer(store, start,
 
 async def test_one_of_several_writers_creates_a_file_and_its_repetition_succeeds(store):
     won = await asyncio.gather(*(store.create("checkpoints/1", bytes([number])) for number in range(3)))
-    assert 1 == sum(won)
+    assert sum(won) == 1
     assert await store.create("checkpoints/1", bytes([won.index(True)]))
-    assert bytes([won.index(True)]) == await store.read("checkpoints/1")
-    assert ["checkpoints/1"] == await keys(store)
+    assert await store.read("checkpoints/1") == bytes([won.index(True)])
+    assert await keys(store) == ["checkpoints/1"]
 
 
 @pytest.mark.parametrize("has_links", [True, False])
@@ -60,8 +60,8 @@ async def test_only_its_owner_reads_a_created_file(tmp_path, monkeypatch, has_li
     if not has_links:
         monkeypatch.setattr(os, "link", refuse)
     store = FolderStore(str(tmp_path))
-    assert [True, False] == [await store.create("checkpoints/1", data) for data in (b"verifiers", b"others")]
-    assert 0o600 == (tmp_path / "checkpoints/1").stat().st_mode & 0o777
+    assert [await store.create("checkpoints/1", data) for data in (b"verifiers", b"others")] == [True, False]
+    assert (tmp_path / "checkpoints/1").stat().st_mode & 0o777 == 0o600
 
 
 async def test_a_vanished_folder_is_an_error_and_is_not_made_again(tmp_path):
@@ -70,7 +70,7 @@ async def test_a_vanished_folder_is_an_error_and_is_not_made_again(tmp_path):
         with pytest.raises(StoreError, match="does not exist") as raised:
             await call
         assert not isinstance(raised.value, MissingFileError)
-    assert [] == list(tmp_path.iterdir())
+    assert list(tmp_path.iterdir()) == []
 
 
 async def test_a_full_disk_leaves_no_part_of_a_file(tmp_path, monkeypatch):
@@ -81,7 +81,7 @@ async def test_a_full_disk_leaves_no_part_of_a_file(tmp_path, monkeypatch):
     store = FolderStore(str(tmp_path))
     with pytest.raises(StoreError, match=r"cannot write a/b .* No space left"):
         await store.put("a/b", b"x")
-    assert [] == await keys(store)
+    assert await keys(store) == []
 
 
 @pytest.mark.ci
@@ -146,11 +146,11 @@ def test_without_keys_the_library_is_not_even_loaded(environment, monkeypatch):
 
 
 def test_urls():
-    assert FolderUrl("backups/a b") == parse_store_url("backups/a b")
-    assert FolderUrl("/var/a b") == parse_store_url("file:///var/a%20b")
-    assert S3Url("bucket", "", None, None, uses_instance_credentials=False) == parse_store_url("s3://bucket/")
-    assert S3Url("bucket", "a/b", "https://s3.example", "eu-1", uses_instance_credentials=True) == parse_store_url(
-        "s3://bucket/a/b/?endpoint=https://s3.example/&region=eu-1&credentials=instance"
+    assert parse_store_url("backups/a b") == FolderUrl("backups/a b")
+    assert parse_store_url("file:///var/a%20b") == FolderUrl("/var/a b")
+    assert parse_store_url("s3://bucket/") == S3Url("bucket", "", None, None, uses_instance_credentials=False)
+    assert parse_store_url("s3://bucket/a/b/?endpoint=https://s3.example/&region=eu-1&credentials=instance") == S3Url(
+        "bucket", "a/b", "https://s3.example", "eu-1", uses_instance_credentials=True
     )
 
 
@@ -173,4 +173,4 @@ def test_a_wrong_url_is_refused_without_repeating_a_key(text):
 @pytest.mark.parametrize("credentials", ["", "&credentials=instance"])
 def test_a_url_is_shown_whole(endpoint, region, credentials):
     url = parse_store_url(f"s3://bucket/it's 100%25?{credentials}{region}{endpoint}")
-    assert url == parse_store_url(str(url))
+    assert parse_store_url(str(url)) == url

@@ -18,16 +18,16 @@ from wire.record_batch import build_batch, iterate_batches
 
 
 def test_figure_misses_only_beyond_its_bound():
-    assert [False, True] == [Figure("fences", count, 0).misses for count in (0, 1)]
-    assert [True, True, False] == [Figure("useful", ratio, at_least=0.6).misses for ratio in (0, 0.59, 0.6)]
+    assert [Figure("fences", count, 0).misses for count in (0, 1)] == [False, True]
+    assert [Figure("useful", ratio, at_least=0.6).misses for ratio in (0, 0.59, 0.6)] == [True, True, False]
 
 
 def test_numbered_produce_equals_a_request_from_the_codec():
     (frame,) = ServerConnection(1000).receive(bytearray(NumberedProduce(3, acks=1).encode(77)))
     (data,) = frame.request().topic_data[0].partition_data
     (batch,) = iterate_batches(data.records)
-    assert (77, 3) == (frame.header.correlation_id, data.index)
-    assert bytes(build_batch([(None, VALUE % 77, (), batch.max_timestamp)])) == bytes(data.records)
+    assert (frame.header.correlation_id, data.index) == (77, 3)
+    assert bytes(data.records) == bytes(build_batch([(None, VALUE % 77, (), batch.max_timestamp)]))
 
 
 def test_cgroup_of_version_2_goes_below_an_ancestor_that_passes_on_the_cpu_controller(tmp_path):
@@ -35,17 +35,17 @@ def test_cgroup_of_version_2_goes_below_an_ancestor_that_passes_on_the_cpu_contr
     for folder, controllers in ((tmp_path, "cpu io"), (own.parents[1], "cpu"), (own.parent, "cpuset"), (own, "")):
         (folder / "cgroup.subtree_control").write_text(controllers)
     found = find_cgroups(f"cgroup2 {tmp_path} cgroup2 rw 0 0", "0::/user/app/shell")
-    assert (own, [tmp_path / "user", tmp_path]) == found
+    assert found == (own, [tmp_path / "user", tmp_path])
     (own / "cpu.max").touch()
     CpuLimit(own).set(0.25)
-    assert "25000 100000\n" == (own / "cpu.max").read_text()
+    assert (own / "cpu.max").read_text() == "25000 100000\n"
 
 
 def test_cgroup_of_version_1_is_preferred_where_it_has_the_cpu_controller(tmp_path):
     mounts = (
         f"cgroup2 /none cgroup2 rw 0 0\ncgroup /x cgroup rw,cpuset 0 0\ncgroup {tmp_path} cgroup rw,cpu,cpuacct 0 0"
     )
-    assert (tmp_path, [tmp_path]) == find_cgroups(mounts, "2:cpuset:/\n1:cpu,cpuacct:/\n0::/")
+    assert find_cgroups(mounts, "2:cpuset:/\n1:cpu,cpuacct:/\n0::/") == (tmp_path, [tmp_path])
 
 
 @pytest.mark.long
@@ -68,7 +68,7 @@ def test_flood_at_a_low_rate_does_useful_work_and_notices_lost_records(name, tmp
         target = Target([node.port for node in made.nodes], [kafka_port(node.directory) for node in made.nodes])
         flood = asyncio.run(run(target, client))
         assert flood.acknowledged or flood.unit not in {"writes", "batches", "transactions"}
-        assert 0 == flood.count_lost(client)
+        assert flood.count_lost(client) == 0
         client.api.delete_topic(TOPIC)
         client.create_topic(TOPIC, partitions=PARTITIONS)
-        assert len(flood.acknowledged) == flood.count_lost(client)
+        assert flood.count_lost(client) == len(flood.acknowledged)

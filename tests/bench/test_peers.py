@@ -33,9 +33,9 @@ DELIVERED = frame(DELIVER, b"\0" + b"\x50\0" + (2).to_bytes(2, "big") + (7).to_b
 @pytest.mark.ci
 @given(st.lists(st.integers(1, 200), max_size=9))
 def test_answers_are_counted_once_wherever_the_stream_is_split(splits):
-    assert 5 == counted(EqualFrames(FIRST, (0, 1, 2, 3, 8, 9)), b"\0\0\0\6\0\2xy\0\0" * 5, splits)
-    assert 4 == counted(Lines(2), b"$15\r\n1766434000000-0\r\n" * 4, splits)
-    assert 20 == counted(Records(), (CONFIRMED + DELIVERED) * 2, splits)
+    assert counted(EqualFrames(FIRST, (0, 1, 2, 3, 8, 9)), b"\0\0\0\6\0\2xy\0\0" * 5, splits) == 5
+    assert counted(Lines(2), b"$15\r\n1766434000000-0\r\n" * 4, splits) == 4
+    assert counted(Records(), (CONFIRMED + DELIVERED) * 2, splits) == 20
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_a_ratio_is_that_of_the_medians_shown_and_above_1_where_kraft_is_better(
     ]
     row = Row(title="write", unit="MB/s", sides=sides, lower_is_better=lower_is_better)
     (line,) = compare(row, rounds=3, seconds=0)
-    assert (ratio, "Kafka 1.2", "Kraft") == (line["ratio"], line["beside"], line["syncs first"])
+    assert (line["ratio"], line["beside"], line["syncs first"]) == (ratio, "Kafka 1.2", "Kraft")
     heading, rule, cells = markdown([line]).splitlines()
     assert heading.count("|") == rule.count("|") == cells.count("|")
 
@@ -102,10 +102,14 @@ def test_a_jvm_gets_the_load_until_it_stops_compiling_or_is_marked(monkeypatch, 
     ours = Side(server=Server(name="Kraft", version="", pids=[], port=0), run=Measured)
     theirs = Side(server=Jvm(name="Kafka", version="", pids=[], port=0), run=lambda _: loads.append(1) or Measured(1))
     (line,) = compare(Row(title="write", unit="/s", sides=[ours, theirs]), rounds=1, seconds=1, warm_up_s=warm_up_s)
-    assert (runs, beside) == (len(loads), line["beside"])
+    assert (len(loads), line["beside"]) == (runs, beside)
 
 
 def test_numbers_have_three_digits():
-    assert ["0.603", "2.88", "70.8", "404", "33,800"] == [
-        number_text(value) for value in (0.60312, 2.8801, 70.8, 403.9, 33_791.0)
+    assert [number_text(value) for value in (0.60312, 2.8801, 70.8, 403.9, 33_791.0)] == [
+        "0.603",
+        "2.88",
+        "70.8",
+        "404",
+        "33,800",
     ]

@@ -23,19 +23,19 @@ def test_one_slow_sync_counts_for_all_records_that_were_due_meanwhile(tmp_path, 
     monkeypatch.setattr(latency, "time", clock)
     monkeypatch.setattr("os.fdatasync", lambda _: clock.sleep(stalls_s.pop() if stalls_s else 0.001))
     run = latency.through_bare_loop(tmp_path, per_s=1000, seconds=2)
-    assert 2000 * 1024 == (tmp_path / "bare").stat().st_size
+    assert (tmp_path / "bare").stat().st_size == 2000 * 1024
     assert 400 < sum(us > 100_000 for us in run.latencies_us) < 430
-    assert [True, False] == [ms > 20 for ms in run.p99_ms_by_second()]
+    assert [ms > 20 for ms in run.p99_ms_by_second()] == [True, False]
 
 
 def test_the_bound_on_one_node_is_relative_to_the_slower_of_kafka_and_the_disk():
     runs = {"Kraft": Run([9000], 1), "Kafka": Run([3000], 1, cpu_s=1, jit_s=0.3), "bare loop": Run([4000], 1)}
     kraft, kafka, _ = latency_lines(ROWS["one-node"], runs)
-    assert ("2.25 of bare loop: OVER (<= 2)", "Kafka (JIT 30%)") == (kraft["bound"], kafka["side"])
+    assert (kraft["bound"], kafka["side"]) == ("2.25 of bare loop: OVER (<= 2)", "Kafka (JIT 30%)")
 
 
 def test_the_plot_puts_each_value_on_the_line_of_its_label():
     picture = plot("title", {"Kraft": [1, 100, 10]})
     heights = {label: y for y, label in re.findall(r'd="M\d+ ([\d.]+)H.*\n.*>(\S+) ms<', picture)}
     points = re.search(r'points="(.*?)"', picture)[1].split()
-    assert [heights["1"], heights["100"], heights["10"]] == [point.split(",")[1] for point in points]
+    assert [point.split(",")[1] for point in points] == [heights["1"], heights["100"], heights["10"]]

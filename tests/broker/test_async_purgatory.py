@@ -52,4 +52,4 @@ async def test_a_callback_that_raises_delays_no_other_deadline(monkeypatch) -> N
     purgatory.wait_until(now_s, fail)
     purgatory.wait_until(now_s, at_once.set_result)
     await asyncio.wait_for(asyncio.gather(at_once, later), 10)
-    assert [ValueError] == reported
+    assert reported == [ValueError]

@@ -35,15 +35,15 @@ def compared(errors_ms, unfenced):
 
 @pytest.mark.parametrize("error_ms", [MONTH_MS, -MONTH_MS])
 def test_the_majority_decides(error_ms):
-    assert (NOW_MS, (WrongClock(2, error_ms),)) == compared({1: 0, 2: error_ms, 3: 0}, [1, 2, 3])
+    assert compared({1: 0, 2: error_ms, 3: 0}, [1, 2, 3]) == (NOW_MS, (WrongClock(2, error_ms),))
 
 
 def test_the_first_brokers_that_reach_a_new_controller_are_no_majority():
-    assert (None, ()) == compared({1: MONTH_MS, 2: MONTH_MS}, [1, 2, 3, 4, 5]) == compared({1: MONTH_MS}, [1])
+    assert compared({1: MONTH_MS, 2: MONTH_MS}, [1, 2, 3, 4, 5]) == compared({1: MONTH_MS}, [1]) == (None, ())
 
 
 def test_two_running_nodes_decide_if_they_agree_and_are_both_named_if_not():
-    assert (NOW_MS, ()) == compared({1: 0, 2: 0}, [1, 2])
+    assert compared({1: 0, 2: 0}, [1, 2]) == (NOW_MS, ())
     majority_ms, wrong_clocks = compared({1: 0, 2: MONTH_MS}, [1, 2])
     (reason,) = clock_reasons(ClusterTroubles(wrong_clocks=wrong_clocks), NodeView(node_id=1, voters=()))
     assert majority_ms is None
@@ -55,7 +55,7 @@ def test_a_node_that_has_stopped_is_forgotten():
     comparison.note(3, wall_ms=NOW_MS + MONTH_MS, now_ms=0)
     for broker_id in (1, 2):
         comparison.note(broker_id, wall_ms=NOW_MS, now_ms=READING_LASTS_MS)
-    assert (NOW_MS, ()) == comparison.compare([1, 2], READING_LASTS_MS)
+    assert comparison.compare([1, 2], READING_LASTS_MS) == (NOW_MS, ())
 
 
 class Clock:
@@ -80,20 +80,20 @@ def answer(majority_ms):
 def test_the_last_comparison_serves_without_a_controller_and_shows_a_jump_at_once():
     clock = Clock()
     check = check_of(clock)
-    assert NOTHING_IS_OLD_MS == check.deletion_ms()
+    assert check.deletion_ms() == NOTHING_IS_OLD_MS
     check.on_answer(answer(NOW_MS))
     check.on_answer(answer(UNSET))
     clock.passed_ms = MONTH_MS
-    assert (NOW_MS + MONTH_MS, None) == (check.deletion_ms(), check.wrong_clock())
+    assert (check.deletion_ms(), check.wrong_clock()) == (NOW_MS + MONTH_MS, None)
     clock.error_ms = 180_000
-    assert (NOTHING_IS_OLD_MS, WrongClock(1, 180_000)) == (check.deletion_ms(), check.wrong_clock())
+    assert (check.deletion_ms(), check.wrong_clock()) == (NOTHING_IS_OLD_MS, WrongClock(1, 180_000))
 
 
 @pytest.mark.parametrize("cluster", [{"brokers": 2}, {"version": 4}])
 def test_small_and_old_clusters_compare_nothing_but_an_image_from_before_the_start_proves_neither(cluster):
     check = check_of(Clock(), **cluster)
-    assert (UNSET, NOW_MS) == (check.reading(), check.deletion_ms())
-    assert NOTHING_IS_OLD_MS == check_of(Clock(), is_registered=False, **cluster).deletion_ms()
+    assert (check.reading(), check.deletion_ms()) == (UNSET, NOW_MS)
+    assert check_of(Clock(), is_registered=False, **cluster).deletion_ms() == NOTHING_IS_OLD_MS
 
 
 def test_with_a_wrong_clock_compaction_keeps_tombstones_and_dates_horizons_by_the_majority():
@@ -103,7 +103,7 @@ def test_with_a_wrong_clock_compaction_keeps_tombstones_and_dates_horizons_by_th
     log, lagging = (SimpleNamespace(config=LogConfig(min_compaction_lag_ms=lag_ms)) for lag_ms in (0, 1000))
     assert cleaning._terms(log) is None
     check.on_answer(answer(NOW_MS))
-    assert ((NOW_MS, False), None) == (cleaning._terms(log), cleaning._terms(lagging))
+    assert (cleaning._terms(log), cleaning._terms(lagging)) == ((NOW_MS, False), None)
     cleaning.close()
 
 
@@ -126,7 +126,7 @@ async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majorit
         logs[1].is_follower = False  # whichever node leads that topic
         wrong.apply_retention()
         await until(lambda: not any(log.waiting_starts for log in logs))
-        assert [0, 1] == [log.log_start_offset for log in logs]
+        assert [log.log_start_offset for log in logs] == [0, 1]
         reason = f"the clock of node {wrong.broker_id} is 30 days ahead of the majority's"
         await until(lambda: all(reason in " ".join(node.health().reasons) for node in cluster.running_nodes))
 
@@ -144,7 +144,7 @@ async def test_offsets_expire_only_by_a_clock_that_is_right(tmp_path, monkeypatc
         for deletion_ms, kept in ((NOTHING_IS_OLD_MS, True), (node.clock.wall_ms(), False)):
             monkeypatch.setattr(node.clock_check, "deletion_ms", lambda now_ms=deletion_ms: now_ms)
             await node.groups.expire_offsets()
-            assert kept == any("g" in shard.groups for shard in node.groups._shards.values())
+            assert any("g" in shard.groups for shard in node.groups._shards.values()) == kept
 
 
 def one_compared_node(tmp_path, monkeypatch):
@@ -173,9 +173,9 @@ async def test_truncated_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a
         monkeypatch.setattr(directory._flusher, "submit", lambda task: task())  # so that a deletion is seen at once
         for is_right in (False, True):
             node.apply_retention()
-            assert is_right != tail.exists()
+            assert tail.exists() != is_right
             node._directories.space._full[directory] = []
-            assert is_right == bool(await node._directories.space._shortenable(directory))
+            assert bool(await node._directories.space._shortenable(directory)) == is_right
             node.clock_check.on_answer(answer(node.clock.wall_ms()))
         monkeypatch.undo()
 
@@ -211,7 +211,7 @@ def test_a_clock_that_is_far_behind_is_replaced_at_once(error_ms, dated_ms):
     assert check.certain_ms() is None
     check.on_answer(answer(NOW_MS))
     clock.error_ms = error_ms
-    assert NOW_MS + dated_ms == check.wall_ms() == check.certain_ms()
+    assert check.wall_ms() == check.certain_ms() == NOW_MS + dated_ms
 
 
 def test_a_clock_that_seems_to_be_ahead_is_replaced_only_when_later_answers_confirm_it():
@@ -224,15 +224,15 @@ def test_a_clock_that_seems_to_be_ahead_is_replaced_only_when_later_answers_conf
     clock.passed_ms = CONFIRMED_MS
     check.on_answer(answer(UNSET))
     now_ms = NOW_MS + CONFIRMED_MS
-    assert (now_ms + MONTH_MS, now_ms, False) == (check.wall_ms(), check.certain_ms(), check.is_surely_wrong)
+    assert (check.wall_ms(), check.certain_ms(), check.is_surely_wrong) == (now_ms + MONTH_MS, now_ms, False)
     check.on_answer(answer(now_ms))
-    assert (now_ms, now_ms, True) == (check.wall_ms(), check.certain_ms(), check.is_surely_wrong)
+    assert (check.wall_ms(), check.certain_ms(), check.is_surely_wrong) == (now_ms, now_ms, True)
     check.on_answer(answer(now_ms + MONTH_MS))
-    assert (now_ms + MONTH_MS, False) == (check.wall_ms(), check.is_surely_wrong)
+    assert (check.wall_ms(), check.is_surely_wrong) == (now_ms + MONTH_MS, False)
 
 
 def test_a_node_that_starts_with_a_clock_that_is_ahead_believes_the_first_answer():
     clock = Clock()
     check, clock.error_ms = check_of(clock), MONTH_MS
     check.on_answer(answer(NOW_MS))
-    assert NOW_MS == check.wall_ms()
+    assert check.wall_ms() == NOW_MS

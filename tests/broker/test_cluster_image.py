@@ -72,9 +72,9 @@ def test_a_busy_loop_gets_many_entries_as_one_change(loop: Loop, cluster_image: 
     assert cluster_image.image.topic("pay") is None, "the loop has not run yet"
     loop.run()
     [(image, delta)] = seen
-    assert {pay.topic_id, tax.topic_id} == delta.created_topics
+    assert delta.created_topics == {pay.topic_id, tax.topic_id}
     assert image is cluster_image.image
-    assert 3 == image.applied_index
+    assert image.applied_index == 3
 
 
 def test_a_refused_command_is_answered_and_changes_nothing(loop: Loop, cluster_image: ClusterImage) -> None:
@@ -83,8 +83,8 @@ def test_a_refused_command_is_answered_and_changes_nothing(loop: Loop, cluster_i
     answer = cluster_image.apply(1, proposal(DeleteTopic(topic_id=uuid.uuid4())))
     loop.run()
     assert isinstance(answer, Refused)
-    assert [] == seen
-    assert 1 == cluster_image.image.applied_index
+    assert seen == []
+    assert cluster_image.image.applied_index == 1
 
 
 def test_a_failing_observer_stops_the_node(loop: Loop, cluster_image: ClusterImage) -> None:
@@ -94,7 +94,7 @@ def test_a_failing_observer_stops_the_node(loop: Loop, cluster_image: ClusterIma
     cluster_image.observe(observer)
     cluster_image.apply(1, proposal(REGISTER))
     loop.run()
-    assert ["Input/output error"] == [error.strerror for error in loop.bugs if isinstance(error, OSError)]
+    assert [error.strerror for error in loop.bugs if isinstance(error, OSError)] == ["Input/output error"]
 
 
 def test_observers_get_the_difference_to_a_snapshot(loop: Loop, cluster_image: ClusterImage) -> None:
@@ -111,6 +111,6 @@ def test_observers_get_the_difference_to_a_snapshot(loop: Loop, cluster_image: C
     cluster_image.restore(4, ahead.snapshot())
     loop.run()
     [delta] = seen
-    assert {gone.topic_id} == set(delta.deleted_topics)
-    assert {kept.topic_id} == delta.created_topics
-    assert set() == delta.changed_brokers
+    assert set(delta.deleted_topics) == {gone.topic_id}
+    assert delta.created_topics == {kept.topic_id}
+    assert delta.changed_brokers == set()

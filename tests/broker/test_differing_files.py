@@ -48,14 +48,14 @@ async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_pat
             unheard.setattr(controller.Controller, "_unstored_defaults", lambda *_: {})
             await node.admin(SetMetadataVersionRequest(version=13), timeout_s=10)
             node.apply_retention()
-            assert [0, 101] == [log.log_start_offset for log in logs]
+            assert [log.log_start_offset for log in logs] == [0, 101]
             for value, retention_ms in (("7", 7), (None, -1)):
                 change = ConfigChange(name="log.retention.ms", value=value)
                 await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
-                assert retention_ms == logs[0].config.retention_ms
+                assert logs[0].config.retention_ms == retention_ms
         await until(lambda: node.image.file_defaults)
         node.apply_retention()
-        assert 101 == logs[0].log_start_offset
+        assert logs[0].log_start_offset == 101
 
 
 @pytest.mark.sampled(2)
@@ -81,7 +81,7 @@ async def test_a_log_that_lacks_compaction_has_a_size_limit_only_on_a_full_disk(
         if "error" in cause:
             await until(lambda: log.compaction.stopped_by and not log.compaction.is_awaited)
         node.apply_retention()
-        assert 0 == log.log_start_offset
+        assert log.log_start_offset == 0
         (notice,) = (text for text in node.health().notices if "beyond retention.bytes" in text)
         assert ("table-0" in notice, cause in notice, True) == (True, True, node.health().healthy)
         log.disk.reserved_bytes = 2**62
@@ -106,9 +106,9 @@ async def test_a_log_that_the_cleaner_must_skip_keeps_its_size_limit_waiting(tmp
             await cleaner._clean_all()
             notices = uncompacted_logs.UncompactedLogs(node, lambda: [log]).findings()
         node.apply_retention()
-        assert (0, obstacle == "gap") == (log.log_start_offset, "damaged batch" in str(notices))
+        assert (log.log_start_offset, "damaged batch" in str(notices)) == (0, obstacle == "gap")
         await cleaner._clean_all()
-        assert (3000, True) == (log.retention_in_force.size_bytes, log.size_bytes < 3000)
+        assert (log.retention_in_force.size_bytes, log.size_bytes < 3000) == (3000, True)
 
 
 async def test_the_size_limit_applies_if_all_nodes_have_the_cleaner_off(tmp_path):
@@ -126,7 +126,7 @@ async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applie
     async with cluster.running(1, "log.cleaner.backoff.ms=86400000") as node:
         replica = await leader_on(await ready(node), topic_id)
         node.apply_retention()
-        assert 0 == replica.log.log_start_offset
+        assert replica.log.log_start_offset == 0
         change = ConfigChange(name="log.cleaner.backoff.ms", value="20")
         with monkeypatch.context() as without_controller:
             without_controller.setattr(node._directories, "may_delete", asked := Mock(return_value=False))
@@ -135,7 +135,7 @@ async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applie
             assert replica.log.lacks_compaction, "a round that may clean nothing does not count"
         await until(lambda: replica.log.retention_in_force.size_bytes == 3000)
         node.apply_retention()
-        assert (0, True) == (replica.log.log_start_offset, replica.log.size_bytes < 3000)
+        assert (replica.log.log_start_offset, replica.log.size_bytes < 3000) == (0, True)
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applie
 )
 def test_a_copied_default_with_a_unit_is_compared_by_its_value(monkeypatch, copied, in_force, expected):
     monkeypatch.setattr("cli.client.file_defaults.stated_files", lambda _: {1: in_force})
-    assert [expected] == with_defaults_in_force(Mock(), [copied])
+    assert with_defaults_in_force(Mock(), [copied]) == [expected]
 
 
 @pytest.mark.ci
@@ -163,7 +163,7 @@ async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_fo
         assert "3600000" in (await kraft("topic", "config", "t"))[1]
         code, output = await kraft("cluster", "upgrade")
         change = "log.retention.ms=-1 (no limit) will be in force on all nodes, also on nodes 1 and 2."
-        assert (True, True) == (code != 0, f"{change} Raise the metadata version" in output), output
+        assert (code != 0, f"{change} Raise the metadata version" in output) == (True, True), output
         assert change in (await kraft("cluster", "upgrade", "-y"))[1]
 
         await until(lambda: all(len(node.image.file_defaults) == 3 for node in cluster.running_nodes))
@@ -179,13 +179,13 @@ async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_fo
                 return [with_defaults_in_force(client, copied, given) for given in givens]
 
         expected = [["num.partitions=3", line] for line in ("log.retention.ms=-1", "log.retention.minutes=5")]
-        assert expected == await asyncio.to_thread(new_files)
+        assert await asyncio.to_thread(new_files) == expected
 
         await kraft("topic", "delete", "t", "-y")
-        assert 0 == (await kraft("broker", "drain", 3))[0]
+        assert (await kraft("broker", "drain", 3))[0] == 0
         await cluster.members[3].leave()
         await cluster.members.pop(3).stop()
         code, output = await kraft("broker", "remove", 3, "--timeout", 20)
         warning = "Without node 3, log.retention.ms=3600000 replaces log.retention.ms=-1 (no limit) at once"
-        assert (0, True) == (code, warning in output), output
-        assert "3600000" == cluster.running_nodes[0].topic_defaults["retention.ms"]
+        assert (code, warning in output) == (0, True), output
+        assert cluster.running_nodes[0].topic_defaults["retention.ms"] == "3600000"

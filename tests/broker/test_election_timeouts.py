@@ -10,5 +10,5 @@ async def test_a_node_serves_with_the_shortest_and_the_longest_election_timeout(
     settings = [f"controller.quorum.election.timeout.ms={timeout_ms}"]
     async with RealCluster(tmp_path, settings=settings) as cluster:
         node = cluster.nodes[0].node
-        assert timeout_ms == node.config.quorum_election_timeout_ms
+        assert node.config.quorum_election_timeout_ms == timeout_ms
         assert await create(node, "t") in node.image.topics

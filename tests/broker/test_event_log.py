@@ -30,7 +30,7 @@ def test_an_event_that_a_full_disk_does_not_take_is_lost_and_fails_nothing(lines
     event_log.logger().error("lost")
     del lines.write
     event_log.logger().error("kept")
-    assert "kept" == json.loads(lines.getvalue())["event"]
+    assert json.loads(lines.getvalue())["event"] == "kept"
 
 
 def log_in(password: str) -> None:
@@ -65,5 +65,5 @@ def test_every_line_is_json_and_names_the_node(lines: io.StringIO) -> None:
 def test_a_librarys_event_has_the_same_form(lines: io.StringIO) -> None:
     logging.getLogger("asyncio").error("accept failed", exc_info=OSError(24, "Too many open files"))
     event = json.loads(lines.getvalue())
-    assert ("accept failed", "asyncio", 7) == (event["event"], event["logger"], event["node_id"])
+    assert (event["event"], event["logger"], event["node_id"]) == ("accept failed", "asyncio", 7)
     assert "Too many open files" in event["exception"]

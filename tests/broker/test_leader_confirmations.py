@@ -168,35 +168,35 @@ async def http_statuses(cluster, member):
 async def test_s23_final_answers_are_given_without_a_controller_but_not_by_a_replaced_leader(cluster, monkeypatch):
     old, client = cluster.old, await RawClient.connect(cluster.old.listener.port)
     first = batch(b"a", producer_id=7, producer_epoch=0, base_sequence=0)
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce(cluster.replica.key[0], records=first))).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(cluster.replica.key[0], records=first))).error_code == 0
     await coordinator(client)
-    assert ErrorCode.NONE == await commit(client, 1)
+    assert await commit(client, 1) == ErrorCode.NONE
     producer = (await retried(lambda: old.node.transactions.init_producer(InitProducer("w", 600_000)))).producer
     await until(lambda: old.node.coordinators.schema_host.registry is not None)
     await until(lambda: old.node._session.is_up_to_date(old.node.clock.monotonic_ms()))
 
     lose_controller(old, monkeypatch)
-    assert [
+    assert await kafka_refusals(old) == [
         *(ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.NONE),
         *[ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * 2,
         *[ErrorCode.NONE] * 2,
         *[ErrorCode.UNKNOWN_MEMBER_ID] * 3,
         ErrorCode.GROUP_ID_NOT_FOUND,
-    ] == await kafka_refusals(old)
-    assert [
+    ]
+    assert await coordinator_refusals(old, producer) == [
         *(ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_TXN_STATE, ErrorCode.INVALID_PRODUCER_ID_MAPPING),
         *[ErrorCode.NONE] * 4,
-    ] == await coordinator_refusals(old, producer)
-    assert [416, 416, 412, 416, 409, 412, 200, 200, 404, 200] == await http_statuses(cluster, old)
-    assert [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.NONE] == await outcomes_without_a_write(old)
+    ]
+    assert await http_statuses(cluster, old) == [416, 416, 412, 416, 409, 412, 200, 200, 404, 200]
+    assert await outcomes_without_a_write(old) == [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.NONE]
 
     await fence_unnoticed(cluster, monkeypatch)
     assert cluster.replica.is_leader
     assert not cluster.replica.may_be_replaced, "by its session nothing has happened"
-    assert [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 5 + [ErrorCode.NOT_COORDINATOR] * 5 == await kafka_refusals(old)
-    assert [ErrorCode.NOT_COORDINATOR] * 7 == await coordinator_refusals(old, producer)
-    assert [503] * 10 == await http_statuses(cluster, old)
-    assert [ErrorCode.NOT_COORDINATOR] * 3 == await outcomes_without_a_write(old)
+    assert await kafka_refusals(old) == [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 5 + [ErrorCode.NOT_COORDINATOR] * 5
+    assert await coordinator_refusals(old, producer) == [ErrorCode.NOT_COORDINATOR] * 7
+    assert await http_statuses(cluster, old) == [503] * 10
+    assert await outcomes_without_a_write(old) == [ErrorCode.NOT_COORDINATOR] * 3
 
 
 @pytest.mark.ci
@@ -206,7 +206,7 @@ async def test_requests_share_a_round_and_the_quorum_confirms_when_a_replica_is_
     monkeypatch.setattr(LeaderConfirmations, "_pass_barrier", lambda own: rounds.append(own) or pass_barrier(own))
     monkeypatch.setattr("broker.leader_confirmations.BARRIER_WAIT_S", 30.0)
     assert await replica.is_confirmed()
-    assert [] == rounds, "the replicas are proof enough, so the quorum's log gets no entry"
+    assert rounds == [], "the replicas are proof enough, so the quorum's log gets no entry"
 
     async def call(broker_id, question, call_for_real=node.calls.call):
         if broker_id == cluster.new.node.broker_id:
@@ -240,4 +240,4 @@ async def test_a_replica_that_has_restarted_names_no_epoch_until_it_has_applied_
     with pytest.raises(RefusedError, match="is starting"):
         await handlers.handle(question)
     node.broker_epoch = 7
-    assert [-1] == await handlers.handle(question)
+    assert await handlers.handle(question) == [-1]

@@ -21,13 +21,13 @@ def test_a_full_log_file_is_rotated(tmp_path, stream):
     os.write(stream, b"line 7\n")
     found = {path.name: path.read_text() for path in tmp_path.iterdir()}
     kept = {f"kraft.log.{age}": f"line {7 - age}\n" for age in range(1, log_file.KEPT + 1)}
-    assert {"kraft.log": "line 7\n", **kept} == found
+    assert found == {"kraft.log": "line 7\n", **kept}
 
 
 def test_a_log_file_below_the_limit_is_not_rotated(tmp_path, stream):
     os.write(stream, b"line\n")
     assert not log_file.rotate(tmp_path, bytes_max=6, streams=(stream,))
-    assert ["kraft.log"] == [path.name for path in tmp_path.iterdir()]
+    assert [path.name for path in tmp_path.iterdir()] == ["kraft.log"]
 
 
 def test_a_log_file_that_this_process_does_not_write_is_not_rotated(tmp_path, stream):

@@ -36,17 +36,17 @@ def named_by_broker_1(leader_id, *, serves_readers=False, is_isolated=True, link
 
 
 async def test_an_isolated_leader_names_its_likely_successor_first_and_then_itself_in_every_second_period():
-    assert [1, 3, 3, 1, 2, 1, 3, 1] == named_by_broker_1(1, serves_readers=True)
+    assert named_by_broker_1(1, serves_readers=True) == [1, 3, 3, 1, 2, 1, 3, 1]
 
 
 async def test_an_isolated_coordinator_never_names_itself():
-    assert [1, 3, 3, 2, 3, 2, 3, 2] == named_by_broker_1(1)
+    assert named_by_broker_1(1) == [1, 3, 3, 2, 3, 2, 3, 2]
 
 
 async def test_a_leader_beyond_reach_may_have_been_replaced_too():
-    assert [2, 2, 2, 3, 2, 3, 2, 3] == named_by_broker_1(2, serves_readers=True)
+    assert named_by_broker_1(2, serves_readers=True) == [2, 2, 2, 3, 2, 3, 2, 3]
 
 
 @pytest.mark.parametrize("leader_id", [1, 2])
 async def test_a_quorum_without_a_leader_does_not_unsettle_the_partitions_that_work(leader_id):
-    assert {leader_id} == {*named_by_broker_1(leader_id, serves_readers=True, is_isolated=False, linked_ids={2})}
+    assert {*named_by_broker_1(leader_id, serves_readers=True, is_isolated=False, linked_ids={2})} == {leader_id}

@@ -41,9 +41,9 @@ async def test_s18_a_damaged_leader_repairs_its_file_and_keeps_leading(tmp_path:
         with pytest.raises(RefusedError) as refused:
             read_to_the_end(replica)
         assert ErrorCode.REPLICA_NOT_AVAILABLE is refused.value.code
-        assert 10 == await three.send(topic_id, b"x")
+        assert await three.send(topic_id, b"x") == 10
         await until(lambda: replica.log.damaged_from is None)
-        assert ([b"%d" % n * 100 for n in range(10)] + [b"x"], state) == (values_of(replica), three.state(topic_id))
+        assert (values_of(replica), three.state(topic_id)) == ([b"%d" % n * 100 for n in range(10)] + [b"x"], state)
 
 
 @pytest.mark.ci
@@ -61,7 +61,7 @@ async def test_s11_s18_a_damaged_follower_ignores_the_answer_to_an_earlier_fetch
         await three.send(topic_id, b"x")
         await three.all_in_sync(topic_id)
         assert three.nodes[damaged].failure is None
-        assert [*(b"%d" % n for n in range(10)), b"x"] == values_of(replica)
+        assert values_of(replica) == [*(b"%d" % n for n in range(10)), b"x"]
 
 
 @pytest.mark.ci
@@ -112,7 +112,7 @@ async def test_l1_a_damaged_replica_is_truncated_once_there_is_space(tmp_path: P
         await until(lambda: replica.log.damaged_from is None)
         assert refusals == 0
         await three.all_in_sync(topic_id)
-        assert [b"a"] == values_of(replica)
+        assert values_of(replica) == [b"a"]
 
 
 @pytest.mark.ci
@@ -135,7 +135,7 @@ async def test_s1_s18_a_leader_whose_folder_was_deleted_is_not_elected_with_an_e
         assert three.state(topic_id).leader in (-1, heir), "the other in-sync replica is still down"
         await three.start(heir)
         await three.send(topic_id, b"c")
-        assert [b"a", b"b", b"c"] == await values(await three.leading(topic_id))
+        assert await values(await three.leading(topic_id)) == [b"a", b"b", b"c"]
         await three.all_in_sync(topic_id)
 
 
@@ -156,11 +156,11 @@ async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that
         assert "kraft partition repair pay-0" in " ".join(node.health().reasons)
         await three.leading(topic_id)
         survey = await ask_until_done(node.calls, leader, RepairPartition(topic_id, 0))
-        assert ("end", 1) == (survey.kind, survey.loss.offset)
+        assert (survey.kind, survey.loss.offset) == ("end", 1)
         accepted = survey.partition_epoch, survey.loss.offset, survey.loss.next_offset
         await ask_until_done(node.calls, leader, RepairPartition(topic_id, 0, accepted, "end"))
-        assert 1 == await three.send(topic_id, b"c")
-        assert [b"a", b"c"] == await values(await three.leading(topic_id))
+        assert await three.send(topic_id, b"c") == 1
+        assert await values(await three.leading(topic_id)) == [b"a", b"c"]
 
 
 @pytest.mark.ci
@@ -184,14 +184,14 @@ async def test_s1_s3_a_damaged_follower_does_not_rejoin_by_fetches_from_before_t
         for n in range(10, 20):
             await three.send(topic_id, b"%d" % n)
         assert damaged_id not in three.state(topic_id).in_sync_replicas
-        assert (3, 10) == (damaged.log.damaged_from, damaged.log.log_end_offset)
+        assert (damaged.log.damaged_from, damaged.log.log_end_offset) == (3, 10)
         image._post = post
         for task in held:
             post(task)
         await three.all_in_sync(topic_id)
         await three.stop(leader_id)
         await three.send(topic_id, b"20")
-        assert [b"%d" % n for n in range(21)] == await values(await three.leading(topic_id))
+        assert await values(await three.leading(topic_id)) == [b"%d" % n for n in range(21)]
 
 
 def idempotent(sequence: int) -> bytearray:
@@ -222,7 +222,7 @@ async def test_l1_s18_a_follower_that_finds_damage_while_it_catches_up_recovers(
         await three.all_in_sync(topic_id)
         returned = await three.replica(away, topic_id)
         await until(lambda: returned.log.damaged_from is None)  # it may be in sync before the repair
-        assert values_of(leader) == values_of(returned)
+        assert values_of(returned) == values_of(leader)
 
 
 @pytest.mark.ci
@@ -266,7 +266,7 @@ async def test_s19_l1_new_partitions_get_leaders_with_a_working_disk(tmp_path: P
             three.nodes[1], "pay", partitions_count=3, replication_factor=3, min_insync_replicas="2"
         )
         for partition in range(3):
-            assert 0 == await three.send(topic_id, b"x", partition)
+            assert await three.send(topic_id, b"x", partition) == 0
             assert 3 not in three.state(topic_id, partition).in_sync_replicas
 
 
@@ -285,8 +285,8 @@ async def test_s19_a_broker_without_a_working_log_directory_is_fenced_until_it_r
         await until(lambda: three.nodes[1].image.brokers[3].fenced)
         for number in range(3):
             topic_id = await create(three.nodes[1], f"after-{number}", replication_factor=2)
-            assert {1, 2} == {*three.state(topic_id).replicas}
-        assert 0 == await three.send(topic_id, b"x")
+            assert {*three.state(topic_id).replicas} == {1, 2}
+        assert await three.send(topic_id, b"x") == 0
         assert three.nodes[3].can_answer_clients, "clients learn the other brokers from it"
         await three.stop(3)
         await three.start(3)

@@ -39,13 +39,13 @@ def alone(tmp_path: Path) -> RealCluster:
 async def test_acknowledged_records_and_topics_survive_a_restart(alone: RealCluster) -> None:
     async with alone.running() as node:
         topic_id = await create(await ready(node), "pay")
-        assert 0 == await send(await leader_on(node, topic_id), b"a")
+        assert await send(await leader_on(node, topic_id), b"a") == 0
         epoch = (await leader_on(node, topic_id)).leader_epoch
     async with alone.running() as node:
         replica = await leader_on(await ready(node), topic_id)
-        assert [b"a"] == await values(replica)
+        assert await values(replica) == [b"a"]
         assert replica.leader_epoch > epoch, "S10: each start gets a new leader epoch"
-        assert 1 == await send(replica, b"b")
+        assert await send(replica, b"b") == 1
 
 
 async def test_s10_a_broker_leads_nothing_before_it_has_registered(alone: RealCluster) -> None:
@@ -54,7 +54,7 @@ async def test_s10_a_broker_leads_nothing_before_it_has_registered(alone: RealCl
     async with alone.running() as node:
         with pytest.raises(RefusedError) as refused:
             node.replica(topic_id, 0)
-        assert ErrorCode.LEADER_NOT_AVAILABLE == refused.value.code
+        assert refused.value.code == ErrorCode.LEADER_NOT_AVAILABLE
         assert "not registered yet" in node.readiness()
 
 
@@ -74,10 +74,10 @@ async def test_s17_a_topic_that_is_created_again_begins_empty(alone: RealCluster
         await send(await leader_on(node, old), b"old")
         await node.admin(DeleteTopicRequest(name="pay"), timeout_s=10)
         new = await create(node, "pay")
-        assert [] == await values(await leader_on(node, new))
+        assert await values(await leader_on(node, new)) == []
         with pytest.raises(RefusedError) as refused:
             node.replica(old, 0)
-        assert ErrorCode.UNKNOWN_TOPIC_ID == refused.value.code
+        assert refused.value.code == ErrorCode.UNKNOWN_TOPIC_ID
 
 
 @pytest.mark.ci
@@ -115,10 +115,10 @@ async def test_any_node_accepts_an_admin_call_and_answers_once_it_has_applied_th
             assert node.image.topic(f"by-{node.broker_id}") is not None
         with pytest.raises(RefusedError) as refused:
             await two.admin(CreateTopicRequest(name="by-1"), timeout_s=10)
-        assert ErrorCode.TOPIC_ALREADY_EXISTS == refused.value.code
+        assert refused.value.code == ErrorCode.TOPIC_ALREADY_EXISTS
         topic = three.image.topic("by-3")
         assert topic is not None
-        assert {1, 2, 3} == {partition.leader for partition in topic.partitions}, "partitions are spread over brokers"
+        assert {partition.leader for partition in topic.partitions} == {1, 2, 3}, "partitions are spread over brokers"
 
 
 async def test_a_changed_topic_setting_applies_to_open_logs(alone: RealCluster) -> None:
@@ -129,7 +129,7 @@ async def test_a_changed_topic_setting_applies_to_open_logs(alone: RealCluster) 
         assert isinstance(await node.admin(change, timeout_s=10), Done)
         with pytest.raises(RefusedError) as refused:
             await send(replica, b"x" * 300)
-        assert ErrorCode.MESSAGE_TOO_LARGE == refused.value.code
+        assert refused.value.code == ErrorCode.MESSAGE_TOO_LARGE
 
 
 @pytest.mark.ci
@@ -143,9 +143,9 @@ async def test_s3_a_partition_whose_directory_was_lost_has_no_leader(alone: Real
     shutil.rmtree(next(alone.directories.folder.glob("disk-*/lost-0.*")).parent)
     async with alone.running(1, two_disks) as node:
         await ready(node)
-        assert [b"a"] == await values(await leader_on(node, kept))
+        assert await values(await leader_on(node, kept)) == [b"a"]
         assert not node.replica(lost, 0).is_leader
-        assert [("lost", 0)] == node.health().leaderless
+        assert node.health().leaderless == [("lost", 0)]
 
 
 async def test_a_node_that_never_started_can_be_stopped(alone: RealCluster) -> None:
@@ -156,7 +156,7 @@ async def test_an_image_that_comes_after_the_logs_are_closed_takes_no_directory_
     async with alone.running() as node:
         await ready(node)
     node._cluster_image.on_advance(node.image)
-    assert [False] == [state.is_offline for state in node.directory_states()]
+    assert [state.is_offline for state in node.directory_states()] == [False]
 
 
 @pytest.mark.ci
@@ -203,11 +203,11 @@ async def test_s10_a_restart_after_a_disk_error_serves_the_stored_records(
                 await send(replica, b"b")
         with pytest.raises(RefusedError, match="is offline") as refused:
             node.replica(topic_id, 0)
-        assert ErrorCode.KAFKA_STORAGE_ERROR == refused.value.code
+        assert refused.value.code == ErrorCode.KAFKA_STORAGE_ERROR
         assert any("is offline" in reason for reason in node.health().reasons)
         assert "every log directory is offline" in node.readiness()
     async with alone.running() as node:
-        assert b"a" == (await values(await leader_on(await ready(node), topic_id)))[0]
+        assert (await values(await leader_on(await ready(node), topic_id)))[0] == b"a"
 
 
 @pytest.mark.ci
@@ -219,7 +219,7 @@ async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_
     (alone.directories[1] / "data").rename(aside)
     async with alone.running() as node:
         await ready(node)
-        assert [("pay", 0)] == node.health().leaderless
+        assert node.health().leaderless == [("pay", 0)]
         assert any("transfer-leader pay-0 --unclean" in reason for reason in node.health().reasons)
     shutil.rmtree(alone.directories[1] / "data")
     aside.rename(alone.directories[1] / "data")
@@ -227,10 +227,10 @@ async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_
         await ready(node)
         choice = ConfigChange(name="unclean.leader.election.enable", value="true")
         await node.admin(AlterConfigsRequest(name="pay", changes=(choice,)), timeout_s=10)
-        assert [b"a"] == await values(await leader_on(node, topic_id))
+        assert await values(await leader_on(node, topic_id)) == [b"a"]
         # The controller counts an election when its proposal is answered, and the replica may lead before that.
         await until(lambda: node.counts.unclean_elections, "the election is counted")
-        assert 1 == node.counts.unclean_elections
+        assert node.counts.unclean_elections == 1
 
 
 @pytest.mark.ci

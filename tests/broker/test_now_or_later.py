@@ -18,7 +18,7 @@ async def in_two_steps(number):
 
 @pytest.mark.parametrize("convert", [str, in_one_step])
 async def test_an_answer_that_is_there_costs_no_future(convert):
-    assert "1" == then(1, convert)
+    assert then(1, convert) == "1"
 
 
 @pytest.mark.parametrize("convert", [str, in_one_step, in_two_steps])
@@ -26,7 +26,7 @@ async def test_the_result_is_the_same_now_and_later(convert):
     answer = asyncio.Future()
     later = then(answer, convert)
     answer.set_result(1)
-    assert ("1", "1") == (await result_of(then(1, convert)), await result_of(later))
+    assert (await result_of(then(1, convert)), await result_of(later)) == ("1", "1")
 
 
 async def test_errors_of_the_answer_and_of_the_conversion_reach_the_caller():
@@ -34,7 +34,7 @@ async def test_errors_of_the_answer_and_of_the_conversion_reach_the_caller():
     failed.set_exception(KeyError())
     invalid.set_result("no number")
     errors = await asyncio.gather(then(failed, int), then(invalid, int), return_exceptions=True)
-    assert [KeyError, ValueError] == list(map(type, errors))
+    assert list(map(type, errors)) == [KeyError, ValueError]
 
 
 @pytest.mark.parametrize("cancelled", [0, 1])

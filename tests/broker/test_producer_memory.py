@@ -45,24 +45,24 @@ async def test_a_full_node_refuses_new_producers_in_order_and_reports_those_that
             return await (await cluster.client.get(cluster.url("/metrics", node=leader.broker_id))).text()
 
         replica.log.known_producers().accept_unknown_producers()  # so only the refusal keeps a later batch out
-        assert list(range(10)) == [await write(replica, producer_id) for producer_id in range(10)]
-        assert ErrorCode.NOT_ENOUGH_REPLICAS == await write(replica, 10)
-        assert 0 == await write(replica, 0)
-        await until(lambda: all(2470 == node.directory_states()[0].producer_bytes for node in cluster.running_nodes))
-        assert [2470] * 3 == [
+        assert [await write(replica, producer_id) for producer_id in range(10)] == list(range(10))
+        assert await write(replica, 10) == ErrorCode.NOT_ENOUGH_REPLICAS
+        assert await write(replica, 0) == 0
+        await until(lambda: all(node.directory_states()[0].producer_bytes == 2470 for node in cluster.running_nodes))
+        assert [
             node.replica(topic.topic_id, 0).log.known_producers().entries.young_bytes for node in cluster.running_nodes
-        ]
-        assert [] == notices(leader)
+        ] == [2470] * 3
+        assert notices(leader) == []
         assert AGE_METRIC not in await scrape()
 
         monkeypatch.setattr(producer_expiry, "YOUNG_MS", 1)
-        await until(lambda: all(3 == len(notices(node)) for node in cluster.running_nodes))
+        await until(lambda: all(len(notices(node)) == 3 for node in cluster.running_nodes))
         assert AGE_METRIC in await scrape()
         assert "raise log.dir.producer.memory.bytes" in notices(leader)[0]
         await until(lambda: replica.log.disk.producer_bytes_left > 1000)
         monkeypatch.undo()
-        assert ErrorCode.NOT_ENOUGH_REPLICAS == await write(replica, 10, 1), "S1: it would overtake the refused batch"
-        assert [10, 11] == [await write(replica, 10, sequence) for sequence in (0, 1)]
+        assert await write(replica, 10, 1) == ErrorCode.NOT_ENOUGH_REPLICAS, "S1: it would overtake the refused batch"
+        assert [await write(replica, 10, sequence) for sequence in (0, 1)] == [10, 11]
 
 
 @pytest.mark.long
@@ -94,6 +94,6 @@ async def test_a_log_with_a_million_old_producers_is_reassigned_without_a_refusa
 
         moved = new.replica(topic.topic_id, 0)
         assert PRODUCERS_MAX <= len(moved.log.producers) <= 1.02 * PRODUCERS_MAX
-        assert list(range(count, count + recent_count)) == [await write(moved, one) for one in range(recent_count)]
-        assert count + recent_count == await write(moved, 2 * count)
+        assert [await write(moved, one) for one in range(recent_count)] == list(range(count, count + recent_count))
+        assert await write(moved, 2 * count) == count + recent_count
         await until(lambda: any(f"broker {new.broker_id} " in text for text in notices(new)))

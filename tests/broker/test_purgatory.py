@@ -24,9 +24,9 @@ def test_a_waiter_completes_when_its_offset_is_reached() -> None:
     asker = Asker(purgatory, "pay-0", 10)
     purgatory.advance("pay-0", 9)
     purgatory.advance("pay-1", 99)
-    assert [] == asker.answers
+    assert asker.answers == []
     purgatory.advance("pay-0", 10)
-    assert [WaitEnd.REACHED] == asker.answers
+    assert asker.answers == [WaitEnd.REACHED]
 
 
 def test_waiters_of_a_partition_complete_in_the_order_of_their_offsets() -> None:
@@ -35,7 +35,7 @@ def test_waiters_of_a_partition_complete_in_the_order_of_their_offsets() -> None
     for threshold in (3, 1, 2):
         purgatory.wait("pay-0", threshold, deadline_ms=1, complete=lambda _, t=threshold: order.append(t))
     purgatory.advance("pay-0", 5)
-    assert [1, 2, 3] == order
+    assert order == [1, 2, 3]
 
 
 def test_a_lost_leadership_fails_the_waiters_of_that_partition_only() -> None:
@@ -44,21 +44,21 @@ def test_a_lost_leadership_fails_the_waiters_of_that_partition_only() -> None:
     lost = RuntimeError("leadership lost")
     purgatory.fail("pay-0", lost)
     purgatory.advance("pay-0", 10)
-    assert [lost] == mine.answers
-    assert [] == other.answers
+    assert mine.answers == [lost]
+    assert other.answers == []
 
 
 def test_a_waiter_that_expired_does_not_complete_again() -> None:
     purgatory = Purgatory()
     asker = Asker(purgatory, "pay-0", 10, deadline_ms=50)
-    assert 50 == purgatory.next_deadline_ms
+    assert purgatory.next_deadline_ms == 50
     purgatory.expire(49)
-    assert [] == asker.answers
+    assert asker.answers == []
     purgatory.expire(50)
     purgatory.advance("pay-0", 10)
-    assert [WaitEnd.EXPIRED] == asker.answers
+    assert asker.answers == [WaitEnd.EXPIRED]
     assert purgatory.next_deadline_ms is None
-    assert 0 == len(purgatory)
+    assert len(purgatory) == 0
 
 
 def test_a_cancelled_waiter_does_not_complete() -> None:
@@ -67,7 +67,7 @@ def test_a_cancelled_waiter_does_not_complete() -> None:
     purgatory.cancel(asker.waiter)
     purgatory.advance("pay-0", 10)
     purgatory.expire(2000)
-    assert [] == asker.answers
+    assert asker.answers == []
 
 
 def test_completed_waiters_with_a_late_deadline_are_swept() -> None:
@@ -142,8 +142,8 @@ def test_each_waiter_completes_once_in_any_history(steps: list[tuple[object, ...
                 purgatory.expire(float(now))
         assert all(len(asker.answers) <= 1 for asker in askers)
     purgatory.expire(1e9)
-    assert all(1 == len(asker.answers) for asker in askers)
-    assert 0 == len(purgatory)
+    assert all(len(asker.answers) == 1 for asker in askers)
+    assert len(purgatory) == 0
 
 
 def test_a_watcher_is_called_for_each_step_and_failure_until_it_is_removed() -> None:
@@ -158,22 +158,22 @@ def test_a_watcher_is_called_for_each_step_and_failure_until_it_is_removed() -> 
     purgatory.advance("pay-0", 1)
     purgatory.advance("pay-1", 1)
     purgatory.fail("pay-0", RuntimeError("leadership lost"))
-    assert ["step", "step"] == calls
+    assert calls == ["step", "step"]
     purgatory.unwatch("pay-0", changed)
     purgatory.unwatch("pay-0", changed)
     purgatory.advance("pay-0", 2)
-    assert ["step", "step"] == calls
+    assert calls == ["step", "step"]
 
 
 def test_a_waiter_counts_until_it_is_done():
     purgatory = Purgatory()
     waiters = [purgatory.wait("p", offset, deadline_ms=10, complete=lambda _: None) for offset in (1, 2, 3)]
     purgatory.cancel(waiters[1])
-    assert (2, 0) == (purgatory.count("p"), purgatory.count("q"))
+    assert (purgatory.count("p"), purgatory.count("q")) == (2, 0)
     purgatory.advance("p", 1)
-    assert 1 == purgatory.count("p")
+    assert purgatory.count("p") == 1
     purgatory.expire(10)
-    assert 0 == purgatory.count("p")
+    assert purgatory.count("p") == 0
 
 
 @pytest.mark.parametrize(
@@ -191,5 +191,5 @@ def test_callbacks_that_raise_keep_no_other_waiter_from_completing(end: Callable
     asker = Asker(purgatory, "pay-0", 10)
     with pytest.raises(AssertionError):  # which stops a node, and so must not hide behind another error
         end(purgatory)
-    assert 1 == len(asker.answers)
+    assert len(asker.answers) == 1
     assert not purgatory._by_key

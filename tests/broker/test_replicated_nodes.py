@@ -31,7 +31,7 @@ async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_or
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         for n in range(10):
-            assert n == await three.send(topic_id, b"%d" % n)
+            assert await three.send(topic_id, b"%d" % n) == n
         dead = three.state(topic_id).leader
         await three.stop(dead)
         for n in range(10, 20):
@@ -41,7 +41,7 @@ async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_or
         await three.all_in_sync(topic_id)
         leader = await three.leading(topic_id)
         found = await values(leader)
-        assert [b"%d" % n for n in range(20)] == sorted(set(found), key=found.index)
+        assert sorted(set(found), key=found.index) == [b"%d" % n for n in range(20)]
         for node in three.nodes.values():
             await until(lambda node=node: values_of(node.replica(topic_id, 0)) == found)
 
@@ -58,12 +58,12 @@ async def test_below_min_insync_replicas_writes_are_refused_until_brokers_return
         await until(lambda: not leader.has_enough_in_sync)
         with pytest.raises(RefusedError) as refused:
             await leader.append(one(b"refused"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert ErrorCode.NOT_ENOUGH_REPLICAS == refused.value.code
-        assert 1 == leader.log.log_end_offset
+        assert refused.value.code == ErrorCode.NOT_ENOUGH_REPLICAS
+        assert leader.log.log_end_offset == 1
         await leader.append(one(b"b"), acks=ACKS_LEADER, timeout_ms=0)
         await three.start(gone)
         await three.send(topic_id, b"c")
-        assert [b"a", b"b", b"c"] == await values(await three.leading(topic_id))
+        assert await values(await three.leading(topic_id)) == [b"a", b"b", b"c"]
 
 
 @pytest.mark.ci
@@ -90,7 +90,7 @@ async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_
         await three.send(topic_id, b"a")
         logs = [(await three.replica(node_id, topic_id)).log for node_id in three.nodes]
         await until(lambda: all(log.high_watermark == 1 for log in logs))
-        assert [0, 0, 0] == [log.synced_end_offset for log in logs]
+        assert [log.synced_end_offset for log in logs] == [0, 0, 0]
         change = AlterConfigsRequest(name="pay", changes=(ConfigChange(name="flush.messages", value="1"),))
         await three.nodes[1].admin(change, timeout_s=20)
         await until(lambda: all(log.synced_end_offset == 1 for log in logs))
@@ -108,8 +108,8 @@ async def test_a_broker_without_its_data_copies_the_leader(tmp_path: Path) -> No
         shutil.rmtree(three.cluster.directories[wiped] / "data")
         await three.start(wiped)
         await three.all_in_sync(topic_id)
-        assert three.state(topic_id).leader != wiped
-        assert [b"%d" % n for n in range(10)] == values_of(await three.replica(wiped, topic_id))
+        assert wiped != three.state(topic_id).leader
+        assert values_of(await three.replica(wiped, topic_id)) == [b"%d" % n for n in range(10)]
 
 
 @pytest.mark.ci
@@ -122,12 +122,12 @@ async def test_a_follower_that_lags_leaves_the_in_sync_replicas_and_rejoins(tmp_
         fetcher = three.nodes[slow]._fetchers
         replica = await three.replica(slow, topic_id)
         fetcher.unfollow(replica.key)
-        assert 1 == await three.send(topic_id, b"b"), "the write waited until the slow follower had left"
+        assert await three.send(topic_id, b"b") == 1, "the write waited until the slow follower had left"
         assert slow not in three.state(topic_id).in_sync_replicas
         state = three.state(topic_id)
         fetcher.follow(replica, state, three.nodes[slow].image.brokers[leader_id])
         await three.all_in_sync(topic_id)
-        assert [b"a", b"b"] == values_of(replica)
+        assert values_of(replica) == [b"a", b"b"]
 
 
 @pytest.mark.ci
@@ -144,10 +144,10 @@ async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_
             await leader.append(one(b"only here %d" % n), acks=ACKS_LEADER, timeout_ms=0)
         await until(lambda: leader.log.durable_end_offset == 6)
         await three.stop(isolated)
-        assert 1 == await three.send(topic_id, b"b")
+        assert await three.send(topic_id, b"b") == 1
         await three.start(isolated)
         await three.all_in_sync(topic_id)
-        await until(lambda: [b"a", b"b"] == values_of(three.nodes[isolated].replica(topic_id, 0)))
+        await until(lambda: values_of(three.nodes[isolated].replica(topic_id, 0)) == [b"a", b"b"])
 
 
 @pytest.mark.ci
@@ -162,8 +162,8 @@ async def test_a_partition_that_moves_to_other_brokers_leaves_no_folder_behind(t
         move = PartitionReassignment(name="pay", partition=0, replicas=others)
         await three.nodes[1].admin(ReassignPartitionsRequest(assignments=(move,)), timeout_s=20)
         await until(lambda: set(three.state(topic_id).replicas) == set(others), timeout_s=60)
-        assert 10 == await three.send(topic_id, b"10")
-        assert [b"%d" % n for n in range(11)] == await values(await three.leading(topic_id))
+        assert await three.send(topic_id, b"10") == 10
+        assert await values(await three.leading(topic_id)) == [b"%d" % n for n in range(11)]
         await until(lambda: not folder.exists())
 
 
@@ -219,9 +219,9 @@ async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path:
         assert not [p for p in range(6) if stopping in three.state(topic_id, p).in_sync_replicas]
         stop.set()
         await asyncio.gather(*producers)
-        assert [] == doubtful, "every write was acknowledged, or refused with nothing written"
+        assert doubtful == [], "every write was acknowledged, or refused with nothing written"
         for offsets in written.values():
-            assert sorted(set(offsets)) == offsets
+            assert offsets == sorted(set(offsets))
 
 
 @pytest.mark.ci
@@ -238,9 +238,9 @@ async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_p
         for directory in three.nodes[failed]._directories._directories:
             directory._disk.fail(OSError(5, "Input/output error"))
         for partition in range(3):
-            assert 1 == await three.send(topic_id, b"b", partition)
+            assert await three.send(topic_id, b"b", partition) == 1
             assert failed not in three.state(topic_id, partition).in_sync_replicas
-            assert [b"a", b"b"] == await values(await three.leading(topic_id, partition))
+            assert await values(await three.leading(topic_id, partition)) == [b"a", b"b"]
 
 
 @pytest.mark.ci
@@ -301,5 +301,5 @@ async def test_a_write_in_flight_succeeds_when_its_leader_moves(tmp_path: Path) 
         wish = ElectLeadersRequest(partitions=(name,), election="DESIGNATED", leader=heir)
         await three.nodes[1].admin(wish, timeout_s=20)
         await until(lambda: three.state(topic_id).leader == heir)
-        assert 1 == (await sending).base_offset, "the new leader confirms that it has the record"
-        assert [b"a", b"b"] == await values(await three.leading(topic_id))
+        assert (await sending).base_offset == 1, "the new leader confirms that it has the record"
+        assert await values(await three.leading(topic_id)) == [b"a", b"b"]

@@ -87,7 +87,7 @@ def test_a_series_of_calls_to_the_own_broker_pauses(work, error):
 
     handlers = CallHandlers()
     handlers.serve(Question, answer)
-    assert list(range(500)) == work.run(ask_many())
+    assert work.run(ask_many()) == list(range(500))
     assert work.longest_iteration_s <= steps.STEP_S + 2 * PIECE_S
 
 
@@ -108,7 +108,7 @@ def test_a_call_to_the_own_broker_begins_before_any_pause(work):
     handlers = CallHandlers()
     handlers.serve(Question, answer)
     work.run(ask_late())
-    assert ["handled", "other work", "returned"] == events
+    assert events == ["handled", "other work", "returned"]
 
 
 def test_a_short_list_does_not_pause_for_the_work_of_other_tasks_or_earlier_iterations(work):
@@ -125,7 +125,7 @@ def test_a_short_list_does_not_pause_for_the_work_of_other_tasks_or_earlier_iter
         await asyncio.sleep(0)
         return beside_busy_task, await short()
 
-    assert (False, False) == work.run(both())
+    assert work.run(both()) == (False, False)
 
 
 def test_many_busy_tasks_share_an_iteration_and_all_make_progress(work):
@@ -151,7 +151,7 @@ async def test_gather_returns_all_results_or_the_error_of_a_task_that_ended_earl
         return number * number
 
     if failing is None:
-        assert [number * number for number in range(500)] == await steps.gather(map(square, range(500)))
+        assert await steps.gather(map(square, range(500))) == [number * number for number in range(500)]
     else:
         with pytest.raises(ValueError, match=str(failing)):
             await steps.gather(map(square, range(500)))

@@ -22,7 +22,7 @@ def test_the_entry_that_raises_the_version_is_not_applied():
     command = SetMetadataVersion(expected_version=1, version=LATER, secret=bytes(16))
     with pytest.raises(ForeignMetadataError, match=ADVICE):
         image.apply(1, codec.encode_proposal(Proposal(command=command)))
-    assert 0 == image.image.applied_index
+    assert image.image.applied_index == 0
 
 
 @pytest.mark.parametrize("has_new_fields", [False, True])

@@ -30,8 +30,8 @@ async def test_a_span_has_what_happened_since_the_last_one(broker):
     await broker.history.pass_spans()
     broker.counts.topic("orders").bytes_out += 7
     await broker.history.pass_spans()
-    assert [(5_000, 10, 1_000, 0, 3), (5_000, 0, 0, 7, 0)] == [span[1:6] for span in broker.history.recent_spans(60)]
-    assert 1 == len(broker.history.recent_spans(5))
+    assert [span[1:6] for span in broker.history.recent_spans(60)] == [(5_000, 10, 1_000, 0, 3), (5_000, 0, 0, 7, 0)]
+    assert len(broker.history.recent_spans(5)) == 1
 
 
 async def test_internal_topics_are_counted_apart_whatever_users_call_theirs(broker):
@@ -39,21 +39,21 @@ async def test_internal_topics_are_counted_apart_whatever_users_call_theirs(brok
     broker.write("__mine", 2)
     await broker.history.pass_spans()
     (span,) = broker.history.spans
-    assert (27, 25, 300) == (span.records_in, span.internal_records_in, span.internal_bytes_in)
+    assert (span.records_in, span.internal_records_in, span.internal_bytes_in) == (27, 25, 300)
 
 
 async def test_memory_is_bounded_by_an_hour(broker):
     broker.write("orders", 1)
     await broker.history.pass_spans(2 * 720)
-    assert (720, 60) == (len(broker.history.spans), len(broker.history.minutes))
+    assert (len(broker.history.spans), len(broker.history.minutes)) == (720, 60)
     assert not any(minute.topics for minute in broker.history.minutes), "the record is older than an hour"
 
 
 async def test_a_topic_that_falls_silent_leaves_the_recent_ones(broker):
     broker.write("orders", 10)
-    assert {"orders": TopicTraffic(10, 100, 0)} == (await broker.history.recent_topics()).topics
+    assert (await broker.history.recent_topics()).topics == {"orders": TopicTraffic(10, 100, 0)}
     await broker.history.pass_spans(MINUTE_SPANS)
-    assert {} == (await broker.history.recent_topics()).topics
+    assert (await broker.history.recent_topics()).topics == {}
 
 
 async def test_a_topic_that_is_created_again_starts_at_zero(broker):
@@ -63,7 +63,7 @@ async def test_a_topic_that_is_created_again_starts_at_zero(broker):
     await broker.history.recent_topics()
     broker.topics = {"orders", "idle"}
     broker.write("orders", 3)
-    assert {"orders": TopicTraffic(3, 100, 0)} == (await broker.history.recent_topics()).topics
+    assert (await broker.history.recent_topics()).topics == {"orders": TopicTraffic(3, 100, 0)}
 
 
 async def test_the_busiest_topics_of_each_minute_are_kept(broker):
@@ -72,9 +72,9 @@ async def test_the_busiest_topics_of_each_minute_are_kept(broker):
         broker.write(f"t{number}", 1, 1 + number)
     await broker.history.pass_spans(MINUTE_SPANS)
     minute = broker.history.minutes[-1]
-    assert (BUSIEST, 60_000) == (len(minute.topics), minute.duration_ms)
-    assert (None, TopicTraffic(1, 2, 0)) == (minute.traffic("t0"), minute.traffic("t1"))
+    assert (len(minute.topics), minute.duration_ms) == (BUSIEST, 60_000)
+    assert (minute.traffic("t0"), minute.traffic("t1")) == (None, TopicTraffic(1, 2, 0))
     broker.write("t0", 5)
     await broker.history.pass_spans(MINUTE_SPANS)
     minute = broker.history.minutes[-1]
-    assert (TopicTraffic(5, 100, 0), NO_TRAFFIC) == (minute.traffic("t0"), minute.traffic("t1"))
+    assert (minute.traffic("t0"), minute.traffic("t1")) == (TopicTraffic(5, 100, 0), NO_TRAFFIC)

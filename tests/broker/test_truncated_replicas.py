@@ -45,8 +45,8 @@ async def test_s25_a_compacted_log_is_copied_again(tmp_path: Path, *, has_tail: 
         await elect_the_first(three, topic_id)
         await three.start(2)
         expected = dict.fromkeys((b"a", b"b", b"c"), b"old")
-        assert [expected] * 3 == [as_map(records) for records in await records_of_all(three, topic_id)]
-        assert [b"old"] * 2 + [b"new"] * 2 * has_tail == set_aside(three.cluster.directories[2] / "data")[:4]
+        assert [as_map(records) for records in await records_of_all(three, topic_id)] == [expected] * 3
+        assert set_aside(three.cluster.directories[2] / "data")[:4] == [b"old"] * 2 + [b"new"] * 2 * has_tail
 
 
 def to_node(node_id: int) -> dict:
@@ -71,7 +71,7 @@ async def test_s25_a_log_truncated_below_its_start_is_copied_again(tmp_path: Pat
             await three.send(topic_id, b"new")
         await three.start(2)
         found = [[value for _, _, value in records] for records in await records_of_all(three, topic_id)]
-        assert [[b"first"] + [b"new"] * 5] * 3 == found
+        assert found == [[b"first"] + [b"new"] * 5] * 3
 
 
 @pytest.mark.parametrize("basis_end_offset", [2, 3])
@@ -86,7 +86,7 @@ async def test_s25_a_follower_recopies_only_if_truncated_below_its_basis(tmp_pat
         await put(one.lead(state, min_in_sync_replicas=1), b"key", b"c")
         log = two.follow(one, state).log
         await until(lambda: [value for _, _, value in read_keyed(log)] == [b"a", b"b", b"c"])
-        assert [b"a", b"b", b"lost"][0 if basis_end_offset == 3 else 2 :] == set_aside(tmp_path / "broker-2")
+        assert set_aside(tmp_path / "broker-2") == [b"a", b"b", b"lost"][0 if basis_end_offset == 3 else 2 :]
 
 
 @pytest.mark.ci
@@ -108,5 +108,5 @@ async def test_s3_s25_an_in_sync_replica_is_emptied_only_after_it_has_left_the_i
         await until(lambda: states)
         assert node_id not in (*states[0].in_sync_replicas, *states[0].eligible_leader_replicas)
         await three.send(topic_id, b"second")
-        assert [[(0, None, b"first"), (1, None, b"second")]] * 3 == await records_of_all(three, topic_id)
-        assert [b"first"] == set_aside(three.cluster.directories[node_id] / "data")
+        assert await records_of_all(three, topic_id) == [[(0, None, b"first"), (1, None, b"second")]] * 3
+        assert set_aside(three.cluster.directories[node_id] / "data") == [b"first"]

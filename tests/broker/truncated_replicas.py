@@ -29,5 +29,5 @@ async def elect_the_first(three: Three, topic_id: uuid.UUID) -> None:
     await three.start(1, 3)
     await until(lambda: three.state(topic_id).leader == -1 and not three.state(topic_id).in_sync_replicas)
     request = ElectLeadersRequest(election="UNCLEAN", partitions=(PartitionName(name="t", partition=0),), leader=1)
-    assert 1 == (await three.nodes[1].admin(request, timeout_s=30)).changed
+    assert (await three.nodes[1].admin(request, timeout_s=30)).changed == 1
     await until(lambda: len(three.state(topic_id).in_sync_replicas) == 2)

@@ -62,7 +62,7 @@ async def open_tab(window):
     yield open_one
     for page in opened:
         await page.close()
-    assert [] == problems
+    assert problems == []
 
 
 @pytest_asyncio.fixture(loop_scope="session")

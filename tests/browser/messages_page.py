@@ -19,14 +19,14 @@ def create(cluster, topic, *, partitions=1, **configs):
     with cluster[1].client() as client:
         body = {"topic_name": topic, "partitions_count": partitions, "configs": settings}
         answer = client.request("POST", TOPICS, json.dumps(body).encode())
-    assert 201 == answer.status, answer.body
+    assert answer.status == 201, answer.body
 
 
 def write(cluster, topic, *records):
     entries = [{"id": str(index), **record} for index, record in enumerate(records)]
     with cluster[1].client(timeout_s=30) as client:
         answer = client.request("POST", f"{TOPICS}/{topic}/records:batch", json.dumps({"entries": entries}).encode())
-    assert [] == answer.json()["failures"]
+    assert answer.json()["failures"] == []
 
 
 def address(cluster, topic="", query="", node=1):

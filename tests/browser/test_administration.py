@@ -23,7 +23,7 @@ def write(cluster, topic, count, partition=0):
     entries = [
         {"id": str(n), "partition_id": partition, "value": {"type": "STRING", "data": "x"}} for n in range(count)
     ]
-    assert [] == ask(cluster, "POST", f"/topics/{topic}/records:batch", {"entries": entries})["failures"]
+    assert ask(cluster, "POST", f"/topics/{topic}/records:batch", {"entries": entries})["failures"] == []
 
 
 def committed(cluster, group):
@@ -56,7 +56,7 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
     await button(dialog, "Create").click()
     await expect(figure(tab, "Partitions")).to_have_text("2")
     setting = ask(cluster, "GET", "/topics/invoices/configs/retention.ms")
-    assert "86400000" == setting["value"]
+    assert setting["value"] == "86400000"
     await tab.get_by_role("link", name="Settings").click()
     await expect(tab.get_by_role("table", name="Changed settings")).to_contain_text("retention.ms")
     ask(cluster, "POST", "/topics/invoices/partitions/1/records", {"value": None})
@@ -64,7 +64,7 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
     await dialog.get_by_role("textbox").fill("invoices")
     await button(dialog, "Delete all records").click()
     await expect(dialog).to_have_count(0)
-    assert 1 == ask(cluster, "GET", "/topics/invoices/partitions/1/offset")["earliest_offset"]
+    assert ask(cluster, "GET", "/topics/invoices/partitions/1/offset")["earliest_offset"] == 1
     await button(tab, "Delete topic").click()
     await dialog.get_by_role("textbox").fill("invoice")
     await button(dialog, "Delete topic").click()
@@ -241,7 +241,7 @@ async def test_one_changes_a_setting_of_all_nodes_on_the_page_of_one(tab, cluste
     await tab.get_by_label("Use the default").check()
     await button(tab, "Save").click()
     await expect(tab.get_by_role("dialog")).to_be_hidden()
-    assert [] == ask(cluster, "GET", "/broker-configs")["data"]
+    assert ask(cluster, "GET", "/broker-configs")["data"] == []
 
 
 async def test_one_adds_partitions_and_trims_one(tab, cluster):
@@ -256,7 +256,7 @@ async def test_one_adds_partitions_and_trims_one(tab, cluster):
     await tab.get_by_role("spinbutton").fill("5")
     await button(tab.get_by_role("dialog"), "Add partitions").click()
     await expect(figure(tab, "Partitions")).to_have_text("5")
-    assert 4 == ask(cluster, "GET", "/topics/grown/partitions/1/offset")["earliest_offset"]
+    assert ask(cluster, "GET", "/topics/grown/partitions/1/offset")["earliest_offset"] == 4
 
 
 @pytest.mark.long
@@ -304,10 +304,10 @@ async def test_one_sees_a_lag_and_resets_it_after_a_dry_run(tab, cluster):
     await dialog.get_by_label("Read again from").select_option("A shift by a number of records")
     await dialog.get_by_label("Where").fill("-3")
     await expect(await row(dialog, "What would change", re.compile("read.*10.*7.*3"))).to_be_visible()
-    assert {0: 10, 1: 10} == committed(cluster, group), "nothing has changed yet"
+    assert committed(cluster, group) == {0: 10, 1: 10}, "nothing has changed yet"
     await button(dialog, "Reset offsets").click()
     await expect(tab.get_by_text("The offsets are reset.")).to_be_visible()
-    assert {0: 7, 1: 7} == committed(cluster, group)
+    assert committed(cluster, group) == {0: 7, 1: 7}
     await expect(figure(tab, "Lag")).to_have_text("33")
 
 
@@ -344,8 +344,11 @@ async def test_one_creates_a_user_with_a_right_and_a_quota(tab, cluster):
     await button(dialog, "Add").click()
     right = await row(tab, "ACLs", "topic bills-*")
     (acl,) = ask(cluster, "GET", "/acls")["data"]
-    assert ("User:zoë", "WRITE", "bills-", "PREFIXED") == tuple(
-        acl[name] for name in ("principal", "operation", "resource_name", "pattern_type")
+    assert tuple(acl[name] for name in ("principal", "operation", "resource_name", "pattern_type")) == (
+        "User:zoë",
+        "WRITE",
+        "bills-",
+        "PREFIXED",
     )
     await button(tab, "Set quota").click()
     await dialog.get_by_label("Name").fill("zoë")
@@ -357,7 +360,7 @@ async def test_one_creates_a_user_with_a_right_and_a_quota(tab, cluster):
     await button(await row(tab, "Users", "zoë"), "Delete").click()
     await button(dialog, "Delete user").click()
     await expect(tab.get_by_text("There are no users")).to_be_visible()
-    assert [[], []] == [ask(cluster, "GET", path)["data"] for path in ("/acls", "/quotas")]
+    assert [ask(cluster, "GET", path)["data"] for path in ("/acls", "/quotas")] == [[], []]
 
 
 # -- the API ----------------------------------------------------------------------------------------------------------
@@ -420,7 +423,7 @@ async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab
     await dialog.get_by_label("Save despite this warning").check()
     await button(dialog, "Save").click()
     await expect(dialog).to_have_count(0)
-    assert "30" == ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["value"]
+    assert ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["value"] == "30"
 
 
 async def test_dialogs_say_what_retention_queue_deletes_and_who_else_reads_the_topic(tab, cluster):

@@ -41,9 +41,9 @@ async def test_key_and_value_each_have_a_decoder_that_says_when_it_does_not_fit(
         await rows(tab).nth(index).click()
         await expect(record).to_contain_text(reason)
     await rows(tab).first.click()
-    assert ("packed-0-0.json", UNPACKED.encode()) == await downloaded(tab, "Download value")
+    assert await downloaded(tab, "Download value") == ("packed-0-0.json", UNPACKED.encode())
     await tab.get_by_label("Value as").select_option("Hex")
-    assert ("packed-0-0.bin", values[0]) == await downloaded(tab, "Download value")
+    assert await downloaded(tab, "Download value") == ("packed-0-0.bin", values[0])
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +73,7 @@ async def test_fields_become_columns_and_times_follow_the_chosen_zone(tab, clust
         await tab.reload()
         shown = ["2025-01-01 21:00:00.000", "1", "\N{EN DASH}", str(2**62 + 1), "<b>", "Oslo", "2026-07-01 19:00:00"]
         await expect(rows(tab).first.locator("td")).to_contain_text(shown)
-        assert 0 == await tab.locator("main b, main i").count()
+        assert await tab.locator("main b, main i").count() == 0
         await tab.get_by_label("From", exact=True).select_option("From a time")
         await tab.get_by_label("Time", exact=True).fill("2025-01-01T21:00")
         assert tab.url.count(f"time={int(datetime(2025, 1, 1, 12, tzinfo=UTC).timestamp())}000")

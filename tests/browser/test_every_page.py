@@ -25,7 +25,7 @@ def visits(cluster):
     with cluster[1].client(timeout_s=30) as client:
         body = {"offsets": [{"topic_name": "visits", "partition_id": 0, "offset": 1}]}
         path = f"/v3/clusters/-/consumer-groups/{quote(GROUP, safe='')}/offsets:commit"
-        assert 200 == client.request("POST", path, json.dumps(body).encode()).status
+        assert client.request("POST", path, json.dumps(body).encode()).status == 200
 
 
 def home(cluster):
@@ -84,9 +84,9 @@ async def click_through(tab, health, check):
 async def test_all_pages_work_below_the_path_of_a_proxy_on_a_narrow_screen(tab, cluster, visits):
     async def fits():
         assert await tab.evaluate("[document.body, page].every((one) => one.scrollWidth <= innerWidth)"), tab.url
-        assert 0 == await tab.locator("main img").count()
+        assert await tab.locator("main img").count() == 0
         links = await tab.evaluate("[...document.links].map((link) => link.href)")
-        assert [] == [link for link in links if not link.startswith(f"{proxy}/")]
+        assert [link for link in links if not link.startswith(f"{proxy}/")] == []
 
     await tab.set_viewport_size({"width": 390, "height": 800})
     async with proxy_of(cluster[1].port) as (proxy, outside):
@@ -101,7 +101,7 @@ async def test_all_pages_work_below_the_path_of_a_proxy_on_a_narrow_screen(tab, 
         await tab.keyboard.press("Enter")
         await expect(tab).to_have_url(f"{proxy}/console/topics?topic=by-proxy")
         await tab.goto("about:blank")
-    assert [] == outside
+    assert outside == []
 
 
 async def test_a_condition_leads_to_its_heading_in_the_runbook_behind_a_proxy(tab, cluster):
@@ -124,7 +124,7 @@ async def test_a_condition_leads_to_its_heading_in_the_runbook_behind_a_proxy(ta
         await tab.get_by_role("link", name="Console", exact=True).first.click()
         await expect(tab.get_by_role("heading", name="Overview")).to_be_visible()
         await tab.goto("about:blank")
-    assert [] == outside
+    assert outside == []
 
 
 @pytest.mark.long
@@ -161,7 +161,7 @@ async def test_the_overview_has_the_busiest_topics_and_loads_only_its_own_files(
     await expect(line(tab, "Busiest topics", "busy")).to_contain_text("kB")
     await expect(tab.get_by_role("img", name=re.compile(r"Bytes per second: written \d"))).to_be_visible()
     loaded = await tab.evaluate("performance.getEntriesByType('resource').map((one) => one.name)")
-    assert [] == [name for name in loaded if "record_" in name or not name.startswith(home(cluster))]
+    assert [name for name in loaded if "record_" in name or not name.startswith(home(cluster))] == []
 
 
 async def test_the_overview_counts_the_topics_that_the_list_shows(tab, cluster, visits):

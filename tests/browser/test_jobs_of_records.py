@@ -71,7 +71,7 @@ def keys(tab):
 
 
 async def test_a_reader_sees_the_keys_of_jobs_and_the_state_of_a_record_in_each_queue(tab, node):
-    await until(lambda: QUEUES_COUNT + 4 == ask(node, "GET", "/consumer-lags")["total_count"])
+    await until(lambda: ask(node, "GET", "/consumer-lags")["total_count"] == QUEUES_COUNT + 4)
     requests = await open_as(tab, "reader", f"{address(node)}/groups?group={QUEUE_PATH}")
     await expect(keys(tab)).to_have_text([KEY, "ff fe", "–"])  # noqa: RUF001 - the console's sign for none
     await tab.get_by_role("link", name="mails-0 at 0").click()
@@ -80,8 +80,8 @@ async def test_a_reader_sees_the_keys_of_jobs_and_the_state_of_a_record_in_each_
     await expect(queues.locator(".badge")).to_have_text(["running", "finished"])
     await rows(tab).filter(has_text="last").click()
     await expect(queues.locator(".badge")).to_have_text(["waiting", "waiting"])
-    assert 0 == await tab.locator("main :is(img, b)").count()
-    assert 1 == sum("/no-queue/jobs" in request.url for request in requests)
+    assert await tab.locator("main :is(img, b)").count() == 0
+    assert sum("/no-queue/jobs" in request.url for request in requests) == 1
 
 
 async def test_a_user_who_may_not_read_the_topic_gets_no_key(tab, node):
@@ -94,7 +94,7 @@ async def test_a_user_who_may_not_read_the_topic_gets_no_key(tab, node):
 
 
 async def test_only_the_queues_in_view_cost_requests(tab, node):
-    await until(lambda: QUEUES_COUNT + 4 == ask(node, "GET", "/consumer-lags")["total_count"])
+    await until(lambda: ask(node, "GET", "/consumer-lags")["total_count"] == QUEUES_COUNT + 4)
     requests = await open_as(tab, "reader", address(node))
     table = tab.get_by_role("grid", name="Queues")
     await expect(table.locator("tbody tr").first).to_contain_text(re.compile("z-longest.*999"))
@@ -104,6 +104,6 @@ async def test_only_the_queues_in_view_cost_requests(tab, node):
     await tab.goto(address(node, "wide", "&record=0:0"))
     queues = tab.get_by_role("region", name="Queues")
     await expect(queues.get_by_role("button", name="More queues")).to_be_visible()
-    assert 10 == sum("/jobs" in request.url for request in requests)
+    assert sum("/jobs" in request.url for request in requests) == 10
     await queues.get_by_role("button", name="More queues").click()
     await expect(queues.locator(".badge")).to_have_text(["running"] * 20)

@@ -36,7 +36,7 @@ async def test_a_search_finds_the_guide_and_no_other_host_is_asked(address, tab)
     await tab.get_by_placeholder("Search").fill("dead letter")
     await tab.locator("ol a[href*='guides/dead-letters/?h=']").first.click()
     await expect(tab.locator("article h1")).to_contain_text("Dead-letter queue")
-    assert [] == foreign
+    assert foreign == []
 
 
 @pytest.mark.timeout(300)
@@ -52,11 +52,11 @@ async def test_the_usual_terms_find_their_pages_among_the_first_three_results(ad
         await expect(results.first, f"nothing is found for {search}").to_be_visible()
         return await results.evaluate_all("links => links.slice(0, 3).map(link => link.pathname + link.hash)")
 
-    assert FIRST_RESULTS == {search: (await first_links(search))[0] for search in FIRST_RESULTS}
+    assert {search: (await first_links(search))[0] for search in FIRST_RESULTS} == FIRST_RESULTS
     missed = {}
     for page, searches in SEARCHES.items():
         for search in searches:
             links = await first_links(search)
             if f"/{page}/" not in [link.partition("#")[0] for link in links]:
                 missed[search] = links
-    assert {} == missed
+    assert missed == {}

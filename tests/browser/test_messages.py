@@ -187,19 +187,19 @@ async def test_the_list_is_saved_in_the_order_of_its_partitions_whatever_the_tim
         await tab.get_by_role("button", name="Save").click()
     saved = await (await saving.value).path()
     lines = [json.loads(line) for line in saved.read_text().splitlines()]
-    assert [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)] == [(line["partition_id"], line["offset"]) for line in lines]
+    assert [(line["partition_id"], line["offset"]) for line in lines] == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
     create(cluster, "states-copy", partitions=2)
     assert "Wrote 5 records" in produce_from(cluster, "states-copy", saved)
     with cluster[1].client() as client:
         copied = client.request("GET", f"{TOPICS}/states-copy/partitions/0/records?offset=0").json()["records"]
-    assert ["0", "2", "4"] == [record["value"]["data"] for record in copied]
+    assert [record["value"]["data"] for record in copied] == ["0", "2", "4"]
 
 
 async def test_committed_offsets_can_be_read(tab, cluster, orders):
     with cluster[1].client() as client:
         body = {"offsets": [{"topic_name": "orders", "partition_id": 1, "offset": 42}]}
         path = "/v3/clusters/-/consumer-groups/billing/offsets:commit"
-        assert 200 == client.request("POST", path, json.dumps(body).encode()).status
+        assert client.request("POST", path, json.dumps(body).encode()).status == 200
     await tab.goto(address(cluster, "__consumer_offsets"))
     await expect(rows(tab).first).to_contain_text('{"group":"billing","topic":"orders","partition":1}')
     await rows(tab).first.click()
@@ -252,4 +252,4 @@ async def test_whatever_a_record_holds_is_shown_as_text(tab, cluster):
         await expect(record).to_contain_text(shown)
         await expect(record).to_contain_text("<i>")
     assert await tab.evaluate("window.broken === undefined")
-    assert 0 == await tab.locator("main img, main script, main b, main i").count()
+    assert await tab.locator("main img, main script, main b, main i").count() == 0

@@ -97,7 +97,7 @@ def close_to_others(made):
     with made[1].client() as client:
         for user in ("root", "alice"):
             body = {"user_name": user, "password": f"päss of {user}"}
-            assert 201 == client.request("POST", "/v3/clusters/-/users", json.dumps(body).encode()).status
+            assert client.request("POST", "/v3/clusters/-/users", json.dumps(body).encode()).status == 201
         for user, kind, name, operation in (
             ("root", "CLUSTER", "kafka-cluster", "ALL"),
             ("root", "TOPIC", "*", "ALL"),
@@ -106,11 +106,11 @@ def close_to_others(made):
         ):
             acl = {"resource_type": kind, "resource_name": name, "pattern_type": "LITERAL", "host": "*"}
             acl |= {"principal": f"User:{user}", "operation": operation, "permission": "ALLOW"}
-            assert 201 == client.request("POST", "/v3/clusters/-/acls", json.dumps(acl).encode()).status
+            assert client.request("POST", "/v3/clusters/-/acls", json.dumps(acl).encode()).status == 201
     made[1].headers["Authorization"] = f"Basic {base64.b64encode('root:päss of root'.encode()).decode()}"
     with made[1].client() as client:
         on = json.dumps({"control": "on"}).encode()
-        assert 200 == client.request("PUT", "/v3/clusters/-/access-control", on).status
+        assert client.request("PUT", "/v3/clusters/-/access-control", on).status == 200
 
 
 @pytest.fixture(scope="module")

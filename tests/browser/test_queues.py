@@ -181,7 +181,7 @@ async def test_a_phone_shows_failures_first_and_a_dead_letter_has_its_traceback(
     assert await tab.evaluate("page.scrollWidth <= innerWidth")
     await button(row(tab, "Dead letters", REASON), "Details").click()
     await expect(tab.get_by_label("Traceback").locator("pre")).to_have_text(TRACEBACK)
-    assert 0 == await tab.locator(":is(dialog, td) :is(img, b)").count()
+    assert await tab.locator(":is(dialog, td) :is(img, b)").count() == 0
     await button(tab.get_by_role("dialog"), "Retry").click()
     await expect(tab.get_by_text("No dead letters.")).to_be_visible()
 
@@ -201,7 +201,7 @@ async def test_dead_letters_are_searched_and_one_kind_is_retried_or_discarded(ta
 
     acknowledge(node, "outage", reject=[late], reason="no file 6.pdf")
     await expect(tab.get_by_text("The dead letters have changed.")).to_be_visible()
-    assert 1 == len(scans)
+    assert len(scans) == 1
     await button(kinds.last, "Discard these").click()
     await button(tab.get_by_role("dialog", name="Discard 2 dead letters"), "Discard").click()
     await expect(kinds.last).to_contain_text("1no file #")  # the user had not seen this one

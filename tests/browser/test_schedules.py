@@ -50,7 +50,7 @@ async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch
         await tab.get_by_label("Value").fill("from the console")
         await tab.get_by_role("button", name="Schedule", exact=True).click()
         await expect(tab.get_by_role("dialog")).to_have_count(0)
-        assert ["from the console"] == await site.delivered("carts", left=1)
+        assert await site.delivered("carts", left=1) == ["from the console"]
 
         await site.schedule("tick", "carts", id="hourly", every_s=HOUR_S, delay_s=0)
         last_run = tab.get_by_role("row", name="hourly").locator("td").nth(3)

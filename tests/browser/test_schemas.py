@@ -26,7 +26,7 @@ def avro(*fields):
 def ask(cluster, method, path, body=None):
     with cluster[1].client(timeout_s=30) as client:
         answer = client.request(method, path, None if body is None else json.dumps(body).encode())
-    assert 200 == answer.status, answer.body
+    assert answer.status == 200, answer.body
     return answer.json()
 
 
@@ -61,7 +61,7 @@ async def test_one_checks_a_version_registers_it_and_sees_what_changed(tab, clus
     await schema.fill(avro({"name": "total", "type": "double", "default": 0}))
     await button(dialog, "Check").click()
     await expect(dialog).to_contain_text("valid and compatible")
-    assert [1] == ask(cluster, "GET", "/subjects/bills-value/versions"), "a check registers nothing"
+    assert ask(cluster, "GET", "/subjects/bills-value/versions") == [1], "a check registers nothing"
     await button(dialog, "Register").click()
     await tab.get_by_label("Compare with").select_option("Changes from 1")
     await expect(tab.locator(".added")).to_contain_text(['"name": "total"', '"type": "double"', '"default": 0'])
@@ -75,7 +75,7 @@ async def test_one_checks_a_version_registers_it_and_sees_what_changed(tab, clus
     await button(tab, "Delete version").click()
     await button(dialog, "Delete version").click()
     await expect(tab.get_by_label("Version", exact=True)).to_have_text("Version 1 (latest)")
-    assert 0 == await tab.locator("main img").count()
+    assert await tab.locator("main img").count() == 0
 
 
 @pytest.mark.long
@@ -91,7 +91,7 @@ async def test_any_text_names_a_subject_and_references_lead_to_theirs(tab, clust
     await tab.get_by_role("link", name=f"{name}, version 1").click()
     await expect(tab.get_by_role("heading", level=1)).to_have_text(f"Schemas / {name}")
     await expect(tab.get_by_role("group", name="JSON")).to_contain_text('"name": "Sale"')
-    assert 0 == await tab.locator("main img").count()
+    assert await tab.locator("main img").count() == 0
 
 
 @pytest.mark.long
@@ -119,7 +119,7 @@ async def test_records_are_written_read_and_searched_as_json_and_exported_as_the
     values = [base64.b64decode(record["value"]["data"]) for record in stored]
     await button(tab, "Export").click()
     _, lines = await downloaded(tab, "Save")
-    assert values == [base64.b64decode(json.loads(line)["value"]["base64"]) for line in lines.splitlines()]
+    assert [base64.b64decode(json.loads(line)["value"]["base64"]) for line in lines.splitlines()] == values
     await tab.get_by_label("Decoder of values").select_option("Hex")
     await expect(cells(tab, 5)).to_contain_text([value[:8].hex(" ") for value in reversed(values)])
 
@@ -128,7 +128,7 @@ async def test_records_are_written_read_and_searched_as_json_and_exported_as_the
     await rows(tab).click()
     await tab.get_by_role("button", name=f"schema {schema_id}").click()
     await expect(dialog).to_contain_text("timestamp-millis")
-    assert 0 == await tab.locator("main img").count()
+    assert await tab.locator("main img").count() == 0
 
 
 @pytest.mark.long

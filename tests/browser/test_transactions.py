@@ -41,4 +41,4 @@ async def test_transactions_are_found_and_aborted(tab, tmp_path, monkeypatch):
         assert "\u202e" not in await tab.content()
         await abort(tab)
         await expect(tab.get_by_text("CompleteAbort")).to_be_visible()
-        assert 6 == transactions.replica("orders").last_stable_offset
+        assert transactions.replica("orders").last_stable_offset == 6

@@ -38,15 +38,15 @@ def test_tasks_are_stored_in_order_when_the_batch_is_full_and_at_its_end(produce
         send("abcd")
         send("e", queue="other")
         send("f", countdown=3600)
-        assert "abc" == stored()
-    assert ("abcd", "e", 1) == (stored(), stored("other"), len(list(kraft.schedules(f"{name}.celery"))))
+        assert stored() == "abc"
+    assert (stored(), stored("other"), len(list(kraft.schedules(f"{name}.celery")))) == ("abcd", "e", 1)
 
 
 def test_large_tasks_do_not_pile_up_in_memory(producer, send, stored, monkeypatch):
     monkeypatch.setattr(batches, "HELD_BYTES_MAX", 20_000)
     with producer.batch():
         send("abc", args=["x" * 10_000])
-        assert "ab" == stored()
+        assert stored() == "ab"
 
 
 @pytest.mark.parametrize("producer", [{}], indirect=True)
@@ -54,7 +54,7 @@ def test_task_in_a_block_is_stored_at_once_without_the_option(producer, send, st
     assert not producer.supports_batch_publish
     with producer.batch():
         send("a")
-        assert "a" == stored()
+        assert stored() == "a"
 
 
 def test_exception_discards_the_rest_and_stays_the_blocks_exception(producer, send, stored):
@@ -62,7 +62,7 @@ def test_exception_discards_the_rest_and_stays_the_blocks_exception(producer, se
         send("abc")
         raise KeyError
     send("d")
-    assert "abd" == stored()
+    assert stored() == "abd"
 
 
 def test_block_raises_after_a_failed_flush_that_the_application_has_caught(producer, send, stored, monkeypatch):
@@ -74,7 +74,7 @@ def test_block_raises_after_a_failed_flush_that_the_application_has_caught(produ
         with pytest.raises(OperationalError, match="no node responds"):
             send("ab")
         monkeypatch.undo()
-    assert "" == stored()
+    assert stored() == ""
 
 
 def test_outer_block_raises_if_a_nested_one_has_discarded_its_tasks(producer, send):

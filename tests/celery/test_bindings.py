@@ -25,7 +25,7 @@ MATCHES = {
 
 @pytest.mark.parametrize("pattern", MATCHES)
 def test_pattern_matches_the_keys_that_it_matches_in_rabbitmq(pattern):
-    assert MATCHES[pattern] == [key for key in KEYS if Binding("x", "topic", pattern, "q").matches("x", key)]
+    assert [key for key in KEYS if Binding("x", "topic", pattern, "q").matches("x", key)] == MATCHES[pattern]
 
 
 @pytest.fixture
@@ -40,8 +40,8 @@ def test_kombus_pattern_counts_only_if_no_words_match(new_process, caplog, monke
     monkeypatch.setitem(bindings.TopicExchange.wildcards, "*", r".*?[^\.]")  # as in kombu 5.3
     (table := new_process()).add(Binding("x", "topic", "mail.*", "loose"))
     table.add(Binding("x", "topic", "#.bulk", "exact"))
-    assert ({"exact"}, "") == (table.queues_for("x", "mail.eu.bulk"), caplog.text)
-    assert {"loose"} == table.queues_for("x", "mail.eu.urgent")
+    assert (table.queues_for("x", "mail.eu.bulk"), caplog.text) == ({"exact"}, "")
+    assert table.queues_for("x", "mail.eu.urgent") == {"loose"}
     assert "'mail.*'" in caplog.text
 
 
@@ -55,8 +55,8 @@ def test_new_topic_gets_the_bindings_that_nobody_has_removed(new_process, kraft,
     if is_compacted:
         read = worker._read_topic
         monkeypatch.setattr(worker, "_read_topic", lambda topic: {key: True for key, on in read(topic).items() if on})
-    assert {"kept"} == worker.queues_for("x", "")
+    assert worker.queues_for("x", "") == {"kept"}
     kraft.api.delete_topic(f"{name}.-bindings")
-    assert set() == new_process().queues_for("x", "")
+    assert new_process().queues_for("x", "") == set()
     worker.queues()
-    assert {"kept"} == new_process().queues_for("x", "")
+    assert new_process().queues_for("x", "") == {"kept"}

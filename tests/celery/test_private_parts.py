@@ -15,7 +15,7 @@ REFINEMENTS = [each for each in vars(private_parts).values() if isinstance(each,
 
 
 def test_installed_celery_has_every_private_part():
-    assert [] == [each.loss for each in REFINEMENTS if not private_parts.is_available(each)]
+    assert [each.loss for each in REFINEMENTS if not private_parts.is_available(each)] == []
 
 
 def test_check_of_kombu_covers_every_private_name_that_the_channel_inherits():
@@ -61,6 +61,6 @@ def test_worker_names_the_missing_parts_at_its_start_and_runs_tasks(shop):
         )
     shop.start("--without-mingle")
     shop.wait_for_log(" ready.")
-    assert 3 == shop.log().count(" lacks celery.worker.")
+    assert shop.log().count(" lacks celery.worker.") == 3
     shop.note("a")
     shop.wait_for("a")

@@ -25,7 +25,7 @@ def begin_tasks_that_will_send(shop):
 
 
 def assert_nothing_ran_twice(shop):
-    assert sorted(set(shop.ledger())) == shop.ledger()
+    assert shop.ledger() == sorted(set(shop.ledger()))
 
 
 def jobs(kraft, name, state):
@@ -45,7 +45,7 @@ def test_changed_password_loses_no_task(shop, secure, first, gap_s):
     shop.app.send_task("step", ["frees-its-process"])
     shop.app.send_task("again", ["in-new-child", 0])
     shop.wait_for_log("] received", 5)
-    wait_until(lambda: 1 == len(jobs(secure.admin, "shop", "running")))
+    wait_until(lambda: len(jobs(secure.admin, "shop", "running")) == 1)
     changes = {
         "file": lambda: file.write_text("the-new-password"),
         "cluster": lambda: secure.admin.api.update_user_password("shop", {"password": "the-new-password"}),
@@ -72,7 +72,7 @@ def test_changed_password_loses_no_task(shop, secure, first, gap_s):
 def test_worker_with_a_wrong_password_in_its_file_ends_at_its_start(shop, secure):
     (file := shop.folder / "password").write_text("a typing error")
     shop.environment["KRAFT_PASSWORD_FILE"], shop.app.conf.broker_url = str(file), secure.url
-    assert 1 == shop.start().wait(60)
+    assert shop.start().wait(60) == 1
 
 
 @pytest.mark.regression
@@ -121,7 +121,7 @@ def test_deploys_that_kill_use_no_delivery_of_a_prefetched_task(shop, kraft, nam
     for deploy in range(1, 4):
         worker = shop.start("--pool", pool, "--without-mingle", lock_s=3)
         wait_until(lambda: deploy == shop.ledger().count("began-long"))  # noqa: B023 - it is called at once
-        wait_until(lambda: 4 == len(jobs(kraft, name, "running")))
+        wait_until(lambda: len(jobs(kraft, name, "running")) == 4)
         kept_count = 2 if pool == "gevent" else 1  # that pool takes one more task, and blocks until it can start it
         shop.wait_for_log("TaskPool: Apply", deploy * kept_count)
         worker.terminate()
@@ -129,7 +129,7 @@ def test_deploys_that_kill_use_no_delivery_of_a_prefetched_task(shop, kraft, nam
         kill(worker)
         wait_until(lambda: not jobs(kraft, name, "running"))
     counts = [job["delivery_count"] for job in jobs(kraft, name, "waiting")]
-    assert (3, [0] * (4 - kept_count)) == (counts[0], counts[kept_count:])
+    assert (counts[0], counts[kept_count:]) == (3, [0] * (4 - kept_count))
 
 
 @pytest.mark.parametrize("pool", ["prefork", pytest.param("gevent", marks=pytest.mark.regression), "threads"])
@@ -143,12 +143,12 @@ def test_eta_and_rate_limit_that_fall_due_during_a_shutdown_run_only_elsewhere(s
     shop.wait_for("at-once")
     shop.wait_for_log("] received", 4)
     first.terminate()
-    wait_until(lambda: [0, 0] == [job["delivery_count"] for job in jobs(kraft, name, "waiting")])
+    wait_until(lambda: [job["delivery_count"] for job in jobs(kraft, name, "waiting")] == [0, 0])
     shop.note("after-both-were-due", countdown=8)
     shop.start("--without-mingle")
     shop.wait_for("eta", "limited", "after-both-were-due")
     shop.open_gate()
-    assert 0 == first.wait(60)
+    assert first.wait(60) == 0
     wait_until_finished(kraft, name)
     assert_nothing_ran_twice(shop)
 
@@ -160,7 +160,7 @@ def test_task_that_keeps_the_gil_for_longer_than_the_groups_lock_runs_once(shop,
     shop.app.send_task("keep_gil", [4])
     shop.wait_for("gil")
     wait_until_finished(kraft, name)
-    assert ["gil"] == shop.ledger()
+    assert shop.ledger() == ["gil"]
 
 
 def test_outage_between_a_command_and_its_reply_gives_back_no_running_task(shop, name):
@@ -189,13 +189,13 @@ def test_worker_skips_2000_lost_locks(shop, kraft, name):
     worker = shop.start("--without-mingle", "--prefetch-multiplier", "2000", lock_s=5)
     shop.wait_for_log("] received", 2000)
     worker.send_signal(signal.SIGSTOP)
-    assert 2000 == kraft.work(f"{name}.celery", lambda _: None, group=name, concurrency=50, drain=True).accepted
+    assert kraft.work(f"{name}.celery", lambda _: None, group=name, concurrency=50, drain=True).accepted == 2000
     worker.send_signal(signal.SIGCONT)
     shop.wait_for_log("has lost its lock", 2000)
     shop.open_gate()
     shop.note("later")
     shop.wait_for("later")
-    assert ["began-running", "later", "running"] == shop.ledger()
+    assert shop.ledger() == ["began-running", "later", "running"]
 
 
 def test_worker_says_that_a_task_waits_to_run_alone_and_that_it_does(shop, kraft, name):
@@ -250,4 +250,4 @@ def test_missing_acls_stop_neither_sender_nor_worker_and_the_worker_enlists_the_
         partitions = secure.admin.api.get_share_group("shop")["partitions"]
         return {each["topic_name"]: each["waiting_count"] for each in partitions}
 
-    wait_until(lambda: {"shop.celery": 0, "shop.bound": 1, "shop.routed": 1} == backlog())
+    wait_until(lambda: backlog() == {"shop.celery": 0, "shop.bound": 1, "shop.routed": 1})

@@ -29,7 +29,7 @@ from wire.errors import RefusedError
 def test_task_waits_only_for_what_passes_and_logs_the_nodes_reason(status, code, waits, caplog):
     body = json.dumps({"error_code": code, "message": "the node's reason"}).encode()
     pause_s = WorkerPause(None)(Answer(status, {"content-type": "application/json"}, body))
-    assert (waits, waits) == (pause_s is not None, "the node's reason" in caplog.text)
+    assert (pause_s is not None, "the node's reason" in caplog.text) == (waits, waits)
 
 
 def test_nodes_limit_of_schedules_is_recognized():

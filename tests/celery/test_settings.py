@@ -33,12 +33,12 @@ def test_url_means_the_same_before_and_after_kombus_failover(url, name, expected
     connection = Connection(url)
     for _ in range(2):
         found = read_settings(connection)
-        assert (name, expected) == (found.name, {key: found.client[key] for key in expected})
+        assert (found.name, {key: found.client[key] for key in expected}) == (name, expected)
         connection.maybe_switch_next()
 
 
 def test_broker_use_ssl_names_a_clients_certificate():
-    assert ("c", "k") == read("kraft://a", ssl={"certfile": "c", "ssl_keyfile": "k"}).client["certificate"]
+    assert read("kraft://a", ssl={"certfile": "c", "ssl_keyfile": "k"}).client["certificate"] == ("c", "k")
 
 
 @pytest.mark.parametrize(
@@ -67,8 +67,8 @@ def test_bad_settings_are_refused_without_their_secret(url, options, advice):
 
 def test_topic_names_never_change():
     shop = Application(read("kraft://127.0.0.1/shop"))
-    assert ["shop.mail.eu", "shop.w-h.dq2-e379a5fd"] == [shop.topic_of("mail.eu"), shop.topic_of("w@h.dq2")]
-    assert ("shop", "shop.-bindings", "shop.-signals") == (shop.group, shop.bindings_topic, shop.private_topic)
+    assert [shop.topic_of("mail.eu"), shop.topic_of("w@h.dq2")] == ["shop.mail.eu", "shop.w-h.dq2-e379a5fd"]
+    assert (shop.group, shop.bindings_topic, shop.private_topic) == ("shop", "shop.-bindings", "shop.-signals")
 
 
 @settings(max_examples=25)
@@ -77,7 +77,7 @@ def test_topic_names_never_change():
 def test_each_queue_has_a_valid_topic_of_its_own(queues):
     shop = Application(read("kraft://127.0.0.1/" + "s" * 80))
     topics = {shop.bindings_topic, shop.private_topic, *map(shop.topic_of, queues)}
-    assert len(queues) + 2 == len(topics)
+    assert len(topics) == len(queues) + 2
     assert all(re.fullmatch(r"[A-Za-z0-9._-]{1,249}", topic) for topic in topics)
 
 

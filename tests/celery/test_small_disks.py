@@ -60,7 +60,7 @@ def test_a_queue_passes_ten_disks_and_its_backlog_refuses_only_its_sender_until_
             if number % 10 == 0:
                 shop.wait_for(f"a{number}-0")
         shop.wait_for(f"a{count - 1}-0")
-        wait_until(lambda: 0 == kraft.api.get_share_group("shop")["lag"])
+        wait_until(lambda: kraft.api.get_share_group("shop")["lag"] == 0)
         kill(worker)
 
         accepted = []
@@ -84,4 +84,4 @@ def test_a_queue_passes_ten_disks_and_its_backlog_refuses_only_its_sender_until_
 
         wait_until(is_accepted)
         shop.wait_for("again")
-        assert 0 == kraft.api.get_share_group("shop")["expired_count"]
+        assert kraft.api.get_share_group("shop")["expired_count"] == 0

@@ -54,11 +54,11 @@ def test_verdicts_finish_repeat_or_bury_a_task_and_closing_gives_it_back(app, co
     inbox.next().reject()
     inbox.next().requeue()
     again = inbox.next()
-    assert ("repeated", [1], True) == (again.headers["task"], again.payload[0], again.delivery_info["redelivered"])
+    assert (again.headers["task"], again.payload[0], again.delivery_info["redelivered"]) == ("repeated", [1], True)
     inbox.channel.close()
     (job,) = kraft.api.list_share_group_jobs(name, state="waiting")["jobs"]
-    assert (2, 1) == (job["offset"], job["delivery_count"])
-    wait_until(lambda: ["buried"] == tasks_in(kraft, f"dlq.{name}"))
+    assert (job["offset"], job["delivery_count"]) == (2, 1)
+    wait_until(lambda: tasks_in(kraft, f"dlq.{name}") == ["buried"])
 
 
 @pytest.mark.ci
@@ -67,7 +67,7 @@ def test_foreign_records_become_dead_letters(app, connection, kraft, name):
     kraft.create_topic(f"{name}.celery")
     kraft.send_many(f"{name}.celery", values)
     app.send_task("real")
-    assert "real" == Inbox(connection, CELERY).next().headers["task"]
+    assert Inbox(connection, CELERY).next().headers["task"] == "real"
     wait_until(lambda: len(values) == kraft.api.get_share_group(name)["dead_count"])
 
 
@@ -77,15 +77,15 @@ def test_far_etas_become_schedules_even_with_one_id_or_without_a_time_zone(app, 
     for each in (eta, eta.replace(tzinfo=None)):
         app.send_task("far", eta=each, task_id="order 7/ü")
     app.send_task("near", countdown=5)
-    assert [eta, eta] == [schedule.due for schedule in kraft.schedules(f"{name}.celery")]
-    assert ["near"] == tasks_in(kraft, f"{name}.celery")
+    assert [schedule.due for schedule in kraft.schedules(f"{name}.celery")] == [eta, eta]
+    assert tasks_in(kraft, f"{name}.celery") == ["near"]
 
 
 @pytest.mark.ci
 def test_a_task_id_that_is_a_uuid_object_is_the_key_as_text(app, kraft, name):
     text = "6f1c1f0e-8a54-4d0b-9f57-2f4f7d3c9a10"
     app.send_task("now", task_id=uuid.UUID(text))
-    assert [text.encode()] == [record.key for record in kraft.read(f"{name}.celery")]
+    assert [record.key for record in kraft.read(f"{name}.celery")] == [text.encode()]
 
 
 @pytest.mark.ci
@@ -95,12 +95,12 @@ def test_purge_takes_only_its_queues_waiting_tasks(app, connection, kraft, name,
             app.send_task("a", queue=queue, countdown=countdown)
     kraft.schedule(f"{name}.celery", "an operator's", id="report", delay_s=10**8)
     Inbox(connection, CELERY, prefetch_count=1).next()
-    assert 3 == connection.default_channel.queue_purge("celery")
-    assert ["report"] == [each.id for each in kraft.schedules(f"{name}.celery")]
-    assert ["running"] == [job["state"] for job in kraft.api.list_share_group_jobs(name)["jobs"]]
-    assert 3 == connection.default_channel.queue_declare("other", passive=True).message_count
+    assert connection.default_channel.queue_purge("celery") == 3
+    assert [each.id for each in kraft.schedules(f"{name}.celery")] == ["report"]
+    assert [job["state"] for job in kraft.api.list_share_group_jobs(name)["jobs"]] == ["running"]
+    assert connection.default_channel.queue_declare("other", passive=True).message_count == 3
     configure(kraft, name, share_paused="true")
-    assert 1 == connection.default_channel.queue_purge("other")
+    assert connection.default_channel.queue_purge("other") == 1
     assert "has left 3 tasks" in caplog.text
 
 
@@ -110,7 +110,7 @@ def test_large_task_arrives_and_a_larger_one_raises(app, connection):
         with pytest.raises(Refused, match=r"bytes|MiB"):
             app.send_task("a", ["x" * size], countdown=countdown)
     app.send_task("a", ["x" * (5 << 20)])
-    assert 5 << 20 == len(Inbox(connection, CELERY).next().payload[0][0])
+    assert len(Inbox(connection, CELERY).next().payload[0][0]) == 5 << 20
 
 
 @pytest.mark.ci
@@ -120,8 +120,8 @@ def test_bindings_route_tasks_and_what_is_ignored_warns_once(app, connection, kr
         app.send_task(key, exchange="orders", routing_key=key, priority=3)
     Queue("europe")(connection.clone().default_channel).unbind_from(Exchange("orders"), "eu.#")
     app.send_task("late", exchange="orders", routing_key="eu.fr")
-    assert ["eu.de"] == tasks_in(kraft, f"{name}.europe")
-    assert [1, 1, 1] == [caplog.text.count(text) for text in ("priority", "'us'", "'eu.fr'")]
+    assert tasks_in(kraft, f"{name}.europe") == ["eu.de"]
+    assert [caplog.text.count(text) for text in ("priority", "'us'", "'eu.fr'")] == [1, 1, 1]
     with pytest.raises(ChannelError, match="direct, topic or fanout"):
         Queue("a", Exchange("h", "headers"))(connection).declare()
 
@@ -130,7 +130,7 @@ def test_bindings_route_tasks_and_what_is_ignored_warns_once(app, connection, kr
 def test_queues_that_only_look_private_keep_their_tasks(app, kraft, name):
     for queue in (Queue(str(uuid.uuid4())), Queue(f"w-{uuid.uuid4()}", Exchange("w"), auto_delete=True)):
         app.send_task("a", queue=queue)
-        assert ["a"] == tasks_in(kraft, f"{name}.{queue.name}")
+        assert tasks_in(kraft, f"{name}.{queue.name}") == ["a"]
 
 
 @pytest.mark.ci
@@ -139,7 +139,7 @@ def test_broadcast_reaches_each_queue_from_its_declaration_on(app, connection, c
     app.send_task("first", queue=Broadcast("all"))
     late = Inbox(connection, Broadcast("all"))
     app.send_task("second", queue=Broadcast("all"))
-    assert ["first", "second", "second"] == [inbox.next().headers["task"] for inbox in (early, early, late)]
+    assert [inbox.next().headers["task"] for inbox in (early, early, late)] == ["first", "second", "second"]
     assert "no queue is bound" not in caplog.text
 
 
@@ -151,7 +151,7 @@ def test_events_arrive_in_order(app, connection, exchange):
     with app.events.Dispatcher(connection) as dispatcher:
         for number in range(5):
             dispatcher.send("task-started", number=number)
-    assert [0, 1, 2, 3, 4] == [inbox.next().payload["number"] for _ in range(5)]
+    assert [inbox.next().payload["number"] for _ in range(5)] == [0, 1, 2, 3, 4]
 
 
 def test_mailbox_of_an_ended_thread_expires(app, connection, monkeypatch):
@@ -160,10 +160,10 @@ def test_mailbox_of_an_ended_thread_expires(app, connection, monkeypatch):
     thread.join()
     own.declare()
     mailboxes = connection.transport.process_state().private_queues.mailboxes
-    assert {own.name, ended.name} == mailboxes.keys()
+    assert mailboxes.keys() == {own.name, ended.name}
     monkeypatch.setattr(private_queues, "ABANDONED_S", 0)
     last.declare()
-    assert {own.name, last.name} == mailboxes.keys()
+    assert mailboxes.keys() == {own.name, last.name}
 
 
 @pytest.mark.ci
@@ -174,10 +174,10 @@ def test_locks_are_renewed_after_a_cancel_and_after_basic_get(app, connection, k
     inbox = Inbox(connection, CELERY, prefetch_count=1)
     messages = [inbox.next(), CELERY(connection).get()]
     inbox.consumer.cancel()
-    assert [] == kraft.api.acquire_share_group_records(name, {"topics": [f"{name}.celery"], "timeout": 3000})["records"]
+    assert kraft.api.acquire_share_group_records(name, {"topics": [f"{name}.celery"], "timeout": 3000})["records"] == []
     for message in messages:
         message.ack()
-    wait_until(lambda: 0 == kraft.api.get_share_group(name)["lag"])
+    wait_until(lambda: kraft.api.get_share_group(name)["lag"] == 0)
 
 
 @pytest.mark.ci
@@ -188,7 +188,7 @@ def test_deleted_topic_is_recreated_by_its_consumer(app, connection, kraft, name
     kraft.api.delete_topic(f"{name}.celery")
     wait_until(lambda: inbox.channel._feed.failure)
     app.send_task("after")
-    assert "after" == inbox.next().headers["task"]
+    assert inbox.next().headers["task"] == "after"
 
 
 def test_kombu_does_not_multiply_the_timeout_of_a_send(app, monkeypatch):
@@ -202,7 +202,7 @@ def test_kombu_does_not_multiply_the_timeout_of_a_send(app, monkeypatch):
     monkeypatch.setattr(Client, "send", time_out)
     with pytest.raises(OperationalError, match="no node responds"):
         app.send_task("a")
-    assert 1 == len(sends)
+    assert len(sends) == 1
 
 
 def test_connection_to_a_closed_port_fails(app):
@@ -218,8 +218,8 @@ def test_job_list_names_a_pickled_task(app, connection, kraft_cluster, name, tmp
     Inbox(connection, CELERY).next()
     commands = Cluster(tmp_path)
     commands.environment["KRAFT_BOOTSTRAP_SERVER"] = kraft_cluster.http_servers
-    assert ["shop.größe"] == [
-        job["task"] for job in json.loads(commands.run("group", "jobs", name, "--format", "json"))
+    assert [job["task"] for job in json.loads(commands.run("group", "jobs", name, "--format", "json"))] == [
+        "shop.größe"
     ]
 
 
@@ -227,14 +227,14 @@ def test_job_list_names_a_pickled_task(app, connection, kraft_cluster, name, tmp
 def test_task_for_an_undeclared_queue_that_is_named_like_an_rpc_client_is_stored(app, kraft, name):
     """A forked web server declares nothing that its parent has declared."""
     app.send_task("a", queue=(queue := str(uuid.uuid4())), declare=[])
-    assert ["a"] == tasks_in(kraft, f"{name}.{queue}")
+    assert tasks_in(kraft, f"{name}.{queue}") == ["a"]
 
 
 @pytest.mark.ci
 def test_queue_whose_name_resembles_the_exchange_of_events_gets_its_tasks(app, connection):
     app.send_task("a", queue="celeryevents")
     queue = Queue("celeryevents", Exchange("celeryevents"), "celeryevents")
-    assert "a" == Inbox(connection, queue).next().headers["task"]
+    assert Inbox(connection, queue).next().headers["task"] == "a"
 
 
 @pytest.mark.ci
@@ -242,7 +242,7 @@ def test_worker_of_krafts_own_tasks_does_not_run_a_task_without_its_arguments(ap
     app.send_task("delete_orders", kwargs={"customer": 7})
     queue = tasks.Queue(name, topics=[f"{name}.celery"], client=kraft)
     queue.task(name="delete_orders")(lambda customer=None: customer)
-    assert (0, 0, 1) == queue.drain()
+    assert queue.drain() == (0, 0, 1)
 
 
 def test_warning_appears_after_dict_config_has_disabled_the_logger(app, caplog, monkeypatch):
@@ -253,10 +253,10 @@ def test_warning_appears_after_dict_config_has_disabled_the_logger(app, caplog, 
 
 @pytest.mark.ci
 def test_channel_tells_a_queues_length_as_on_redis(app, connection):
-    assert 0 == connection.default_channel.client.llen("celery")
+    assert connection.default_channel.client.llen("celery") == 0
     for _ in range(3):
         app.send_task("a")
-    assert 3 == connection.default_channel.client.llen("celery")
+    assert connection.default_channel.client.llen("celery") == 3
 
 
 @pytest.mark.ci
@@ -270,7 +270,7 @@ def test_delivery_limit_is_20_unless_the_group_or_the_node_sets_one(app, name, o
             configure(kraft, name, share_delivery_count_limit=of_group)
         with app.connection(f"kraft://{own.http_servers}/{name}") as connection:
             CELERY(connection).get()
-        assert expected == kraft.api.get_share_group(name)["settings"]["share.delivery.count.limit"]
+        assert kraft.api.get_share_group(name)["settings"]["share.delivery.count.limit"] == expected
 
 
 @pytest.mark.ci
@@ -284,7 +284,7 @@ def test_queue_without_a_worker_shows_its_backlog_and_its_tasks_expire_within_te
         kraft.create_topic(f"{name}.not-a-queue")
         kraft.send(f"{name}.not-a-queue", "a")
         app.send_task("first")
-        wait_until(lambda: 1 == metric("lag") and metric("oldest_job_age_seconds") > 0)
+        wait_until(lambda: metric("lag") == 1 and metric("oldest_job_age_seconds") > 0)
         (first,) = kraft.read(f"{name}.celery")
         for day in range(1, 11):
             own.move_time(dt.timedelta(days=1))

@@ -29,7 +29,7 @@ def test_orderly_restart_runs_each_task_once(shop, kraft, name, install, pool, p
         shop.environment["PYTHONPATH"] = install(*packages)
     shop.app.conf.update(result_backend="rpc://", broker_transport_options={"hold_eta_s": 2})
     first = shop.start("--pool", pool, "-c", "3", "-E", result_backend="rpc://")
-    assert "hello" == shop.note("hello").get(timeout=60)
+    assert shop.note("hello").get(timeout=60) == "hello"
     wait_until(lambda: shop.app.control.ping(limit=1))
     shop.note("near", countdown=1.5)
     shop.note("far", countdown=3)
@@ -37,15 +37,15 @@ def test_orderly_restart_runs_each_task_once(shop, kraft, name, install, pool, p
         shop.note(text, "gate")
     shop.wait_for("began-a")
     if pool == "prefork":  # at a shutdown, this pool forgets the tasks whose start it has not seen, and never acks them
-        wait_until(lambda: 3 == shop.count_at_gate(), "Celery knows that all its processes are busy")
+        wait_until(lambda: shop.count_at_gate() == 3, "Celery knows that all its processes are busy")
     first.terminate()
     wait_until(lambda: "Warm shutdown" in shop.log())
     shop.open_gate()
-    assert 0 == first.wait(60)
+    assert first.wait(60) == 0
     shop.start("--pool", pool, "-c", "3", "--without-mingle")
     shop.wait_for("near", "far", *"abcde")
     wait_until_finished(kraft, name)
-    assert sorted(["hello", "near", "far", *"abcde", *(f"began-{text}" for text in "abcde")]) == shop.ledger()
+    assert shop.ledger() == sorted(["hello", "near", "far", *"abcde", *(f"began-{text}" for text in "abcde")])
 
 
 @pytest.mark.regression
@@ -59,7 +59,7 @@ def test_killed_workers_tasks_return_and_an_unknown_task_is_a_dead_letter(shop, 
     shop.app.send_task("unknown")
     shop.start()
     shop.wait_for("running", "prefetched")
-    wait_until(lambda: ["unknown"] == [letter.json()["task"] for letter in kraft.read(f"dlq.{name}")])
+    wait_until(lambda: [letter.json()["task"] for letter in kraft.read(f"dlq.{name}")] == ["unknown"])
 
 
 @pytest.mark.regression
@@ -67,7 +67,7 @@ def test_new_worker_learns_what_was_revoked(shop):
     shop.start("-n", "first@test")
     wait_until(lambda: shop.app.control.revoke("order-7", reply=True, limit=1))
     shop.start("-n", "second@test")
-    wait_until(lambda: {"second@test": ["order-7"]} == shop.app.control.inspect(["second@test"]).revoked())
+    wait_until(lambda: shop.app.control.inspect(["second@test"]).revoked() == {"second@test": ["order-7"]})
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_prefetched_task_that_has_lost_its_lock_is_skipped(shop, kraft, name, in
     wait_until(lambda: f"{prefetched.id}] received" in shop.log())
     shop.wait_for("began-running")
     worker.send_signal(signal.SIGSTOP)
-    assert 2 == kraft.work(f"{name}.celery", lambda _: None, group=name, drain=True).accepted
+    assert kraft.work(f"{name}.celery", lambda _: None, group=name, drain=True).accepted == 2
     worker.send_signal(signal.SIGCONT)
     shop.wait_for_log("has lost its lock", 2)
     if pool == "threads":
@@ -95,7 +95,7 @@ def test_prefetched_task_that_has_lost_its_lock_is_skipped(shop, kraft, name, in
     shop.open_gate()
     shop.note("later")
     shop.wait_for("later")
-    assert ["began-running", "later", "running"] == shop.ledger()
+    assert shop.ledger() == ["began-running", "later", "running"]
 
 
 @pytest.mark.regression
@@ -112,7 +112,7 @@ def test_outage_longer_than_lock_and_timeout_repeats_no_task_and_breaks_no_chain
         shop.wait_for("second")
         wait_until_finished(kraft, name)
         kill(worker)
-    assert ["began-first", "first", "second"] == shop.ledger()
+    assert shop.ledger() == ["began-first", "first", "second"]
 
 
 @pytest.mark.regression
@@ -123,7 +123,7 @@ def test_forks_use_tls_with_the_guides_acls_and_the_password_shows_nowhere(shop,
     shop.note("a", link=shop.app.signature("note", ["b"], immutable=True))
     shop.wait_for("a", "b")
     shop.note("c", countdown=3600)
-    assert 1 == shop.app.control.purge()
+    assert shop.app.control.purge() == 1
     inspect = shop.app.control.inspect(limit=1, timeout=30)
     for shown in (inspect.stats(), inspect.conf(), inspect.report(), shop.log()):
         assert "kraft" in str(shown)

@@ -65,4 +65,4 @@ def kill(worker):
 
 
 def wait_until_finished(kraft, name):
-    wait_until(lambda: 0 == kraft.api.get_share_group(name)["lag"])
+    wait_until(lambda: kraft.api.get_share_group(name)["lag"] == 0)

@@ -33,7 +33,7 @@ def describe(cluster):
 def test_an_open_cluster_needs_an_address_only(kraft, describe):
     describe(OPEN)
     ended = kraft("client-config", "--for", "java")
-    assert "bootstrap.servers=10.0.0.5:9092,10.0.0.5:9102,10.0.0.5:9112\nsecurity.protocol=PLAINTEXT\n" == ended.out
+    assert ended.out == "bootstrap.servers=10.0.0.5:9092,10.0.0.5:9102,10.0.0.5:9112\nsecurity.protocol=PLAINTEXT\n"
 
 
 def test_the_password_is_printed_only_on_request(kraft, describe, away):
@@ -41,18 +41,18 @@ def test_the_password_is_printed_only_on_request(kraft, describe, away):
     (away / "secret").write_text("wonderland")
     arguments = ("client-config", "--for", "librdkafka", "--user", "alice", "--password-file", "secret")
     ended = kraft(*arguments)
-    assert ["sasl.username=alice", "sasl.password=PASSWORD"] == ended.out.splitlines()[3:5]
+    assert ended.out.splitlines()[3:5] == ["sasl.username=alice", "sasl.password=PASSWORD"]
     assert "Write the password of alice in place of PASSWORD." in ended.err
     assert "sasl.password=wonderland" in kraft(*arguments, "--with-password").out
-    assert 2 == kraft(*arguments, "--with-password", "--format", "json").code
+    assert kraft(*arguments, "--with-password", "--format", "json").code == 2
 
 
 def test_a_cluster_that_asks_for_a_login_gets_the_applications(kraft, cluster, describe, monkeypatch):
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
     cluster.rules.append(lambda *_: None if cluster.authorizations[-1] else (401, {"message": "log in"}))
     describe(SECURE)
-    assert 0 == kraft("client-config", "--for", "python", "--user", "alice").code
-    assert 6 == kraft("client-config", "--for", "python").code
+    assert kraft("client-config", "--for", "python", "--user", "alice").code == 0
+    assert kraft("client-config", "--for", "python").code == 6
 
 
 @pytest.mark.ci
@@ -61,7 +61,7 @@ def test_a_listener_is_chosen_by_its_name(kraft, describe):
     assert "SASL_SSL" in kraft("client-config", "--for", "java", "--user", "alice").out
     assert "=PLAINTEXT" in kraft("client-config", "--for", "java", "--listener", "plaintext").out
     ended = kraft("client-config", "--for", "java", "--listener", "none")
-    assert (3, "kraft: --listener none: the cluster has PLAINTEXT, SASL_SSL\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (3, "kraft: --listener none: the cluster has PLAINTEXT, SASL_SSL\n")
 
 
 @pytest.mark.ci
@@ -70,9 +70,9 @@ def test_a_file_with_the_password_is_private(kraft, describe, away):
     (away / "secret").write_text("wonderland")
     given = ("--user", "alice", "--password-file", "secret", "--with-password", "-o", "client.properties")
     ended = kraft("client-config", "--for", "java", *given)
-    assert (0, "") == (ended.code, ended.out)
+    assert (ended.code, ended.out) == (0, "")
     assert 'password="wonderland"' in (away / "client.properties").read_text()
-    assert 0o600 == stat.S_IMODE((away / "client.properties").stat().st_mode)
+    assert stat.S_IMODE((away / "client.properties").stat().st_mode) == 0o600
 
 
 @pytest.mark.ci
@@ -84,7 +84,7 @@ def test_a_listener_that_needs_certificates_is_named(kraft, describe):
 def test_a_login_without_a_user_is_refused(kraft, describe):
     describe(SECURE)
     ended = kraft("client-config", "--for", "java")
-    assert 2 == ended.code
+    assert ended.code == 2
     assert "--user" in ended.err
 
 
@@ -93,8 +93,8 @@ def test_odd_characters_are_written_as_each_client_reads_them():
         bootstrap_servers="a:1", security_protocol="SASL_SSL", mechanism="PLAIN", user="al", password='a"b\\c é €'
     )
     assert r'password="a\\"b\\\\c \u00e9 \u20ac";' in LANGUAGES["java"](odd)[3]
-    assert 'sasl.password=a"b\\c é €' == LANGUAGES["librdkafka"](odd)[4]
-    assert r'user="al:a\"b\\c é €"' == LANGUAGES["curl"](odd)[0]
+    assert LANGUAGES["librdkafka"](odd)[4] == 'sasl.password=a"b\\c é €'
+    assert LANGUAGES["curl"](odd)[0] == r'user="al:a\"b\\c é €"'
     assert 'a"b' not in repr(odd)
 
 
@@ -112,4 +112,4 @@ def test_the_settings_are_those_of_the_server_that_answered(away, cluster, descr
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         known = servers(Invocation(bootstrap_servers=f"127.0.0.1:{refusing.getsockname()[1]},{cluster.address}"))
-        assert known[1] == _describe(known, None)[0]
+        assert _describe(known, None)[0] == known[1]

@@ -15,14 +15,14 @@ def version(cluster):
 def test_an_upgrade_ends_with_one_command(kraft, version):
     assert "metadata version 1 of 2. To complete the upgrade: kraft cluster upgrade" in kraft("cluster", "version").out
     ended = kraft("cluster", "upgrade")
-    assert 1 == ended.code
+    assert ended.code == 1
     assert "the previous release afterwards. There is no terminal to ask" in ended.err
-    assert 1 == version["version"]
+    assert version["version"] == 1
     ended = kraft("cluster", "upgrade", "-y")
-    assert (0, "The cluster has the latest metadata version, 2.\n") == (ended.code, ended.out)
-    assert 2 == version["version"]
+    assert (ended.code, ended.out) == (0, "The cluster has the latest metadata version, 2.\n")
+    assert version["version"] == 2
     ended = kraft("cluster", "upgrade", "--format", "json")
-    assert {"version": 2, "latest_version": 2, "older_broker_ids": []} == json.loads(ended.out)
+    assert json.loads(ended.out) == {"version": 2, "latest_version": 2, "older_broker_ids": []}
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_an_upgrade_warns_of_tokens_that_will_be_refused(kraft, cluster, version
     cluster.rules.append(lambda _, path: (200, listed) if path.endswith("/configs") else None)
     ended = kraft("cluster", "upgrade")
     assert warns is ("warning: node 1: sasl.oauthbearer.expected.audience is not set" in ended.err)
-    assert 1 == version["version"], "the warning comes before the question"
+    assert version["version"] == 1, "the warning comes before the question"
 
 
 @pytest.mark.parametrize(("ids", "text"), [([2], "Node 2 runs an older release"), ([1, 3], "Nodes 1, 3 run an older")])
@@ -42,18 +42,18 @@ def test_an_older_node_is_named(kraft, version, ids, text):
     version["older_broker_ids"] = ids
     assert text in kraft("cluster", "version").out
     ended = kraft("cluster", "upgrade", "-y")
-    assert 4 == ended.code
+    assert ended.code == 4
     assert f"kraft: {text}" in ended.err
-    assert 1 == version["version"]
+    assert version["version"] == 1
 
 
 def test_a_node_of_the_release_before_says_nothing_of_versions(kraft, cluster):
     missing = {"error_code": 404, "message": "there is no such route"}
     cluster.rules.append(lambda _, path: (404, missing) if path.endswith("metadata-version") else None)
     ended = kraft("cluster", "upgrade")
-    assert 1 == ended.code
+    assert ended.code == 1
     assert "runs an older release: upgrade it first" in ended.err
-    assert 0 == (ended := kraft("status", "-b", cluster.address)).code
+    assert (ended := kraft("status", "-b", cluster.address)).code == 0
     assert "metadata" not in ended.out
 
 
@@ -69,4 +69,4 @@ def test_an_upgrade_advises_only_the_repairs_that_are_off(kraft, cluster, versio
     keeping = {"wanted_voters": voters, "replica_moves": moves}
     cluster.rules.append(lambda _, path: (200, keeping) if path.endswith("/keeping") else None)
     ended = kraft("cluster", "upgrade", "-y")
-    assert (not voters, moves == "off") == ("quorum keep 3" in ended.err, "partition keep repair" in ended.err)
+    assert ("quorum keep 3" in ended.err, "partition keep repair" in ended.err) == (not voters, moves == "off")

@@ -91,9 +91,9 @@ def test_one_disk_of_three_fills_up_and_lower_retention_frees_it(tmp_path: Path)
 
         operator.await_status("All well")
         operator.run(*command("partition transfer-leader"))
-        assert {1, 2, 3} == set(operator.leaders().values())
+        assert set(operator.leaders().values()) == {1, 2, 3}
         for partition in "012":
-            assert LINE * 1_000 == operator.run("consume", "orders", "-p", partition, "-o", "-1000", "-n", "1000")
+            assert operator.run("consume", "orders", "-p", partition, "-o", "-1000", "-n", "1000") == LINE * 1_000
         operator.run("down")
         operator.run("log", "verify")
 
@@ -108,13 +108,13 @@ def test_a_single_node_serves_groups_on_a_full_disk_and_a_trim_frees_it(tmp_path
         assert "log.dir.reserved.bytes" in operator.say("produce", "orders", "--timeout", "3", stdin=LINE * 2_000)
         operator.await_status("the disk of node 1 is full")
         for _ in range(2):
-            assert LINE == operator.run("consume", "orders", "-g", "readers", "--from-beginning", "-n", "1")
+            assert operator.run("consume", "orders", "-g", "readers", "--from-beginning", "-n", "1") == LINE
         newest = operator.run("consume", "orders", "-o", "5500", "-n", "500")
 
         operator.run(*command("topic trim"))
         operator.await_status("All well")
         operator.run("produce", "orders", stdin=LINE * 2_000)
-        assert newest == operator.run("consume", "orders", "--from-beginning", "-n", "500")
+        assert operator.run("consume", "orders", "--from-beginning", "-n", "500") == newest
 
 
 def test_without_a_free_byte_the_path_is_named_and_no_process_is_left(tmp_path: Path):
@@ -138,7 +138,7 @@ def test_without_a_free_byte_the_path_is_named_and_no_process_is_left(tmp_path: 
         operator.run("down")
         occupy(ballast)
         assert "the disk of ./kraft-data/node-1 is full" in operator.say("up")
-        assert [] == processes()
+        assert processes() == []
         ballast.unlink()
         operator.run("up")
-        assert b"kept\n" == operator.run("consume", "orders", "--from-beginning", "-n", "1")
+        assert operator.run("consume", "orders", "--from-beginning", "-n", "1") == b"kept\n"

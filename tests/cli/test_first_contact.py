@@ -27,7 +27,7 @@ def installed(state):
 )
 def test_a_word_that_is_no_command_names_the_right_one(kraft, word, meant):
     ended = kraft(word)
-    assert 2 == ended.code
+    assert ended.code == 2
     assert ended.err.endswith(f" {meant}\n")
 
 
@@ -42,33 +42,33 @@ def test_a_word_that_is_no_command_names_the_right_one(kraft, word, meant):
 def test_a_wrong_guess_about_nodes_names_the_right_way(kraft, meant, guesses):
     for guess in guesses:
         ended = kraft(*guess.split())
-        assert 2 == ended.code, guess
+        assert ended.code == 2, guess
         assert meant in ended.err, guess
 
 
 @pytest.mark.parametrize("path", [(), ("topic",), ("topic", "create"), ("shims",)])
 def test_help_is_also_a_command(kraft, path):
-    assert kraft(*path, "--help") == kraft("help", *path)
+    assert kraft("help", *path) == kraft(*path, "--help")
 
 
 def test_help_never_runs_the_command(kraft, cluster):
-    assert kraft("work", "--help") == kraft("help", "work", "jobs", "-g", "g", "--", "cat")
-    assert kraft("topic", "delete", "--help") == kraft("topic", "help", "delete", "a")
-    assert [] == cluster.requests
+    assert kraft("help", "work", "jobs", "-g", "g", "--", "cat") == kraft("work", "--help")
+    assert kraft("topic", "help", "delete", "a") == kraft("topic", "delete", "--help")
+    assert cluster.requests == []
     assert "Did you mean topic?" in kraft("help", "topics").err
 
 
 def test_version_is_also_a_command(capfd):
-    assert 0 == run(["version"], installed("compiled"))
-    assert f"kraft {VERSION} (compiled)\n" == capfd.readouterr().out
+    assert run(["version"], installed("compiled")) == 0
+    assert capfd.readouterr().out == f"kraft {VERSION} (compiled)\n"
 
 
 def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
     text = kraft("--help").out
     listed = text[text.index(next(iter(SECTIONS))) : text.index("Options:")].splitlines()
-    assert [*COMMANDS] == [line.split()[0] for line in listed if line.startswith(" ")]
-    assert [f"{heading}:" for heading in SECTIONS] == [line for line in listed if line[:1].isalpha()]
+    assert [line.split()[0] for line in listed if line.startswith(" ")] == [*COMMANDS]
+    assert [line for line in listed if line[:1].isalpha()] == [f"{heading}:" for heading in SECTIONS]
     assert text.isascii(), "no line ends inside a name"
     assert "./kraft-data" in text, "no line ends inside a name"
 
@@ -77,16 +77,16 @@ def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkey
 def test_the_help_imports_no_command():
     program = "import sys; from cli.main import run; run(['help']); print(*sys.modules, file=sys.stderr)"
     imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
-    assert set() == {location.partition(":")[0] for location, _ in COMMANDS.values()} & {*imported.split()}
+    assert {location.partition(":")[0] for location, _ in COMMANDS.values()} & {*imported.split()} == set()
 
 
 def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, cluster, capfd):
     cluster.rules.append(lambda _, path: (401, {"message": "log in"}) if path.startswith("/v3") else None)
     doctor = ["doctor", "-b", cluster.address]
-    assert 0 == run(doctor, installed("not compiled: there was no C compiler"))
+    assert run(doctor, installed("not compiled: there was no C compiler")) == 0
     assert "\nNotice: this installation is not compiled: there was no C compiler. " in capfd.readouterr().out
-    assert 0 == run([*doctor, "--format", "json"], installed("compiled"))
-    assert [] == json.loads(capfd.readouterr().out)["notices"]
+    assert run([*doctor, "--format", "json"], installed("compiled")) == 0
+    assert json.loads(capfd.readouterr().out)["notices"] == []
 
 
 @pytest.mark.ci
@@ -100,9 +100,9 @@ def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluste
     cluster.rules.append(lambda _, path: (200, responses[path.rpartition("/")[2]]))
     ended = kraft("down")
     advised = shlex.split(ended.err.splitlines()[-1])
-    assert (3, ["kraft", "down", "--data-dir", str(folder)]) == (ended.code, advised)
+    assert (ended.code, advised) == (3, ["kraft", "down", "--data-dir", str(folder)])
     for options in ["--node", "1", "--node", "2"], ["--node", "1", "--remove", "--throttle", "5MB/s"]:
-        assert ["kraft", "down", *options, *advised[2:]] == shlex.split(kraft("down", *options).err.splitlines()[-1])
+        assert shlex.split(kraft("down", *options).err.splitlines()[-1]) == ["kraft", "down", *options, *advised[2:]]
     monkeypatch.setenv("KRAFT_DATA_DIR", str(away / "empty"))  # `status` then looks beyond the folder too
     assert ended.err.splitlines()[-1] in kraft("down").err
     responses["quorum"]["cluster_id"] = "one on another machine, in a folder of the same name"
@@ -114,43 +114,43 @@ def test_down_mentions_a_cluster_whose_folder_the_user_may_not_see(kraft, cluste
     quorum, denial = {"node_id": 1, "cluster_id": "other"}, {"error_code": 40301, "message": "denied"}
     cluster.rules.append(lambda _, path: (200, quorum) if path.endswith("/quorum") else (403, denial))
     ended = kraft("down")
-    assert 3 == ended.code
+    assert ended.code == 3
     assert f"A cluster runs at {cluster.address}." in ended.err
 
 
 def test_down_without_a_folder_says_whether_a_cluster_runs(away, kraft_cluster, monkeypatch, capfd):
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", f"127.0.0.1:{closed_port()}")
-    assert 3 == run(["down"])
+    assert run(["down"]) == 3
     assert "start one with" in capfd.readouterr().err
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft_cluster.http_url)
-    assert 3 == run(["down"])
+    assert run(["down"]) == 3
     assert "nothing was stopped" in capfd.readouterr().err
-    assert 3 == run(["down", "--data-dir", "other"])
+    assert run(["down", "--data-dir", "other"]) == 3
     assert "start one with" in capfd.readouterr().err
 
 
 def test_a_consumer_with_the_name_of_a_queue_is_told_so(away, kraft_cluster, capfd):
     server = ["-b", kraft_cluster.http_url]
-    assert 0 == run([*server, "topic", "create", "first-contact"])
-    assert 0 == run([*server, "group", "seek", "first-workers", "--queue", "-t", "first-contact", "--to", "start"])
-    assert 4 == run([*server, "consume", "first-contact", "-g", "first-workers", "-n", "1"])
+    assert run([*server, "topic", "create", "first-contact"]) == 0
+    assert run([*server, "group", "seek", "first-workers", "--queue", "-t", "first-contact", "--to", "start"]) == 0
+    assert run([*server, "consume", "first-contact", "-g", "first-workers", "-n", "1"]) == 4
     assert "group 'first-workers' is a queue (a share group)" in capfd.readouterr().err
 
 
 def test_a_member_of_a_group_says_that_it_waits_only_if_no_record_comes(away, kraft_cluster, capfd, monkeypatch):
     server = ["-b", kraft_cluster.http_url]
     consume = [*server, "consume", "first-orders", "-g", "first-kitchen", "-n", "1"]
-    assert 0 == run([*server, "topic", "create", "first-orders"])
+    assert run([*server, "topic", "create", "first-orders"]) == 0
     with Client(kraft_cluster.http_url) as client:
         for order in ("tea", "cake"):
             client.send("first-orders", order)
-    assert 0 == run([*consume, "--from-beginning"])
+    assert run([*consume, "--from-beginning"]) == 0
     monkeypatch.setattr("cli.consume._say_waiting", lambda invocation, hint: invocation.notice(hint))  # as on a tty
     monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 60)
-    assert 0 == run(consume)
+    assert run(consume) == 0
     assert "Waiting" not in capfd.readouterr().err
     monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 0.01)
-    assert 5 == run([*consume, "--timeout", "1"])
+    assert run([*consume, "--timeout", "1"]) == 5
     assert "Waiting for records" in capfd.readouterr().err
 
 
@@ -181,6 +181,6 @@ def test_up_says_in_one_line_that_the_nodes_which_it_starts_are_not_compiled(awa
         (["down"], uncompiled, 0),
         (["up"], installed("compiled"), 0),
     ):
-        assert 0 == run(words, state)
+        assert run(words, state) == 0
         out, err = capfd.readouterr()
-        assert (0, lines_count) == (out.count("compil"), err.count("The nodes are not compiled: there was no C"))
+        assert (out.count("compil"), err.count("The nodes are not compiled: there was no C")) == (0, lines_count)

@@ -30,13 +30,13 @@ def cluster(tmp_path_factory):
 
 def rows(cluster, *arguments):
     code, out, err = here(cluster, "group", *arguments, "--format", "json")
-    assert 0 == code, err
+    assert code == 0, err
     return json.loads(out)
 
 
 def make(cluster, *arguments):
     code, _, err = here(cluster, "topic", "create", *arguments)
-    assert 0 == code, err
+    assert code == 0, err
 
 
 def refusal(cluster, *arguments):
@@ -71,18 +71,18 @@ def test_a_group_continues_at_its_committed_offsets_and_shows_its_lag(cluster):
     make(cluster, "orders", "-p", "2")
     cluster.run("produce", "orders", "-p", "0", stdin=b"a\nb\nc\n")
     cluster.run("produce", "orders", "-p", "1", stdin=b"x\ny\n")
-    assert 3 == len(cluster.run("consume", "orders", "-g", "billing", "--from-beginning", "-n", "3").split())
+    assert len(cluster.run("consume", "orders", "-g", "billing", "--from-beginning", "-n", "3").split()) == 3
     text = here(cluster, "group", "describe", "billing")[1].splitlines()
-    assert HEADINGS.split() == text[0].split()
+    assert text[0].split() == HEADINGS.split()
     described = rows(cluster, "describe", "billing")
-    assert [3, 2] == [sum(one[key] for one in described) for key in ("current_offset", "lag")], "of both partitions"
-    assert 2 == len(cluster.run("consume", "orders", "-g", "billing", "-n", "2").split())
-    assert {(3, 0), (2, 0)} == {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "billing")}
-    assert [("billing", "EMPTY", 0)] == [
-        (one["consumer_group_id"], one["state"], one["members_count"]) for one in rows(cluster, "list")
+    assert [sum(one[key] for one in described) for key in ("current_offset", "lag")] == [3, 2], "of both partitions"
+    assert len(cluster.run("consume", "orders", "-g", "billing", "-n", "2").split()) == 2
+    assert {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "billing")} == {(3, 0), (2, 0)}
+    assert [(one["consumer_group_id"], one["state"], one["members_count"]) for one in rows(cluster, "list")] == [
+        ("billing", "EMPTY", 0)
     ]
-    assert "billing\n" == here(cluster, "group", "list", "-q")[1]
-    assert [] == rows(cluster, "list", "--state", "stable")
+    assert here(cluster, "group", "list", "-q")[1] == "billing\n"
+    assert rows(cluster, "list", "--state", "stable") == []
 
 
 @pytest.mark.ci
@@ -91,14 +91,14 @@ def test_seek_refuses_a_unix_time_as_an_offset(cluster):
     cluster.run("produce", "dated", stdin=b"a\nb\n")
     now_s = int(time.time()) - 3600
     seek = "seek", "by-time", "-t", "dated", "--to"
-    assert [0] == [row["new_offset"] for row in rows(cluster, *seek, "0")]
+    assert [row["new_offset"] for row in rows(cluster, *seek, "0")] == [0]
     for number in (now_s, now_s * 1000, now_s * 10**9):
         code, err = refusal(cluster, "group", *seek, str(number))
-        assert 2 == code, err
+        assert code == 2, err
         assert f"--to @{now_s}000" in err, err
     for target in (["9999999999"], ["1000000"], [str(now_s), "--is-offset"]):
         (row,) = rows(cluster, *seek, *target, "--dry-run")
-        assert (0, 2) == (row["old_offset"], row["new_offset"])
+        assert (row["old_offset"], row["new_offset"]) == (0, 2)
 
 
 @pytest.mark.long
@@ -110,10 +110,10 @@ def test_a_running_member_or_worker_reads_an_added_partition(cluster, command):
     here(cluster, "group", "seek", topic, "-t", topic, "--to", "start", *["--queue"] * (command[0] == "work"))
     with cluster.open(command[0], topic, "-g", topic, *command[1:]) as process:
         try:
-            assert b"old\n" == process.stdout.readline()
+            assert process.stdout.readline() == b"old\n"
             here(cluster, "topic", "add-partitions", topic, "-p", "2")
             cluster.run("produce", topic, "added", "-p", "1")
-            assert b"added\n" == process.stdout.readline()
+            assert process.stdout.readline() == b"added\n"
         finally:
             process.terminate()
 
@@ -126,13 +126,13 @@ def test_seek_begins_a_queue_only_on_request(cluster):
     assert "seek with --queue" in here(cluster, *seek)[2]
     assert "not a share group" in here(cluster, *seek, "--queue")[2]
     here(cluster, "group", "delete", "senders")
-    assert 0 == here(cluster, *seek, "--queue")[0]
-    assert b"new" == cluster.run("work", "mails", "-g", "senders", "--drain", "--", "cat")
+    assert here(cluster, *seek, "--queue")[0] == 0
+    assert cluster.run("work", "mails", "-g", "senders", "--drain", "--", "cat") == b"new"
 
     changed = rows(cluster, "config", "senders", "-c", "share.retry.delays.ms=1000, 1s,2m")
     shown = {row["name"]: (row["value"], row["source"]) for row in changed}
-    assert ("1000,1000,120000", "DYNAMIC_GROUP_CONFIG") == shown["share.retry.delays.ms"]
-    assert ("dlq.senders", "PRESET_CONFIG") == shown["errors.deadletterqueue.topic.name"]
+    assert shown["share.retry.delays.ms"] == ("1000,1000,120000", "DYNAMIC_GROUP_CONFIG")
+    assert shown["errors.deadletterqueue.topic.name"] == ("dlq.senders", "PRESET_CONFIG")
     assert "did you mean" in here(cluster, "group", "config", "senders", "-c", "share.retry.delay.ms=1,2")[2]
 
 
@@ -145,17 +145,17 @@ def test_offsets_of_an_empty_group_change_except_in_a_dry_run(cluster):
     def seek(*arguments):
         return [(one["old_offset"], one["new_offset"]) for one in rows(cluster, "seek", "sought", *arguments)]
 
-    assert [(3, 0), (0, 0)] == seek("--to", "start", "--dry-run")
-    assert [(3, 2), (0, 0)] == seek("--by", "-1")
-    assert [(2, 1), (0, 0)] == seek("--to", "1", "-t", "again")
-    assert [(1, 3)] == seek("--to", "end", "-t", "again:0")
-    assert [(3, 0)] == seek("--to", "@-1h", "-t", "again:0")
-    assert b"a\nb\n" == cluster.run("consume", "again", "-g", "sought", "-n", "2")
+    assert seek("--to", "start", "--dry-run") == [(3, 0), (0, 0)]
+    assert seek("--by", "-1") == [(3, 2), (0, 0)]
+    assert seek("--to", "1", "-t", "again") == [(2, 1), (0, 0)]
+    assert seek("--to", "end", "-t", "again:0") == [(1, 3)]
+    assert seek("--to", "@-1h", "-t", "again:0") == [(3, 0)]
+    assert cluster.run("consume", "again", "-g", "sought", "-n", "2") == b"a\nb\n"
     assert refusal(cluster, "group", "seek", "sought")[0] == 2
-    assert 3 == refusal(cluster, "group", "seek", "unknown", "--to", "end")[0]
-    assert "Deleted group sought.\n" == here(cluster, "group", "delete", "sought")[1]
-    assert 3 == refusal(cluster, "group", "delete", "sought")[0]
-    assert 0 == refusal(cluster, "group", "delete", "sought", "--if-exists")[0]
+    assert refusal(cluster, "group", "seek", "unknown", "--to", "end")[0] == 3
+    assert here(cluster, "group", "delete", "sought")[1] == "Deleted group sought.\n"
+    assert refusal(cluster, "group", "delete", "sought")[0] == 3
+    assert refusal(cluster, "group", "delete", "sought", "--if-exists")[0] == 0
     assert refusal(cluster, "group", "describe", "sought") == (
         3,
         "kraft: there is no group 'sought': it has no members and no committed offsets; check its name\n",
@@ -169,20 +169,20 @@ def test_a_member_commits_printed_records_and_leaves_on_ctrl_c(cluster):
     cluster.run("produce", "live", "-p", "1", stdin=b"c\n")
     consumer, lines = member(cluster, "live", "shared", 3)
     with consumer:
-        assert {b"a\n", b"b\n", b"c\n"} == set(lines)
+        assert set(lines) == {b"a\n", b"b\n", b"c\n"}
         (described,) = rows(cluster, "describe", "shared", "--members")
-        assert (2, ["live-0", "live-1"]) == (described["partitions_count"], described["assignment"])
+        assert (described["partitions_count"], described["assignment"]) == (2, ["live-0", "live-1"])
         code, message = refusal(cluster, "group", "seek", "shared", "--to", "start")
-        assert 4 == code
+        assert code == 4
         assert "has a member now: stop its consumers first" in message
-        assert 4 == refusal(cluster, "group", "delete", "shared")[0]
+        assert refusal(cluster, "group", "delete", "shared")[0] == 4
         consumer.send_signal(signal.SIGINT)
-        assert 130 == consumer.wait(30)
+        assert consumer.wait(30) == 130
         assert consumer.stderr is not None
-        assert b"" == consumer.stderr.read()
+        assert consumer.stderr.read() == b""
     (state,) = rows(cluster, "describe", "shared", "--state")
-    assert ("EMPTY", 0) == (state["state"], state["members_count"]), "it has left, without a session timeout"
-    assert {(2, 0), (1, 0)} == {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "shared")}
+    assert (state["state"], state["members_count"]) == ("EMPTY", 0), "it has left, without a session timeout"
+    assert {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "shared")} == {(2, 0), (1, 0)}
 
 
 @pytest.mark.ci
@@ -197,8 +197,8 @@ def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
 
     monkeypatch.setattr(CommandMember, "mark_printed", interrupt)
     monkeypatch.setattr("cli.consume.Printer.write", lambda *_: None)
-    assert 130 == here(cluster, "consume", "cut", "-g", "cut-off", "--from-beginning")[0]
-    assert [(2, 0)] == [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "cut-off")]
+    assert here(cluster, "consume", "cut", "-g", "cut-off", "--from-beginning")[0] == 130
+    assert [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "cut-off")] == [(2, 0)]
 
 
 @pytest.mark.ci
@@ -208,9 +208,9 @@ def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(
     consumer, lines = member(cluster, "long", "cut-short", 1)
     with consumer:
         consumer.stdout.close()
-        assert (0, b"") == (consumer.wait(30), consumer.stderr.read())
-    assert [b"0\n"] == lines
-    assert b"0\n" == cluster.run("consume", "long", "-g", "cut-short", "--from-beginning", "-n", "1")
+        assert (consumer.wait(30), consumer.stderr.read()) == (0, b"")
+    assert lines == [b"0\n"]
+    assert cluster.run("consume", "long", "-g", "cut-short", "--from-beginning", "-n", "1") == b"0\n"
 
 
 @pytest.mark.ci
@@ -222,8 +222,8 @@ def test_a_later_commit_does_not_include_records_that_were_not_printed(cluster, 
         raise KeyboardInterrupt
 
     monkeypatch.setattr("cli.consume.Printer.write", interrupt)
-    assert 130 == here(cluster, "consume", "since", "-g", "unprinted", "--from-beginning")[0]
-    assert b"a\n" == cluster.run("consume", "since", "-g", "unprinted", "-n", "1", "--timeout", "30")
+    assert here(cluster, "consume", "since", "-g", "unprinted", "--from-beginning")[0] == 130
+    assert cluster.run("consume", "since", "-g", "unprinted", "-n", "1", "--timeout", "30") == b"a\n"
 
 
 @pytest.mark.long
@@ -243,7 +243,7 @@ def test_a_member_with_a_blocked_output_keeps_its_partitions_until_it_has_printe
         readers = [threading.Thread(target=lambda one=one: lines.extend(one.stdout)) for one in (first, second)]
         try:
             readers[1].start()
-            wait_until(lambda: 2 == len(_members_of(cluster, "patient")))
+            wait_until(lambda: len(_members_of(cluster, "patient")) == 2)
             readers[0].start()
             wait_until(lambda: len(set(lines)) == 6000)
         finally:
@@ -251,7 +251,7 @@ def test_a_member_with_a_blocked_output_keeps_its_partitions_until_it_has_printe
                 one.send_signal(signal.SIGTERM)
             for reader in filter(threading.Thread.is_alive, readers):
                 reader.join()
-    assert 6000 == len(lines)
+    assert len(lines) == 6000
 
 
 @pytest.mark.ci
@@ -260,12 +260,12 @@ def test_a_member_that_has_printed_nothing_yet_misses_no_record(cluster):
     make(cluster, "news")
     cluster.run("produce", "news", stdin=b"old\n")
     for _ in range(30):
-        assert 5 == refusal(cluster, "consume", "news", "-g", "waits", "--timeout", "1")[0]
-        if 0 == here(cluster, "group", "describe", "waits")[0]:
+        assert refusal(cluster, "consume", "news", "-g", "waits", "--timeout", "1")[0] == 5
+        if here(cluster, "group", "describe", "waits")[0] == 0:
             break
-    assert [(1, 0)] == [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "waits")]
+    assert [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "waits")] == [(1, 0)]
     cluster.run("produce", "news", stdin=b"new\n")
-    assert b"new\n" == cluster.run("consume", "news", "-g", "waits", "-n", "1", "--timeout", "30")
+    assert cluster.run("consume", "news", "-g", "waits", "-n", "1", "--timeout", "30") == b"new\n"
 
 
 @pytest.mark.long
@@ -277,23 +277,23 @@ def test_two_members_share_the_partitions_and_print_each_record_once(cluster):
     for reader in readers:
         reader.start()
     try:
-        while [2, 2] != [one["partitions_count"] for one in _members_of(cluster, "pair")]:
+        while [one["partitions_count"] for one in _members_of(cluster, "pair")] != [2, 2]:
             assert all(one.poll() is None for one in members)
         for partition in range(4):
             lines = b"".join(b"%d:%d\n" % (partition, number) for number in range(5))
             cluster.run("produce", "split", "-p", str(partition), stdin=lines)
-        while 0 != sum(1 if one["lag"] is None else one["lag"] for one in rows(cluster, "describe", "pair")):
+        while sum(1 if one["lag"] is None else one["lag"] for one in rows(cluster, "describe", "pair")) != 0:
             assert all(one.poll() is None for one in members)
     finally:
         for one in members:
             one.send_signal(signal.SIGTERM)
-            assert 130 == one.wait(30)
+            assert one.wait(30) == 130
         for reader in readers:
             reader.join()
         for one in members:
             one.stdout.close()
             one.stderr.close()
-    assert sorted(b"%d:%d\n" % (partition, number) for partition in range(4) for number in range(5)) == sorted(found)
+    assert sorted(found) == sorted(b"%d:%d\n" % (partition, number) for partition in range(4) for number in range(5))
 
 
 def _members_of(cluster, group):
@@ -309,11 +309,11 @@ def test_options_that_contradict_a_group_are_refused(cluster):
         (["-o", "start", "--from-beginning"], "can't be combined"),
     ):
         code, message = refusal(cluster, "consume", "t", "-g", "g", *arguments)
-        assert 2 == code
+        assert code == 2
         assert said in message
-    assert 3 == refusal(cluster, "consume", "nothing", "-g", "g")[0], "who subscribes to nothing waits for ever"
+    assert refusal(cluster, "consume", "nothing", "-g", "g")[0] == 3, "who subscribes to nothing waits for ever"
     make(cluster, "unread")
-    assert 5 == refusal(cluster, "consume", "unread", "-g", "quiet", "--timeout", "1")[0]
+    assert refusal(cluster, "consume", "unread", "-g", "quiet", "--timeout", "1")[0] == 5
 
 
 def test_a_group_has_settings_before_it_exists(cluster):
@@ -321,11 +321,11 @@ def test_a_group_has_settings_before_it_exists(cluster):
         return {one["name"]: one["value"] for one in rows(cluster, "config", "later") if not one["is_default"]}
 
     changed = here(cluster, "group", "config", "later", "-c", "consumer.session.timeout.ms=10s")
-    assert (0, "Changed 1 setting of group later.\n") == changed[:2]
-    assert {"consumer.session.timeout.ms": "10000"} == own()
+    assert changed[:2] == (0, "Changed 1 setting of group later.\n")
+    assert own() == {"consumer.session.timeout.ms": "10000"}
     assert "from 100 to" in refusal(cluster, "group", "config", "later", "-c", "consumer.session.timeout.ms=5")[1]
-    assert 0 == here(cluster, "group", "config", "later", "-d", "consumer.session.timeout.ms")[0]
-    assert {} == own()
+    assert here(cluster, "group", "config", "later", "-d", "consumer.session.timeout.ms")[0] == 0
+    assert own() == {}
     shown = [line.split()[:3] for line in here(cluster, "group", "config", "later")[1].splitlines()]
     assert ["share.auto.offset.reset", "earliest", "preset,"] in shown
     assert ["errors.deadletterqueue.topic.name", "dlq.later", "preset,"] in shown
@@ -351,7 +351,7 @@ def test_a_member_over_http_reads_beside_one_of_kip_848_and_the_tools_show_both(
             consumer.subscribe(["both"])
             wait_until(lambda: has_partitions(1), "it has its half")
             members = rows(cluster, "describe", "mixed", "--members")
-            assert [("CLASSIC", 1), ("CONSUMER", 1)] == [(one["protocol"], one["partitions_count"]) for one in members]
+            assert [(one["protocol"], one["partitions_count"]) for one in members] == [("CLASSIC", 1), ("CONSUMER", 1)]
             assert "CONSUMER (mixed)" in shim("kafka-groups", "--list", "--group-type", "consumer")
             assert "mixed" not in shim("kafka-consumer-groups", "--list", "--type", "classic")
         finally:
@@ -373,9 +373,9 @@ def test_describe_marks_the_member_that_a_rebalance_waits_for(cluster):
     ):
         busy.subscribe(["stalled"], on_revoke=lambda *_: None)  # so that it joins again only in a poll
         wait_until(lambda: busy.poll(0.05) or busy.assignment())
-        assert {"CLIENT-ID": "PROTOCOL", "busy": "CLASSIC"} == marks()
+        assert marks() == {"CLIENT-ID": "PROTOCOL", "busy": "CLASSIC"}
         new.subscribe(["stalled"])
-        wait_until(lambda: {"CLIENT-ID": "AWAITED", "busy": "JOIN", "new": "-"} == marks())
+        wait_until(lambda: marks() == {"CLIENT-ID": "AWAITED", "busy": "JOIN", "new": "-"})
 
 
 @pytest.mark.ci
@@ -384,7 +384,7 @@ def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cl
     cluster.run("produce", "bills", stdin=b"job\n")
     here(cluster, "group", "seek", "payers", "--to", "start", "-t", "bills", "--queue")
     assert "Paused queue payers." in here(cluster, "group", "pause", "payers")[1]
-    assert ["payers"] == [row["consumer_group_id"] for row in rows(cluster, "list", "--state", "paused")]
+    assert [row["consumer_group_id"] for row in rows(cluster, "list", "--state", "paused")] == ["payers"]
     assert "PAUSED" in here(cluster, "group", "list")[1]
     assert "'payers' is paused" in here(cluster, "group", "describe", "payers")[2]
     assert "the queue is paused" in "".join(here(cluster, "group", "jobs", "payers", "-t", "bills", "-p0", "-o0")[1:])
@@ -394,8 +394,8 @@ def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cl
             assert b"queue payers is paused" in worker.stderr.readline()
             assert worker.poll() is None
         finally:
-            assert {"consumer_group_id": "payers", "is_paused": False} == rows(cluster, "resume", "payers")
-        assert (b"job", 0) == (worker.communicate(timeout=60)[0], worker.returncode)
+            assert rows(cluster, "resume", "payers") == {"consumer_group_id": "payers", "is_paused": False}
+        assert (worker.communicate(timeout=60)[0], worker.returncode) == (b"job", 0)
 
 
 def test_only_a_queue_can_be_paused_and_a_pause_can_be_ended_without_its_queue(cluster):
@@ -405,5 +405,5 @@ def test_only_a_queue_can_be_paused_and_a_pause_can_be_ended_without_its_queue(c
         assert "is a consumer group" in refusal(cluster, "group", verb, "readers")[1]
         assert "mistyped" in refusal(cluster, "group", verb, "mistyped")[1]
     here(cluster, "group", "config", "deleted", "-c", "share.paused=true")
-    assert 0 == here(cluster, "group", "resume", "deleted")[0]
+    assert here(cluster, "group", "resume", "deleted")[0] == 0
     assert ("share.paused", "false") in [(row["name"], row["value"]) for row in rows(cluster, "config", "deleted")]

@@ -30,7 +30,7 @@ def delete(api, capfd):
 async def create(api, *names, topic="t", kind="consumer"):
     for name in names:
         reset = await api("POST", f"{C}/{kind}-groups/{name}/offsets:reset", json={"topics": [topic], "to": "earliest"})
-        assert 200 == reset.status, reset
+        assert reset.status == 200, reset
 
 
 async def existing(api, prefix):
@@ -41,17 +41,17 @@ async def existing(api, prefix):
 async def test_a_pattern_needs_a_confirmation_and_matches_whole_names(api, delete):
     await create(api, "a-1", "a-2", "a-2x")
     code, said = await delete("--matching", r"a-\d")
-    assert (1, ["a-1", "a-2", "a-2x"]) == (code, await existing(api, "a-"))
+    assert (code, await existing(api, "a-")) == (1, ["a-1", "a-2", "a-2x"])
     assert "To delete: a-1 a-2 A group without members may still be in use" in said
     assert "For any text, write .*" in (await delete("--matching", "a-*", "-y"))[1]
-    assert (0, ["a-2x"]) == ((await delete("--matching", r"a-\d", "-y"))[0], await existing(api, "a-"))
+    assert ((await delete("--matching", r"a-\d", "-y"))[0], await existing(api, "a-")) == (0, ["a-2x"])
 
 
 async def test_a_group_without_a_name_does_not_stop_the_deletion_of_the_others(api, delete):
     offsets = [{"topic_name": "t", "partition_id": 0, "offset": 0}]
     for name in ("", "z-1", "z-" + 9_000 * "x"):  # no URL can have the first or the last
         body = {"group_id": name, "offsets": offsets}
-        assert 204 == (await api("POST", f"{C}/consumer-groups:commit", json=body)).status
+        assert (await api("POST", f"{C}/consumer-groups:commit", json=body)).status == 204
     said = (await delete("--matching", "(z-.*)?", "-y"))[1]
     assert "Keeping a group: its name is empty" in said
     assert "Deleted group z-1." in said
@@ -60,7 +60,7 @@ async def test_a_group_without_a_name_does_not_stop_the_deletion_of_the_others(a
 
 @pytest.mark.parametrize("words", [(), ("g", "--matching", "g"), ("g", "--queues"), ("--matching", "*")])
 async def test_wrong_arguments_of_a_deletion_are_a_usage_error(delete, words):
-    assert 2 == (await delete(*words))[0]
+    assert (await delete(*words))[0] == 2
 
 
 async def test_p4_a_group_or_a_job_that_comes_during_the_question_stays(api, delete, monkeypatch):
@@ -74,7 +74,7 @@ async def test_p4_a_group_or_a_job_that_comes_during_the_question_stays(api, del
 
     monkeypatch.setattr(Invocation, "confirm", lambda *_: asyncio.run_coroutine_threadsafe(meanwhile(), loop).result())
     code, said = await delete("--matching", "b-.*", "--queues")
-    assert (1, ["b-new", "b-queue"]) == (code, await existing(api, "b-"))
+    assert (code, await existing(api, "b-")) == (1, ["b-new", "b-queue"])
     assert "Keeping b-queue: it has 1 unfinished job." in said
 
 
@@ -87,7 +87,7 @@ async def test_a_queue_is_deleted_only_on_request_and_without_dead_letters(api, 
     words = "--matching", f"c-idle|{failed.name}", "-y"
     assert "Keeping c-idle: it is a queue, which needs --queues." in (await delete(*words))[1]
     code, said = await delete(*words, "--queues")
-    assert (0, [failed.name]) == (code, await existing(api, ("c-", failed.name)))
+    assert (code, await existing(api, ("c-", failed.name))) == (0, [failed.name])
     assert "it has 1 waiting dead letter" in said
     assert "can run again" in said
 
@@ -99,7 +99,7 @@ async def test_a_queue_whose_leader_gives_no_counts_stays(api, delete, monkeypat
     await create(api, "d-queue", kind="share")
     monkeypatch.setattr("broker.shares.leader.ShareLeader.inspect", refuse)
     assert "its counts are unknown" in (await delete("--matching", "d-.*", "--queues", "-y"))[1]
-    assert ["d-queue"] == await existing(api, "d-")
+    assert await existing(api, "d-") == ["d-queue"]
 
 
 @pytest.mark.ci
@@ -112,5 +112,5 @@ async def test_groups_with_members_or_of_mirrored_topics_stay(api, delete):
     await api("GET", "/consumers/e-used/instances/one/records?timeout=0")
     await until(lambda: api.cluster.running_nodes[0].groups.group("e-used").members)
     code, said = await delete("--matching", "e-.*", "-y")
-    assert (0, ["e-mirrored", "e-used"]) == (code, await existing(api, "e-"))
+    assert (code, await existing(api, "e-")) == (0, ["e-mirrored", "e-used"])
     assert "it reads the mirrored topic copy. Keeping e-used: it has members." in said

@@ -23,16 +23,16 @@ def cluster(tmp_path_factory):
     yield found
     found.run("down", "--timeout", "10")
     found.run("purge", "-y")
-    assert [] == list(found.folder.iterdir())
+    assert list(found.folder.iterdir()) == []
 
 
 def test_ten_thousand_lines_go_in_and_come_out_byte_for_byte(cluster):
     lines = [b"line %d \xff with bytes\r" % i for i in range(10_000)]
     cluster.run("topic", "create", "access", "-p", "6")
     written = json.loads(cluster.run("produce", "access", "--format", "json", stdin=b"\n".join(lines) + b"\n"))
-    assert 10_000 == written["records"]
+    assert written["records"] == 10_000
     found = cluster.run("consume", "access", "--from-beginning", "-n", "10000")
-    assert sorted(lines) == sorted(found.removesuffix(b"\n").split(b"\n"))
+    assert sorted(found.removesuffix(b"\n").split(b"\n")) == sorted(lines)
 
 
 @pytest.mark.ci
@@ -42,11 +42,11 @@ def test_a_backlog_is_printed_as_its_parts_are(cluster, kraft):
     at = ("-b", cluster.address)
     lines = b"".join(b"key-%d:v\xc3\xa9 %d\n" % (i % 7, i) for i in range(2600))
     for options in ([], ["-K", ":", "-z", "zstd"], ["-H", "a=b"], ["-K", ":", "--null-marker", "key-3"]):
-        assert 0 == kraft("produce", "backlog", *at, *options, stdin=lines).code
+        assert kraft("produce", "backlog", *at, *options, stdin=lines).code == 0
     whole, *parts = (
         kraft("consume", "backlog", *at, "-o", span, "--format", "ndjson").out for span in ("5:", "5:6000", "6000:")
     )
-    assert (4 * 2600 - 5, "".join(parts)) == (whole.count("\n"), whole)
+    assert (whole.count("\n"), whole) == (4 * 2600 - 5, "".join(parts))
 
 
 @pytest.mark.ci
@@ -54,9 +54,9 @@ def test_keys_headers_and_compression_arrive(cluster):
     cluster.run("topic", "create", "typed", "-p", "3")
     cluster.run("produce", "typed", "-K", ":", "-H", "a=b", "-z", "zstd", stdin=b"k:v\nk:w\n")
     found = json.loads(cluster.run("consume", "typed", "--from-beginning", "--format", "json"))
-    assert [("k", "v"), ("k", "w")] == [(record["key"], record["value"]) for record in found]
-    assert [{"name": "a", "value": "b"}] == found[0]["headers"]
-    assert b"w\n" == cluster.run("consume", "typed", "-p", str(found[0]["partition_id"]), "-o", "-1")
+    assert [(record["key"], record["value"]) for record in found] == [("k", "v"), ("k", "w")]
+    assert found[0]["headers"] == [{"name": "a", "value": "b"}]
+    assert cluster.run("consume", "typed", "-p", str(found[0]["partition_id"]), "-o", "-1") == b"w\n"
 
 
 @pytest.mark.ci
@@ -91,7 +91,7 @@ def test_a_topic_is_copied_exactly(cluster):
     for partition in range(3):
         original, copy = (cluster.records(topic, partition) for topic in ("original", "copy"))
         assert len(original) > 5
-        assert original == copy
+        assert copy == original
 
 
 @pytest.mark.ci
@@ -100,11 +100,11 @@ def test_a_following_consumer_prints_records_at_once_and_ctrl_c_is_130(cluster):
     with cluster.open("consume", "live", "--from-beginning", "--follow") as consumer:
         cluster.run("produce", "live", stdin=b"hello\n")
         assert consumer.stdout is not None
-        assert b"hello\n" == consumer.stdout.readline()
+        assert consumer.stdout.readline() == b"hello\n"
         consumer.send_signal(signal.SIGINT)
-        assert 130 == consumer.wait(60)
+        assert consumer.wait(60) == 130
         assert consumer.stderr is not None
-        assert b"" == consumer.stderr.read()
+        assert consumer.stderr.read() == b""
 
 
 @pytest.mark.ci
@@ -113,21 +113,21 @@ def test_a_reader_that_leaves_ends_the_command_without_a_message(cluster):
     cluster.run("produce", "much", stdin=b"x" * 100 + b"\n" + b"y\n" * 200_000)
     with cluster.open("consume", "much", "--from-beginning") as consumer:
         assert consumer.stdout is not None
-        assert 101 == len(consumer.stdout.readline())
+        assert len(consumer.stdout.readline()) == 101
         consumer.stdout.close()
-        assert 0 == consumer.wait(60)
+        assert consumer.wait(60) == 0
         assert consumer.stderr is not None
-        assert b"" == consumer.stderr.read()
+        assert consumer.stderr.read() == b""
 
 
 @pytest.mark.ci
 def test_the_quorum_and_the_log_on_disk_are_shown(cluster):
     cluster.run("topic", "create", "kept")
     cluster.run("produce", "kept", stdin=b"a\nb\n")
-    assert 1 == json.loads(cluster.run("quorum", "status", "--format", "json"))["leader_id"]
+    assert json.loads(cluster.run("quorum", "status", "--format", "json"))["leader_id"] == 1
     on_disk = json.loads(cluster.run("log", "dirs", "kept", "--format", "json"))
-    assert [("kept", 0, 2)] == [(log["topic_name"], log["partition_id"], log["log_end_offset"]) for log in on_disk]
-    assert ["ok"] == [log["verdict"] for log in json.loads(cluster.run("log", "verify", "kept", "--format", "json"))]
+    assert [(log["topic_name"], log["partition_id"], log["log_end_offset"]) for log in on_disk] == [("kept", 0, 2)]
+    assert [log["verdict"] for log in json.loads(cluster.run("log", "verify", "kept", "--format", "json"))] == ["ok"]
     dumped = cluster.run("log", "dump", "kept", "--records").decode()
     assert "baseOffset: 0 lastOffset: 1 count: 2" in dumped
     assert "payload: b" in dumped
@@ -143,7 +143,7 @@ def test_the_dump_of_a_log_does_not_command_the_terminal(cluster):
     ours, theirs = pty.openpty()
     with cluster.open(*arguments, stdout=theirs) as dump:
         os.close(theirs)
-        assert 0 == dump.wait(60)
+        assert dump.wait(60) == 0
     screen = os.read(ours, 65536)
     os.close(ours)
     assert b"payload: \\x1b[31mred\r\n" in screen
@@ -155,19 +155,19 @@ def test_a_topic_from_creation_to_deletion(cluster):
     cluster.run("topic", "create", "short", expected=4)
     cluster.run("topic", "create", "short", "--if-not-exists")
     cluster.run("topic", "create", "a/b", expected=1)
-    assert b"" == cluster.run("topic", "create", "three", "-r", "3", expected=1)
+    assert cluster.run("topic", "create", "three", "-r", "3", expected=1) == b""
     assert b"retention.ms=1000" in cluster.run("topic", "describe", "short")
     cluster.run("topic", "config", "short", "-c", "retention.ms=2000")
     cluster.run("topic", "add-partitions", "short", "-p", "4")
     assert b"PartitionCount: 4" in cluster.run("topic", "describe", "short")
     cluster.run("produce", "short", "-p", "1", stdin=b"".join(b"%d\n" % i for i in range(10)))
     (trimmed,) = json.loads(cluster.run("topic", "trim", "short", "-o", "-3", "-p", "1", "--format", "json"))
-    assert (7, 10, 7) == tuple(trimmed[key] for key in ("log_start_offset", "high_watermark", "deleted"))
-    assert b"7\n8\n9\n" == cluster.run("consume", "short", "--from-beginning")
-    assert [0, 10, 0, 0] == [
+    assert tuple(trimmed[key] for key in ("log_start_offset", "high_watermark", "deleted")) == (7, 10, 7)
+    assert cluster.run("consume", "short", "--from-beginning") == b"7\n8\n9\n"
+    assert [
         row["log_start_offset"]
         for row in json.loads(cluster.run("topic", "trim", "short", "-o", "@-0s", "--format", "json"))
-    ]
+    ] == [0, 10, 0, 0]
     cluster.run("topic", "trim", "short", "-o", "11", "-p", "1", expected=1)
     cluster.run("topic", "trim", "short", "-o", "1:2", expected=2)
     cluster.run("topic", "trim", "none", "-o", "end", expected=3)
@@ -184,7 +184,7 @@ def test_kill_9_and_up_again_finds_everything(cluster):
     os.kill(pid, signal.SIGKILL)
     cluster.run("up", "-q")
     found = cluster.run("consume", "safe", "--from-beginning")
-    assert sorted(b"%d" % i for i in range(1000)) == sorted(found.split())
+    assert sorted(found.split()) == sorted(b"%d" % i for i in range(1000))
 
 
 def test_help_is_fast():
@@ -204,18 +204,18 @@ def test_a_cluster_grows_moves_and_shrinks_while_it_is_written_and_read(tmp_path
         with cluster.open("consume", "pay", "-p", "1", "--from-beginning", "--follow", "-n", "20000") as consumer:
             writer = Writer(cluster, "pay", partition=1)
             cluster.run("up", "--add", "1", "-q")
-            assert 3 == len(json.loads(cluster.run("partition", "move", "pay", "--to", "2,3,4", "--format", "json")))
+            assert len(json.loads(cluster.run("partition", "move", "pay", "--to", "2,3,4", "--format", "json"))) == 3
             described = json.loads(cluster.run("topic", "describe", "pay", "--format", "json"))[0]["partitions"]
-            assert [[2, 3, 4]] * 3 == [sorted(partition["in_sync_replica_ids"]) for partition in described]
-            assert {2, 3, 4} == {partition["leader_id"] for partition in described}
+            assert [sorted(partition["in_sync_replica_ids"]) for partition in described] == [[2, 3, 4]] * 3
+            assert {partition["leader_id"] for partition in described} == {2, 3, 4}
             cluster.run("down", "--node", "4", "--remove")
             brokers = json.loads(cluster.run("broker", "list", "--format", "json"))
-            assert [1, 2, 3] == [broker["broker_id"] for broker in brokers]
+            assert [broker["broker_id"] for broker in brokers] == [1, 2, 3]
             writer.write_up_to(20_000)
-            assert 0 == writer.end()
+            assert writer.end() == 0
             printed, _ = consumer.communicate(timeout=60)
-        assert [b"%d" % i for i in range(20_000)] == printed.split()
-        assert printed == cluster.run("consume", "pay", "-p", "1", "--from-beginning")
+        assert printed.split() == [b"%d" % i for i in range(20_000)]
+        assert cluster.run("consume", "pay", "-p", "1", "--from-beginning") == printed
         cluster.run("up", "-q")
         assert not (tmp_path / "kraft-data" / "node-4").exists()
     finally:

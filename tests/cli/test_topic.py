@@ -10,28 +10,28 @@ from metadata import topic_names
 
 
 def test_a_topic_is_created_listed_described_and_deleted(kraft, cluster):
-    assert (0, "Created topic access.\n") == kraft("topic", "create", "access", "-p", "6")[:2]
-    assert 6 == len(cluster.topics["access"])
-    assert ["TOPIC", "access"] == [line.split()[0] for line in kraft("topic", "list").out.splitlines()]
-    assert "access\n" == kraft("topic", "list", "-q").out
+    assert kraft("topic", "create", "access", "-p", "6")[:2] == (0, "Created topic access.\n")
+    assert len(cluster.topics["access"]) == 6
+    assert [line.split()[0] for line in kraft("topic", "list").out.splitlines()] == ["TOPIC", "access"]
+    assert kraft("topic", "list", "-q").out == "access\n"
     lines = kraft("topic", "describe", "access").out.splitlines()
     assert lines[0].startswith(
         "Topic: access\tTopicId: AAAAAAAAAAAAAAAAAAAAAA\tPartitionCount: 6\tReplicationFactor: 1\t"
     )
-    assert "\tTopic: access\tPartition: 5\tLeader: 1\tReplicas: 1\tIsr: 1\tElr: -" == lines[6]
-    assert (0, "Deleted topic access.\n") == kraft("topic", "delete", "access")[:2]
-    assert {} == cluster.topics
+    assert lines[6] == "\tTopic: access\tPartition: 5\tLeader: 1\tReplicas: 1\tIsr: 1\tElr: -"
+    assert kraft("topic", "delete", "access")[:2] == (0, "Deleted topic access.\n")
+    assert cluster.topics == {}
 
 
 def test_internal_topics_are_hidden_unless_asked_for(kraft, cluster):
     assert INTERNAL_TOPICS == topic_names.INTERNAL_TOPICS
     cluster.add_topic("__consumer_offsets", 50)
-    assert (0, "", "No topics yet: kraft topic create NAME\n") == kraft("topic", "list")
+    assert kraft("topic", "list") == (0, "", "No topics yet: kraft topic create NAME\n")
     cluster.add_topic("a", 1)
-    assert "a\n" == kraft("topic", "list", "-q").out
-    assert "__consumer_offsets\na\n" == kraft("topic", "list", "-q", "--internal").out
-    assert 1 == len(json.loads(kraft("topic", "describe", "--format", "json").out))
-    assert 2 == len(json.loads(kraft("topic", "describe", "--internal", "--format", "json").out))
+    assert kraft("topic", "list", "-q").out == "a\n"
+    assert kraft("topic", "list", "-q", "--internal").out == "__consumer_offsets\na\n"
+    assert len(json.loads(kraft("topic", "describe", "--format", "json").out)) == 1
+    assert len(json.loads(kraft("topic", "describe", "--internal", "--format", "json").out)) == 2
     assert "PartitionCount: 50" in kraft("topic", "describe", "__consumer_offsets").out
 
 
@@ -53,8 +53,8 @@ def test_times_and_sizes_of_settings_may_have_units(kraft, cluster, monkeypatch,
     seen = []
     monkeypatch.setattr(HttpClient, "ask", lambda _, call: seen.append(json.loads(call.body)))
     cluster.add_topic("a", 1)
-    assert 0 == kraft("topic", "config", "a", "-c", typed, "-y").code
-    assert [{"name": sent.split("=")[0], "value": sent.split("=")[1], "operation": "SET"}] == seen[0]["data"]
+    assert kraft("topic", "config", "a", "-c", typed, "-y").code == 0
+    assert seen[0]["data"] == [{"name": sent.split("=")[0], "value": sent.split("=")[1], "operation": "SET"}]
 
 
 @pytest.mark.parametrize(
@@ -63,70 +63,70 @@ def test_times_and_sizes_of_settings_may_have_units(kraft, cluster, monkeypatch,
 )
 def test_an_unknown_unit_is_refused_with_the_valid_ones(kraft, cluster, typed, expected):
     ended = kraft("topic", "create", "a", "-c", typed)
-    assert (2, {}) == (ended.code, cluster.topics)
+    assert (ended.code, cluster.topics) == (2, {})
     assert f"{typed}: expected" in ended.err
     assert expected in ended.err
 
 
 def test_scripts_get_json_without_links(kraft, cluster):
     created = json.loads(kraft("topic", "create", "a", "-p", "2", "--format", "json").out)
-    assert [{"topic_name": "a", "partitions_count": 2}] == [
-        {key: topic[key] for key in ("topic_name", "partitions_count")} for topic in created
+    assert [{key: topic[key] for key in ("topic_name", "partitions_count")} for topic in created] == [
+        {"topic_name": "a", "partitions_count": 2}
     ]
     assert "metadata" not in created[0]
     assert "partitions" not in created[0]
-    assert ["a"] == [topic["topic_name"] for topic in json.loads(kraft("--format", "json", "topic", "list").out)]
+    assert [topic["topic_name"] for topic in json.loads(kraft("--format", "json", "topic", "list").out)] == ["a"]
     lines = kraft("topic", "describe", "--format", "ndjson").out.splitlines()
-    assert {"retention.ms": "1"} == json.loads(lines[0])["configs"]
+    assert json.loads(lines[0])["configs"] == {"retention.ms": "1"}
 
 
 def test_a_setting_that_has_no_full_effect_is_described_with_a_warning(kraft, cluster):
     cluster.add_topic("a", 1)
     cluster.config_warning = {"warning": "it is too short"}
     ended = kraft("topic", "describe", "a")
-    assert (0, "a: retention.ms: it is too short\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (0, "a: retention.ms: it is too short\n")
 
 
 def test_an_existing_topic_is_a_conflict_unless_allowed(kraft, cluster):
     cluster.add_topic("a", 1)
     ended = kraft("topic", "create", "a")
-    assert (4, "kraft: topic a exists already\n") == (ended.code, ended.err)
-    assert 0 == kraft("topic", "create", "a", "--if-not-exists").code
+    assert (ended.code, ended.err) == (4, "kraft: topic a exists already\n")
+    assert kraft("topic", "create", "a", "--if-not-exists").code == 0
 
 
 def test_a_refusal_is_printed_in_the_words_of_the_cluster(kraft):
     ended = kraft("topic", "create", "a", "-r", "3")
-    assert (1, "kraft: replication_factor must be 1: replication comes later\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (1, "kraft: replication_factor must be 1: replication comes later\n")
 
 
 def test_a_missing_topic_or_group_ends_with_3(kraft):
     ended = kraft("topic", "describe", "nothing")
-    assert 3 == ended.code
+    assert ended.code == 3
     assert "topic 'nothing' does not exist" in ended.err
-    assert 3 == kraft("topic", "delete", "nothing").code
-    assert 0 == kraft("topic", "delete", "nothing", "--if-exists").code
+    assert kraft("topic", "delete", "nothing").code == 3
+    assert kraft("topic", "delete", "nothing", "--if-exists").code == 0
 
 
 def test_any_name_is_one_segment_of_the_path(kraft, cluster):
     kraft("topic", "describe", "../../x y")
-    assert ("GET", "/v3/clusters/-/topics/..%2F..%2Fx%20y") == cluster.requests[-1]
+    assert cluster.requests[-1] == ("GET", "/v3/clusters/-/topics/..%2F..%2Fx%20y")
 
 
 def test_partitions_are_added_up_to_a_number_or_by_one(kraft, cluster):
     cluster.add_topic("a", 2)
-    assert "Topic a has 6 partitions now.\n" == kraft("topic", "add-partitions", "a", "-p", "6").out
-    assert "Topic a has 8 partitions now.\n" == kraft("topic", "add-partitions", "a", "-n", "2").out
-    assert 2 == kraft("topic", "add-partitions", "a").code
+    assert kraft("topic", "add-partitions", "a", "-p", "6").out == "Topic a has 6 partitions now.\n"
+    assert kraft("topic", "add-partitions", "a", "-n", "2").out == "Topic a has 8 partitions now.\n"
+    assert kraft("topic", "add-partitions", "a").code == 2
 
 
 def test_settings_are_shown_and_changed(kraft, cluster):
     cluster.add_topic("a", 1)
-    assert ["SETTING", "VALUE", "SOURCE"] == kraft("topic", "config", "a").out.split()[:3]
+    assert kraft("topic", "config", "a").out.split()[:3] == ["SETTING", "VALUE", "SOURCE"]
     assert (
-        "Changed 2 settings of topic a.\n"
-        == kraft("topic", "config", "a", "-c", "retention.ms=5", "-d", "flush.ms").out
+        kraft("topic", "config", "a", "-c", "retention.ms=5", "-d", "flush.ms").out
+        == "Changed 2 settings of topic a.\n"
     )
-    assert 2 == kraft("topic", "config", "a", "-c", "retention.ms").code
+    assert kraft("topic", "config", "a", "-c", "retention.ms").code == 2
 
 
 @pytest.mark.parametrize("kind", ["topic", "group"])
@@ -135,7 +135,7 @@ def test_a_deletion_with_an_unknown_outcome_says_so(kraft, cluster, kind):
     cluster.add_topic("a", 1)
     cluster.rules.append(lambda method, _: (503, unknown) if method == "DELETE" else None)
     ended = kraft("--timeout", "1", kind, "delete", "a")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert f"{kind} a may have been deleted: kraft {kind} list" in ended.err
 
 
@@ -143,6 +143,6 @@ def test_a_creation_with_an_unknown_outcome_says_so(kraft, cluster):
     unknown = {"error_code": 50003, "message": "no answer from the controller", "outcome": "unknown"}
     cluster.rules.append(lambda method, _: (503, unknown) if method == "POST" else None)
     ended = kraft("topic", "create", "a")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "may have been created" in ended.err
-    assert 1 == len(cluster.requests)
+    assert len(cluster.requests) == 1

@@ -96,7 +96,7 @@ class Observer:
                 if message.error() is None:
                     found.append(message)
                 else:
-                    assert "_PARTITION_EOF" == message.error().name(), message.error()
+                    assert message.error().name() == "_PARTITION_EOF", message.error()
                     unread.discard(message.partition())
         return sorted(found, key=lambda message: message.partition())
 

@@ -20,11 +20,11 @@ def test_topics_are_created_listed_described_and_deleted(client, topics):
     client.call("create_topic", **wish, config={"retention.ms": "3600000"})
     wait_until(lambda: name in client.call("list_topics"), "it is listed")
     described = client.call("describe_topic", topic=name)
-    assert [0, 1, 2] == [partition for partition, *_ in described]
-    assert {2} == {len(replicas) for _, _, replicas, _ in described}
+    assert [partition for partition, *_ in described] == [0, 1, 2]
+    assert {len(replicas) for _, _, replicas, _ in described} == {2}
     assert all(leader in replicas for _, leader, replicas, _ in described)
     settings = topics.ask(f"/{name}/configs")["data"]
-    assert "3600000" == {one["name"]: one["value"] for one in settings}["retention.ms"]
+    assert {one["name"]: one["value"] for one in settings}["retention.ms"] == "3600000"
     with pytest.raises(ClientError):
         client.call("create_topic", **wish, config={})
     client.call("delete_topic", topic=name)
@@ -35,7 +35,7 @@ def test_topics_are_created_listed_described_and_deleted(client, topics):
 def test_a_topic_gets_more_partitions(client, topics):
     topic = topics.new()
     client.call("add_partitions", topic=topic, partitions=3)
-    wait_until(lambda: 3 == topics.ask(f"/{topic}")["partitions_count"], "every node knows it")
+    wait_until(lambda: topics.ask(f"/{topic}")["partitions_count"] == 3, "every node knows it")
     with pytest.raises(ClientError):
         client.call("add_partitions", topic=topic, partitions=2)
 
@@ -43,10 +43,10 @@ def test_a_topic_gets_more_partitions(client, topics):
 @pytest.mark.feature("configs")
 def test_settings_are_shown_and_changed(client, topics):
     topic = topics.new(retention_ms="1000000")
-    assert "1000000" == client.call("describe_config", topic=topic)["retention.ms"]
+    assert client.call("describe_config", topic=topic)["retention.ms"] == "1000000"
     client.call("alter_config", topic=topic, config={"retention.ms": "2000000"})
     wait_until(
-        lambda: "2000000" == client.call("describe_config", topic=topic)["retention.ms"], "the new value is shown"
+        lambda: client.call("describe_config", topic=topic)["retention.ms"] == "2000000", "the new value is shown"
     )
     with pytest.raises(ClientError):
         client.call("alter_config", topic=topic, config={"retention.ms": "soon"})
@@ -60,7 +60,7 @@ def test_groups_are_listed_described_and_deleted(name, client, clients, topics):
     wait_until(lambda: member.has(range(10)), "the member reads", timeout_s=TIMEOUT_S)
     member.client.call("commit")
     assert group in client.call("list_groups")
-    assert {"state": "Stable", "members": 1} == client.call("describe_group", group=group)
+    assert client.call("describe_group", group=group) == {"state": "Stable", "members": 1}
     member.client.call("leave")
     wait_until(lambda: client.call("describe_group", group=group)["state"] == "Empty", "the group is empty")
     client.call("delete_group", group=group)
@@ -72,9 +72,9 @@ def test_records_are_deleted_up_to_an_offset(client, topics):
     topic = topics.new()
     produce(client, topic, numbered(range(100)))
     client.call("delete_records", topic=topic, partition=0, before=40)
-    wait_until(lambda: [40, 100] == client.call("ends", topic=topic, partition=0), "the beginning has moved")
+    wait_until(lambda: client.call("ends", topic=topic, partition=0) == [40, 100], "the beginning has moved")
 
 
 @pytest.mark.feature("cluster")
 def test_the_cluster_is_described(client, cluster):
-    assert sorted(cluster.nodes) == client.call("describe_cluster")
+    assert client.call("describe_cluster") == sorted(cluster.nodes)

@@ -42,7 +42,7 @@ def run(request, cluster):
             check=False,
             timeout=120,
         )
-        assert expected == ended.returncode, ended.stderr.decode()
+        assert ended.returncode == expected, ended.stderr.decode()
         return ended.stdout.decode()
 
     call.name = request.param
@@ -52,23 +52,23 @@ def run(request, cluster):
 def test_a_topic_is_made_written_read_and_deleted_with_the_same_options(run):
     topic, group = f"tools-of-{run.name}", f"readers-of-{run.name}"
     made = run("kafka-topics", "--create", "--topic", topic, "--partitions", "3", "--replication-factor", "2")
-    assert f"Created topic {topic}.\n" == made
+    assert made == f"Created topic {topic}.\n"
     assert topic in run("kafka-topics", "--list").splitlines()
     described = run("kafka-topics", "--describe", "--topic", topic)
     assert "PartitionCount: 3\tReplicationFactor: 2" in described
-    assert 4 == len(described.splitlines())
+    assert len(described.splitlines()) == 4
     run("kafka-topics", "--alter", "--topic", topic, "--partitions", "4")
     keyed = ["--reader-property", "parse.key=true", "--reader-property", "key.separator=:"]
     run("kafka-console-producer", "--topic", topic, *keyed, stdin=b"k1:one\nk2:two\nk3:three\n")
     reading = ["--topic", topic, "--from-beginning", "--max-messages", "3"]
     shown = ["--formatter-property", "print.key=true", "--formatter-property", "key.separator==", "--group", group]
-    assert ["k1=one", "k2=two", "k3=three"] == sorted(run("kafka-console-consumer", *reading, *shown).splitlines())
+    assert sorted(run("kafka-console-consumer", *reading, *shown).splitlines()) == ["k1=one", "k2=two", "k3=three"]
     assert group in run("kafka-consumer-groups", "--list").splitlines()
     offsets = run("kafka-consumer-groups", "--describe", "--group", group)
     assert all(name in offsets for name in ("CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", topic)), offsets
     reset = ["--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute"]
     run("kafka-consumer-groups", *reset)
-    assert 3 == len(run("kafka-console-consumer", *reading, "--group", group).splitlines())
+    assert len(run("kafka-console-consumer", *reading, "--group", group).splitlines()) == 3
     run("kafka-consumer-groups", "--delete", "--group", group)
     assert group not in run("kafka-consumer-groups", "--list").splitlines()
     run("kafka-topics", "--delete", "--topic", topic)
@@ -83,11 +83,11 @@ def test_acls_are_added_listed_and_removed_with_the_same_options_and_output(run,
     pattern = f"`ResourcePattern(resourceType=TOPIC, name={topic}, patternType=LITERAL)`"
     entries = [f"(principal=User:zed, host=*, operation={one}, permissionType=ALLOW)" for one in PRODUCER]
     added = sorted(line.strip() for line in run("kafka-acls", "--add", *who).splitlines())
-    assert ["", *entries, f"Adding ACLs for resource {pattern}:"] == added
+    assert added == ["", *entries, f"Adding ACLs for resource {pattern}:"]
     listed = sorted(line.strip() for line in run("kafka-acls", "--list", "--topic", topic).splitlines())
-    assert ["", *entries, f"Current ACLs for resource {pattern}:"] == listed
+    assert listed == ["", *entries, f"Current ACLs for resource {pattern}:"]
     run("kafka-acls", "--remove", "--force", *who)
-    assert "" == run("kafka-acls", "--list", "--topic", topic)
+    assert run("kafka-acls", "--list", "--topic", topic) == ""
 
 
 def test_kafkas_tool_removes_a_voter_and_adds_it_again(cluster):
@@ -101,7 +101,7 @@ def test_kafkas_tool_removes_a_voter_and_adds_it_again(cluster):
         ended = subprocess.run(
             [*tool, *options], capture_output=True, text=True, env=environment_of("java"), check=False, timeout=120
         )
-        assert 0 == ended.returncode, ended.stdout + ended.stderr
+        assert ended.returncode == 0, ended.stdout + ended.stderr
         return ended.stdout
 
     def described() -> dict[str, list[str]]:
@@ -110,14 +110,14 @@ def test_kafkas_tool_removes_a_voter_and_adds_it_again(cluster):
     directory_id = described()["3"][1]
     try:
         quorum("remove-controller", "--controller-id", "3", f"--controller-directory-id={directory_id}")
-        assert "Observer" == described()["3"][-1]
+        assert described()["3"][-1] == "Observer"
         peer, directory = setting(cluster[3], "peer.listeners"), cluster[3].directory
         (file := directory / "controller.properties").write_text(
             f"node.id=3\nprocess.roles=controller\nmetadata.log.dir={directory / 'metadata'}\n"
             f"controller.listener.names=CONTROLLER\nlisteners=CONTROLLER://{peer}\n"
         )
         assert directory_id in quorum("--command-config", str(file), "add-controller")
-        assert [1, 2, 3] == [voter["node_id"] for voter in cluster[1].quorum()["voters"]]
+        assert [voter["node_id"] for voter in cluster[1].quorum()["voters"]] == [1, 2, 3]
     finally:
         cluster.kraft("quorum", "keep", "3")
 

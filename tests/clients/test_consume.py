@@ -16,8 +16,8 @@ def test_reading_begins_at_any_offset(client, topics):
         produce(client, topic, numbered(range(100 * part, 100 * part + 100)), compression="gzip")
     for offset in (0, 1, 99, 100, 250, 499):
         found = read(client, topic, min(120, 500 - offset), offset=offset)
-        assert list(range(offset, offset + len(found))) == values(found)
-        assert list(range(offset, offset + len(found))) == [one["o"] for one in found]
+        assert values(found) == list(range(offset, offset + len(found)))
+        assert [one["o"] for one in found] == list(range(offset, offset + len(found)))
 
 
 @pytest.mark.feature("times")
@@ -28,12 +28,12 @@ def test_offsets_are_found_by_time(client, topics):
     began_ms = now_ms() - 60_000  # franz-go gives up records that are older than its delivery timeout
     times = [began_ms + 1000 * number for number in range(50)]
     produce(client, topic, [record(b"v", timestamp=timestamp) for timestamp in times])
-    assert [0, 50] == client.call("ends", topic=topic, partition=0)
+    assert client.call("ends", topic=topic, partition=0) == [0, 50]
 
     def offset_at(timestamp):
         return client.call("offset_for_time", topic=topic, partition=0, timestamp=timestamp)
 
-    assert [0, 20, 21] == [offset_at(timestamp) for timestamp in (began_ms, times[20], times[20] + 1)]
+    assert [offset_at(timestamp) for timestamp in (began_ms, times[20], times[20] + 1)] == [0, 20, 21]
 
 
 @pytest.mark.feature("compacted")
@@ -47,7 +47,7 @@ def test_a_compacted_topic_is_read_past_its_empty_batches(client, clients, topic
     wait_until(lambda: topics.ask(f"/{topic}/partitions/0")["size_bytes"] < 3500, "it is compacted", timeout_s=90)
     for offset, expected in ((0, staying), (6, staying[1:])):
         found = read(client, topic, len(expected), offset=offset)
-        assert expected == values(found) == [one["o"] for one in found]
+        assert values(found) == [one["o"] for one in found] == expected
 
 
 @pytest.mark.feature("pause")
@@ -56,5 +56,5 @@ def test_a_paused_partition_is_silent_until_it_is_resumed(client, topics):
     for partition in (0, 1):
         produce(client, topic, numbered(range(200), partition=partition))
     found = client.call("read_paused", topic=topic, count=200)
-    assert [(1, number) for number in range(200)] == [(one["p"], one["o"]) for one in found["while_paused"]]
-    assert [(0, number) for number in range(200)] == [(one["p"], one["o"]) for one in found["after_resume"]]
+    assert [(one["p"], one["o"]) for one in found["while_paused"]] == [(1, number) for number in range(200)]
+    assert [(one["p"], one["o"]) for one in found["after_resume"]] == [(0, number) for number in range(200)]

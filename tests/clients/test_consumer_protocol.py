@@ -100,7 +100,7 @@ def test_members_come_go_and_die_and_so_does_their_coordinator(group, whole_agai
     group.join()
     group.join()
     group.join()
-    assert ("CONSUMER", False) == group.kind()
+    assert group.kind() == ("CONSUMER", False)
     group.remove()
     group.kill_coordinator()
     group.work()
@@ -118,7 +118,7 @@ def test_a_group_moves_member_by_member_and_back(group):
         group.remove()
         group.join(strategy)
         kinds.append(group.kind())
-    assert [("CONSUMER", True), ("CONSUMER", False), ("CONSUMER", True), ("CLASSIC", False)] == kinds
+    assert kinds == [("CONSUMER", True), ("CONSUMER", False), ("CONSUMER", True), ("CLASSIC", False)]
     assert group.has_read_each_once()
 
 
@@ -127,10 +127,10 @@ def test_a_classic_member_reads_beside_one_of_the_new_protocol(name, client, cli
     group = Group("confluent-kafka", clients, cluster, topics)
     group.join("range", name)
     group.join("consumer")
-    assert ("CONSUMER", True) == group.kind()
+    assert group.kind() == ("CONSUMER", True)
     group.members.reverse()
     group.remove()
-    assert (("CLASSIC", False), True) == (group.kind(), group.has_read_each_once())
+    assert (group.kind(), group.has_read_each_once()) == (("CLASSIC", False), True)
 
 
 @pytest.mark.feature("consumer transactions")
@@ -172,7 +172,7 @@ def test_an_application_copies_each_record_once(name, group, clients, observer, 
         finally:
             stop.set()
         feeding.result()
-    assert 0 == producer.flush(TIMEOUT_S)
+    assert producer.flush(TIMEOUT_S) == 0
     wait_for_copies(len(sent))
     observer.wait_stable(target)
-    assert sent == sorted(int(message.value()) for message in observer.read(target))
+    assert sorted(int(message.value()) for message in observer.read(target)) == sent

@@ -35,5 +35,5 @@ def test_kafkas_tool_finds_every_indexed_offset(tmp_path, policy):
     except MissingError as error:
         pytest.skip(str(error))
     ended = subprocess.run(command, capture_output=True, env=environment_of("java"), check=True, timeout=120, text=True)
-    assert len(files) == ended.stdout.count("Dumping ")
-    assert [] == [line for line in ended.stdout.splitlines() if "ismatch" in line or "ndexed offset" in line]
+    assert ended.stdout.count("Dumping ") == len(files)
+    assert [line for line in ended.stdout.splitlines() if "ismatch" in line or "ndexed offset" in line] == []

@@ -45,5 +45,5 @@ def test_every_client_reads_what_all_others_wrote(name, client, clients, topics,
             topic, sent, has_times = found
             whole = {"times": has_times, "headers": client.reads_headers, "empty": client.reads_empty}
             expected = contents(sent, **whole)
-            assert expected == contents(read(client, topic, len(sent)), **whole), f"{name} reads what {writer} wrote"
-            assert contents(sent, times=has_times) == contents(topics.read(topic, len(sent)), times=has_times), writer
+            assert contents(read(client, topic, len(sent)), **whole) == expected, f"{name} reads what {writer} wrote"
+            assert contents(topics.read(topic, len(sent)), times=has_times) == contents(sent, times=has_times), writer

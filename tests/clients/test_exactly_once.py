@@ -82,14 +82,14 @@ def test_streams_counts_every_word_once(java, cluster, observer, tmp_path, whole
     with Application([*java, "WordCount"], tmp_path, settings) as application:
         with feeding(lambda line: producer.produce("lines", line)) as lines:
             kill_under_load(application, cluster, observer, "counts")
-        assert 0 == producer.flush(TIMEOUT_S)
+        assert producer.flush(TIMEOUT_S) == 0
         expected = Counter(" ".join(lines).split())
         wait_until(lambda: len(observer.read("counts")) >= expected.total(), "all is counted", timeout_s=TIMEOUT_S)
         observer.wait_stable("counts")
     steps = defaultdict(list)
     for message in observer.read("counts"):
         steps[message.key().decode()].append(int.from_bytes(message.value()))
-    assert {word: [*range(1, count + 1)] for word, count in expected.items()} == steps
+    assert steps == {word: [*range(1, count + 1)] for word, count in expected.items()}
 
 
 def test_a_source_of_connect_copies_every_line_once(java, cluster, observer, tmp_path, whole_again):
@@ -115,4 +115,4 @@ def test_a_source_of_connect_copies_every_line_once(java, cluster, observer, tmp
             wanted = len(lines)  # it commits only when more lines come
             wait_until(lambda: len(observer.read(topic)) >= wanted, "it has caught up", timeout_s=TIMEOUT_S)
     copied = [message.value().decode() for message in observer.read(topic)]
-    assert lines[: max(wanted, len(copied))] == copied
+    assert copied == lines[: max(wanted, len(copied))]

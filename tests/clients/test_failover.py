@@ -28,8 +28,8 @@ def test_a_producer_outlives_the_leader_and_nothing_is_lost_or_doubled(client, c
     )
     leader.kill()
     placed = client.answer(timeout_s=150)
-    assert [[0, offset] for offset in range(100, RECORDS)] == placed
-    assert list(range(RECORDS)) == values(read(client, topic, RECORDS))
+    assert placed == [[0, offset] for offset in range(100, RECORDS)]
+    assert values(read(client, topic, RECORDS)) == list(range(RECORDS))
 
 
 @pytest.mark.feature("coordinator killed")
@@ -49,4 +49,4 @@ def test_a_group_outlives_its_coordinator(name, client, clients, cluster, topics
     fill(client, topic, range(400, 500))
     second = Member(clients.another(name), group, topic)
     wait_until(lambda: second.has(range(400, 500)), "the next one has the rest", timeout_s=TIMEOUT_S)
-    assert list(range(400, 500)) == sorted(second.taken), "commits before and after it are kept"
+    assert sorted(second.taken) == list(range(400, 500)), "commits before and after it are kept"

@@ -56,7 +56,7 @@ class Reading:
         producer = self._producer
         producer.begin_transaction()
         producer.produce(self.topic, b"%08d" % -1)
-        assert 0 == producer.flush(TIMEOUT_S)
+        assert producer.flush(TIMEOUT_S) == 0
         producer.abort_transaction(TIMEOUT_S)
         producer.begin_transaction()
         for number in range(self._written, self._written + BATCH):
@@ -73,7 +73,7 @@ class Reading:
             return self._written - 1 in self._taken
 
         wait_until(has_last, "the consumer has the last record", timeout_s=timeout_s)
-        assert list(range(self._written)) == self._taken
+        assert self._taken == list(range(self._written))
 
     def wait_until_served_by(self, node):
         """Write until the consumer has got a whole transaction from this node, and nothing from any other."""
@@ -138,11 +138,11 @@ def test_a_client_outside_of_the_compatibility_table_outlives_its_follower(readi
 def test_a_consumer_returns_to_the_leader_when_follower_reads_are_turned_off(reading):
     path = "/v3/clusters/-/broker-configs/follower.reads.enable"
     with reading.leader.client() as client:
-        assert 204 == client.request("PUT", path, b'{"value": "false"}').status
+        assert client.request("PUT", path, b'{"value": "false"}').status == 204
         try:
             reading.wait_until_served_by(reading.leader)
         finally:
-            assert 204 == client.request("PUT", path, b'{"value": "true"}').status
+            assert client.request("PUT", path, b'{"value": "true"}').status == 204
 
 
 @pytest.mark.parametrize("name", ["franz-go"])

@@ -74,4 +74,4 @@ def test_the_next_member_begins_where_the_last_one_committed(name, client, clien
     fill(client, topic, range(100, 200))
     second = Member(clients.another(name), group, topic)
     wait_until(lambda: second.has(range(100, 200)), "the second one has the rest", timeout_s=TIMEOUT_S)
-    assert list(range(100, 200)) == sorted(second.taken)
+    assert sorted(second.taken) == list(range(100, 200))

@@ -27,7 +27,7 @@ def installed(install):
 
 def run(folder, *command, timeout_s=600):
     ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False, timeout=timeout_s)
-    assert 0 == ended.returncode, ended.stdout[-3000:] + ended.stderr[-3000:]
+    assert ended.returncode == 0, ended.stdout[-3000:] + ended.stderr[-3000:]
     return ended.stdout
 
 
@@ -49,7 +49,7 @@ def url(cluster, tmp_path):
 def test_event_source_library_gets_every_record_once_across_broken_connections(cluster, topics, library):
     folder = installed(installation.event_source_libraries)
     printed = run(folder, "node", "follow.mjs", library, str(cluster[1].port), topics.new(), timeout_s=60)
-    assert ["in the quiet topic", "connected", "after a record", "last"] == json.loads(printed)
+    assert json.loads(printed) == ["in the quiet topic", "connected", "after a record", "last"]
 
 
 def test_generated_typescript_client_produces_reads_and_works_a_queue(url, topics, tmp_path):
@@ -58,7 +58,7 @@ def test_generated_typescript_client_produces_reads_and_works_a_queue(url, topic
     shutil.copy(DRIVERS / "generated-typescript" / "use.mts", tmp_path)
     run(tmp_path, modules / ".bin" / "openapi-typescript", *arguments_in_manual("openapi-typescript"))
     run(tmp_path, modules / ".bin" / "tsc", "--strict", "--target", "es2022", "--module", "nodenext", "use.mts")
-    assert READ == run(tmp_path, "node", "use.mjs", url, topics.new()).splitlines()
+    assert run(tmp_path, "node", "use.mjs", url, topics.new()).splitlines() == READ
 
 
 def test_generated_java_client_produces_reads_and_works_a_queue(url, topics, tmp_path):
@@ -69,4 +69,4 @@ def test_generated_java_client_produces_reads_and_works_a_queue(url, topics, tmp
     sources = [*tmp_path.glob("*/src/main/java/**/*.java"), DRIVERS / "generated-java" / "Use.java"]
     quick = [f"-J{option}" for option in JAVA[1:]]
     run(tmp_path, "javac", *quick, "-nowarn", "-proc:none", "-cp", class_path, "-d", "classes", *sources)
-    assert READ == run(tmp_path, *JAVA, "-cp", class_path, "Use", url, topics.new()).splitlines()
+    assert run(tmp_path, *JAVA, "-cp", class_path, "Use", url, topics.new()).splitlines() == READ

@@ -51,4 +51,4 @@ def test_a_user_logs_in_and_writes_and_reads(clients, closed, name, mechanism):
     client.call("produce", topic=topic, compression="none", acks="all", idempotent=False, records=sent)
     found = client.call("read", topic=topic, partition=0, offset=0, count=100, isolation="read_committed")
     whole = {"times": client.sets_time, "headers": client.reads_headers}
-    assert contents(sent, **whole) == contents(found, **whole)
+    assert contents(found, **whole) == contents(sent, **whole)

@@ -40,7 +40,7 @@ def test_t4_the_running_producer_is_fenced_and_new_ones_lose_no_commit(name, cli
         deploy(0)
         stop_and_copy(node.directory / "data", tmp_path / "copy")
         survivor = [deploy(number) for number in (1, 2, 3)][-1]
-        assert [0, 1, 2, 3] == setup.committed(first.topic)
+        assert setup.committed(first.topic) == [0, 1, 2, 3]
         stop_and_copy(tmp_path / "copy", node.directory / "data")
         assert "__transaction_state-0" in own.kraft("--yes", "partition", "transfer-leader", "--unclean")
 
@@ -49,5 +49,5 @@ def test_t4_the_running_producer_is_fenced_and_new_ones_lose_no_commit(name, cli
             survivor.finish([99])
         for number in (4, 5, 6):
             deploy(number)
-        assert [*range(7)] == setup.committed(first.topic)
-        assert 7 == len(setup.observer.read(batches))
+        assert setup.committed(first.topic) == [*range(7)]
+        assert len(setup.observer.read(batches)) == 7

@@ -97,7 +97,7 @@ def test_transactions_continue_without_an_isolated_node(name, role, clients, clu
     assert deadline.passed_s < PROGRESS_WITHIN_S
     record_property("seconds", round(deadline.passed_s, 1))
     cluster.links.heal()
-    assert series.committed == setup.committed(producer.topic)
+    assert setup.committed(producer.topic) == series.committed
 
 
 def requests_count(node):
@@ -123,7 +123,7 @@ def test_a_new_reader_gets_every_record_without_a_majority_and_then_does_not_spi
     if name == "kafkajs":
         pytest.skip("cannot: it reads only in a group, and no group works without a majority")
     reader = clients.another(name, only(survivor))
-    assert [*range(BACKLOG)] == values(read(reader, topic, BACKLOG))
+    assert values(read(reader, topic, BACKLOG)) == [*range(BACKLOG)]
     reader.send("read", topic=topic, partition=0, offset=BACKLOG, count=1, isolation="read_uncommitted")
     before, began_s = requests_count(survivor), time.monotonic()
     time.sleep(8)  # sleeps: the node names every replica as the leader within this time

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.long
 def same(client, sent, found):
     """What was read is what was written, as far as this client has a way to say it."""
     whole = {"times": client.sets_time, "headers": client.reads_headers, "empty": client.reads_empty}
-    assert contents(sent, **whole) == contents(found, **whole)
+    assert contents(found, **whole) == contents(sent, **whole)
 
 
 @pytest.mark.feature("compression {codec}")
@@ -23,7 +23,7 @@ def test_every_codec_arrives_and_takes_less_space(client, topics, codec):
     sent = numbered(range(500), bulk=200)
     placed = produce(client, topic, sent, compression=codec)
     same(client, sent, read(client, topic, 500))
-    assert [[0, offset] for offset in range(500)] == placed
+    assert placed == [[0, offset] for offset in range(500)]
     size_bytes = topics.ask(f"/{topic}/partitions/0")["size_bytes"]
     assert (size_bytes < 40_000) is (codec != "none"), f"{size_bytes} bytes were written with {codec}"
 
@@ -35,10 +35,10 @@ def test_records_arrive_with_every_acks_setting(client, topics, acks):
     sent = [numbered(range(100), partition=partition) for partition in (0, 1)]
     placed = produce(client, topic, sent[0] + sent[1], acks=acks)
     if acks != "0":
-        assert [[partition, offset] for partition in (0, 1) for offset in range(100)] == placed
+        assert placed == [[partition, offset] for partition in (0, 1) for offset in range(100)]
     for partition in (0, 1):
         wait_until(
-            lambda partition=partition: [0, 100] == client.call("ends", topic=topic, partition=partition),
+            lambda partition=partition: client.call("ends", topic=topic, partition=partition) == [0, 100],
             "all of it is written",
         )
         same(client, sent[partition], read(client, topic, 100, partition=partition))
@@ -50,8 +50,8 @@ def test_an_idempotent_producer_is_recognised_as_idempotent(client, topics):
     for part in range(3):
         records = numbered(range(100 * part, 100 * part + 100), partition=part % 2)
         produce(client, topic, records, idempotent=True)
-    assert [*range(100), *range(200, 300)] == values(read(client, topic, 200))
-    assert [*range(100, 200)] == values(read(client, topic, 100, partition=1))
+    assert values(read(client, topic, 200)) == [*range(100), *range(200, 300)]
+    assert values(read(client, topic, 100, partition=1)) == [*range(100, 200)]
 
 
 @pytest.mark.feature("odd records")
@@ -66,7 +66,7 @@ def test_headers_nulls_empty_values_and_times_arrive(client, topics, record_prop
         sent = odd(null_headers=False)
         produce(client, topic, sent)
     same(client, sent, read(client, topic, len(sent)))
-    assert contents(sent) == contents(topics.read(topic, len(sent)))
+    assert contents(topics.read(topic, len(sent))) == contents(sent)
 
 
 @pytest.mark.feature("large")

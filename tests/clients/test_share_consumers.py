@@ -36,7 +36,7 @@ class Queue:
         for number in range(self.count, self.count + count):
             self._producer.produce(self.topic, b"%d" % number, partition=number % PARTITIONS)
         self.count += count
-        assert 0 == self._producer.flush(TIMEOUT_S)
+        assert self._producer.flush(TIMEOUT_S) == 0
 
 
 @pytest.mark.feature("share group")
@@ -70,7 +70,7 @@ def test_every_job_is_done_and_none_comes_after_its_accept(
     accepted_ms = {job: at_ms for job, _, at_ms in reversed(events("accepted"))}
     assert len(accepted_ms) > 0.9 * queue.count
     buffered_ms = 1_000  # a client may have fetched a job before another one accepted it
-    assert [] == [job for job, _, at_ms in events("got") if at_ms > accepted_ms.get(job, at_ms) + buffered_ms]
+    assert [job for job, _, at_ms in events("got") if at_ms > accepted_ms.get(job, at_ms) + buffered_ms] == []
     assert all(worker.is_usable for worker in workers[1:])
 
 
@@ -89,7 +89,7 @@ def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, 
 
     queue, file = Queue(cluster, topics), tmp_path / "events"
     file.touch()
-    assert PARTITIONS == len({cluster.leader_of(queue.topic, index).port for index in range(PARTITIONS)})
+    assert len({cluster.leader_of(queue.topic, index).port for index in range(PARTITIONS)}) == PARTITIONS
     workers = [clients.another("java") for _ in range(3)]
     for worker in workers:
         worker.call("work", group=queue.group, topic=queue.topic, file=str(file), max_records=1, run_ms=3_000)
@@ -99,7 +99,7 @@ def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, 
         wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is finished", timeout_s=240)
     dropped_count = queue.ask(f"share-groups/{queue.group}")["dropped_count"]
     print(f"{len(runs())} runs, {dropped_count} dropped")  # noqa: T201 - the figure is of interest with `-s`
-    assert ({*range(18)}, 0) == (set(runs()), dropped_count)
+    assert (set(runs()), dropped_count) == ({*range(18)}, 0)
     assert len(runs()) <= 19  # as many as Kafka 4.3.1 needs
 
 
@@ -108,7 +108,7 @@ def test_kafkas_tools_read_describe_reset_and_delete_a_share_group(cluster, topi
         servers = ("--bootstrap-server", cluster.kafka_servers)
         command = [*java, f"org.apache.kafka.tools.consumer.{tool}", *servers, *options]
         ended = subprocess.run(command, capture_output=True, env=environment_of("java"), check=False, timeout=200)
-        assert 0 == ended.returncode, ended.stderr.decode()
+        assert ended.returncode == 0, ended.stderr.decode()
         return ended.stdout.decode()
 
     def lags():
@@ -123,11 +123,11 @@ def test_kafkas_tools_read_describe_reset_and_delete_a_share_group(cluster, topi
     queue.add(6)
     admin = ("group.ShareGroupCommand", "--group", queue.group)
     read = run("ConsoleShareConsumer", "--topic", queue.topic, "--group", queue.group, "--max-messages", "6")
-    assert [*"012345"] == sorted(read.split())
-    assert [0, 0, 0] == lags()
+    assert sorted(read.split()) == [*"012345"]
+    assert lags() == [0, 0, 0]
     assert [queue.group, "Empty"] in map(str.split, run(admin[0], "--list", "--state").splitlines())
     run(*admin, "--reset-offsets", "--topic", queue.topic, "--to-earliest", "--execute")
-    assert [2, 2, 2] == lags()
+    assert lags() == [2, 2, 2]
     run(*admin, "--delete-offsets", "--topic", queue.topic)
-    assert [] == queue.ask(f"share-groups/{queue.group}")["partitions"]
+    assert queue.ask(f"share-groups/{queue.group}")["partitions"] == []
     assert "successful" in run(*admin, "--delete")

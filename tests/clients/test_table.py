@@ -13,12 +13,12 @@ FOLDER = Path(__file__).parent
 
 def test_the_compatibility_page_has_every_client_and_every_feature():
     cells = read_page(PAGE.read_text(encoding="utf-8"))
-    assert {(client, row) for client in CLIENTS for row in FEATURES.values()} == set(cells)
+    assert set(cells) == {(client, row) for client in CLIENTS for row in FEATURES.values()}
 
 
 def test_the_compatibility_page_comes_from_a_whole_run():
     cells = read_page(PAGE.read_text(encoding="utf-8"))
-    assert set() == {cell for cell, verdict in cells.items() if not verdict.startswith(("yes", "no", "- ("))}
+    assert {cell for cell, verdict in cells.items() if not verdict.startswith(("yes", "no", "- ("))} == set()
 
 
 def test_every_feature_has_a_test():
@@ -39,10 +39,10 @@ def test_a_written_page_is_read_as_it_was_meant(tmp_path):
     for _ in range(2):
         write_page(page, Results({"java": "4.3.0"}, outcomes))
     cells = read_page(page.read_text())
-    assert "- (1)" == cells["kcat", FEATURES["topics"]]
-    assert "yes" == cells["java", FEATURES["topics"]]
-    assert "no" == cells["java", FEATURES["acks 1"]]
-    assert "not run" == cells["aiokafka", FEATURES["topics"]]
+    assert cells["kcat", FEATURES["topics"]] == "- (1)"
+    assert cells["java", FEATURES["topics"]] == "yes"
+    assert cells["java", FEATURES["acks 1"]] == "no"
+    assert cells["aiokafka", FEATURES["topics"]] == "not run"
     assert page.read_text().startswith("# Before\n")
     assert page.read_text().endswith("After\n")
     assert "1. kcat: has no administration" in render(Results({}, outcomes))
@@ -56,10 +56,10 @@ def test_a_feature_that_was_not_run_keeps_its_earlier_result(tmp_path):
     write_page(page, Results({"java": "4.3.0", "kcat": "1.7.1"}, earlier))
     write_page(page, Results({"java": "4.4.0"}, {("java", "topics"): Outcome("yes", "")}))
     now = read_results(page.read_text())
-    assert {"java": "4.4.0", "kcat": "1.7.1"} == {client: one for client, one in now.versions.items() if one}
-    assert Outcome("cannot", "has: nothing") == now.outcomes["kcat", "topics"]
-    assert Outcome("yes", "only forward") == now.outcomes["kcat", "seek"]
-    assert Outcome("yes", "") == now.outcomes["java", "topics"]
+    assert {client: one for client, one in now.versions.items() if one} == {"java": "4.4.0", "kcat": "1.7.1"}
+    assert now.outcomes["kcat", "topics"] == Outcome("cannot", "has: nothing")
+    assert now.outcomes["kcat", "seek"] == Outcome("yes", "only forward")
+    assert now.outcomes["java", "topics"] == Outcome("yes", "")
 
 
 def test_a_page_without_its_markers_is_not_taken_for_the_compatibility_page():

@@ -47,14 +47,14 @@ def test_a_topic_of_ten_times_a_nodes_space_is_read_back_whole(tmp_path, clients
                 "large", value(number), on_delivery=lambda error, one: offsets.append(error or one.offset())
             )
             if number % 8 == 7:
-                assert 0 == producer.flush(120), cluster.logs()
-        assert list(range(count)) == offsets
+                assert producer.flush(120) == 0, cluster.logs()
+        assert offsets == list(range(count))
         for name in ("confluent-kafka", "java"):
             client = clients.another(name, cluster.kafka_servers)
             for first in range(0, count, READ_AT_ONCE):
                 found = read(client, "large", READ_AT_ONCE, offset=first, isolation="read_committed")
                 wrong = [one["o"] for at, one in enumerate(found, first) if base64.b64decode(one["v"]) != value(at)]
-                assert (READ_AT_ONCE, []) == (len(found), wrong), name
+                assert (len(found), wrong) == (READ_AT_ONCE, []), name
 
 
 def consume(cluster, count):
@@ -63,7 +63,7 @@ def consume(cluster, count):
     with contextlib.closing(Consumer({"bootstrap.servers": cluster.kafka_servers, **settings})) as consumer:
         consumer.subscribe(["orders"])
         found = consumer.consume(count, timeout=90)
-        assert count == len(found)
+        assert len(found) == count
         consumer.commit(asynchronous=False)
         return [(one.partition(), one.offset(), int(one.value()[:8])) for one in found]
 
@@ -104,10 +104,10 @@ def test_r5_a_group_goes_on_with_its_next_record_after_all_directories_are_delet
         cluster.kraft("restore", str(store), "--take-over")
         ends = [one["high_watermark"] for one in cluster[1].ask("/v3/clusters/-/topics/orders/partitions")["data"]]
         after = consume(cluster, sum(ends) - len(before))
-        assert [(at, offset, 2 * offset + at) for at in (0, 1) for offset in range(ends[at])] == sorted(before + after)
+        assert sorted(before + after) == [(at, offset, 2 * offset + at) for at in (0, 1) for offset in range(ends[at])]
         assert safe <= {*before, *after}
         producer = producer_of(cluster)
         producer.produce("orders", b"%08d" % 7, partition=0)
-        assert 0 == producer.flush(60)
-        assert [(0, ends[0], 7)] == consume(cluster, 1)
+        assert producer.flush(60) == 0
+        assert consume(cluster, 1) == [(0, ends[0], 7)]
         cluster.kraft("backup")

@@ -31,7 +31,7 @@ def tool():
         ended = subprocess.run(
             command, capture_output=True, env=environment_of("java"), check=False, timeout=120, text=True
         )
-        assert 0 == ended.returncode, ended.stderr
+        assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
     return lambda name, *options: asyncio.to_thread(call, name, options)
@@ -56,20 +56,20 @@ async def test_kafka_transactions_finds_and_ends_an_orphan_and_an_ongoing_one(to
     replica.append_now(orphan, acks=ACKS_ALL, in_transaction=True)
     producer_id = str((await transactions.begin("billing", "t")).producer_id)
 
-    assert [["billing", "Ongoing"]] == await table("list", columns=("TransactionalId", "TransactionState"))
-    assert [[producer_id, "600000", "t-0"]] == await table(
+    assert await table("list", columns=("TransactionalId", "TransactionState")) == [["billing", "Ongoing"]]
+    assert await table(
         "describe", "--transactional-id", "billing", columns=("ProducerId", "TransactionTimeoutMs", "TopicPartitions")
-    )
-    assert [["0", "4242"], ["1", producer_id]] == await table(
+    ) == [[producer_id, "600000", "t-0"]]
+    assert await table(
         "describe-producers", *PARTITION_OPTIONS, columns=("CurrentTransactionStartOffset", "ProducerId")
-    )
+    ) == [["0", "4242"], ["1", producer_id]]
     for where in (("--broker-id", "2"), ("--topic", "t", "--max-transaction-timeout", "0")):
-        assert [["4242", "0"]] == await table("find-hanging", *where, columns=("ProducerId", "StartOffset"))
+        assert await table("find-hanging", *where, columns=("ProducerId", "StartOffset")) == [["4242", "0"]]
     await table("abort", *PARTITION_OPTIONS, "--start-offset", "0")
-    assert 1 == replica.last_stable_offset
+    assert replica.last_stable_offset == 1
     await table("forceTerminateTransaction", "--transactionalId", "billing")
     await until(lambda: replica.last_stable_offset == 4)
-    assert 2 == len(replica.log.aborted_transactions(0, 4))
+    assert len(replica.log.aborted_transactions(0, 4)) == 2
 
 
 async def test_kafkas_formatter_and_decoder_read_the_coordinators_log(tool, transactions, tmp_path):
@@ -82,12 +82,12 @@ async def test_kafkas_formatter_and_decoder_read_the_coordinators_log(tool, tran
         *("--formatter", "org.apache.kafka.tools.consumer.TransactionLogMessageFormatter"),
     )
     records = json.loads("[" + consumed[consumed.index('{"key"') :].replace("}{", "},{") + "]")
-    assert {"billing"} == {one["key"]["data"]["transactionalId"] for one in records}
+    assert {one["key"]["data"]["transactionalId"] for one in records} == {"billing"}
     values = [one["value"]["data"] for one in records]
-    assert [0, 1, 2, 4] == list(dict.fromkeys(one["transactionStatus"] for one in values))
-    assert [{"topic": "t", "partitionIds": [0]}] == values[-2]["transactionPartitions"]
+    assert list(dict.fromkeys(one["transactionStatus"] for one in values)) == [0, 1, 2, 4]
+    assert values[-2]["transactionPartitions"] == [{"topic": "t", "partitionIds": [0]}]
 
     file = next(tmp_path.rglob("__transaction_state-0*/*.log"))
     dumped = await tool("DumpLogSegments", "--transaction-log-decoder", "--files", str(file))
     payloads = [line.partition("payload: ")[2] for line in dumped.splitlines() if "payload: " in line]
-    assert values == [json.loads(one)["data"] for one in payloads]
+    assert [json.loads(one)["data"] for one in payloads] == values

@@ -39,10 +39,10 @@ def commit(setup):
     producer = setup.new_producer()
     producer.begin(range(10))
     yield
-    assert [] == setup.observer.read(producer.topic)
+    assert setup.observer.read(producer.topic) == []
     producer.finish(range(10, 20))
     producer.transact(range(20, 30))
-    assert [*range(30)] == setup.committed(producer.topic)
+    assert setup.committed(producer.topic) == [*range(30)]
 
 
 @contextlib.contextmanager
@@ -52,9 +52,9 @@ def abort(setup):
     producer.begin(range(10, 20))
     yield
     producer.finish(commit=False)
-    assert [*range(10)] == setup.committed(producer.topic)
+    assert setup.committed(producer.topic) == [*range(10)]
     producer.transact(range(20, 30))
-    assert [*range(10), *range(20, 30)] == setup.committed(producer.topic)
+    assert setup.committed(producer.topic) == [*range(10), *range(20, 30)]
 
 
 @contextlib.contextmanager
@@ -75,11 +75,11 @@ def offsets(setup):
     yield
     assert observer.group_offset(group, source, "read_uncommitted") is None
     producer.finish()
-    assert 10 == observer.group_offset(group, source)
+    assert observer.group_offset(group, source) == 10
     copy(range(10, 20))
     producer.finish(commit=False)
-    assert [*range(10)] == setup.committed(producer.topic)
-    assert 10 == observer.group_offset(group, source)
+    assert setup.committed(producer.topic) == [*range(10)]
+    assert observer.group_offset(group, source) == 10
     setup.client.call("leave")
 
 
@@ -93,8 +93,8 @@ def fencing(setup):
     with pytest.raises(ClientError, match=FENCED):
         old.finish(range(20, 30))
     new.finish()
-    assert [*range(10, 20)] == setup.committed(new.topic)
-    assert 2 * 20 == len(setup.observer.read(new.topic, "read_uncommitted")), "the old one wrote no more"
+    assert setup.committed(new.topic) == [*range(10, 20)]
+    assert len(setup.observer.read(new.topic, "read_uncommitted")) == 2 * 20, "the old one wrote no more"
 
 
 @contextlib.contextmanager
@@ -102,11 +102,11 @@ def timeout(setup):
     producer = setup.new_producer(timeout_ms=TIMEOUT_MS)
     producer.begin(range(10))
     yield
-    assert [] == setup.committed(producer.topic)
+    assert setup.committed(producer.topic) == []
     with pytest.raises(ClientError, match=FENCED + "|invalid state"):
         producer.finish()
     producer.successor().transact(range(10, 20))
-    assert [*range(10, 20)] == setup.committed(producer.topic)
+    assert setup.committed(producer.topic) == [*range(10, 20)]
 
 
 SCENARIOS = {scenario.__name__: scenario for scenario in (commit, abort, offsets, fencing, timeout)}
@@ -133,14 +133,14 @@ def test_a_reader_skips_aborted_records_and_waits_at_open_ones(name, client, cli
     produce(client, producer.topic, in_both(range(30, 40)))
     member = Member(clients.another(name), new_group(), producer.topic)
     wait_until(lambda: member.poll() and len(member.taken) >= 20, "it has the committed ones", timeout_s=TIMEOUT_S)
-    assert [*range(40)] == values(read(client, producer.topic, 40))
+    assert values(read(client, producer.topic, 40)) == [*range(40)]
     member.poll()
-    assert sorted(2 * [*range(10, 20)]) == sorted(member.taken)
+    assert sorted(member.taken) == sorted(2 * [*range(10, 20)])
     producer.finish()
     wait_until(lambda: member.poll() and len(member.taken) >= 60, "it has the rest", timeout_s=TIMEOUT_S)
-    assert sorted(2 * [*range(10, 40)]) == sorted(member.taken)
+    assert sorted(member.taken) == sorted(2 * [*range(10, 40)])
     from_aborted_one = read(client, producer.topic, 30, offset=5, isolation="read_committed")
-    assert [*range(10, 40)] == values(from_aborted_one)
+    assert values(from_aborted_one) == [*range(10, 40)]
 
 
 def wait_for_coordinator(node, unused_id):

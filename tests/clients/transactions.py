@@ -35,7 +35,7 @@ class Setup:
         self.observer.wait_stable(topic)
         messages = self.observer.read(topic)
         first, second = ([int(one.value()[:8]) for one in messages if one.partition() == number] for number in (0, 1))
-        assert first == second
+        assert second == first
         return first
 
 

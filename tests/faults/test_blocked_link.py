@@ -65,8 +65,8 @@ def write(producer: confluent_kafka.Producer, partition: int) -> float:
     failures: list[object] = []
     began_s = time.monotonic()
     producer.produce("orders", b"v", partition=partition, on_delivery=lambda error, _: failures.append(error))
-    assert 0 == producer.flush(3 * WRITTEN_S), "it waits still"
-    assert [None] == failures
+    assert producer.flush(3 * WRITTEN_S) == 0, "it waits still"
+    assert failures == [None]
     return time.monotonic() - began_s
 
 
@@ -96,13 +96,13 @@ def test_a_node_behind_a_blocked_link_to_the_controller_does_what_the_manual_say
     wait_until(lambda: any(said in reason for reason in reasons(controller)), "health names the link")
     wait_until(lambda: controller.ask(f"/v3/clusters/-/brokers/{node.node_id}")["is_fenced"], "it is fenced")
     with node.client(timeout_s=30) as client:
-        assert [(0, "v")] == [*client.poll("orders", partition, 0).records], "it still serves reads"
-        assert (0,) == client.send_batch("single", 0, ("alone",))[0].offsets, "and what it alone has in sync"
+        assert [*client.poll("orders", partition, 0).records] == [(0, "v")], "it still serves reads"
+        assert client.send_batch("single", 0, ("alone",))[0].offsets == (0,), "and what it alone has in sync"
     assert write(producer_at(node), partition) < WRITTEN_S, "it names the next leader"
     trio.network.heal()
     trio.cluster.wait_well("orders", PARTITIONS)
-    assert ["v", "v"] == trio.cluster.kraft("consume", "orders", "--from-beginning").split()
-    assert ["alone"] == trio.cluster.kraft("consume", "single", "--from-beginning").split()
+    assert trio.cluster.kraft("consume", "orders", "--from-beginning").split() == ["v", "v"]
+    assert trio.cluster.kraft("consume", "single", "--from-beginning").split() == ["alone"]
 
 
 def test_writes_continue_without_the_follower_behind_a_blocked_link(trio: ThreeNodes) -> None:
@@ -139,7 +139,7 @@ def test_s23_a_consumer_keeps_its_position_at_a_living_leader_that_was_taken_for
         trio.network.reject([*towards, *((target, source) for source, target in towards)])
         wait_until(lambda: trio.controller.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "it is fenced")
         with trio.controller.client(timeout_s=30) as client:
-            assert (1, 2, 3) == client.send_batch("orders", partition, ("a", "b", "c"))[0].offsets
+            assert client.send_batch("orders", partition, ("a", "b", "c"))[0].offsets == (1, 2, 3)
         assert not leader.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "as far as it knows"
 
         # The old leader's log ends at 1. "Out of range" would send this consumer back to 0.
@@ -160,7 +160,7 @@ def test_s23_a_consumer_keeps_its_position_at_a_living_leader_that_was_taken_for
         wait_until(lambda: poll() or any("Not leader" in line for line in lines), "the old leader has answered")
         trio.network.heal()
         wait_until(poll, "the consumer gets a record")
-        assert 3 == received[0].offset()
+        assert received[0].offset() == 3
 
 
 def reasons(node: Node) -> list[str]:

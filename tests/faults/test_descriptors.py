@@ -59,8 +59,8 @@ def all_is_there(cluster: Cluster, history: list[Operation]) -> None:
             send, answer = client.send_batch("orders", partition, (f"after-{partition}",))
             assert send.outcome is Outcome.ACKNOWLEDGED, answer
             history += [send, client.read_all("orders", partition)]
-        assert [] == check(history)
-        assert [] == client.get("/v3/clusters/-/health").json()["reasons"]
+        assert check(history) == []
+        assert client.get("/v3/clusters/-/health").json()["reasons"] == []
 
 
 @pytest.mark.long

@@ -45,5 +45,5 @@ def test_l9_frozen_node_is_fenced_as_fast_as_usual_in_a_flood_and_no_other_node_
         wait_until(lambda: is_overloaded(nodes), "the flood overloads a node")
         flooded_s = seconds_until_fenced(cluster, victim)
     assert flooded_s <= usual_s + SLACK_S
-    assert Counter([victim.node_id]) == fences_of(nodes) - before
+    assert fences_of(nodes) - before == Counter([victim.node_id])
     assert counts["useful requests"]

@@ -76,19 +76,19 @@ def test_a_full_disk_refuses_writes_and_nothing_else(cluster: Cluster):
         client.create_topic("given-up", 2)
         history += [client.send_batch("kept", number % 2, values(f"kept/{number}"))[0] for number in range(8)]
         refusal = fill(client, "given-up", history, "fill")
-        assert (507, "not_written") == (refusal.status, refusal.json()["outcome"])
+        assert (refusal.status, refusal.json()["outcome"]) == (507, "not_written")
         assert "log.dir.reserved.bytes" in refusal.json()["message"]
 
-        assert [] == check([*history, *end_of(client, "kept"), *end_of(client, "given-up")])
+        assert check([*history, *end_of(client, "kept"), *end_of(client, "given-up")]) == []
         for number in range(50):
             assert client.create_topic(f"still-{number}").outcome is Outcome.ACKNOWLEDGED
-        assert 507 == client.send_batch("still-7", 0, values("new topic"))[1].status
+        assert client.send_batch("still-7", 0, values("new topic"))[1].status == 507
 
-        assert 204 == client.request("DELETE", "/v3/clusters/-/topics/given-up").status
+        assert client.request("DELETE", "/v3/clusters/-/topics/given-up").status == 204
         wait_until(lambda: is_written(client, "kept", history, f"kept/again-{len(history)}"), "there is space again")
         history = [operation for operation in history if operation.partition.startswith("kept")]
-        assert [] == check([*history, *end_of(client, "kept")])
-        assert 200 == client.get("/readyz").status
+        assert check([*history, *end_of(client, "kept")]) == []
+        assert client.get("/readyz").status == 200
 
 
 def test_retention_frees_space_on_a_full_disk(cluster: Cluster):
@@ -101,7 +101,7 @@ def test_retention_frees_space_on_a_full_disk(cluster: Cluster):
         wait_until(lambda: is_written(client, "rolling", history, f"again-{len(history)}"), "there is space again")
         finals = end_of(client, "rolling")
         deleted_to = max(final.log_start_offset for final in finals)  # by retention
-        assert [] == check([*history, *finals], deleted_to=deleted_to)
+        assert check([*history, *finals], deleted_to=deleted_to) == []
 
 
 @pytest.mark.regression
@@ -116,9 +116,9 @@ def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
         cluster.restart_dead()
         with node.client() as client:
             refused = fill(client, "orders", history, f"round-{round_number}")
-            assert 507 == refused.status
+            assert refused.status == 507
     with node.client() as client:
-        assert [] == check([*history, *end_of(client, "orders")])
+        assert check([*history, *end_of(client, "orders")]) == []
 
 
 @pytest.mark.regression
@@ -133,16 +133,16 @@ def test_a_disk_filled_by_other_processes_is_used_again_when_it_has_space(cluste
         send, answer = client.send_batch("orders", 0, values("during"))
         history.append(send)
         assert answer is not None
-        assert (507, Outcome.REFUSED) == (answer.status, send.outcome)
-        assert [] == check([*history, *end_of(client, "orders")])
+        assert (answer.status, send.outcome) == (507, Outcome.REFUSED)
+        assert check([*history, *end_of(client, "orders")]) == []
         rest(client)
         ballast.unlink()
         wait_until(lambda: is_written(client, "orders", history, f"after-{len(history)}"), "there is space again")
-        assert [] == check([*history, *end_of(client, "orders")])
-        assert [] == client.get("/v3/clusters/-/health").json()["reasons"]
+        assert check([*history, *end_of(client, "orders")]) == []
+        assert client.get("/v3/clusters/-/health").json()["reasons"] == []
 
 
 def rest(client: Client) -> None:
     """A second, in which checkpoints and retention are tried on a disk without a free byte."""
     path = "/v3/clusters/-/topics/orders/partitions/0/records?offset=latest&timeout=1000"
-    assert 200 == client.get(path).status
+    assert client.get(path).status == 200

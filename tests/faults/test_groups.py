@@ -77,7 +77,7 @@ def test_a_group_goes_on_when_its_coordinator_is_killed(form: Form):
     produce(cluster, produced, 1)
     poll_until(members, lambda: taken(members) >= produced)
     commit_all(members)
-    assert rebalances == sum(member.rebalances for member in members), "the next coordinator knew its members"
+    assert sum(member.rebalances for member in members) == rebalances, "the next coordinator knew its members"
 
     coordinator.start()
     coordinator.wait_ready()
@@ -89,7 +89,7 @@ def test_a_group_goes_on_when_its_coordinator_is_killed(form: Form):
     produce(cluster, produced, 2)
     poll_until([late], lambda: len(late.taken) >= RECORDS)
     late.consumer.close()
-    assert {value for value in produced if value.startswith("2:")} == set(late.taken), "it went on where they had been"
+    assert set(late.taken) == {value for value in produced if value.startswith("2:")}, "it went on where they had been"
 
 
 def all_own(members: list[Member]) -> bool:
@@ -116,7 +116,7 @@ def produce(cluster: Cluster, produced: set[str], series: int) -> None:
     values = [f"{series}:{number}" for number in range(RECORDS)]
     for number, value in enumerate(values):
         producer.produce("t", value, partition=number % PARTITIONS)
-    assert 0 == producer.flush(60)
+    assert producer.flush(60) == 0
     produced.update(values)
 
 

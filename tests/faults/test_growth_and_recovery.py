@@ -59,7 +59,7 @@ def test_one_node_grows_to_three_without_a_failed_write_and_outlasts_the_loss_of
         grow(cluster)
         wait_until(lambda: first.ask("/v3/clusters/-/brokers/3")["leaders_count"] == 2, "the leaders have spread")
         workload.wait_for_more(200)
-        assert {Outcome.ACKNOWLEDGED} == {one.outcome for one in workload.history if isinstance(one, Send)}
+        assert {one.outcome for one in workload.history if isinstance(one, Send)} == {Outcome.ACKNOWLEDGED}
         first.kill()
         shutil.rmtree(first.directory / "metadata")
         shutil.rmtree(first.directory / "data")
@@ -67,7 +67,7 @@ def test_one_node_grows_to_three_without_a_failed_write_and_outlasts_the_loss_of
         put_settings(first, {"controller.quorum.voters": f"1@{setting(first, 'peer.listeners')}"})  # as on a host
         first.start(WITH_LEAVE)
         first.wait_ready()
-        assert [1, 2, 3] == voter_ids(first)
+        assert voter_ids(first) == [1, 2, 3]
     except BaseException:
         workload.abandon()
         raise
@@ -81,9 +81,9 @@ def test_a_growth_that_is_killed_is_finished_by_the_same_command(form: Form):
         wait_until(lambda: len(cluster[1].ask("/v3/clusters/-/brokers")["data"]) > 1, "a new node has registered")
         growing.kill()
     grow(cluster)
-    assert [1, 2, 3] == voter_ids(cluster[1]) == sorted(cluster.nodes)
+    assert voter_ids(cluster[1]) == sorted(cluster.nodes) == [1, 2, 3]
     cluster.kraft("down", "--node", "1", "--remove", "--data-dir", str(cluster.directory))
-    assert [2] == voter_ids(cluster[2]) or [3] == voter_ids(cluster[2])
+    assert voter_ids(cluster[2]) == [2] or voter_ids(cluster[2]) == [3]
 
 
 def test_a_backup_from_before_the_growth_does_not_run_as_a_cluster_of_its_own(form: Form, tmp_path: Path):
@@ -94,7 +94,7 @@ def test_a_backup_from_before_the_growth_does_not_run_as_a_cluster_of_its_own(fo
     shutil.rmtree(cluster[1].directory)
     (tmp_path / "backup").rename(cluster[1].directory)
     cluster[1].start()
-    assert 2 == cluster[1].exit_code()
+    assert cluster[1].exit_code() == 2
     assert "its folders are an older copy" in cluster[1].log_tail()
     assert cluster.quorum_leader(among=(2, 3)).is_ready()
 
@@ -140,9 +140,9 @@ def test_v9_a_copy_that_is_recovered_beside_the_living_cluster_does_it_no_harm(
             lambda: "recovered quorum" in str(cluster[2].ask("/v3/clusters/-/health")["notices"]), "it is refused again"
         )
         workload.wait_for_more(200)
-        assert (1, [0, 0, 0]) == (
-            copy.quorum()["generation"],
-            [one.quorum()["generation"] for one in cluster.nodes.values()],
+        assert (copy.quorum()["generation"], [one.quorum()["generation"] for one in cluster.nodes.values()]) == (
+            1,
+            [0, 0, 0],
         )
     except BaseException:
         workload.abandon()
@@ -163,4 +163,4 @@ def test_an_observer_recovers_the_cluster_whose_only_voter_has_lost_its_disk(for
     recover = [str(KRAFT), "-b", f"127.0.0.1:{cluster[2].port}", "--yes", "quorum", "recover"]
     wait_until(lambda: subprocess.run(recover, check=False).returncode == 0, "the quorum is recovered", timeout_s=60)
     cluster.wait_well("pay", 1)
-    assert "kept\n" == cluster.kraft("consume", "pay", "--from-beginning", "-n", "1")
+    assert cluster.kraft("consume", "pay", "--from-beginning", "-n", "1") == "kept\n"

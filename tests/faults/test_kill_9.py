@@ -43,14 +43,14 @@ def judge(cluster: Cluster, workload: Workload) -> None:
     workload.stop()
     workload.read_everything()
     print(counts(workload.history))  # noqa: T201 - how much the run proved
-    assert [] == check(workload.history)
+    assert check(workload.history) == []
     created = [operation for operation in workload.history if isinstance(operation, Creation)]
     for node in cluster.nodes.values():
         with node.client() as client:
             # it may receive of the last ones a moment after the node that said so
             with contextlib.suppress(AssertionError):
                 wait_until(lambda client=client: not check_topics(created, client.topics()), "it knows every topic")
-            assert [] == check_topics(created, client.topics()), f"asked of node {node.node_id}"
+            assert check_topics(created, client.topics()) == [], f"asked of node {node.node_id}"
 
 
 @pytest.mark.regression

@@ -73,7 +73,7 @@ def test_the_only_intact_redo_log_of_three_saves_all_records(tmp_path: Path, cha
         field.start(intact)
         field.cluster.wait_well(TOPIC, 1)
         for replica in settled_replicas(field.nodes, TOPIC, 0, replicas=3, deadline=Deadline(HEALED_S)):
-            assert ("", set()) == (replica.damage, acknowledged - set(replica.records)), replica.source
+            assert (replica.damage, acknowledged - set(replica.records)) == ("", set()), replica.source
         operator = Operator(field.cluster)
         operator.bring_up()
         assert not operator.steps
@@ -96,6 +96,6 @@ def test_an_only_replica_reports_the_loss_until_the_operator_accepts_it(
         field.start_dead()
         operator = Operator(field.cluster)
         operator.bring_up()
-        assert {"a lost end accepted": 1} == operator.steps
+        assert operator.steps == {"a lost end accepted": 1}
         with node.client() as client:
             wait_until(lambda: client.send_batch(TOPIC, 0, ("after",))[0].offsets, "it takes writes again")

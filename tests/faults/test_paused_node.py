@@ -54,7 +54,7 @@ def test_topics_are_created_while_the_quorums_leader_stands_still(form: Form):
     for node in cluster.nodes.values():
         wait_until(lambda node=node: created.items() <= topics(node).items(), f"node {node.node_id} knows all")
     assert create(old_leader, "through-the-old-leader").outcome is Outcome.ACKNOWLEDGED
-    assert [] == check_topics([in_its_hands], topics(new_leader))
+    assert check_topics([in_its_hands], topics(new_leader)) == []
 
 
 @pytest.mark.long
@@ -112,13 +112,13 @@ def test_a_produce_to_a_paused_leader_is_answered_unknown_by_its_timeout(paused:
             assert time.monotonic() - began_s < TIMEOUT_MS / 1000 + SLACK_S
             assert answer is not None
             outcomes = ("unknown", "not_written") if number else ("unknown",)  # a new link may never be greeted
-            assert 503 == answer.status
+            assert answer.status == 503
             assert answer.json()["outcome"] in outcomes
             history.append(send)
     paused.leader.signal(signal.SIGCONT)
     paused.cluster.wait_ready()
     history.append(read_again(node))
-    assert [] == check(history)
+    assert check(history) == []
 
 
 def read_again(node: Node) -> Final:
@@ -146,7 +146,7 @@ def test_a_fetch_from_a_paused_leader_is_answered(paused: Paused):
             < TIMEOUT_MS / 1000 + SLACK_S
         )
         assert timed(lambda: fetched.append(client.get(f"{path}/0/offset"))) < SLACK_S
-        assert [503, 503] == [answer.status for answer in fetched]
+        assert [answer.status for answer in fetched] == [503, 503]
         send, _ = client.send_batch("orders", paused.free, ("elsewhere",), timeout_ms=50_000)  # a follower is paused
         assert send.outcome is Outcome.ACKNOWLEDGED
 
@@ -174,7 +174,7 @@ def test_many_requests_to_a_paused_leader_do_not_starve_others(paused: Paused):
     for thread in threads:
         thread.join(60)
     assert time.monotonic() - began_s < len(threads) * TIMEOUT_MS / 1000 / 2, "they waited beside each other"
-    assert {503} == {getattr(answer, "status", answer) for answer in answers}
+    assert {getattr(answer, "status", answer) for answer in answers} == {503}
 
 
 @pytest.mark.long
@@ -190,7 +190,7 @@ def test_a_broker_silent_for_a_session_is_fenced_and_returns(form: Form):
     wait_until(lambda: leader.node_id in node.ask("/v3/clusters/-/health")["fenced_brokers"], "it is fenced")
     with node.client(timeout_s=30) as client:
         send, answer = client.send_batch("orders", 0, ("lost",), timeout_ms=TIMEOUT_MS)
-        assert (Outcome.REFUSED, 503) == (send.outcome, answer.status), "no leader: certainly not written"
+        assert (send.outcome, answer.status) == (Outcome.REFUSED, 503), "no leader: certainly not written"
         history.append(send)
     leader.signal(signal.SIGCONT)
     cluster.wait_ready()
@@ -198,4 +198,4 @@ def test_a_broker_silent_for_a_session_is_fenced_and_returns(form: Form):
         sent, _ = client.send_batch("orders", 0, ("afterwards",), timeout_ms=10_000)
         assert sent.outcome is Outcome.ACKNOWLEDGED
     history += [sent, read_again(node)]
-    assert [] == check(history)
+    assert check(history) == []

@@ -76,7 +76,7 @@ class Billing(threading.Thread):
     def wait_for_commits(self) -> None:
         wanted = len(self.copied) + 2
         wait_until(lambda: self.noticed or len(self.copied) >= wanted, f"{self.name} commits")
-        assert [] == self.noticed
+        assert self.noticed == []
 
     @contextmanager
     def resting(self) -> Iterator[None]:
@@ -91,7 +91,7 @@ def place_orders(cluster: Cluster) -> None:
     producer = confluent_kafka.Producer({"bootstrap.servers": cluster.kafka_servers})
     for number in range(ORDERS):
         producer.produce("orders", str(number))
-    assert 0 == producer.flush(60)
+    assert producer.flush(60) == 0
 
 
 def invoices(cluster: Cluster) -> list[tuple[str, bytes]]:
@@ -142,9 +142,9 @@ def test_busy_and_idle_programs_go_on_through_a_rolling_restart(form: Form, stop
         for program in programs:
             program.join(30)
     print({one.name: (len(one.copied), round(one.longest_s, 1)) for one in programs})  # noqa: T201 - for -s
-    assert [1] * len(programs) == [program.assignments for program in programs]
+    assert [program.assignments for program in programs] == [1] * len(programs)
     if stop is signal.SIGTERM:
         assert max(program.longest_s for program in programs) < TRANSACTION_S_MAX
     copied = [(program.name, order) for program in programs for order in program.copied]
-    assert len(set(copied)) == len(copied)
-    assert sorted(copied) == sorted(invoices(cluster))
+    assert len(copied) == len(set(copied))
+    assert sorted(invoices(cluster)) == sorted(copied)

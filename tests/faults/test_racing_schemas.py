@@ -81,9 +81,9 @@ def test_an_acknowledged_id_stays_and_of_rivals_only_one_gets_in(form: Form, cha
         len(acknowledged) == len({number for number, _, _ in acknowledged}) == len({one for _, _, one in acknowledged})
     )
     for node in nodes:
-        assert [text for _, text, _ in acknowledged] == [
-            ask(node, "GET", f"/schemas/ids/{one}")[1]["schema"] for _, _, one in acknowledged
+        assert [ask(node, "GET", f"/schemas/ids/{one}")[1]["schema"] for _, _, one in acknowledged] == [
+            text for _, text, _ in acknowledged
         ]
     stored = {(one["subject"], one["version"]): one["schema"] for one in ask(nodes[0], "GET", "/schemas")[1]}
-    assert {1} == {version for _, version in stored}
+    assert {version for _, version in stored} == {1}
     assert not {text for _, text, _ in refused} & set(stored.values())

@@ -100,8 +100,8 @@ def test_power_failures_after_removals_lose_nothing(disk: Ext4, chance: random.R
             cluster.wait_well(TOPIC, PARTITIONS)
             wait_until_healed(cluster, transactions, started_s)
             # A replica that a replay had spoilt would be copied again, and all checks above would pass.
-            assert [] == damage_reports(cluster), f"a power cut is no damage (S18), but after {scene.__name__}"
-        assert [] == list(crashes(cluster.nodes.values()))
+            assert damage_reports(cluster) == [], f"a power cut is no damage (S18), but after {scene.__name__}"
+        assert list(crashes(cluster.nodes.values())) == []
 
 
 def count_lost(disk: Ext4, cluster: Cluster, topic: str) -> int:
@@ -135,7 +135,7 @@ def count_lost(disk: Ext4, cluster: Cluster, topic: str) -> int:
 def test_one_node_with_the_defaults_loses_records_only_without_the_replay(disk: Ext4, tmp_path: Path):
     """The control shows that these power failures do take back what only the redo log has."""
     with cluster_on(disk, 1) as cluster:
-        assert [0] * CONTROL_RUNS == [count_lost(disk, cluster, f"replayed-{n}") for n in range(CONTROL_RUNS)]
+        assert [count_lost(disk, cluster, f"replayed-{n}") for n in range(CONTROL_RUNS)] == [0] * CONTROL_RUNS
         (tmp_path / "planted").mkdir()
         (tmp_path / "planted/sitecustomize.py").write_text(WITHOUT_REPLAY)
         cluster[1].environment = {"PYTHONPATH": str(tmp_path / "planted")}

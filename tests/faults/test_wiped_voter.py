@@ -46,7 +46,7 @@ def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form
     wanted["meanwhile"] = create(leader, "meanwhile")
 
     wiped.start()
-    assert 2 == wiped.exit_code(), wiped.log_tail()
+    assert wiped.exit_code() == 2, wiped.log_tail()
     assert "--format" in wiped.log_tail().splitlines()[-1], "the refusal names the way back"
 
     wiped.start(WITH_LEAVE)

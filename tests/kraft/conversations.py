@@ -178,6 +178,6 @@ SCENARIOS: tuple[Callable[[], str], ...] = (
 )
 
 if __name__ == "__main__":
-    assert ["--rewrite"] == sys.argv[1:], __doc__
+    assert sys.argv[1:] == ["--rewrite"], __doc__
     for scenario in SCENARIOS:
         (FOLDER / f"{scenario.__name__}.txt").write_text(scenario())

@@ -485,7 +485,7 @@ class SimulatedCluster:
         """AcknowledgedSurvives: every acknowledged command on every running node, once, at the position answered."""
         for node in self.running:
             applied = self.machine(node.node_id).applied
-            assert len(set(applied)) == len(applied), f"node {node.node_id} applied a command twice"
+            assert len(applied) == len(set(applied)), f"node {node.node_id} applied a command twice"
             positions = {command: position for position, command in enumerate(applied, start=1)}
             lost = [command for command, answer in self.acknowledged.items() if positions.get(command) != answer]
             if lost:

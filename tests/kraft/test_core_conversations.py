@@ -9,8 +9,8 @@ from tests.kraft.conversations import FOLDER, SCENARIOS
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_a_conversation_is_as_recorded(scenario):
     recorded = (FOLDER / f"{scenario.__name__}.txt").read_text()
-    assert recorded == scenario(), "if intended: python -m tests.kraft.conversations --rewrite, and review the change"
+    assert scenario() == recorded, "if intended: python -m tests.kraft.conversations --rewrite, and review the change"
 
 
 def test_every_recording_has_a_scenario():
-    assert {f"{scenario.__name__}.txt" for scenario in SCENARIOS} == {path.name for path in FOLDER.iterdir()}
+    assert {path.name for path in FOLDER.iterdir()} == {f"{scenario.__name__}.txt" for scenario in SCENARIOS}

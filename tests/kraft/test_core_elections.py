@@ -30,7 +30,7 @@ def test_the_first_voter_of_a_new_cluster_leads_as_soon_as_it_is_connected():
     with simulated(3) as cluster:
         started = cluster.now
         cluster.core(1).hasten_first_election()
-        assert 1 == cluster.leader()
+        assert cluster.leader() == 1
         assert cluster.now - started < 0.1
 
 
@@ -38,12 +38,12 @@ def test_only_the_first_election_is_hastened_and_by_one_voter():
     with simulated(3) as cluster:
         campaign_at = cluster.core(2).campaign_at
         cluster.core(2).hasten_first_election()
-        assert campaign_at == cluster.core(2).campaign_at
+        assert cluster.core(2).campaign_at == campaign_at
         cluster.crash(leader := cluster.leader())
         cluster.start(leader)
         campaign_at = cluster.core(1).campaign_at
         cluster.core(1).hasten_first_election()
-        assert campaign_at == cluster.core(1).campaign_at
+        assert cluster.core(1).campaign_at == campaign_at
 
 
 def test_a_single_voter_leads_at_once():
@@ -101,11 +101,11 @@ def test_an_isolated_voter_returns_without_deposing_the_leader():
         away = others(cluster, leader)[0]
         cluster.isolate(away)
         cluster.run(20.0)
-        assert term == cluster.core(away).term, "it campaigned although it could not win"
+        assert cluster.core(away).term == term, "it campaigned although it could not win"
         cluster.weather.blocked.clear()
         cluster.run(5.0)
-        assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
-        assert leader == cluster.core(away).leader_id
+        assert (cluster.leader(), cluster.core(leader).term) == (leader, term)
+        assert cluster.core(away).leader_id == leader
 
 
 @pytest.mark.sampled(1)
@@ -118,7 +118,7 @@ def test_a_voter_with_a_link_in_one_direction_does_not_cause_elections(deaf_way)
         for other in others(cluster, half):
             cluster.weather.blocked.add((other, half) if deaf_way == "cannot receive" else (half, other))
         cluster.run(20.0)
-        assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
+        assert (cluster.leader(), cluster.core(leader).term) == (leader, term)
 
 
 @pytest.mark.ci
@@ -130,8 +130,8 @@ def test_a_voter_without_a_link_to_the_leader_alone_does_not_churn():
         half = others(cluster, leader)[0]
         cluster.weather.blocked |= {(half, leader), (leader, half)}
         cluster.run(20.0)
-        assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
-        assert term == cluster.core(half).term
+        assert (cluster.leader(), cluster.core(leader).term) == (leader, term)
+        assert cluster.core(half).term == term
 
 
 def test_a_refused_vote_request_of_a_higher_term_does_not_depose_the_leader():
@@ -142,7 +142,7 @@ def test_a_refused_vote_request_of_a_higher_term_does_not_depose_the_leader():
         for node_id in cluster.nodes:
             sender = others(cluster, node_id)[0]
             assert not Peer(cluster, sender, to=node_id).request_vote(term + 50, (100, 100))
-        assert {term} == {cluster.core(node_id).term for node_id in cluster.nodes}
+        assert {cluster.core(node_id).term for node_id in cluster.nodes} == {term}
         assert cluster.core(leader).is_leader
 
 
@@ -165,7 +165,7 @@ def test_a_pre_vote_changes_nothing_at_the_voter():
         assert two.pre_vote(1, FORMED)
         assert not two.pre_vote(1, (1, 0))
         assert not two.pre_vote(0, FORMED)
-        assert (0, None) == (core.term, core.voted_for)
+        assert (core.term, core.voted_for) == (0, None)
 
 
 def test_a_vote_counts_once_however_often_it_arrives():
@@ -175,7 +175,7 @@ def test_a_vote_counts_once_however_often_it_arrives():
         cluster.run_until(lambda: any(said["type"] == "pre_vote" for _, _, said in cluster.messages))
         for peer in peers:
             peer.say("response_pre_vote", 0, campaign_term=1, granted=True)
-        assert 1 == core.term
+        assert core.term == 1
         for _ in range(5):
             peers[0].say("response_vote", 1)
         assert not core.is_leader
@@ -193,7 +193,7 @@ def test_a_voter_of_a_failed_campaign_counts_again_in_the_next_campaign():
             for peer in peers:
                 peer.say("response_pre_vote", term - 1, campaign_term=term, granted=True)
             peers[0].say("response_vote", term)
-            assert (term, False) == (core.term, core.is_leader)
+            assert (core.term, core.is_leader) == (term, False)
         peers[1].say("response_vote", 2)
         assert core.is_leader
 
@@ -211,7 +211,7 @@ def test_a_voter_with_the_longest_log_and_an_old_term_can_still_be_elected():
         core = cluster.start(behind)
         core.store_term(term + 5, None)
         ahead = others(cluster, leader, behind)[0]
-        assert ahead == cluster.leader()
+        assert cluster.leader() == ahead
         cluster.start(leader)
         cluster.converge()
         cluster.check_acknowledged()
@@ -224,7 +224,7 @@ def test_a_leader_of_an_old_term_learns_of_the_new_one_from_a_follower():
         ahead = others(cluster, leader)[0]
         cluster.core(ahead).adopt_term(cluster.core(leader).term + 3)
         cluster.run(5.0)
-        assert 1 == len({core.term for core in map(cluster.core, cluster.nodes)})
+        assert len({core.term for core in map(cluster.core, cluster.nodes)}) == 1
         cluster.commit(b"all three again")
         cluster.converge()
 
@@ -270,7 +270,7 @@ def test_a_wiped_voter_refuses_votes_and_pre_votes_until_it_is_admitted():
         assert not peer.request_vote(50, (100, 40))
         cluster.run(5.0)
         core = cluster.core(wiped)
-        assert (False, False, None) == (core.has_committed_directory, core.is_leader, core.voted_for)
+        assert (core.has_committed_directory, core.is_leader, core.voted_for) == (False, False, None)
         assert core.term < 50
 
 
@@ -286,7 +286,7 @@ def test_a_wiped_voter_does_not_count_towards_a_commit():
         cluster.propose(leader, b"in-doubt", refused)
         cluster.run(1.9)
         assert b"in-doubt" not in cluster.acknowledged
-        assert cluster.core(leader).journal.last_index == cluster.core(wiped).journal.last_index, "it did catch up"
+        assert cluster.core(wiped).journal.last_index == cluster.core(leader).journal.last_index, "it did catch up"
         cluster.start(other)
         cluster.commit(b"b")
         cluster.run(2.0)
@@ -305,9 +305,9 @@ def test_a_wiped_voter_is_admitted_again_only_after_it_has_caught_up():
         core = cluster.start(wiped)
         cluster.run_until(lambda: core.has_committed_directory, within_s=20.0)
         assert core.last_applied > caught_up_at
-        assert [core.journal.directory_id] == list(
-            {cluster.core(node_id).directories[wiped] for node_id in others(cluster, wiped)}
-        )
+        assert list({cluster.core(node_id).directories[wiped] for node_id in others(cluster, wiped)}) == [
+            core.journal.directory_id
+        ]
         cluster.converge()
         cluster.check_acknowledged()
 
@@ -318,7 +318,7 @@ def test_a_newcomer_is_proposed_once_and_only_with_all_that_the_log_held_at_its_
     newcomers.add(3, directory, last_index=200)
     assert newcomers.next_change(3, match_index=99, committed=UUID(int=1)) is None
     change = newcomers.next_change(3, match_index=100, committed=UUID(int=1))
-    assert VoterDirectoryChanged(3, UUID(int=1), directory) == change
+    assert change == VoterDirectoryChanged(3, UUID(int=1), directory)
     assert newcomers.next_change(3, match_index=101, committed=UUID(int=1)) is None
     newcomers.add(3, UUID(int=10), last_index=300)
     assert newcomers.next_change(3, match_index=200, committed=UUID(int=1)) is None, "wiped again: it begins again"
@@ -332,7 +332,7 @@ def test_a_newcomer_is_proposed_once_and_only_with_all_that_the_log_held_at_its_
 def test_a_change_of_a_directory_that_is_no_longer_the_committed_one_changes_nothing():
     directories = {1: UUID(int=1), 2: UUID(int=2)}
     changes = [VoterDirectoryChanged(1, UUID(int=7), UUID(int=8)), VoterDirectoryChanged(2, UUID(int=2), UUID(int=3))]
-    assert {1: UUID(int=1), 2: UUID(int=3)} == with_changes(directories, decode_changes(encode_changes(changes)))
+    assert with_changes(directories, decode_changes(encode_changes(changes))) == {1: UUID(int=1), 2: UUID(int=3)}
 
 
 def test_a_readmitted_voter_stays_admitted_when_the_whole_cluster_restarts():
@@ -373,12 +373,12 @@ def test_votes_of_a_directory_that_is_not_committed_are_not_counted():
         cluster.run_until(lambda: any(said["type"] == "pre_vote" for _, _, said in cluster.messages))
         unknown.say("response_pre_vote", 0, campaign_term=1, granted=True)
         cluster.tick(cluster.nodes[1])
-        assert 0 == core.term
+        assert core.term == 0
         admitted = Peer(cluster, 3)
         cluster.run_until(lambda: core._pre_votes is not None)
         admitted.say("response_pre_vote", 0, campaign_term=1, granted=True)
         cluster.tick(cluster.nodes[1])
-        assert 1 == core.term
+        assert core.term == 1
         unknown.say("response_vote", 1)
         assert not core.is_leader
         assert not unknown.request_vote(9, (100, 100))
@@ -403,7 +403,7 @@ def test_a_leader_with_the_sign_of_death_is_replaced_in_one_term_without_a_timeo
                 seen = died + 0.003 + 0.06 * cluster.chance.random()
                 cluster.at(seen, partial(cluster.show_death, old, to=node_id))
             new = cluster.leader()
-            assert term + 1 == cluster.core(new).term, f"seed {seed}"
+            assert cluster.core(new).term == term + 1, f"seed {seed}"
             assert cluster.now - died < 0.3, f"seed {seed}"
 
 
@@ -423,7 +423,7 @@ def test_a_false_sign_at_one_voter_deposes_no_leader():
         term = cluster.core(leader).term
         cluster.reject(others(cluster, leader)[0], leader, for_s=2.0, is_mutual=True)
         cluster.run(3.0)
-        assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
+        assert (cluster.leader(), cluster.core(leader).term) == (leader, term)
 
 
 @pytest.mark.sampled(1)
@@ -456,4 +456,4 @@ def test_a_sign_of_death_counts_only_once_the_voters_are_in_the_log():
         for node_id in others(cluster, leader):
             cluster.reject(node_id, leader, for_s=0.15, is_mutual=True)
         cluster.run(1.0)
-        assert [leader] == list(cluster.leaders.values())
+        assert list(cluster.leaders.values()) == [leader]

@@ -26,10 +26,10 @@ def test_only_the_leader_appends_and_others_name_it():
         refused = []
         for node_id in followers(cluster):
             cluster.propose(node_id, b"b", refused)
-        assert [NotLeader, NotLeader] == [type(error) for error in refused]
-        assert {leader} == {error.leader_id for error in refused}
+        assert [type(error) for error in refused] == [NotLeader, NotLeader]
+        assert {error.leader_id for error in refused} == {leader}
         cluster.run(2.0)
-        assert [b"a"] == cluster.machine(leader).applied
+        assert cluster.machine(leader).applied == [b"a"]
 
 
 def test_a_restarted_leader_does_not_answer_earlier_proposals():
@@ -57,7 +57,7 @@ def test_a_leader_that_loses_its_majority_answers_outcome_unknown():
         for number in range(5):
             cluster.propose(old, b"in-doubt-%d" % number, refused)
         cluster.run_until(lambda: len(refused) == 5, within_s=5.0)
-        assert {OutcomeUnknown} == {type(error) for error in refused}
+        assert {type(error) for error in refused} == {OutcomeUnknown}
         cluster.weather.blocked.clear()
         cluster.commit(b"after")
         cluster.converge()
@@ -78,11 +78,11 @@ def test_a_command_that_is_too_large_is_refused_with_the_limit():
         core = cluster.core(cluster.leader())
         with pytest.raises(RefusedError, match="524288") as refusal:
             core.propose(bytes(512 * 1024 + 1), lambda *_: None)
-        assert ErrorCode.MESSAGE_TOO_LARGE == refusal.value.code
+        assert refusal.value.code == ErrorCode.MESSAGE_TOO_LARGE
         answers = []
         core.propose(bytes(512 * 1024), lambda answer, _: answers.append(answer))
         cluster.run(0.2)
-        assert [1] == answers
+        assert answers == [1]
 
 
 @pytest.mark.ci
@@ -94,7 +94,7 @@ def test_a_leader_without_majority_does_not_take_proposals_without_end():
             core.propose(b"x", lambda *_: None)
         with pytest.raises(RefusedError, match="retry later") as refusal:
             propose_twice(core)
-        assert ErrorCode.THROTTLING_QUOTA_EXCEEDED == refusal.value.code
+        assert refusal.value.code == ErrorCode.THROTTLING_QUOTA_EXCEEDED
 
 
 def propose_twice(core):
@@ -122,7 +122,7 @@ def test_an_apply_that_raises_stops_the_node_once_and_does_not_apply_again():
         machine.raises = None
         cluster.run(1.0)
         node = cluster.nodes[victim]
-        assert [machine.applied, [ValueError]] == [[b"a"], [type(failure) for failure in node.failures]]
+        assert [[b"a"], [type(failure) for failure in node.failures]] == [machine.applied, [ValueError]]
         assert isinstance(cluster.core(victim).failure, ValueError)
 
 
@@ -139,8 +139,8 @@ def test_a_callback_that_raises_stops_the_node_and_the_command_is_applied_once()
         core.propose(b"a", outcome)
         core.propose(b"b", lambda *answer: answers.append(answer))
         cluster.run(1.0)
-        assert [b"a", b"b"] == cluster.machine(1).applied
-        assert [RuntimeError] == [type(failure) for failure in cluster.nodes[1].failures]
+        assert cluster.machine(1).applied == [b"a", b"b"]
+        assert [type(failure) for failure in cluster.nodes[1].failures] == [RuntimeError]
         assert not core.is_leader
         assert core.tick() is False
 
@@ -155,7 +155,7 @@ def test_open_proposals_end_when_the_node_fails():
         cluster.nodes[leader].disk.sync_fails = True
         cluster.propose(leader, b"fails", refused)
         cluster.run(0.1)
-        assert [OutcomeUnknown, OutcomeUnknown] == [type(error) for error in refused]
+        assert [type(error) for error in refused] == [OutcomeUnknown, OutcomeUnknown]
 
 
 def test_a_callback_may_propose_again():
@@ -171,7 +171,7 @@ def test_a_callback_may_propose_again():
 
         core.propose(b"0", again)
         cluster.run_until(lambda: len(seen) == 20, within_s=5.0)
-        assert list(range(1, 21)) == seen
+        assert seen == list(range(1, 21))
 
 
 def test_a_closed_core_ends_open_proposals_and_is_silent():
@@ -182,7 +182,7 @@ def test_a_closed_core_ends_open_proposals_and_is_silent():
         cluster.propose(leader, b"waits", refused)
         core.close()
         core.close()
-        assert [OutcomeUnknown] == [type(error) for error in refused]
+        assert [type(error) for error in refused] == [OutcomeUnknown]
         cluster.propose(leader, b"late", refused)
         assert isinstance(refused[-1], NotLeader)
 
@@ -214,7 +214,7 @@ def test_a_barrier_does_not_pass_at_a_leader_that_has_been_deposed_without_knowi
         assert cluster.core(old).is_leader
         cluster.core(old).barrier(lambda *result: results.append(result))
         cluster.run_until(lambda: bool(results), within_s=5.0)
-        assert [OutcomeUnknown] == [type(error) for _, error in results]
+        assert [type(error) for _, error in results] == [OutcomeUnknown]
 
 
 def test_barriers_of_one_iteration_share_an_entry_and_later_ones_do_not():
@@ -226,14 +226,14 @@ def test_barriers_of_one_iteration_share_an_entry_and_later_ones_do_not():
         cluster.run(0.1)
         core.barrier(lambda index, _error: indexes.append(index))
         cluster.run(0.1)
-        assert [indexes[0]] * 5 + [indexes[0] + 1] == indexes
+        assert indexes == [indexes[0]] * 5 + [indexes[0] + 1]
 
 
 def test_a_barrier_at_a_follower_names_the_leader():
     with simulated(3, seed=1) as cluster:
         refused = []
         cluster.core(followers(cluster)[0]).barrier(lambda _, error: refused.append(error))
-        assert cluster.leader() == refused[0].leader_id
+        assert refused[0].leader_id == cluster.leader()
 
 
 def test_an_entry_of_an_unknown_kind_stops_the_node_instead_of_being_skipped():
@@ -242,14 +242,14 @@ def test_an_entry_of_an_unknown_kind_stops_the_node_instead_of_being_skipped():
         Peer(cluster, 2).append(1, FORMED, entry(3, 1), commit=3)
         with pytest.raises(NodeFailedError, match=r"entry 4 is of a kind \(99\) of a later release"):
             Peer(cluster, 2).append(1, (3, 1), (b"\x63later", 4, 1), commit=4)
-        assert 3 == core.last_applied
+        assert core.last_applied == 3
 
 
 def test_status_does_not_vouch_for_a_voter_without_a_committed_directory():
     with simulated(3, start=False) as cluster:
         core = cluster.start(1)
         core.voters.members[3] = structs.replace(core.voters.members[3], directory=None)
-        assert [True, True, False] == [voter.directory_ok for voter in status_of(core).voters]
+        assert [voter.directory_ok for voter in status_of(core).voters] == [True, True, False]
 
 
 def test_status_has_the_match_index_of_every_voter():
@@ -258,8 +258,8 @@ def test_status_has_the_match_index_of_every_voter():
         cluster.converge()
         leader = cluster.leader()
         status = status_of(cluster.core(leader))
-        assert (leader, leader, 0) == (status.node_id, status.leader_id, sum(voter.lag for voter in status.voters))
-        assert {status.commit_index} == {voter.match_index for voter in status.voters}
+        assert (status.node_id, status.leader_id, sum(voter.lag for voter in status.voters)) == (leader, leader, 0)
+        assert {voter.match_index for voter in status.voters} == {status.commit_index}
         assert all(voter.directory_ok and voter.silent_ms < 1000 for voter in status.voters)
         seen_from_a_follower = status_of(cluster.core(followers(cluster)[0]))
-        assert leader == seen_from_a_follower.leader_id
+        assert seen_from_a_follower.leader_id == leader

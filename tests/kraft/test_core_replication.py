@@ -29,10 +29,10 @@ def test_a_late_and_shorter_message_does_not_truncate_acknowledged_entries():
         core, leader, _ = lone_follower(cluster)
         leader.append(1, FORMED, entry(3, 1), entry(4, 1), entry(5, 1))
         answer = leader.append(1, FORMED, entry(3, 1))
-        assert 4 == answer["next_node_idx"]
-        assert {3: 1, 4: 1, 5: 1} == terms(core)
+        assert answer["next_node_idx"] == 4
+        assert terms(core) == {3: 1, 4: 1, 5: 1}
         leader.append(1, FORMED)
-        assert {3: 1, 4: 1, 5: 1} == terms(core)
+        assert terms(core) == {3: 1, 4: 1, 5: 1}
 
 
 def test_a_conflicting_suffix_is_truncated_from_the_first_difference_only():
@@ -40,7 +40,7 @@ def test_a_conflicting_suffix_is_truncated_from_the_first_difference_only():
         core, leader, other = lone_follower(cluster)
         leader.append(1, FORMED, entry(3, 1), entry(4, 1), entry(5, 1))
         other.append(2, FORMED, entry(3, 1), entry(4, 2))
-        assert {3: 1, 4: 2} == terms(core)
+        assert terms(core) == {3: 1, 4: 2}
 
 
 def test_the_commit_index_does_not_pass_the_last_entry_that_the_message_covers():
@@ -49,9 +49,9 @@ def test_the_commit_index_does_not_pass_the_last_entry_that_the_message_covers()
         core, leader, other = lone_follower(cluster)
         leader.append(1, FORMED, entry(3, 1), entry(4, 1))
         other.append(2, (3, 1), commit=4)
-        assert 3 == core.commit_index
+        assert core.commit_index == 3
         other.append(2, (3, 1), entry(4, 2), commit=4)
-        assert [b"3@1", b"4@2"] == cluster.machine(1).applied
+        assert cluster.machine(1).applied == [b"3@1", b"4@2"]
 
 
 def test_a_snapshot_chunk_commits_nothing():
@@ -61,9 +61,9 @@ def test_a_snapshot_chunk_commits_nothing():
         leader.append(1, FORMED, entry(3, 1, "lost"), entry(4, 1, "lost too"))
         content = snapshot_bytes(cluster, index=50, term=2, commands=[b"a", b"b"])
         answer = other.chunk(2, 50, 2, content, size=20)
-        assert "snapshot_chunk_ack" == answer["type"]
-        assert (2, 2) == (core.commit_index, core.last_applied)
-        assert [] == cluster.machine(1).applied
+        assert answer["type"] == "snapshot_chunk_ack"
+        assert (core.commit_index, core.last_applied) == (2, 2)
+        assert cluster.machine(1).applied == []
 
 
 def snapshot_bytes(cluster, *, index, term, commands):
@@ -77,16 +77,16 @@ def test_a_whole_snapshot_replaces_a_log_that_does_not_reach_it():
         leader.append(1, FORMED, entry(3, 1, "lost"))
         content = snapshot_bytes(cluster, index=50, term=2, commands=[b"a", b"b"])
         first = other.chunk(2, 50, 2, content, size=30)
-        assert 30 == first["offset"]
+        assert first["offset"] == 30
         repeated = other.chunk(2, 50, 2, content, size=30)
-        assert 30 == repeated["offset"], "a repeated chunk changes nothing"
+        assert repeated["offset"] == 30, "a repeated chunk changes nothing"
         answer = other.chunk(2, 50, 2, content, offset=30)
-        assert (True, 51) == (answer["success"], answer["next_node_idx"])
-        assert [b"a", b"b"] == cluster.machine(1).applied
-        assert (50, 50, 50) == (core.last_applied, core.journal.first_index, core.journal.last_index)
+        assert (answer["success"], answer["next_node_idx"]) == (True, 51)
+        assert cluster.machine(1).applied == [b"a", b"b"]
+        assert (core.last_applied, core.journal.first_index, core.journal.last_index) == (50, 50, 50)
         cluster.crash(1)
         cluster.start(1)
-        assert [b"a", b"b"] == cluster.machine(1).applied
+        assert cluster.machine(1).applied == [b"a", b"b"]
 
 
 def test_a_snapshot_with_a_flipped_bit_is_asked_for_again():
@@ -94,10 +94,10 @@ def test_a_snapshot_with_a_flipped_bit_is_asked_for_again():
         core, _, other = lone_follower(cluster)
         content = snapshot_bytes(cluster, index=50, term=2, commands=[b"a"])
         damaged = content[:-1] + bytes([content[-1] ^ 1])
-        assert 0 == other.chunk(2, 50, 2, damaged)["offset"]
-        assert (2, None) == (core.last_applied, core.failure)
+        assert other.chunk(2, 50, 2, damaged)["offset"] == 0
+        assert (core.last_applied, core.failure) == (2, None)
         assert other.chunk(2, 50, 2, content)["success"]
-        assert 50 == core.last_applied
+        assert core.last_applied == 50
 
 
 def test_a_snapshot_of_what_the_log_already_has_keeps_the_acknowledged_suffix():
@@ -106,8 +106,8 @@ def test_a_snapshot_of_what_the_log_already_has_keeps_the_acknowledged_suffix():
         leader.append(1, FORMED, entry(3, 1), entry(4, 1), entry(5, 1))
         content = snapshot_bytes(cluster, index=4, term=1, commands=[b"3@1", b"4@1"])
         answer = leader.chunk(1, 4, 1, content)
-        assert (True, 5) == (answer["success"], answer["next_node_idx"])
-        assert {3: 1, 4: 1, 5: 1} == terms(core)
+        assert (answer["success"], answer["next_node_idx"]) == (True, 5)
+        assert terms(core) == {3: 1, 4: 1, 5: 1}
 
 
 def elected(cluster):
@@ -147,7 +147,7 @@ def test_an_acknowledgement_from_an_older_term_is_not_counted():
         end = core.journal.last_index
         two.acknowledge(old_term, end)
         three.acknowledge(old_term, end)
-        assert {} == cluster.acknowledged
+        assert cluster.acknowledged == {}
         two.acknowledge(core.term, end)
         assert b"new" in cluster.acknowledged
 
@@ -163,7 +163,7 @@ def test_an_entry_of_an_older_term_is_committed_only_by_one_of_the_leaders_own()
         two.acknowledge(core.term, old)
         assert core.committed < old, "a majority has it, of an older term"
         two.acknowledge(core.term, core.journal.last_index)
-        assert core.committed == core.journal.last_index
+        assert core.journal.last_index == core.committed
 
 
 def test_a_leader_that_counts_older_terms_is_found():
@@ -176,7 +176,7 @@ def test_an_acknowledgement_beyond_the_leaders_log_is_not_counted():
         core, two, _ = elected(cluster)
         cluster.propose(1, b"x")
         two.acknowledge(core.term, core.journal.last_index + 10)
-        assert {} == cluster.acknowledged
+        assert cluster.acknowledged == {}
 
 
 def divergent_follower(cluster, *, entries, bytes_each):
@@ -216,12 +216,12 @@ def test_while_probing_only_the_answer_to_the_outstanding_probe_moves_the_positi
     """Pipelined and late rejections must not move the position back and forth."""
     progress = ReplicationProgress(None, next_index=100)
     progress.on_rejection(99, 60)
-    assert 61 == progress.next_index
+    assert progress.next_index == 61
     progress.on_rejection(99, 80)
     progress.on_rejection(70, 65)
-    assert 61 == progress.next_index
+    assert progress.next_index == 61
     progress.on_rejection(60, 60)
-    assert 60 == progress.next_index, "each answered probe moves it back by one at least"
+    assert progress.next_index == 60, "each answered probe moves it back by one at least"
 
 
 def test_the_answer_to_a_message_of_an_older_term_moves_no_position():
@@ -234,12 +234,12 @@ def test_the_answer_to_a_message_of_an_older_term_moves_no_position():
         _, deposed, elected_next = lone_follower(cluster)
         elected_next.append(2, FORMED)
         answer = deposed.append(1, FORMED)
-        assert (2, False) == (answer["term"], answer["success"])
+        assert (answer["term"], answer["success"]) == (2, False)
     with simulated(3, start=False) as cluster:
         core, follower, _ = elected(cluster)
         follower.say("next_node_idx", core.term, **{key: answer[key] for key in answer.keys() - {"type", "term"}})
         follower.acknowledge(core.term, core.journal.last_index)
-        assert core.journal.last_index == core.committed
+        assert core.committed == core.journal.last_index
 
 
 def test_a_late_rejection_does_not_undo_an_acknowledgement():
@@ -249,9 +249,9 @@ def test_a_late_rejection_does_not_undo_an_acknowledgement():
     progress.on_acknowledgement(40)
     progress.on_rejection(9, 2)
     progress.on_rejection(40, 2)
-    assert (Mode.REPLICATE, 51, 40) == (progress.mode, progress.next_index, progress.match_index)
+    assert (progress.mode, progress.next_index, progress.match_index) == (Mode.REPLICATE, 51, 40)
     progress.on_rejection(50, 2)
-    assert (Mode.PROBE, 41) == (progress.mode, progress.next_index)
+    assert (progress.mode, progress.next_index) == (Mode.PROBE, 41)
 
 
 def test_a_follower_whose_disk_lost_what_it_acknowledged_is_sent_it_again():
@@ -259,12 +259,12 @@ def test_a_follower_whose_disk_lost_what_it_acknowledged_is_sent_it_again():
     progress = ReplicationProgress(None, next_index=10)
     progress.on_acknowledgement(40)
     for _ in range(DENIALS_MAX):
-        assert (40, 41) == (progress.match_index, progress.next_index)
+        assert (progress.match_index, progress.next_index) == (40, 41)
         progress.probe()
         progress.on_rejection(40, 12)
-    assert (0, 13) == (progress.match_index, progress.next_index), "it counts for no commit before it has it again"
+    assert (progress.match_index, progress.next_index) == (0, 13), "it counts for no commit before it has it again"
     progress.on_acknowledgement(12)
-    assert (Mode.REPLICATE, 13) == (progress.mode, progress.next_index)
+    assert (progress.mode, progress.next_index) == (Mode.REPLICATE, 13)
 
 
 def test_a_silent_follower_holds_no_more_than_a_window_of_messages():
@@ -272,7 +272,7 @@ def test_a_silent_follower_holds_no_more_than_a_window_of_messages():
     progress.on_acknowledgement(9)
     while progress.window_is_open:
         progress.on_sent(progress.next_index, 1000)
-    assert 10 + WINDOW_MESSAGES == progress.next_index
+    assert progress.next_index == 10 + WINDOW_MESSAGES
     progress.on_acknowledgement(10)
     assert progress.window_is_open
 
@@ -308,8 +308,8 @@ def test_a_second_leader_in_one_term_ends_the_term():
     with simulated(3, start=False) as cluster:
         core, leader, other = lone_follower(cluster)
         leader.append(1, FORMED)
-        assert 2 == other.append(1, FORMED, entry(3, 1))["term"]
-        assert ({}, None) == (terms(core), core.leader_id)
+        assert other.append(1, FORMED, entry(3, 1))["term"] == 2
+        assert (terms(core), core.leader_id) == ({}, None)
 
 
 def test_an_observer_reads_committed_entries_in_pages_and_learns_when_they_are_gone():
@@ -323,10 +323,10 @@ def test_an_observer_reads_committed_entries_in_pages_and_learns_when_they_are_g
                 break
             seen += [command for _, command in entries]
             at = next_index
-        assert [b"%d" % number for number in range(40)] == seen
-        assert core.last_applied + 1 == at
+        assert seen == [b"%d" % number for number in range(40)]
+        assert at == core.last_applied + 1
         cluster.commit(*[b"more%d" % number for number in range(60)])
         assert core.committed_entries(2, 20) is None
         index, state = core.snapshot_for_observer()
-        assert core.last_applied == index
-        assert 100 == len(msgspec.msgpack.decode(state)[1])
+        assert index == core.last_applied
+        assert len(msgspec.msgpack.decode(state)[1]) == 100

@@ -52,10 +52,10 @@ def test_s16_a_file_that_is_damaged_on_all_voters_is_written_again_and_survives_
         cluster.commit(b"after-the-damage")
         for node_id in cluster.nodes:
             reread(cluster, node_id)
-            assert name == status_of(cluster.core(node_id)).repaired_file
+            assert status_of(cluster.core(node_id)).repaired_file == name
             before = promises_of(cluster.core(node_id))
             cluster.crash(node_id)
-            assert before == promises_of(cluster.start(node_id))
+            assert promises_of(cluster.start(node_id)) == before
         cluster.converge()
         cluster.check_acknowledged()
 
@@ -76,12 +76,12 @@ def test_intact_files_and_files_that_were_replaced_during_the_check_are_not_repo
         commit_past_a_snapshot(cluster)
         core = cluster.core(1)
         earlier = core.files
-        assert set() == core.find_damage(earlier)
+        assert core.find_damage(earlier) == set()
         cluster.commit(*(b"later-%d" % number for number in range(10)))
         core.damaged_files |= core.find_damage(earlier)
         assert core.damaged_files
         cluster.tick(cluster.nodes[1])
-        assert (None, set()) == (status_of(core).repaired_file, core.damaged_files)
+        assert (status_of(core).repaired_file, core.damaged_files) == (None, set())
 
 
 @pytest.mark.parametrize("how", ["flip", "delete"])
@@ -95,7 +95,7 @@ def test_a_leader_with_a_damaged_snapshot_sends_a_new_one_to_a_voter_that_rejoin
         cluster.reconnect(leader, follower)
         cluster.converge()
         cluster.check_acknowledged()
-        assert (leader, "snapshot") == (cluster.leader(), status_of(cluster.core(leader)).repaired_file)
+        assert (cluster.leader(), status_of(cluster.core(leader)).repaired_file) == (leader, "snapshot")
 
 
 @pytest.mark.parametrize("name", FILES)
@@ -106,8 +106,8 @@ def test_a_node_with_a_full_disk_keeps_running_until_it_can_write_its_damaged_fi
         damage(disk, name)
         disk.free_bytes = 10
         reread(cluster, 1)
-        assert (None, f"{name} (No space left on device)") == (core.failure, status_of(core).repair_failure)
-        assert b"" == disk.read(f"{name}.new")
+        assert (core.failure, status_of(core).repair_failure) == (None, f"{name} (No space left on device)")
+        assert disk.read(f"{name}.new") == b""
         disk.heal()
         cluster.commit(b"still-running")
         cluster.run_until(lambda: status_of(core).repair_failure is None)

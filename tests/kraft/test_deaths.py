@@ -25,7 +25,7 @@ def test_a_restart_confirms_the_sign_and_the_return_of_the_same_process_refutes_
     for now_s, next_process in ((2, "second"), (3, "third"), (4, "third")):
         assert seems_dead(deaths, now_s=now_s)
         deaths.on_linked(2, next_process, now_s)
-        assert (frozenset(), {}) == (deaths.dead_ids, deaths.unlinked_since_s)
+        assert (deaths.dead_ids, deaths.unlinked_since_s) == (frozenset(), {})
     for now_s in (DOUBT_S, 2 * DOUBT_S - 1):  # each further lie begins the doubt again
         assert not seems_dead(deaths, now_s=now_s)
         deaths.on_linked(2, "third", now_s)

@@ -26,8 +26,8 @@ def test_no_schedule_of_many_loses_repeats_or_reorders_what_was_acknowledged(fir
 
 def test_a_seed_is_the_same_schedule_every_time():
     first, second = run_seed(11), run_seed(11)
-    assert first.acknowledged == second.acknowledged
-    assert (first.now, first.history, first.leaders) == (second.now, second.history, second.leaders)
+    assert second.acknowledged == first.acknowledged
+    assert (second.now, second.history, second.leaders) == (first.now, first.history, first.leaders)
 
 
 @pytest.mark.parametrize(

@@ -40,10 +40,10 @@ def test_s22_a_leader_of_another_history_is_ignored_and_named(term, fields):
         core = cluster.start(1)
         Peer(cluster, 2).append(1, FORMED, *OWN, commit=4)
         core.leader = None
-        assert [] == Peer(cluster, 3).say("append_entries", term, **fields)
-        assert (OWN, 1) == (core.journal.entries_between(3, 9), core.term)
-        assert (None, 3) == (core.leader_id, core.foreign_leader_id)
-        assert [] == Peer(cluster, 3).say("pre_vote", 9, last_log_index=99, last_log_term=8)
+        assert Peer(cluster, 3).say("append_entries", term, **fields) == []
+        assert (core.journal.entries_between(3, 9), core.term) == (OWN, 1)
+        assert (core.leader_id, core.foreign_leader_id) == (None, 3)
+        assert Peer(cluster, 3).say("pre_vote", 9, last_log_index=99, last_log_term=8) == []
         assert core.foreign.leader_id(core.now() + LEADS_S) is None
 
 
@@ -54,7 +54,7 @@ def test_a_leader_of_the_same_history_passes_the_comparison():
         digest = (3, crc32c(OWN[0][0] + OWN[1][0]))
         term, fields = appended(2, (4, 1), entry(5, 2), digest=digest, last_log_index=5)
         [answer] = Peer(cluster, 3).say("append_entries", term, **fields)
-        assert (6, None) == (answer["next_node_idx"], core.foreign_leader_id)
+        assert (answer["next_node_idx"], core.foreign_leader_id) == (6, None)
 
 
 def test_s22_an_observer_of_another_history_is_recognised():
@@ -75,9 +75,9 @@ def test_s22_a_starting_voter_yields_to_one_that_has_committed_more():
         core.campaign_at = core.now()
         cluster.tick(cluster.nodes[1])
         restored.say("response_pre_vote", 0, campaign_term=1, granted=True)
-        assert 0 == core.term
+        assert core.term == 0
         survivor.say("response_pre_vote", 0, campaign_term=1, granted=False, commit_index=9, last_log_term=0)
-        assert 0 == core.term
+        assert core.term == 0
 
 
 def test_a_voter_does_not_start_with_other_voters_than_its_journal_has(tmp_path):
@@ -91,4 +91,4 @@ def test_a_voter_does_not_start_with_other_voters_than_its_journal_has(tmp_path)
     before = {name: (tmp_path / name).read_bytes() for name in ("journal", "term-and-vote")}
     with pytest.raises(WrongVotersError, match=r"names the voters \[1\], but .* \[1, 2, 3\]"):
         Core(config(1), None, PeerTransport(config(1), wake=lambda: None))
-    assert before == {name: (tmp_path / name).read_bytes() for name in before}
+    assert {name: (tmp_path / name).read_bytes() for name in before} == before

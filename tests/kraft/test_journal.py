@@ -43,9 +43,9 @@ def test_synced_entries_are_read_back():
     journal.setRaftCommitIndex(5)
     journal.sync()
     again = reopen(disk)
-    assert contents(journal) == contents(again)
-    assert (9, 9, 5) == (again.last_index, again.durable_index, again.getRaftCommitIndex())
-    assert UUID(int=7) == again.directory_id
+    assert contents(again) == contents(journal)
+    assert (again.last_index, again.durable_index, again.getRaftCommitIndex()) == (9, 9, 5)
+    assert again.directory_id == UUID(int=7)
 
 
 def test_one_sync_writes_once_however_many_entries():
@@ -54,15 +54,15 @@ def test_one_sync_writes_once_however_many_entries():
     fill(journal, range(2, 1000), sync_each=False)
     journal.sync()
     journal.sync()
-    assert before + 2 == disk.operations, "one append, one fdatasync"
+    assert disk.operations == before + 2, "one append, one fdatasync"
 
 
 def test_an_entry_is_durable_only_after_sync():
     disk, journal = new_journal()
     fill(journal, [2, 3])
     fill(journal, [4], sync_each=False)
-    assert (4, 3) == (journal.last_index, journal.durable_index)
-    assert 3 == reopen(disk).last_index
+    assert (journal.last_index, journal.durable_index) == (4, 3)
+    assert reopen(disk).last_index == 3
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -89,10 +89,10 @@ def test_a_vote_whose_name_was_not_synced_is_durable_once_the_next_process_knows
         TermAndVote(disk, 2, 1).store(3, 2)
     disk.fail_power_at = None
     known = TermAndVote.load(disk)
-    assert 3 == known.term
+    assert known.term == 3
     DurableJournal(disk, known)
     disk.crash()
-    assert 3 == TermAndVote.load(disk).term
+    assert TermAndVote.load(disk).term == 3
 
 
 def test_entries_that_a_failed_sync_lost_are_not_read_from_memory_by_the_next_process():
@@ -103,7 +103,7 @@ def test_entries_that_a_failed_sync_lost_are_not_read_from_memory_by_the_next_pr
     with pytest.raises(OSError, match="Input/output"):
         fill(journal, [6])
     disk.sync_fails = False
-    assert 5 == reopen(disk).durable_index
+    assert reopen(disk).durable_index == 5
 
 
 def test_a_real_disk_is_read_and_not_the_page_cache(tmp_path, monkeypatch):
@@ -111,19 +111,19 @@ def test_a_real_disk_is_read_and_not_the_page_cache(tmp_path, monkeypatch):
     advise = os.posix_fadvise
     monkeypatch.setattr(os, "posix_fadvise", lambda *of: advised.append(of[1:]) or advise(*of))
     write_atomically(disk := PosixDisk(str(tmp_path)), "file", b"content")
-    assert b"content" == disk.read("file")
-    assert [(0, 0, os.POSIX_FADV_DONTNEED)] == advised
+    assert disk.read("file") == b"content"
+    assert advised == [(0, 0, os.POSIX_FADV_DONTNEED)]
 
 
 def test_a_truncated_suffix_stays_truncated():
     disk, journal = new_journal()
     fill(journal, range(2, 10))
     journal.truncate_from(5)
-    assert 4 == journal.durable_index
+    assert journal.durable_index == 4
     journal.sync()
-    assert 4 == reopen(disk).last_index
+    assert reopen(disk).last_index == 4
     fill(journal, [5], term=2)
-    assert [(1, 0), (2, 1), (3, 1), (4, 1), (5, 2)] == [(index, term) for _, index, term in contents(reopen(disk))]
+    assert [(index, term) for _, index, term in contents(reopen(disk))] == [(1, 0), (2, 1), (3, 1), (4, 1), (5, 2)]
 
 
 def test_truncating_and_appending_between_two_syncs_is_one_frame():
@@ -135,7 +135,7 @@ def test_truncating_and_appending_between_two_syncs_is_one_frame():
     journal.truncate_from(5)
     fill(journal, [5], term=3, sync_each=False)
     journal.sync()
-    assert contents(journal) == contents(reopen(disk))
+    assert contents(reopen(disk)) == contents(journal)
 
 
 def test_a_write_torn_at_any_byte_loses_only_incomplete_frames():
@@ -152,9 +152,9 @@ def test_a_write_torn_at_any_byte_loses_only_incomplete_frames():
         write_atomically(torn, "journal", whole[:length])
         healed = reopen(torn)
         expected = max(index for end, index in ends.items() if end <= length)
-        assert expected == healed.last_index
+        assert healed.last_index == expected
         fill(healed, [expected + 1], term=9)
-        assert [expected + 1, 9] == list(contents(reopen(torn))[-1][1:])
+        assert list(contents(reopen(torn))[-1][1:]) == [expected + 1, 9]
 
 
 def test_a_tail_of_zeros_or_noise_is_truncated():
@@ -164,8 +164,8 @@ def test_a_tail_of_zeros_or_noise_is_truncated():
     for tail in (bytes(4096), b"\xff" * 100, b"KFRM" * 50, whole[-60:]):
         torn = SimulatedDisk()
         write_atomically(torn, "journal", whole + tail)
-        assert 3 == reopen(torn).last_index
-        assert whole == torn.read("journal")
+        assert reopen(torn).last_index == 3
+        assert torn.read("journal") == whole
 
 
 def test_any_flipped_bit_before_the_last_frame_refuses_to_start_and_names_file_and_cure():
@@ -190,7 +190,7 @@ def test_a_frame_copied_elsewhere_is_no_frame():
     whole = disk.read("journal")
     torn = SimulatedDisk()
     write_atomically(torn, "journal", whole + b"\x00\x00torn" + whole)
-    assert 3 == reopen(torn).last_index
+    assert reopen(torn).last_index == 3
 
 
 def test_the_commit_index_is_clamped_to_the_end_of_the_log():
@@ -203,9 +203,9 @@ def test_the_commit_index_is_clamped_to_the_end_of_the_log():
     journal.setRaftCommitIndex(40)
     journal.mark_commit_index()
     journal.sync()
-    assert 3 == reopen(disk).getRaftCommitIndex()
+    assert reopen(disk).getRaftCommitIndex() == 3
     write_atomically(disk, "journal", whole)
-    assert 3 == reopen(disk).getRaftCommitIndex()
+    assert reopen(disk).getRaftCommitIndex() == 3
 
 
 def test_compaction_keeps_the_rest_and_the_file_small():
@@ -213,11 +213,11 @@ def test_compaction_keeps_the_rest_and_the_file_small():
     fill(journal, range(2, 500))
     before = journal._size_bytes
     journal.compact_to(490)
-    assert (490, 499) == (journal.first_index, journal.last_index)
+    assert (journal.first_index, journal.last_index) == (490, 499)
     assert journal._size_bytes < before / 20
     fill(journal, [500])
     again = reopen(disk)
-    assert (490, 500) == (again.first_index, again.last_index)
+    assert (again.first_index, again.last_index) == (490, 500)
 
 
 def test_power_failing_at_any_step_of_a_rewrite_leaves_the_old_file_or_the_new():
@@ -230,15 +230,15 @@ def test_power_failing_at_any_step_of_a_rewrite_leaves_the_old_file_or_the_new()
         disk.crash()
         again = reopen(disk)
         assert again.first_index in {1, 90}
-        assert 99 == again.last_index
+        assert again.last_index == 99
 
 
 def test_a_snapshot_whose_last_entry_is_in_the_log_keeps_everything():
     disk, journal = new_journal()
     fill(journal, range(2, 20))
     journal.align(10, 1)
-    assert (1, 19) == (journal.first_index, journal.last_index)
-    assert (1, 19) == (reopen(disk).first_index, reopen(disk).last_index)
+    assert (journal.first_index, journal.last_index) == (1, 19)
+    assert (reopen(disk).first_index, reopen(disk).last_index) == (1, 19)
 
 
 @pytest.mark.parametrize(("index", "term"), [(10, 2), (30, 1)])
@@ -247,8 +247,8 @@ def test_a_log_that_diverges_from_the_snapshot_or_ends_before_it_starts_again_at
     fill(journal, range(2, 20))
     journal.align(index, term)
     for each in (journal, reopen(disk)):
-        assert [(index, term)] == [(entry[1], entry[2]) for entry in contents(each)]
-        assert index == each.getRaftCommitIndex()
+        assert [(entry[1], entry[2]) for entry in contents(each)] == [(index, term)]
+        assert each.getRaftCommitIndex() == index
 
 
 def test_a_log_that_starts_after_the_snapshot_is_refused():
@@ -263,20 +263,20 @@ def test_entries_are_read_by_index_and_by_size():
     _, journal = new_journal()
     fill(journal, range(2, 12))
     size = len(journal[1][0])
-    assert [5, 6, 7] == [entry[1] for entry in journal.entries_between(5, 7)]
-    assert [5, 6] == [entry[1] for entry in journal.entries_from(5, max_bytes=2 * size)]
-    assert [5] == [entry[1] for entry in journal.entries_from(5, max_bytes=1)]
-    assert [] == journal.entries_from(12, max_bytes=100)
-    assert (None, None, 1) == (journal.term_at(0), journal.term_at(12), journal.term_at(11))
+    assert [entry[1] for entry in journal.entries_between(5, 7)] == [5, 6, 7]
+    assert [entry[1] for entry in journal.entries_from(5, max_bytes=2 * size)] == [5, 6]
+    assert [entry[1] for entry in journal.entries_from(5, max_bytes=1)] == [5]
+    assert journal.entries_from(12, max_bytes=100) == []
+    assert (journal.term_at(0), journal.term_at(12), journal.term_at(11)) == (None, None, 1)
 
 
 def test_the_last_agreement_skips_whole_terms():
     _, journal = new_journal()
     fill(journal, range(2, 5), term=1)
     fill(journal, range(5, 9), term=3)
-    assert 4 == journal.last_agreement(8, 2)
-    assert 8 == journal.last_agreement(100, 3)
-    assert 1 == journal.last_agreement(8, 0)
+    assert journal.last_agreement(8, 2) == 4
+    assert journal.last_agreement(100, 3) == 8
+    assert journal.last_agreement(8, 0) == 1
 
 
 def test_on_a_real_disk_files_are_synced_before_their_name_and_the_directory_after(tmp_path, monkeypatch):
@@ -287,11 +287,11 @@ def test_on_a_real_disk_files_are_synced_before_their_name_and_the_directory_aft
     original_rename = type(tmp_path).rename
     monkeypatch.setattr(type(tmp_path), "rename", lambda *a: (calls.append("rename"), original_rename(*a))[1])
     disk = PosixDisk(str(tmp_path / "metadata"))
-    assert ["fsync"] == calls, "the new directory's own name"
+    assert calls == ["fsync"], "the new directory's own name"
     calls.clear()
     write_atomically(disk, "file", b"content")
-    assert ["fdatasync", "rename", "fsync"] == [call for i, call in enumerate(calls) if call != calls[i - 1] or i == 0]
-    assert b"content" == disk.read("file")
+    assert [call for i, call in enumerate(calls) if call != calls[i - 1] or i == 0] == ["fdatasync", "rename", "fsync"]
+    assert disk.read("file") == b"content"
 
 
 def test_on_a_real_disk_a_journal_is_written_compacted_torn_and_read_back(tmp_path):
@@ -302,10 +302,10 @@ def test_on_a_real_disk_a_journal_is_written_compacted_torn_and_read_back(tmp_pa
     with (tmp_path / "journal").open("ab") as file:
         file.write(b"KFRM torn")
     again = reopen(disk)
-    assert (40, 50) == (again.first_index, again.last_index)
+    assert (again.first_index, again.last_index) == (40, 50)
     fill(again, [51])
-    assert 51 == reopen(disk).last_index
-    assert (tmp_path / "journal").stat().st_size == again._size_bytes
+    assert reopen(disk).last_index == 51
+    assert again._size_bytes == (tmp_path / "journal").stat().st_size
 
 
 def test_a_directory_is_open_in_one_process_at_a_time(tmp_path):

@@ -30,4 +30,4 @@ ONE = UUID(int=1)
     ],
 )
 def test_another_messagepack_library_decodes_the_same_values(written, read):
-    assert read == msgpack.unpackb(written, strict_map_key=False)
+    assert msgpack.unpackb(written, strict_map_key=False) == read

@@ -45,8 +45,8 @@ async def test_a_fresh_observer_takes_the_snapshot_and_the_entries_behind_it(sta
     await follower.wait_applied(leader.last_applied, timeout_s=30)
     commands += await propose_many(leader, 20, prefix=b"later-")
     await follower.wait_applied(leader.last_applied, timeout_s=30)
-    assert commands == cluster.machines[2].commands
-    assert cluster.machines[1].indexes == cluster.machines[2].indexes
+    assert cluster.machines[2].commands == commands
+    assert cluster.machines[2].indexes == cluster.machines[1].indexes
 
 
 async def test_a_snapshot_of_many_chunks_arrives_whole(start_cluster):
@@ -55,8 +55,8 @@ async def test_a_snapshot_of_many_chunks_arrives_whole(start_cluster):
     commands = await propose_many(leader, 40, size_bytes=100_000)
     follower = await cluster.start(2)
     await follower.wait_applied(leader.last_applied, timeout_s=30)
-    assert commands == cluster.machines[2].commands
-    assert 1 == cluster.machines[2].restores
+    assert cluster.machines[2].commands == commands
+    assert cluster.machines[2].restores == 1
 
 
 @pytest.mark.ci
@@ -76,8 +76,8 @@ async def test_an_observer_keeps_up_while_voters_compact(start_cluster):
     for node_id in (4, 5):
         await cluster.members[node_id].wait_applied(applied, timeout_s=30)
         observed = cluster.machines[node_id].commands
-        assert acknowledged == [command for command in observed if command in set(acknowledged)]
-        assert cluster.machines[cluster.id_of(leader)].commands == observed
+        assert [command for command in observed if command in set(acknowledged)] == acknowledged
+        assert observed == cluster.machines[cluster.id_of(leader)].commands
 
 
 @pytest.mark.ci
@@ -92,12 +92,12 @@ async def test_an_observer_follows_the_leader_and_falls_over_to_another_voter(st
     successor = await cluster.leader()
     commands += await propose_many(successor, 10, prefix=b"later-")
     await follower.wait_applied(successor.last_applied, timeout_s=30)
-    assert commands == cluster.machines[4].commands
-    assert cluster.id_of(successor) == follower.leader_id == changes[-1].leader_id
+    assert cluster.machines[4].commands == commands
+    assert follower.leader_id == changes[-1].leader_id == cluster.id_of(successor)
     assert not any(change.is_leader for change in changes)
     with pytest.raises(NotLeader) as refusal:
         await follower.propose(b"x", timeout_s=1)
-    assert follower.leader_id == refusal.value.leader_id
+    assert refusal.value.leader_id == follower.leader_id
 
 
 async def test_an_observer_without_a_voter_has_no_leader(start_cluster, monkeypatch):
@@ -199,28 +199,28 @@ class TestLogServer:
             assert answer.entries
             seen += answer.entries
             next_index = answer.next_index
-        assert list(enumerate(log.entries, start=1)) == seen
+        assert seen == list(enumerate(log.entries, start=1))
 
     async def test_a_fetch_at_the_end_waits_for_new_entries(self, serve):
         log = FakeLog([b"a"])
         asker = serve(log)
         asker.ask(FetchLog(2, 5000))
         asker.server.applied()
-        assert [] == asker.answers
+        assert asker.answers == []
         log.entries.append(b"b")
         asker.server.applied()
-        assert [(2, b"b")] == asker.last().entries
+        assert asker.last().entries == [(2, b"b")]
 
     async def test_a_wait_ends_with_its_time_or_with_a_change_of_leader(self, serve):
         log = FakeLog([b"a"])
         asker = serve(log)
         asker.ask(FetchLog(2, 20))
         await until(lambda: asker.answers)
-        assert ([], 2, 2) == (asker.last().entries, asker.last().next_index, asker.last().leader_id)
+        assert (asker.last().entries, asker.last().next_index, asker.last().leader_id) == ([], 2, 2)
         asker.ask(FetchLog(2, 5000))
         log.leader_id = 3
         asker.server.role_changed()
-        assert 3 == asker.last().leader_id
+        assert asker.last().leader_id == 3
 
     async def test_compacted_entries_are_sent_as_chunks_of_one_snapshot(self, serve):
         log = FakeLog([bytes(100_000)] * 30, first=20)
@@ -233,10 +233,10 @@ class TestLogServer:
         log.entries.append(b"meanwhile")
         while len(content) < chunk.total_bytes:
             asker.ask(FetchSnapshot(chunk.snapshot_index, len(content)))
-            assert asker.last().snapshot_index == chunk.snapshot_index
+            assert chunk.snapshot_index == asker.last().snapshot_index
             content += asker.last().data
-        assert log.entries[:30] == msgspec.msgpack.decode(content)
-        assert 1 == log.snapshots
+        assert msgspec.msgpack.decode(content) == log.entries[:30]
+        assert log.snapshots == 1
 
     async def test_a_snapshot_that_no_longer_leads_into_the_log_is_replaced(self, serve):
         log = FakeLog([bytes(100_000)] * 30, first=20)
@@ -245,12 +245,12 @@ class TestLogServer:
         log.entries += [b"x"] * 30
         log.first = 50
         asker.ask(FetchSnapshot(30, 900_000))
-        assert (60, 0) == (asker.last().snapshot_index, asker.last().offset)
+        assert (asker.last().snapshot_index, asker.last().offset) == (60, 0)
 
     async def test_a_malformed_question_is_answered_as_failed(self, serve):
         asker = serve(FakeLog([]))
         asker.server.serve(9, b"\xc1", lambda outcome, payload: asker.answers.append((outcome, payload)))
-        assert ReplyKind.FAILED == asker.answers[-1][0]
+        assert asker.answers[-1][0] == ReplyKind.FAILED
 
 
 @pytest.mark.ci
@@ -268,4 +268,4 @@ async def test_observers_of_a_cluster_that_comes_and_goes_end_up_alike(start_clu
     expected = cluster.machines[cluster.id_of(leader)].commands
     for node_id in (4, 5):
         await cluster.members[node_id].wait_applied(leader.last_applied, timeout_s=30)
-        assert expected == cluster.machines[node_id].commands
+        assert cluster.machines[node_id].commands == expected

@@ -43,8 +43,8 @@ def test_frames_survive_any_split_of_the_stream(payloads, splits):
     bounds = [0, *sorted(min(split, len(stream)) for split in splits), len(stream)]
     pieces = [stream[start:end] for start, end in itertools.pairwise(bounds)]
     frames = read_all(FrameReader(1000), pieces)
-    assert [(FrameKind.REQUEST, Request(9, 0, payload)) for payload in payloads] == [
-        (kind, decode_body(kind, body)) for kind, body in frames
+    assert [(kind, decode_body(kind, body)) for kind, body in frames] == [
+        (FrameKind.REQUEST, Request(9, 0, payload)) for payload in payloads
     ]
 
 
@@ -126,7 +126,7 @@ def test_values_survive_encoding_and_decoding():
         (FrameKind.ANSWER, Answer(5, ReplyKind.FAILED, b"why")),
     ):
         ((read_kind, body),) = read_all(FrameReader(10_000), [bytes(encode_frame(kind, value))])
-        assert (kind, value) == (read_kind, decode_body(read_kind, body))
+        assert (read_kind, decode_body(read_kind, body)) == (kind, value)
 
 
 @pytest.mark.parametrize(

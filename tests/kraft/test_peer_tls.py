@@ -118,8 +118,8 @@ def test_a_missing_key_file_is_an_error_before_anything_listens(tmp_path):
 
 def test_a_certificate_has_its_alternative_names_or_else_its_common_name():
     subject = ((("commonName", "node-1"),),)
-    assert ["node-1"] == names_of({"subject": subject})
-    assert ["node-2"] == names_of({"subject": subject, "subjectAltName": (("DNS", "node-2"), ("IP Address", "::1"))})
+    assert names_of({"subject": subject}) == ["node-1"]
+    assert names_of({"subject": subject, "subjectAltName": (("DNS", "node-2"), ("IP Address", "::1"))}) == ["node-2"]
     assert not is_certificate_of(None, 1)
     assert not is_certificate_of({"subject": subject}, 11)
     assert ssl.HAS_TLSv1_3

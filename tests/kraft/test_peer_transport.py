@@ -134,18 +134,18 @@ async def is_closed_by_peer(reader: asyncio.StreamReader) -> bytes:
 class TestMessages:
     async def test_both_ends_learn_the_other_ones_id(self, pair):
         one, two = pair
-        assert directory_id(2) == one.transport.directory_ids[2]
-        assert directory_id(1) == two.transport.directory_ids[1]
+        assert one.transport.directory_ids[2] == directory_id(2)
+        assert two.transport.directory_ids[1] == directory_id(1)
 
     async def test_messages_arrive_in_order_and_wake_the_core(self, pair):
         one, two = pair
         wakes = one.wakes
         for term in range(200):
             two.transport.send(Voter(1), {**VOTE, "term": term})
-        assert [] == one.messages
+        assert one.messages == []
         two.transport.flush()
         await until(lambda: len(one.messages) == 200)
-        assert [(2, term) for term in range(200)] == [(sender, message["term"]) for sender, message in one.messages]
+        assert [(sender, message["term"]) for sender, message in one.messages] == [(2, term) for term in range(200)]
         assert one.wakes > wakes
 
     async def test_nothing_leaves_before_flush(self, pair):
@@ -154,7 +154,7 @@ class TestMessages:
         two.transport.send(Voter(1), VOTE)
         answer_with(one, lambda *_: (ReplyKind.DONE, b"sent later, and here already"))
         await two.transport.requests.call(1, Channel.NODE, b"", timeout_s=5)
-        assert [] == one.messages
+        assert one.messages == []
         two.transport.flush()
         await until(lambda: one.messages)
 
@@ -196,7 +196,7 @@ class TestStrangers:
     async def test_garbage_before_a_hello_closes_at_once(self, pair, first_bytes):
         one, two = pair
         async with sending(one, first_bytes) as reader:
-            assert b"" == await is_closed_by_peer(reader)
+            assert await is_closed_by_peer(reader) == b""
         assert two.say(1, VOTE)
         await until(lambda: one.messages, what="the good peer's messages still arrive")
 
@@ -214,20 +214,20 @@ class TestStrangers:
         async with sending(one, hello_frame(), then) as reader:
             await is_closed_by_peer(reader)
         await until(lambda: one.unlinked == [3])
-        assert [] == one.messages
+        assert one.messages == []
 
     async def test_a_truncated_frame_is_never_delivered(self, start, tmp_path):
         one = await start(quorum_configs(tmp_path, voters=3)[1])
         async with sending(one, hello_frame(), bytes(encode_frame(FrameKind.RAFT, VOTE))[:-1]):
             await until(lambda: one.linked == [3])
         await until(lambda: one.unlinked == [3])
-        assert [] == one.messages
+        assert one.messages == []
 
     async def test_silence_is_closed_after_the_deadline(self, pair, monkeypatch):
         one, _ = pair
         monkeypatch.setattr(peer_connection, "HELLO_TIMEOUT_S", 0.05)
         async with sending(one, hello_frame()[:7]) as reader:
-            assert b"" == await is_closed_by_peer(reader)
+            assert await is_closed_by_peer(reader) == b""
 
     async def test_many_connections_without_a_hello_do_not_block_peers(self, start, tmp_path, monkeypatch):
         monkeypatch.setattr(peer_transport, "MAX_UNIDENTIFIED", 5)
@@ -237,7 +237,7 @@ class TestStrangers:
             for _ in range(5):
                 await crowd.enter_async_context(sending(one))
             last = await crowd.enter_async_context(sending(one))
-            assert b"" == await is_closed_by_peer(last)
+            assert await is_closed_by_peer(last) == b""
         two = await start(configs[2])
         # Both nodes may dial by now, so a first link may be replaced.
         await until(lambda: 2 in one.transport.connected_ids() and 1 in two.transport.connected_ids())
@@ -247,7 +247,7 @@ class TestStrangers:
         frames = hello_frame(node_id=9), bytes(encode_frame(FrameKind.RAFT, VOTE))
         async with sending(one, *frames) as reader:
             await is_closed_by_peer(reader)
-        assert [] == one.messages
+        assert one.messages == []
 
     async def test_another_cluster_is_refused_and_that_is_said_once(self, start, tmp_path):
         configs = quorum_configs(tmp_path, voters=3)
@@ -257,8 +257,8 @@ class TestStrangers:
                 async with sending(one, hello_frame(cluster_id="another")) as reader:
                     assert b"belongs to cluster another" in await is_closed_by_peer(reader)
         refusals = [entry for entry in log if "belongs to cluster another" in entry.get("reason", "")]
-        assert 1 == len(refusals)
-        assert [] == one.linked
+        assert len(refusals) == 1
+        assert one.linked == []
 
     async def test_a_node_of_another_cluster_gets_the_reason(self, start, tmp_path):
         configs = quorum_configs(tmp_path, voters=3)
@@ -266,7 +266,7 @@ class TestStrangers:
             one = await start(configs[1])
             two = await start(dataclasses.replace(configs[2], cluster_id="another"))
             await until(lambda: any(entry.get("peer_id") == 1 for entry in log))
-        assert [] == one.linked + two.linked
+        assert one.linked + two.linked == []
 
 
 class TestLinks:
@@ -277,8 +277,8 @@ class TestLinks:
             async with sending(one, hello_frame()):
                 await until(lambda: one.linked == [3, 3])
                 await is_closed_by_peer(first)
-                assert [3] == one.unlinked
-                assert 1 == len(one.transport.connected_ids())
+                assert one.unlinked == [3]
+                assert len(one.transport.connected_ids()) == 1
                 assert one.say(3, VOTE)
 
     async def test_a_peer_that_comes_back_is_linked_again(self, start, tmp_path):
@@ -295,7 +295,7 @@ class TestLinks:
     async def test_only_the_configured_address_is_bound(self, pair):
         one, _ = pair
         host, port = listen_address(one.transport)
-        assert "127.0.0.1" == host
+        assert host == "127.0.0.1"
         with pytest.raises(ConnectionRefusedError):
             await asyncio.open_connection("127.0.0.2", port)
 
@@ -341,7 +341,7 @@ class TestRequests:
         for one, other, other_id in ((voter, observer, 2), (observer, voter, 1)):
             answer_with(other, lambda node_id, payload: (ReplyKind.DONE, b"%d:%s" % (node_id, payload)))
             answer = await one.transport.requests.call(other_id, Channel.NODE, b"q", timeout_s=5)
-            assert b"%d:q" % (3 - other_id) == answer
+            assert answer == b"%d:q" % (3 - other_id)
 
     async def test_concurrent_requests_each_get_their_own_answer(self, asking):
         voter, observer = asking
@@ -354,7 +354,7 @@ class TestRequests:
         await until(lambda: len(held) == 200)
         for payload, reply in reversed(held):
             reply(ReplyKind.DONE, payload * 2)
-        assert [b"%d" % n * 2 for n in range(200)] == await asyncio.gather(*calls)
+        assert await asyncio.gather(*calls) == [b"%d" % n * 2 for n in range(200)]
 
     async def test_a_request_without_a_link_is_peer_unavailable(self, asking):
         _, observer = asking
@@ -374,11 +374,11 @@ class TestRequests:
             for _ in range(260)
         ]
         await until(lambda: sum(call.done() for call in calls) == 4)
-        assert 256 == len(asked)
+        assert len(asked) == 256
         for call in calls:
             call.cancel()
         ends = await asyncio.gather(*calls, return_exceptions=True)
-        assert 4 == sum(isinstance(end, PeerUnavailable) for end in ends)
+        assert sum(isinstance(end, PeerUnavailable) for end in ends) == 4
 
     async def test_a_failed_handler_is_outcome_unknown(self, asking):
         voter, observer = asking
@@ -394,7 +394,7 @@ class TestRequests:
             await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=0.05)
         replies[0](ReplyKind.DONE, b"late")
         answer_with(voter, lambda *_: (ReplyKind.DONE, b"in time"))
-        assert b"in time" == await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=5)
+        assert await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=5) == b"in time"
 
     async def test_a_link_lost_before_the_answer_is_outcome_unknown(self, asking):
         voter, observer = asking
@@ -418,7 +418,7 @@ class TestRequests:
                 peer.transport.set_peer_endpoint(node_id, *configs[node_id].listen)
         await until(lambda: 3 in two.transport.connected_ids() and 2 in three.transport.connected_ids())
         answer_with(three, lambda *_: (ReplyKind.DONE, b"here"))
-        assert b"here" == await two.transport.requests.call(3, Channel.NODE, b"", timeout_s=5)
+        assert await two.transport.requests.call(3, Channel.NODE, b"", timeout_s=5) == b"here"
 
     @pytest.mark.parametrize("nowhere", [("a..b", 1), ("x" * 64 + ".example", 1), ("127.0.0.1", 1 << 20)])
     async def test_a_node_that_advertises_what_is_no_address_is_dialed_again_where_it_is(
@@ -499,7 +499,7 @@ async def test_v14_a_node_of_another_quorum_claims_the_member_that_it_dials_unle
     join_quorum(dialer, configs[2], Lineage(0, origin))
     await until(first.transport.conflicts)
     claims = [(claim.node_id, claim.origin) for claim in first.transport.member_claims()]
-    assert ([] if is_drill else [(2, origin)]) == claims
+    assert claims == ([] if is_drill else [(2, origin)])
 
 
 @pytest.mark.parametrize("is_drill", [False, True])
@@ -511,7 +511,7 @@ async def test_v14_a_drill_from_before_the_quorum_shrank_gets_no_link_to_its_las
     dialer = await start(dataclasses.replace(configs[2], claims_members=not is_drill))
     join_quorum(dialer, configs[2], lineage)
     await until(lambda: last.linked or last.transport.conflicts())
-    assert ([] if is_drill else [2]) == last.linked, "a removed voter that returns in its place must learn of that"
+    assert last.linked == ([] if is_drill else [2]), "a removed voter that returns in its place must learn of that"
 
 
 @pytest.mark.parametrize("has_same_origin", [True, False])
@@ -524,4 +524,4 @@ async def test_v14_a_node_yields_only_to_a_later_generation_of_its_own_quorum(st
     dialer.transport.on_later_generation = lambda node_id, _generation: yields.append(node_id)
     join_quorum(dialer, configs[2], Lineage(0, own))
     await until(dialer.transport.conflicts)
-    assert has_same_origin == bool(yields)
+    assert bool(yields) == has_same_origin

@@ -21,7 +21,7 @@ SOURCE = inspect.getsource(pysyncobj.syncobj)
 
 
 def test_the_library_is_the_pinned_version():
-    assert "0.3.17" == version("pysyncobj")
+    assert version("pysyncobj") == "0.3.17"
 
 
 @pytest.mark.parametrize("private", [value for value in vars(PinnedSyncObj).values() if isinstance(value, Private)])
@@ -50,7 +50,7 @@ def test_every_name_of_the_module_that_is_used_still_exists(name):
 def test_only_one_module_uses_the_librarys_private_names():
     package = Path(inspect.getfile(pinned_syncobj)).parent
     spelling = {path.name for path in package.glob("*.py") if "_SyncObj__" in path.read_text()}
-    assert {"pinned_syncobj.py"} == spelling
+    assert spelling == {"pinned_syncobj.py"}
 
 
 def test_the_journal_has_everything_that_the_library_calls():
@@ -89,7 +89,7 @@ def test_nothing_is_pickled_at_run_time(monkeypatch):
 def test_the_librarys_own_commands_and_snapshots_cannot_be_reached():
     with simulated(1) as cluster:
         core = cluster.core(1)
-        assert [] == dir(core), "no @replicated method is ever looked for"
+        assert dir(core) == [], "no @replicated method is ever looked for"
         with pytest.raises(AssertionError):
             core._SyncObj__doApplyCommand(b"")
         with pytest.raises(AssertionError):
@@ -97,5 +97,5 @@ def test_the_librarys_own_commands_and_snapshots_cannot_be_reached():
 
 
 def test_the_library_still_creates_its_own_journals_for_others():
-    assert 0 == len(pysyncobj.syncobj.createJournal(None))
+    assert len(pysyncobj.syncobj.createJournal(None)) == 0
     assert issubclass(Core, SyncObj)

@@ -112,7 +112,7 @@ class Voters:
             leader = await self.leader()
             index = (await self.children[leader].order(do="barrier"))["barrier"]
         states = [await child.order(do="state", index=index) for child in self.children.values()]
-        assert 1 == len({(state["count"], state["digest"]) for state in states}), "one order on all"
+        assert len({(state["count"], state["digest"]) for state in states}) == 1, "one order on all"
         assert all(state["twice"] == [] for state in states), "applied at most once"
         present = {
             f"{producer}/{number}"
@@ -120,7 +120,7 @@ class Voters:
             for first, last in ranges
             for number in range(first, last + 1)
         }
-        assert set() == self.acked - present, "acknowledged, and lost"
+        assert self.acked - present == set(), "acknowledged, and lost"
         return {"acknowledged": len(self.acked), "applied": states[0]["count"]}
 
     async def stop(self) -> None:
@@ -217,7 +217,7 @@ async def test_a_full_disk_stops_its_voter_and_loses_nothing(voters, small_disk)
     fill(filler)
     full = voters.children[1]
     await until(lambda: full.failure is not None, timeout_s=30, what="the voter with the full disk stops")
-    assert errno.ENOSPC == full.failure["errno"]
+    assert full.failure["errno"] == errno.ENOSPC
     await full.process.wait()
     await voters.kill(1)
     await voters.acknowledge_more(200)

@@ -39,11 +39,11 @@ where_a_majority_is_left = pytest.mark.parametrize("cluster", VOTERS[1:], indire
 async def test_a_proposal_is_answered_when_it_is_applied_here_and_reaches_all_in_one_order(cluster):
     leader = await cluster.leader()
     answers = [await leader.propose(b"command-%d" % n, timeout_s=30) for n in range(20)]
-    assert list(range(1, 21)) == answers
+    assert answers == list(range(1, 21))
     for node_id, member in cluster.members.items():
         await member.wait_applied(leader.last_applied, timeout_s=30)
-        assert [b"command-%d" % n for n in range(20)] == cluster.machines[node_id].commands
-    assert 1 == len({tuple(machine.indexes) for machine in cluster.machines.values() if not machine.restores})
+        assert cluster.machines[node_id].commands == [b"command-%d" % n for n in range(20)]
+    assert len({tuple(machine.indexes) for machine in cluster.machines.values() if not machine.restores}) == 1
 
 
 @pytest.mark.sampled(1)
@@ -51,8 +51,8 @@ async def test_a_proposal_is_answered_when_it_is_applied_here_and_reaches_all_in
 async def test_proposals_made_at_once_are_committed_in_the_order_of_their_calls(cluster):
     leader = await cluster.leader()
     answers = await asyncio.gather(*(leader.propose(b"%d" % n, timeout_s=30) for n in range(500)))
-    assert list(range(1, 501)) == answers
-    assert [b"%d" % n for n in range(500)] == cluster.machines[cluster.id_of(leader)].commands
+    assert answers == list(range(1, 501))
+    assert cluster.machines[cluster.id_of(leader)].commands == [b"%d" % n for n in range(500)]
 
 
 @pytest.mark.sampled(1)
@@ -62,10 +62,10 @@ async def test_only_the_leader_takes_proposals_and_the_others_name_it(cluster):
     for member in cluster.others(leader):
         with pytest.raises(NotLeader) as refusal:
             await member.propose(b"x", timeout_s=30)
-        assert cluster.id_of(leader) == refusal.value.leader_id
+        assert refusal.value.leader_id == cluster.id_of(leader)
         with pytest.raises(NotLeader):
             await member.barrier(timeout_s=30)
-    assert 0 == len(cluster.machines[cluster.id_of(leader)].commands)
+    assert len(cluster.machines[cluster.id_of(leader)].commands) == 0
 
 
 @pytest.mark.sampled(1)
@@ -92,7 +92,7 @@ async def test_a_command_too_long_is_refused_with_the_limit(cluster):
     leader = await cluster.leader()
     with pytest.raises(RefusedError, match="524288"):
         await leader.propose(bytes(512 * 1024 + 1), timeout_s=30)
-    assert 1 == await leader.propose(bytes(512 * 1024), timeout_s=30)
+    assert await leader.propose(bytes(512 * 1024), timeout_s=30) == 1
 
 
 @pytest.mark.sampled(1)
@@ -128,7 +128,7 @@ async def test_a_wait_ends_after_what_the_state_machine_has_posted_to_the_loop(c
     while observer.last_applied < index and time.monotonic() < deadline_s:
         time.sleep(0.001)  # noqa: ASYNC251 # sleeps: the loop must stand still while the other thread applies
     await observer.wait_applied(index, timeout_s=30)
-    assert [b"command"] == posted
+    assert posted == [b"command"]
 
 
 @pytest.mark.sampled(1)
@@ -142,9 +142,9 @@ async def test_a_cancelled_caller_does_not_affect_others(cluster):
     await asyncio.gather(*calls, return_exceptions=True)
     await leader.propose(b"after", timeout_s=30)
     commands = cluster.machines[cluster.id_of(leader)].commands
-    assert b"after" == commands[-1]
+    assert commands[-1] == b"after"
     assert {b"%d" % n for n in range(1, 100, 2)} <= set(commands)
-    assert len(commands) == len(set(commands)), "nothing is applied twice"
+    assert len(set(commands)) == len(commands), "nothing is applied twice"
 
 
 @pytest.mark.sampled(1)
@@ -154,11 +154,11 @@ async def test_status_describes_the_quorum(cluster):
     await leader.propose(b"x", timeout_s=30)
     await until(lambda: leader.status().last_applied == leader.last_applied)
     status = leader.status()
-    assert cluster.id_of(leader) == status.leader_id == status.node_id
-    assert leader.term == status.term
+    assert status.leader_id == status.node_id == cluster.id_of(leader)
+    assert status.term == leader.term
     assert status.last_applied <= status.commit_index <= status.log_end_index
     own = next(voter for voter in status.voters if voter.node_id == status.node_id)
-    assert (status.log_end_index, 0, True) == (own.match_index, own.lag, own.directory_ok)
+    assert (own.match_index, own.lag, own.directory_ok) == (status.log_end_index, 0, True)
     await until(lambda: all(voter.lag == 0 for voter in leader.status().voters), what="all voters caught up")
     await until(lambda: all(status.leader_id == other.status().leader_id for other in cluster.others(leader)))
 
@@ -175,7 +175,7 @@ async def test_requests_reach_the_handler_of_any_node_and_of_this_one(cluster):
     leader = await cluster.leader()
     for node_id in cluster.members:
         asker = cluster.id_of(leader)
-        assert b"%d asked %d: hi" % (asker, node_id) == await leader.request(node_id, b"hi", timeout_s=30)
+        assert await leader.request(node_id, b"hi", timeout_s=30) == b"%d asked %d: hi" % (asker, node_id)
 
 
 @pytest.mark.sampled(1)
@@ -221,7 +221,7 @@ async def test_a_node_that_joins_later_catches_up(cluster):
         await leader.propose(b"%d" % n, timeout_s=30)
     member = await cluster.start(late)
     await member.wait_applied(leader.last_applied, timeout_s=30)
-    assert [b"%d" % n for n in range(30)] == cluster.machines[late].commands
+    assert cluster.machines[late].commands == [b"%d" % n for n in range(30)]
 
 
 @pytest.mark.sampled(1)
@@ -237,17 +237,17 @@ async def test_another_voter_takes_over_from_a_stopped_leader_and_nothing_is_los
     await cluster.stop(old_id)
     successor = await cluster.leader()
     new_id = cluster.id_of(successor)
-    assert old_id != new_id
+    assert new_id != old_id
     assert successor.term > old_term
-    assert 11 == await successor.propose(b"10", timeout_s=30)
+    assert await successor.propose(b"10", timeout_s=30) == 11
     for node_id, member in cluster.members.items():
         await member.wait_applied(successor.last_applied, timeout_s=30)
-        assert [b"%d" % n for n in range(11)] == cluster.machines[node_id].commands
+        assert cluster.machines[node_id].commands == [b"%d" % n for n in range(11)]
         await until(lambda node_id=node_id: changes[node_id] and changes[node_id][-1].leader_id == new_id)
         last = changes[node_id][-1]
-        assert (successor.term, node_id == new_id) == (last.term, last.is_leader)
+        assert (last.term, last.is_leader) == (successor.term, node_id == new_id)
         terms = [change.term for change in changes[node_id]]
-        assert sorted(terms) == terms
+        assert terms == sorted(terms)
 
 
 @pytest.mark.ci
@@ -261,7 +261,7 @@ async def test_without_a_majority_a_proposal_ends_as_unknown_and_not_later_than_
     with pytest.raises(OutcomeUnknown):
         await leader.propose(b"lost?", timeout_s=0.3)
     assert loop.time() - begun_s < 5.0
-    assert [] == cluster.machines[cluster.id_of(leader)].commands
+    assert cluster.machines[cluster.id_of(leader)].commands == []
 
 
 @pytest.mark.sampled(1)
@@ -291,7 +291,7 @@ async def test_a_state_machine_that_raises_stops_its_node_for_good(cluster):
         await leader.propose(b"raise", timeout_s=30)
     await until(lambda: failures)
     assert isinstance(leader.failure, ZeroDivisionError)
-    assert [leader.failure] == failures
+    assert failures == [leader.failure]
     await until(lambda: not leader.is_leader)
     with pytest.raises((NotLeader, OutcomeUnknown)):
         await leader.propose(b"x", timeout_s=1)
@@ -307,4 +307,4 @@ async def test_a_request_that_a_change_of_the_leader_leaves_in_doubt_logs_no_tra
     cluster.members[1].on_request(answer)
     with structlog.testing.capture_logs() as log, pytest.raises(OutcomeUnknown, match="leadership was lost"):
         await observer_of(cluster).request(1, b"", timeout_s=30)
-    assert [] == [event for event in log if event.get("exc_info")]
+    assert [event for event in log if event.get("exc_info")] == []

@@ -105,7 +105,7 @@ async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_electio
     else:
         time.sleep(blocked_s)  # noqa: ASYNC251  # sleeps: blocking the loop is the point
     await leader.propose(b"still here", timeout_s=30)
-    assert [] == [change for change in changes if change.leader_id is None], "an election begins without a leader"
+    assert [change for change in changes if change.leader_id is None] == [], "an election begins without a leader"
     assert leader.is_leader
 
 
@@ -130,14 +130,14 @@ async def test_a_disk_that_fails_stops_the_member_and_another_leads(start_cluste
     with pytest.raises(OutcomeUnknown):
         await leader.propose(b"during", timeout_s=30)
     await until(lambda: failures)
-    assert code == failures[0].errno
+    assert failures[0].errno == code
     assert leader.failure is failures[0]
-    assert 1 == len(tries)
+    assert len(tries) == 1
     await cluster.stop(failing_id)
     successor = await cluster.leader()
     await successor.propose(b"after", timeout_s=30)
     commands = cluster.machines[cluster.id_of(successor)].commands
-    assert (b"before", b"after") == (commands[0], commands[-1])
+    assert (commands[0], commands[-1]) == (b"before", b"after")
 
 
 async def test_a_last_sync_that_fails_is_a_failure_and_stop_ends(start_cluster, monkeypatch):
@@ -156,7 +156,7 @@ async def test_a_last_sync_that_fails_is_a_failure_and_stop_ends(start_cluster, 
     )
     await leader.stop()
     await until(lambda: failures)
-    assert errno.EIO == leader.failure.errno
+    assert leader.failure.errno == errno.EIO
 
 
 async def test_a_failed_member_answers_no_requests(start_cluster):
@@ -165,7 +165,7 @@ async def test_a_failed_member_answers_no_requests(start_cluster):
     with pytest.raises(OutcomeUnknown):
         await leader.propose(b"raise", timeout_s=30)
     await until(lambda: leader.failure is not None)
-    assert set() == leader._member.transport.connected_ids()
+    assert leader._member.transport.connected_ids() == set()
 
 
 async def test_a_port_in_use_is_an_error_at_start_and_leaves_nothing_behind(tmp_path):
@@ -222,7 +222,7 @@ async def test_the_metadata_survives_a_restart_of_all(start_cluster, tmp_path):
         await cluster.stop(node_id)
     await asyncio.gather(*(cluster.start(node_id) for node_id in cluster.configs))
     leader = await cluster.leader()
-    assert 51 == await leader.propose(b"50", timeout_s=30)
+    assert await leader.propose(b"50", timeout_s=30) == 51
 
 
 @pytest.mark.ci
@@ -260,7 +260,7 @@ def test_a_process_that_forgets_to_stop_ends_all_the_same(tmp_path):
     done = subprocess.run(
         [sys.executable, "-c", script, str(tmp_path)], capture_output=True, text=True, timeout=90, check=False
     )
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
     assert "main is over" in done.stdout, done.stderr
 
 
@@ -275,7 +275,7 @@ class TestLoopLane:
         await asyncio.gather(*(asyncio.to_thread(call_many, name) for name in "abc"))
         await until(lambda: len(seen) == 3000)
         for name in "abc":
-            assert list(range(1000)) == [n for each, n in seen if each == name]
+            assert [n for each, n in seen if each == name] == list(range(1000))
 
     async def test_a_call_that_raises_does_not_swallow_those_behind_it(self):
         call_queue, seen, complaints = LoopCallQueue(asyncio.get_running_loop()), [], []
@@ -283,7 +283,7 @@ class TestLoopLane:
         call_queue.put(int, "no number")
         call_queue.call(seen.append, 1)
         await until(lambda: seen)
-        assert [ValueError] == [type(complaint) for complaint in complaints]
+        assert [type(complaint) for complaint in complaints] == [ValueError]
 
     def test_a_closed_loop_drops_calls(self):
         loop = asyncio.new_event_loop()

@@ -8,9 +8,9 @@ def test_a_move_of_files_becomes_durable_in_steps_that_a_start_can_complete(tmp_
     (tmp_path / "journal").write_bytes(b"entries")
     syncs = RealSyncs(tmp_path, monkeypatch)
     move_files(tmp_path, ["journal", "missing"], "old")
-    assert [
+    assert [set(state) for state in syncs.states] == [
         {"journal", "old.moving"},  # the mark of an unfinished move comes before any file moves
         {"journal", "old.moving", "old.moving/journal"},  # the new name comes before the old name goes
         {"old.moving", "old.moving/journal"},  # the old name goes before the mark
         {"old", "old/journal"},
-    ] == [set(state) for state in syncs.states]
+    ]

@@ -20,7 +20,7 @@ def test_a_snapshot_is_read_back():
     assert load_snapshot(disk)[0] is None
     store_snapshot(disk, SNAPSHOT.encode())
     disk.crash()
-    assert SNAPSHOT == load_snapshot(disk)[0]
+    assert load_snapshot(disk)[0] == SNAPSHOT
 
 
 def test_a_snapshot_with_any_flipped_bit_or_truncation_is_refused():
@@ -57,11 +57,11 @@ def test_chunks_are_taken_in_order_once_and_not_beyond_what_was_announced():
     incoming.add(4, b"early")
     incoming.add(0, b"01234")
     incoming.add(0, b"01234")
-    assert (5, False) == (incoming.wanted_offset, incoming.is_complete)
+    assert (incoming.wanted_offset, incoming.is_complete) == (5, False)
     incoming.add(5, b"56789 and more than was announced")
-    assert 5 == incoming.wanted_offset
+    assert incoming.wanted_offset == 5
     incoming.add(5, b"56789")
-    assert (True, b"0123456789") == (incoming.is_complete, incoming.content())
+    assert (incoming.is_complete, incoming.content()) == (True, b"0123456789")
 
 
 def test_a_whole_snapshot_of_another_format_is_refused_by_its_name():

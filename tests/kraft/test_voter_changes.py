@@ -83,7 +83,7 @@ def a_set_is_truncated(cluster: SimulatedCluster) -> None:
     cluster.isolate(1)
     cluster.run(3)
     loses_nothing(cluster)
-    assert [1, 2, 3] == cluster.voter_ids(1)
+    assert cluster.voter_ids(1) == [1, 2, 3]
 
 
 def an_old_disk_returns(cluster: SimulatedCluster) -> None:
@@ -118,7 +118,7 @@ def the_only_other_voter_has_an_old_set(cluster: SimulatedCluster) -> None:
     cluster.crash(1)
     cluster.crash(2)
     cluster.start(3)
-    assert ([1, 2, 3], [2, 3, 4]) == (cluster.voter_ids(3), cluster.voter_ids(4))
+    assert (cluster.voter_ids(3), cluster.voter_ids(4)) == ([1, 2, 3], [2, 3, 4])
     cluster.run(3)
     cluster.run_until(lambda: cluster.core(4).is_followed, within_s=8)
 
@@ -136,7 +136,7 @@ def the_leader_is_removed(cluster: SimulatedCluster) -> None:
     cluster.change(1, is_voter=False)
     cluster.commit(b"without-the-first")
     loses_nothing(cluster)
-    assert [2, 3] == cluster.voter_ids(1)
+    assert cluster.voter_ids(1) == [2, 3]
 
 
 def recover_on(cluster: SimulatedCluster, node_id: int) -> None:
@@ -158,7 +158,7 @@ def the_old_majority_returns(cluster: SimulatedCluster) -> None:
     cluster.propose(3, b"new")
     cluster.heal()
     cluster.run(3)
-    assert [b"before", b"new"] == cluster.machine(3).applied
+    assert cluster.machine(3).applied == [b"before", b"new"]
     assert all(cluster.machine(node_id).applied == [b"before", b"old"] for node_id in (1, 2, 4, 5))
 
 
@@ -242,14 +242,14 @@ def test_one_voter_grows_to_three_and_outlasts_the_loss_of_the_first():
 
 def test_a_repeated_change_succeeds_without_an_entry(five):
     index = five.change(4, is_voter=True)
-    assert (index, index) == (five.change(4, is_voter=True), five.change(5, is_voter=False))
+    assert (five.change(4, is_voter=True), five.change(5, is_voter=False)) == (index, index)
 
 
 def refusal_of(cluster: SimulatedCluster, node_id: int, *, is_voter: bool) -> RefusedError:
     before = cluster.core(cluster.leader()).voters
     refusal = cluster.change(node_id, is_voter=is_voter)
     assert isinstance(refusal, RefusedError)
-    assert before == cluster.core(cluster.leader()).voters
+    assert cluster.core(cluster.leader()).voters == before
     return refusal
 
 
@@ -270,7 +270,7 @@ def test_a_node_that_may_not_vote_gets_no_vote(five):
     five.nodes[4].may_vote = False
     five.start(4)
     assert "process.roles" in refusal_of(five, 4, is_voter=True).message
-    assert [False, True] == [observer.may_vote for observer in status_of(five.core(1)).observers]
+    assert [observer.may_vote for observer in status_of(five.core(1)).observers] == [False, True]
 
 
 def test_a_quorum_has_from_one_to_seven_voters():
@@ -296,7 +296,7 @@ def test_the_leader_logs_a_new_address_and_admits_a_new_disk(five):
     five.start(2)
     five.run_until(lambda: five.core(2).has_committed_directory)
     five.converge()
-    assert ("simulated", 99) == five.core(5).voters.members[2].address
+    assert five.core(5).voters.members[2].address == ("simulated", 99)
 
 
 def standing(node_id: int, commit_index: int, *term_ends: tuple[int, int]) -> Standing:
@@ -314,4 +314,4 @@ def standing(node_id: int, commit_index: int, *term_ends: tuple[int, int]) -> St
     ],
 )
 def test_a_recovery_takes_the_most_recent_log_that_has_all_committed_entries(other, best):
-    assert best == best_standing([standing(1, 9, (2, 9)), other]).node_id
+    assert best_standing([standing(1, 9, (2, 9)), other]).node_id == best

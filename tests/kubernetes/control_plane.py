@@ -95,7 +95,7 @@ class ControlPlane:
     def run(self, *command, stdin: str | None = None, succeeds: bool = True) -> str:
         """Run a program to its end, and return what it has printed; for one that must fail, its errors."""
         done = subprocess.run(command, env=self.environ, input=stdin, capture_output=True, text=True, check=False)
-        assert succeeds == (done.returncode == 0), f"{command}: {done.stdout}{done.stderr}"
+        assert (done.returncode == 0) == succeeds, f"{command}: {done.stdout}{done.stderr}"
         return done.stdout if succeeds else done.stderr
 
     def get(self, path: str, group: str = "api/v1"):

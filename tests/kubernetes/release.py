@@ -62,8 +62,8 @@ class Release:
     def wait(self, condition, what: str) -> None:
         deadline_s = time.monotonic() + TIMEOUT_S
         while not condition():
-            assert [] == self.kubelet.failures, "\n".join(self.kubelet.failures)
-            assert self.writers is None or [] == self.writers.failed, self.writers.failed
+            assert self.kubelet.failures == [], "\n".join(self.kubelet.failures)
+            assert self.writers is None or self.writers.failed == [], self.writers.failed
             assert time.monotonic() < deadline_s, f"still not: {what}"
             time.sleep(0.5)  # sleeps: between two questions to other processes
 
@@ -79,13 +79,13 @@ class Release:
 
     def kraft(self, *arguments: str) -> str:
         done = self.kubelet.running("kraft-0").execute("kraft", *arguments)
-        assert 0 == done.returncode, done
+        assert done.returncode == 0, done
         return done.stdout
 
     def get(self, resource: str):
         headers = self.writers and self.writers.headers
         status, text = self.kubelet.running("kraft-0").ask(f"/v3/clusters/-/{resource}", headers=headers)
-        assert 200 == status, text
+        assert status == 200, text
         return json.loads(text)
 
     def wait_for_nodes(self, count: int) -> None:
@@ -95,15 +95,15 @@ class Release:
             rows = self.get("partitions")["data"]
             holders = {broker_id for row in rows for broker_id in row["replica_ids"]}
             is_whole = all(len(row["replica_ids"]) == len(row["in_sync_replica_ids"]) == 3 for row in rows)
-            return is_whole and set(range(count)) == holders and 3 == len(self.get("quorum")["voters"])
+            return is_whole and set(range(count)) == holders and len(self.get("quorum")["voters"]) == 3
 
         self.wait(is_settled, f"{count} nodes share the replicas")
-        assert list(range(count)) == [broker["broker_id"] for broker in self.get("brokers")["data"]]
+        assert [broker["broker_id"] for broker in self.get("brokers")["data"]] == list(range(count))
         self.wait(lambda: self.get("health")["healthy"], "all is well")
 
     def finish(self) -> None:
         self.writers.check_records()
-        assert [] == self.kubelet.failures, self.kubelet.failures
+        assert self.kubelet.failures == [], self.kubelet.failures
         note(f"all {len(self.writers.acknowledged)} records are there")
 
     def job_log(self, job: str) -> str:

@@ -63,11 +63,11 @@ def restarts_after_zones_have_changed(plane: ControlPlane) -> None:
     for zone in "ab":
         add_machine(plane, zone)
     preferring, requiring = install(plane, "preferring"), install(plane, "requiring", "requireZoneSpread=true")
-    assert [1, 2] == sorted(Counter(preferring.values()).values())
+    assert sorted(Counter(preferring.values()).values()) == [1, 2]
 
     add_machine(plane, "c")
-    assert ["a", "b", "c"] == sorted(install(plane, "later").values())
+    assert sorted(install(plane, "later").values()) == ["a", "b", "c"]
     restart_in_crowded_zone(plane, preferring)
-    assert preferring == zones_of(plane, "preferring")
+    assert zones_of(plane, "preferring") == preferring
     (condition,) = restart_in_crowded_zone(plane, requiring)["status"]["conditions"]
     assert "topology spread" in condition["message"]

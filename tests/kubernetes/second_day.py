@@ -19,7 +19,7 @@ def wrong_image(plane: ControlPlane) -> None:
     """An upgrade repairs pods that do not start, at the installation and later, and keeps the volumes."""
     release = Release(plane)
     release.begin_install(r"image=kraft:typo,settings.num\.partitionz=3", "--wait", "--timeout=3s", succeeds=False)
-    release.wait(lambda: 3 == len(release.uids()), "the pods wait for their image")
+    release.wait(lambda: len(release.uids()) == 3, "the pods wait for their image")
     claims = release.claim_uids()
     for _ in ("Helm removes the key", "Helm passes the null on"):
         release.follow("Fix pods that do not start")
@@ -33,14 +33,14 @@ def wrong_image(plane: ControlPlane) -> None:
         release.delete(name)
     release.upgrade("image=kraft:9", "--wait")
     assert TOPIC in release.kraft("topic", "list")
-    assert claims == release.claim_uids()
+    assert release.claim_uids() == claims
 
 
 def repair_only_where_it_is_safe(plane: ControlPlane) -> None:
     """The hook that stops all pods at once is left out if they may serve clients, or if their claims would go too."""
     release = Release(plane)
     release.begin_install("image=kraft:typo")
-    release.wait(lambda: 3 == len(release.uids()), "the pods wait for their image")
+    release.wait(lambda: len(release.uids()) == 3, "the pods wait for their image")
 
     def would_replace(*states: str) -> bool:
         for number, state in enumerate(states):
@@ -58,7 +58,7 @@ def repair_only_where_it_is_safe(plane: ControlPlane) -> None:
 
     stuck = release.uids()
     release.follow("Replace the pods by hand")
-    release.wait(lambda: 3 == len(set(release.uids().values()) - set(stuck.values())), "the pods are replaced")
+    release.wait(lambda: len(set(release.uids().values()) - set(stuck.values())) == 3, "the pods are replaced")
 
 
 def upgrade_from_an_old_release(plane: ControlPlane) -> None:
@@ -89,13 +89,13 @@ def upgrade_from_an_old_release(plane: ControlPlane) -> None:
     release.follow("Upgrade", blocks=slice(2))
     release.wait_for_pods()
     release.wait(lambda: {VERSION} == versions(), "all nodes are of this release")
-    assert before == identity()
+    assert identity() == before
     release.follow("Upgrade", blocks=slice(2, None))
     release.wait_for_nodes(3)
     pods = release.uids()
     release.upgrade("backup.url=s3://backups/kraft")
-    assert "0 3 * * *" == plane.get("cronjobs/kraft-backup", "apis/batch/v1")["spec"]["schedule"]
-    assert pods == release.uids()
+    assert plane.get("cronjobs/kraft-backup", "apis/batch/v1")["spec"]["schedule"] == "0 3 * * *"
+    assert release.uids() == pods
     release.writers.stop()
     release.finish()
 
@@ -119,15 +119,15 @@ def subcharts(plane: ControlPlane) -> None:
     new = parent_chart(plane.folder / "new", CHART, "kraft")
     for _ in ("from 0.3.0", "from this release"):
         helm("upgrade", "app", new)
-        assert (before, settings) == (clusters(), plane.get("configmaps/app")["data"]["server.properties"])
+        assert (clusters(), plane.get("configmaps/app")["data"]["server.properties"]) == (before, settings)
     assert "set fullnameOverride=app" in helm("upgrade", "app", new, "kraft.fullnameOverride=log", succeeds=False)
 
     two = parent_chart(plane.folder / "two", CHART, "kraft", "audit")
     helm("upgrade", "app", two)
     helm("install", "web", two, "kraft.enabled=true")
-    assert {"app", "app-audit", "web-kraft", "web-audit"} == clusters().keys()
+    assert clusters().keys() == {"app", "app-audit", "web-kraft", "web-audit"}
     helm("upgrade", "web", two, "audit.enabled=false")
-    assert {"app", "app-audit", "web-kraft"} == clusters().keys()
+    assert clusters().keys() == {"app", "app-audit", "web-kraft"}
     assert before.items() <= clusters().items()
 
 
@@ -157,17 +157,17 @@ def larger_volumes(plane: ControlPlane) -> None:
     refusal = release.upgrade(r"storage.size=50Gi,settings.num\.partitions=4", succeeds=False)
     assert "Enlarge the volumes" in refusal
     assert "Move to other volumes" in release.upgrade("storage.className=fast", succeeds=False)
-    assert before == state()
+    assert state() == before
     release.upgrade("storage.size=1.5Gi", "--dry-run=server")  # the API server spells it 1536Mi
 
     release.follow("Enlarge the volumes")
     release.wait_for_pods()
-    assert (pods, claims) == (release.uids(), release.claim_uids())
+    assert (release.uids(), release.claim_uids()) == (pods, claims)
     release.upgrade("replicas=3")
     sizes = [
         claim["spec"]["resources"]["requests"]["storage"] for claim in plane.get("persistentvolumeclaims")["items"]
     ]
-    assert ["50Gi"] * 3 == sizes
+    assert sizes == ["50Gi"] * 3
 
     release.follow("Move to other volumes", blocks=slice(1))
     release.wait_for_pods()
@@ -175,7 +175,7 @@ def larger_volumes(plane: ControlPlane) -> None:
     release.delete("kraft-2", with_volume=True)
     release.wait_for_pods()
     release.wait_for_nodes(3)
-    assert "fast" == plane.get("persistentvolumeclaims/data-kraft-2")["spec"]["storageClassName"]
+    assert plane.get("persistentvolumeclaims/data-kraft-2")["spec"]["storageClassName"] == "fast"
 
 
 def backup_uninstall_and_restore(plane: ControlPlane) -> None:
@@ -188,7 +188,7 @@ def backup_uninstall_and_restore(plane: ControlPlane) -> None:
     writers = release.writers = Writers(release.kubelet)
     release.wait(lambda: len(writers.acknowledged) > 10, "there are records")
     writers.stop()
-    assert ASSIGNED_USER["runAsUser"] == (release.kubelet.running("kraft-0").claims["data"] / "logs").stat().st_uid
+    assert (release.kubelet.running("kraft-0").claims["data"] / "logs").stat().st_uid == ASSIGNED_USER["runAsUser"]
 
     def cron_status():
         return plane.get("cronjobs/kraft-backup", "apis/batch/v1")["status"]
@@ -205,7 +205,7 @@ def backup_uninstall_and_restore(plane: ControlPlane) -> None:
     release.wait_for_pods()
     assert TOPIC in release.kraft("topic", "list"), "the volumes outlast a release"
     release.follow("Uninstall")
-    assert {"backups"} == release.claim_uids().keys()
+    assert release.claim_uids().keys() == {"backups"}
 
     release.begin_install(values)
     release.wait_for_pods()

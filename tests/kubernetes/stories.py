@@ -33,7 +33,7 @@ def dry_run(plane: ControlPlane) -> None:
     ):
         objects = plane.run("helm", "template", "kraft", CHART, f"--set=image=kraft:8,{values}")
         checks = ("--dry-run=server", "--validate=strict", "--warnings-as-errors")
-        assert 8 == len(plane.run("kubectl", "create", *checks, "--filename=-", stdin=objects).splitlines())
+        assert len(plane.run("kubectl", "create", *checks, "--filename=-", stdin=objects).splitlines()) == 8
     notes = plane.run("helm", "install", "kraft", CHART, "--set=image=kraft:8", "--dry-run=server")
     assert "Anyone who reaches the Service or a pod may do everything" in notes
 
@@ -45,7 +45,7 @@ def upgrade_and_losses(plane: ControlPlane) -> None:
     cluster_id, first_pods = release.get("health")["cluster_id"], release.uids()
     lower_the_retention(release)
     assert set(first_pods.values()).isdisjoint(release.uids().values())
-    assert cluster_id == release.get("health")["cluster_id"]
+    assert release.get("health")["cluster_id"] == cluster_id
     for name, with_volume in (("kraft-1", False), ("kraft-0", True)):
         release.delete(name, with_volume=with_volume)
         release.wait_for_pods()
@@ -68,9 +68,9 @@ def lower_the_retention(release: Release) -> None:
     values = r"--set=settings.log\.retention\.hours=24"
     release.plane.run("helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", values)
     release.wait(is_reported, "kraft-0, which restarts last, reports the difference")
-    assert "604800000" == retention_ms()
+    assert retention_ms() == "604800000"
     release.wait_for_pods()
-    assert ("86400000", False) == (retention_ms(), is_reported())
+    assert (retention_ms(), is_reported()) == ("86400000", False)
 
 
 def three_five_three_five(plane: ControlPlane) -> None:
@@ -124,8 +124,8 @@ def refuse_to_shrink_while_a_node_is_down(release: Release) -> None:
         "helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", "--set=replicas=3", succeeds=False
     )
     assert "No node was stopped" in release.job_log("kraft-drain")
-    assert pods == release.uids()
-    assert [200] * 4 == [kubelet.running(f"kraft-{number}").ask("/caughtupz")[0] for number in (0, 1, 3, 4)]
+    assert release.uids() == pods
+    assert [kubelet.running(f"kraft-{number}").ask("/caughtupz")[0] for number in (0, 1, 3, 4)] == [200] * 4
     kubelet.held.clear()
     release.wait_for_pods()
 
@@ -138,7 +138,7 @@ def one_to_three_with_tls(plane: ControlPlane) -> None:
     for name, texts in {"tls": files, "admin": {"password": f"{PASSWORD}\n"}}.items():
         plane.change("POST", "secrets", {"metadata": {"name": name}, "stringData": texts})
     assert "WARNING" not in release.install("replicas=1,tls.secret=tls,tls.adminSecret=admin")
-    assert 401 == kubelet.running("kraft-0").ask("/v3/clusters/-/topics")[0]
+    assert kubelet.running("kraft-0").ask("/v3/clusters/-/topics")[0] == 401
     writers = release.writers = Writers(kubelet, authority=files["ca.crt"], password=PASSWORD)
     assert "can't turn TLS on or off" in release.upgrade("tls.secret=,tls.adminSecret=", succeeds=False)
 
@@ -156,7 +156,7 @@ def one_to_three_with_tls(plane: ControlPlane) -> None:
     for name in ("kraft-1", "kraft-2", "kraft-0"):
         release.delete(name, with_volume=name == "kraft-0")
     release.wait(lambda: "voter 1 is not connected" in kubelet.running("kraft-0").ask("/caughtupz")[1], "it waits")
-    assert 200 == kubelet.running("kraft-0").ask("/healthz")[0]
+    assert kubelet.running("kraft-0").ask("/healthz")[0] == 200
     kubelet.held.clear()
     release.wait_for_pods()
     release.wait_for_nodes(3)
@@ -185,7 +185,7 @@ def zones(plane: ControlPlane) -> None:
     for name, labels in (("bare", {}), ("zoned", {"topology.kubernetes.io/zone": "eu-1b"})):
         plane.request("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}})
         command = ("env", *server, f"NODE_NAME={name}", sys.executable, *first["command"][1:], plane.folder, file)
-        assert ("has no label" in plane.run(*command, succeeds=bool(labels))) == (not labels)
+        assert (not labels) == ("has no label" in plane.run(*command, succeeds=bool(labels)))
     script = node["command"][-1].replace(first["args"][-1], str(file)).replace("/etc/kafka/docker/run", "env")
     assert "KAFKA_BROKER_RACK=eu-1b" in plane.run("sh", "-c", script).split()
 

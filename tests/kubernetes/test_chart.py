@@ -37,15 +37,15 @@ def helm(tmp_path):
 
 def rendered(helm, **values):
     done = helm("template", "log", **values)
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
     return {document["kind"]: document for document in yaml.safe_load_all(done.stdout)}
 
 
 def test_lint_finds_nothing_and_the_version_is_the_release(helm):
     done = helm("lint", "--strict")
-    assert 0 == done.returncode, done.stdout
+    assert done.returncode == 0, done.stdout
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    assert VERSION == chart["version"] == chart["appVersion"]
+    assert chart["version"] == chart["appVersion"] == VERSION
 
 
 def test_a_node_gets_the_store_the_settings_and_a_listener_for_outside(helm, tmp_path):
@@ -64,14 +64,14 @@ def test_a_node_gets_the_store_the_settings_and_a_listener_for_outside(helm, tmp
     in_file = {setting.key: setting.value for setting in read_config_file(file)}
     environ = container_settings({"KAFKA_CONTROLLER_QUORUM_VOTERS": data["voters"]}, in_file, "log-4").environ
     config, warnings = load_config(file, environ, [])
-    assert ([], 4, {0, 1, 2}) == (warnings, config.node_id, set(config.voters))
-    assert ("log-4.log-nodes.shop.svc", 9093) == config.advertised_peer
-    assert ["log-4.log-nodes.shop.svc", "kraft-4.example.com"] == [at.host for at in config.advertised_kafka]
-    assert ("log.shop", "log-nodes.shop", "log.example.com") == config.http_allowed_hosts
-    assert ("10000000000", "a\\b") == (config.topic_defaults["retention.bytes"], config.rack)
-    assert ("s3://logs/a?region=b", False) == (config.remote.url, config.auto_create_topics_enable)
+    assert (warnings, config.node_id, set(config.voters)) == ([], 4, {0, 1, 2})
+    assert config.advertised_peer == ("log-4.log-nodes.shop.svc", 9093)
+    assert [at.host for at in config.advertised_kafka] == ["log-4.log-nodes.shop.svc", "kraft-4.example.com"]
+    assert config.http_allowed_hosts == ("log.shop", "log-nodes.shop", "log.example.com")
+    assert (config.topic_defaults["retention.bytes"], config.rack) == ("10000000000", "a\\b")
+    assert (config.remote.url, config.auto_create_topics_enable) == ("s3://logs/a?region=b", False)
     (container,) = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-    assert [{"secretRef": {"name": "keys"}}] == container["envFrom"]
+    assert container["envFrom"] == [{"secretRef": {"name": "keys"}}]
 
 
 def test_settings_restart_the_pods_and_replicas_do_not(helm):
@@ -82,7 +82,7 @@ def test_settings_restart_the_pods_and_replicas_do_not(helm):
 
 def test_readiness_itself_waits_for_the_dns_because_evictions_wait_for_nothing_else(helm):
     (container,) = rendered(helm)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-    assert 30 == container["readinessProbe"]["initialDelaySeconds"]
+    assert container["readinessProbe"]["initialDelaySeconds"] == 30
 
 
 def test_a_hook_gets_the_fields_of_the_pods_except_those_that_could_keep_it_from_running(helm):
@@ -93,8 +93,8 @@ def test_a_hook_gets_the_fields_of_the_pods_except_those_that_could_keep_it_from
     pod = for_all | for_nodes | {"affinity": machines | apart}
     objects = rendered(helm, pod=pod)
     node, hook = (objects[kind]["spec"]["template"]["spec"] for kind in ("StatefulSet", "Job"))
-    assert pod == {name: node[name] for name in pod}
-    assert for_all == {name: hook[name] for name in pod if name in hook}
+    assert {name: node[name] for name in pod} == pod
+    assert {name: hook[name] for name in pod if name in hook} == for_all
 
 
 def pod_templates(objects):
@@ -107,9 +107,9 @@ def test_all_pods_get_the_labels_the_annotations_and_the_user_of_the_platform(he
     values = {"podLabels": {"cost": 4711000}, "podAnnotations": annotations, "platformChoosesUid": True}
     objects = rendered(helm, backup={"claim": "backups"}, **values)
     for pod in pod_templates(objects):
-        assert "4711000" == pod["metadata"]["labels"]["cost"]
+        assert pod["metadata"]["labels"]["cost"] == "4711000"
         assert dict.fromkeys(annotations, "false").items() <= pod["metadata"]["annotations"].items()
-        assert {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"} == pod["spec"]["securityContext"].keys()
+        assert pod["spec"]["securityContext"].keys() == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
     assert "cost" not in objects["StatefulSet"]["spec"]["selector"]["matchLabels"]
 
 
@@ -117,17 +117,17 @@ def test_nodes_and_backups_get_extra_volumes_but_hooks_do_not_wait_for_them(helm
     volume, mount = {"name": "ca", "configMap": {"name": "ca"}}, {"name": "ca", "mountPath": "/mnt/ca"}
     objects = rendered(helm, backup={"url": "s3://backups/a"}, extraVolumes=[volume], extraVolumeMounts=[mount])
     pods = [pod["spec"] for pod in pod_templates(objects)]
-    assert [True, False, True] == [volume in pod["volumes"] for pod in pods]
-    assert [True, False, True] == [mount in pod["containers"][0]["volumeMounts"] for pod in pods]
+    assert [volume in pod["volumes"] for pod in pods] == [True, False, True]
+    assert [mount in pod["containers"][0]["volumeMounts"] for pod in pods] == [True, False, True]
 
 
 def test_one_value_turns_on_the_nightly_backup_with_the_keys_of_the_store(helm):
     assert "CronJob" not in rendered(helm)
     objects = rendered(helm, store={"url": "s3://logs/a", "secret": "keys"}, backup={"url": "s3://backups/a"})
     (container,) = pod_templates(objects)[-1]["spec"]["containers"]
-    assert ["backup", "$(BACKUP_URL)", "--keep", "30d"] == container["args"]
+    assert container["args"] == ["backup", "$(BACKUP_URL)", "--keep", "30d"]
     assert {"name": "BACKUP_URL", "value": "s3://backups/a"} in container["env"]
-    assert [{"secretRef": {"name": "keys"}}] == container["envFrom"]
+    assert container["envFrom"] == [{"secretRef": {"name": "keys"}}]
 
 
 def test_a_subchart_leaves_the_name_of_the_release_to_its_parent_and_has_a_name_of_its_own(helm, tmp_path):
@@ -137,10 +137,10 @@ def test_a_subchart_leaves_the_name_of_the_release_to_its_parent_and_has_a_name_
     text = yaml.safe_dump(own).replace("NAME", '{{ include "kraft.name" .Subcharts.kraft }}')
     (parent / "templates/own.yaml").write_text(text)
     done = helm("template", "app", chart=parent, kraft={"enabled": True}, **{"global": {"team": "shop"}})
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
     found = {one["metadata"]["name"]: one for one in yaml.safe_load_all(done.stdout) if one["kind"] == "ConfigMap"}
-    assert {"log": "app-kraft"} == found.pop("app")["data"]
-    assert {"app-kraft", "app-audit"} == {one["metadata"]["labels"][INSTANCE] for one in found.values()} == found.keys()
+    assert found.pop("app")["data"] == {"log": "app-kraft"}
+    assert {one["metadata"]["labels"][INSTANCE] for one in found.values()} == found.keys() == {"app-kraft", "app-audit"}
 
 
 def test_null_removes_a_key_from_any_map_of_the_values(helm):
@@ -152,7 +152,7 @@ def test_null_removes_a_key_from_any_map_of_the_values(helm):
         "pod": {"nodeSelector": {"disk": "ssd", "zone": None}, "securityContext": None},
         "resources": {"limits": {"cpu": None}},
     }
-    assert rendered(helm, **plain) == rendered(helm, **plain | nulls)
+    assert rendered(helm, **plain | nulls) == rendered(helm, **plain)
 
 
 def test_the_largest_numbers_arrive_whole(helm):
@@ -188,6 +188,6 @@ def test_the_largest_numbers_arrive_whole(helm):
 )
 def test_values_that_cannot_work_are_refused_without_showing_a_secret(helm, values, message):
     done = helm("template", "log", **values)
-    assert 1 == done.returncode, done.stderr
+    assert done.returncode == 1, done.stderr
     assert message in done.stderr, done.stderr
     assert "hidden" not in done.stderr, done.stderr

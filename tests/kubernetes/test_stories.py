@@ -41,4 +41,4 @@ def test_story(story, tmp_path):
     if story in FROM_OLD_RELEASE:
         unpack(RELEASE_OF_VERSION_5, tmp_path / OLD_RELEASE)
     command = [*OWN, sys.executable, "-m", "tests.kubernetes.stories", story, str(tmp_path)]
-    assert 0 == subprocess.run(command, cwd=CHART.parents[1], check=False).returncode, f"the logs are in {tmp_path}"
+    assert subprocess.run(command, cwd=CHART.parents[1], check=False).returncode == 0, f"the logs are in {tmp_path}"

@@ -55,7 +55,7 @@ class Writers:
             producer.poll(0)
             if self._is_stopped.wait(PAUSE_S):
                 break
-        assert 0 == producer.flush(TIMEOUT_S)
+        assert producer.flush(TIMEOUT_S) == 0
         self._ended.release()
 
     def _write_over_http(self) -> None:
@@ -92,8 +92,8 @@ class Writers:
 
     def check_records(self) -> None:
         """No write has failed, and the topic has each acknowledged record once."""
-        assert [] == self.failed, self.failed
-        assert {"kafka", "http"} == {value.partition("-")[0] for value in self.acknowledged}
+        assert self.failed == [], self.failed
+        assert {value.partition("-")[0] for value in self.acknowledged} == {"kafka", "http"}
         consumer = Consumer(self._settings | {"group.id": "check", "enable.partition.eof": True})
         consumer.assign([TopicPartition(TOPIC, index, 0) for index in range(PARTITIONS)])
         values, ended = [], set()
@@ -102,7 +102,7 @@ class Writers:
             if message.error() is None:
                 values.append(message.value().decode())
             else:
-                assert KafkaError._PARTITION_EOF == message.error().code(), message.error()
+                assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
                 ended.add(message.partition())
         consumer.close()
-        assert sorted(self.acknowledged) == sorted(values), set(values).symmetric_difference(self.acknowledged)
+        assert sorted(values) == sorted(self.acknowledged), set(values).symmetric_difference(self.acknowledged)

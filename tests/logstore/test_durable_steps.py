@@ -103,7 +103,7 @@ def test_s22_a_proof_is_durable(storage, after):
         storage.kill()
         ProofFile(storage, "data").open()
     storage.lose_power()
-    assert b"proof" == ProofFile(storage, "data").open()
+    assert ProofFile(storage, "data").open() == b"proof"
 
 
 @pytest.mark.parametrize("torn_slot", [0, 1])
@@ -116,14 +116,14 @@ def test_a_synced_proof_survives_if_one_later_write_is_lost_and_another_is_torn(
         directory.store_proof(position, syncs=False)
     storage.file("data/registration").durable[torn_slot * SLOT_BYTES] ^= 1
     storage.lose_power()
-    assert b"this start" == ProofFile(storage, "data").open()
+    assert ProofFile(storage, "data").open() == b"this start"
 
 
 def test_deleted_unplaced_records_do_not_return(storage):
     store_run(storage, "data", PartitionName(TOPIC_ID, "access", 0), bytes(batch([b"value"])))
     delete_run(storage, *list_runs(storage, "data"))
     storage.lose_power()
-    assert [] == list_runs(storage, "data")
+    assert list_runs(storage, "data") == []
 
 
 # ---- truncation and recovery
@@ -133,7 +133,7 @@ def test_an_emptied_log_has_its_new_segment(storage):
     Owner(storage).open().log().truncate_fully_and_start_at(7)
     storage.fsync_directory("data")
     storage.lose_power()
-    assert [7] == base_offsets(storage)
+    assert base_offsets(storage) == [7]
 
 
 def log_that_ends_before_its_start(storage):
@@ -152,14 +152,14 @@ def test_s28_recovery_creates_the_segment_at_the_start_before_it_deletes_the_seg
     log = log_that_ends_before_its_start(storage)
     with storage.losing_power_at("unlink", log.folder):
         Owner(storage).open()
-    assert [0, 3] == base_offsets(storage)
+    assert base_offsets(storage) == [0, 3]
 
 
 def test_s28_segments_that_recovery_has_deleted_do_not_return(storage):
     log_that_ends_before_its_start(storage)
     Owner(storage).directory.open()
     storage.lose_power()
-    assert [3] == base_offsets(storage)
+    assert base_offsets(storage) == [3]
 
 
 def test_s13_removed_producer_snapshots_do_not_return(storage):
@@ -167,7 +167,7 @@ def test_s13_removed_producer_snapshots_do_not_return(storage):
         replace_file(storage, snapshot_path("data", offset), b"producers")
     remove_snapshots_beyond(storage, "data", 5)
     storage.lose_power()
-    assert [snapshot_path("data", 5)] == storage.paths()
+    assert storage.paths() == [snapshot_path("data", 5)]
 
 
 @pytest.mark.parametrize("suffix", [".index", ".txnindex"])
@@ -203,7 +203,7 @@ def test_a_cleaned_segment_is_durable_before_a_truncation_stores_a_position_in_i
     segments = storage.contents(".log")
     with storage.losing_power_at("rename", "recovery-point"):
         log.truncate_to(4)
-    assert segments == storage.contents(".log")
+    assert storage.contents(".log") == segments
 
 
 def test_a_replacement_that_recovery_has_completed_stays_complete(storage):
@@ -212,7 +212,7 @@ def test_a_replacement_that_recovery_has_completed_stays_complete(storage):
     replace_file(storage, swap_path("data", 0, 9), b"cleaned")
     finish_swaps(storage, "data", storage.list_directory("data"))
     storage.lose_power()
-    assert {segment: b"cleaned"} == storage.contents(".log")
+    assert storage.contents(".log") == {segment: b"cleaned"}
 
 
 # ---- the redo log
@@ -223,7 +223,7 @@ def test_s27_records_are_in_their_segment_before_their_redo_entries_are_void(sto
     write_round(owner, [log], b"second")
     log.disk.void_redo(log.key)
     storage.lose_power()
-    assert [b"first", b"second"] == values(owner_with_ring(storage).open())
+    assert values(owner_with_ring(storage).open()) == [b"first", b"second"]
 
 
 @pytest.mark.parametrize("event", ["the next frame", "a shutdown", "a restart of the process"])
@@ -253,4 +253,4 @@ def test_the_redo_log_commits_the_space_that_it_gives_back(storage):
     assert b"frames" not in read_whole_file(storage, RING)
     shrink_ring(storage, RING)
     storage.lose_power()
-    assert RING_START == storage.status(RING).size_bytes
+    assert storage.status(RING).size_bytes == RING_START

@@ -29,10 +29,10 @@ def test_everything_appended_while_a_sync_runs_is_made_durable_by_the_next_one()
         append(log, [b"x"])
     owner.jobs.popleft().result()
     owner.posted.popleft()()
-    assert 1 == log.durable_end_offset, "what came after the sync began is not counted"
+    assert log.durable_end_offset == 1, "what came after the sync began is not counted"
     owner.settle()
-    assert 100 == log.durable_end_offset
-    assert 2 == log_syncs(storage)
+    assert log.durable_end_offset == 100
+    assert log_syncs(storage) == 2
 
 
 def test_while_there_are_several_appends_for_each_sync_the_next_one_waits_for_those_at_hand():
@@ -43,11 +43,11 @@ def test_while_there_are_several_appends_for_each_sync_the_next_one_waits_for_th
             append(log, [b"x"])
         owner.end_iteration()
         owner.settle()
-        assert synced == log_syncs(storage)
+        assert log_syncs(storage) == synced
     append(log, [b"x"])
     owner.settle()
     append(log, [b"x"])
-    assert 1 == len(owner.jobs), "a lone append is synced at once again"
+    assert len(owner.jobs) == 1, "a lone append is synced at once again"
 
 
 def test_a_drain_starts_syncs_that_wait_for_the_end_of_the_iteration():
@@ -57,7 +57,7 @@ def test_a_drain_starts_syncs_that_wait_for_the_end_of_the_iteration():
         append(log, [b"x"])
         append(log, [b"x"])
         owner.flusher.drain()
-        assert log.log_end_offset == log.durable_end_offset
+        assert log.durable_end_offset == log.log_end_offset
 
 
 def test_results_that_are_there_together_wake_the_owner_once():
@@ -68,11 +68,11 @@ def test_results_that_are_there_together_wake_the_owner_once():
         append(log, [b"x"])
     while owner.jobs:
         owner.jobs.popleft().result()
-    assert 1 == len(owner.posted)
+    assert len(owner.posted) == 1
     owner.posted.popleft()()
     assert 4 <= sum(log.durable_end_offset for log in logs) < 20, "those of the four jobs"
     owner.settle()
-    assert 20 == sum(log.durable_end_offset for log in logs)
+    assert sum(log.durable_end_offset for log in logs) == 20
 
 
 def test_a_failure_in_one_result_does_not_hold_up_the_others():
@@ -90,9 +90,9 @@ def test_a_failure_in_one_result_does_not_hold_up_the_others():
         owner.jobs.popleft().result()
     with pytest.raises(ValueError, match="a bug"):
         owner.posted.popleft()()
-    assert 0 == other.durable_end_offset
+    assert other.durable_end_offset == 0
     owner.settle()
-    assert 1 == other.durable_end_offset
+    assert other.durable_end_offset == 1
 
 
 def test_on_durable_is_called_each_time_the_durable_end_moves():
@@ -102,9 +102,9 @@ def test_on_durable_is_called_each_time_the_durable_end_moves():
     log.on_durable = lambda: seen.append(log.durable_end_offset)
     append(log, [b"0"])
     append(log, [b"1", b"2"])
-    assert [] == seen
+    assert seen == []
     owner.settle()
-    assert [1, 3] == seen
+    assert seen == [1, 3]
 
 
 def test_a_late_result_makes_only_the_synced_offsets_durable():
@@ -114,7 +114,7 @@ def test_a_late_result_makes_only_the_synced_offsets_durable():
     owner.jobs.popleft().result()
     append(log, [b"1"])
     owner.posted.popleft()()
-    assert 1 == log.durable_end_offset
+    assert log.durable_end_offset == 1
 
 
 def test_a_truncation_while_a_sync_runs_leaves_nothing_durable_that_was_written_after_it():
@@ -128,9 +128,9 @@ def test_a_truncation_while_a_sync_runs_leaves_nothing_durable_that_was_written_
     append(log, [b"other 1", b"other 2"], epoch=2)
     owner.jobs.popleft().result()
     owner.posted.popleft()()
-    assert 1 == log.durable_end_offset
+    assert log.durable_end_offset == 1
     owner.settle()
-    assert 3 == log.durable_end_offset
+    assert log.durable_end_offset == 3
 
 
 def test_many_logs_share_few_jobs_and_each_becomes_durable_with_its_own_sync():
@@ -138,9 +138,9 @@ def test_many_logs_share_few_jobs_and_each_becomes_durable_with_its_own_sync():
     logs = [owner.log(partition) for partition in range(100)]
     for log in logs:
         append(log, [b"x"])
-    assert 4 == len(owner.jobs)
+    assert len(owner.jobs) == 4
     owner.settle()
-    assert {1} == {log.durable_end_offset for log in logs}
+    assert {log.durable_end_offset for log in logs} == {1}
 
 
 def test_the_first_bytes_of_a_log_are_durable_only_with_their_names():
@@ -158,12 +158,12 @@ def test_relaxed_settings_count_at_once_and_sync_after_so_many_records():
     log = owner.log(config=LogConfig(flush_messages=10))
     for number in range(9):
         append(log, [b"x"])
-        assert number + 1 == log.durable_end_offset
+        assert log.durable_end_offset == number + 1
     assert not owner.jobs
     append(log, [b"x"])
     owner.settle()
-    assert 1 == log_syncs(storage)
-    assert 10 == log.synced_end_offset
+    assert log_syncs(storage) == 1
+    assert log.synced_end_offset == 10
 
 
 def test_relaxed_settings_sync_after_so_much_time():
@@ -176,7 +176,7 @@ def test_relaxed_settings_sync_after_so_much_time():
         assert not owner.jobs
     owner.directory.tick(7500)
     owner.settle()
-    assert 1 == log.synced_end_offset
+    assert log.synced_end_offset == 1
 
 
 def test_a_failed_sync_fails_every_log_of_the_directory_once():
@@ -186,8 +186,8 @@ def test_a_failed_sync_fails_every_log_of_the_directory_once():
         append(log, [b"x"])
     storage.fail("fdatasync", errno.EIO, path="access-3.")
     owner.settle()
-    assert 1 == len(owner.failures)
-    assert 0 == logs[3].durable_end_offset
+    assert len(owner.failures) == 1
+    assert logs[3].durable_end_offset == 0
     assert owner.directory.is_offline
     assert not owner.jobs
 
@@ -199,8 +199,8 @@ def test_a_log_can_be_deleted_while_its_sync_waits():
     append(other, [b"x"])
     assert owner.directory.delete_log(log.topic_id, 0)
     owner.settle()
-    assert [] == owner.failures
-    assert 1 == other.durable_end_offset
+    assert owner.failures == []
+    assert other.durable_end_offset == 1
 
 
 def test_closing_syncs_what_was_appended_and_waits_for_what_runs():
@@ -209,9 +209,9 @@ def test_closing_syncs_what_was_appended_and_waits_for_what_runs():
     append(log, [b"x"])
     append(log, [b"y"])
     owner.close()
-    assert 2 == log.synced_end_offset
+    assert log.synced_end_offset == 2
     assert "data/.kraft_cleanshutdown" in storage.paths()
-    assert 0 == storage.open_handles
+    assert storage.open_handles == 0
 
 
 def test_a_checkpoint_is_written_after_checkpoint_bytes():
@@ -240,7 +240,7 @@ def test_the_time_of_each_sync_is_reported_on_the_owner_s_thread():
         assert len(took) < 2, "only the owner's thread counts"
         while posted:
             posted.pop(0)()
-    assert [7.5, 1.0] == took
+    assert took == [7.5, 1.0]
 
 
 @pytest.mark.parametrize(("sync_ms", "durable"), [(0, [0, 0, 0]), (POST_EVERY_MS, [0, 1, 2])])
@@ -271,8 +271,8 @@ def test_a_job_gives_the_disk_all_logs_first_and_posts_early_only_after_slow_syn
         append(log, [b"x"])
     while tasks or posted:
         (posted or tasks).pop(0)()
-    assert [0, *["writeback"] * 3, *durable] == steps, "the first log is alone, the others share a job"
-    assert [1] * 4 == [log.durable_end_offset for log in logs]
+    assert steps == [0, *["writeback"] * 3, *durable], "the first log is alone, the others share a job"
+    assert [log.durable_end_offset for log in logs] == [1] * 4
     directory.close()
 
 
@@ -288,9 +288,9 @@ def test_a_probe_is_timed_like_a_sync_and_one_that_has_not_returned_shows_its_ag
     assert directory.unfinished_sync_ms() is None
     directory.probe()
     now_ms[0] = 700.0
-    assert 700.0 == directory.unfinished_sync_ms()
+    assert directory.unfinished_sync_ms() == 700.0
     tasks.pop()()
     now_ms[0] = 9000.0
     assert directory.unfinished_sync_ms() is None, "the disk is not to blame for an owner that is busy"
     posted.pop()()
-    assert ([700.0], b"proof") == (took, directory.open_proof())
+    assert (took, directory.open_proof()) == ([700.0], b"proof")

@@ -40,8 +40,8 @@ def damage(verified):
 def test_an_intact_directory_has_no_findings():
     storage, _ = a_directory()
     (verified,) = verify_directory(storage, "data")
-    assert [] == verified.findings
-    assert (20, 40, 40) == (verified.batches, verified.records, verified.log_end_offset)
+    assert verified.findings == []
+    assert (verified.batches, verified.records, verified.log_end_offset) == (20, 40, 40)
 
 
 def test_a_running_nodes_directory_can_be_listed_and_changes_nothing():
@@ -49,18 +49,18 @@ def test_a_running_nodes_directory_can_be_listed_and_changes_nothing():
     before = {path: bytes(storage.file(path).live) for path in storage.paths()}
     handles = storage.open_handles
     (found,) = list_logs(storage, "data")
-    assert (TOPIC_ID, "access", 3) == (found.topic_id, found.topic_name, found.partition)
-    assert (5, 40, log.size_bytes) == (found.log_start_offset, found.log_end_offset, found.size_bytes)
+    assert (found.topic_id, found.topic_name, found.partition) == (TOPIC_ID, "access", 3)
+    assert (found.log_start_offset, found.log_end_offset, found.size_bytes) == (5, 40, log.size_bytes)
     list(verify_directory(storage, "data"))
-    assert before == {path: bytes(storage.file(path).live) for path in storage.paths()}
-    assert handles == storage.open_handles
+    assert {path: bytes(storage.file(path).live) for path in storage.paths()} == before
+    assert storage.open_handles == handles
 
 
 def test_every_batch_is_listed_from_an_offset_on():
     storage, log = a_directory()
     found = list(iterate_folder(storage, log.folder, from_offset=13))
-    assert list(range(12, 40, 2)) == [one.batch.base_offset for one in found]
-    assert {1, 2} == {one.batch.partition_leader_epoch for one in found}
+    assert [one.batch.base_offset for one in found] == list(range(12, 40, 2))
+    assert {one.batch.partition_leader_epoch for one in found} == {1, 2}
 
 
 def test_a_flipped_bit_is_found_with_its_position_and_the_rest_is_listed():
@@ -69,12 +69,12 @@ def test_a_flipped_bit_is_found_with_its_position_and_the_rest_is_listed():
     batches = list(iterate_segment(storage, path))
     flip(storage, path, batches[1].position + 70)
     around = list(iterate_segment(storage, path))
-    assert [False, True, False] == [one.batch is None for one in around[:3]]
+    assert [one.batch is None for one in around[:3]] == [False, True, False]
     (verified,) = verify_directory(storage, "data")
     (finding,) = damage(verified)
-    assert (path, batches[1].position) == (finding.path, finding.position)
-    assert batches[1].batch.base_offset == finding.offset
-    assert 19 == verified.batches
+    assert (finding.path, finding.position) == (path, batches[1].position)
+    assert finding.offset == batches[1].batch.base_offset
+    assert verified.batches == 19
 
 
 def test_an_unfinished_batch_at_the_end_is_no_damage():
@@ -82,8 +82,8 @@ def test_an_unfinished_batch_at_the_end_is_no_damage():
     path = segment_paths(storage, log.folder)[-1]
     storage.file(path).live += b"half a batch"
     (verified,) = verify_directory(storage, "data")
-    assert [] == damage(verified)
-    assert ["note"] == [finding.severity for finding in verified.findings]
+    assert damage(verified) == []
+    assert [finding.severity for finding in verified.findings] == ["note"]
 
 
 def test_records_missing_below_the_recovery_point_are_damage():
@@ -105,11 +105,11 @@ def test_a_wrong_index_is_a_note_since_it_is_rebuilt():
     storage, _ = a_directory()
     flip(storage, storage.paths(".index")[0], 7)
     (verified,) = verify_directory(storage, "data")
-    assert [] == damage(verified)
+    assert damage(verified) == []
     assert any(finding.path.endswith(".index") for finding in verified.findings)
 
 
 def test_a_partition_that_was_never_written_to_lists_no_batch():
     storage = SimulatedStorage()
     storage.make_directory("empty")
-    assert [] == list(iterate_folder(storage, "empty"))
+    assert list(iterate_folder(storage, "empty")) == []

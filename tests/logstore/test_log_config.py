@@ -35,5 +35,5 @@ def test_each_topic_setting_with_an_effect_is_a_field_of_log_config_or_is_read_e
 @pytest.mark.parametrize("name", FIELDS)
 def test_a_field_of_log_config_has_the_default_and_the_type_of_its_topic_setting(name):
     setting, field = TOPIC_CONFIGS[name], FIELDS[name]
-    assert field.default == getattr(LogConfig.from_topic_configs({name: setting.default}), field.name)
+    assert getattr(LogConfig.from_topic_configs({name: setting.default}), field.name) == field.default
     assert isinstance(field.default, PYTHON_TYPES.get(setting.type, str)), "the default's type parses the setting"

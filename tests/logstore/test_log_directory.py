@@ -34,7 +34,7 @@ def test_a_directory_that_another_process_holds_is_refused_with_its_name(tmp_pat
     root = Path(__file__).resolve().parents[2]
     command = [sys.executable, "-c", script, str(tmp_path)]
     answer = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
-    assert 0 != answer.returncode
+    assert answer.returncode != 0
     assert f"log directory {tmp_path} is in use by another process" in answer.stderr
     owner.close()
 
@@ -61,7 +61,7 @@ def test_creating_a_log_again_returns_the_same_one_with_the_new_settings():
     owner = Owner(SimulatedStorage()).open()
     log = owner.log()
     assert log is owner.log(config=LogConfig(segment_bytes=5))
-    assert 5 == log.config.segment_bytes
+    assert log.config.segment_bytes == 5
 
 
 def test_a_deleted_log_disappears_at_once_and_its_files_in_the_background():
@@ -72,12 +72,12 @@ def test_a_deleted_log_disappears_at_once_and_its_files_in_the_background():
     owner.settle()
     assert owner.directory.delete_log(TOPIC_ID, 0)
     assert not owner.directory.delete_log(TOPIC_ID, 0)
-    assert [] == [path for path in storage.paths() if "access" in path]
+    assert [path for path in storage.paths() if "access" in path] == []
     fresh = owner.log()
-    assert 0 == fresh.log_end_offset
+    assert fresh.log_end_offset == 0
     owner.settle()
-    assert [] == [path for path in storage.paths() if ".deleted" in path]
-    assert 0 == append(fresh, [b"y"]).base_offset
+    assert [path for path in storage.paths() if ".deleted" in path] == []
+    assert append(fresh, [b"y"]).base_offset == 0
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -101,8 +101,8 @@ def test_what_a_kill_left_of_a_deletion_is_removed_at_the_next_start():
     owner.directory.delete_log(TOPIC_ID, 0)
     storage.kill()
     owner = Owner(storage).open()
-    assert {} == owner.directory.logs
-    assert [] == [path for path in storage.paths() if ".deleted" in path]
+    assert owner.directory.logs == {}
+    assert [path for path in storage.paths() if ".deleted" in path] == []
 
 
 @pytest.mark.parametrize("name", ["a", "a-1", "a.b-2.c", "x" * 249, "-", "_.-"])
@@ -115,8 +115,8 @@ def test_a_folder_names_its_partition_however_long_the_topic_name(name):
     owner.settle()
     owner.close()
     found = Owner(storage).open().directory.logs[TOPIC_ID, 2_000_000_000]
-    assert name == found.topic_name
-    assert 1 == found.log_end_offset
+    assert found.topic_name == name
+    assert found.log_end_offset == 1
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_other_names_in_the_directory_are_left_alone(name):
 
 
 def test_the_folder_name_reads_back():
-    assert (TOPIC_ID, "a-b.c", 7) == parse_folder_name(folder_name(TOPIC_ID, "a-b.c", 7))
+    assert parse_folder_name(folder_name(TOPIC_ID, "a-b.c", 7)) == (TOPIC_ID, "a-b.c", 7)
 
 
 def test_offsets_survive_a_restart_as_checkpointed():
@@ -143,7 +143,7 @@ def test_offsets_survive_a_restart_as_checkpointed():
     owner.settle()
     storage.kill()
     log = Owner(storage).open().directory.logs[TOPIC_ID, 0]
-    assert (3, 7, 10) == (log.log_start_offset, log.high_watermark, log.log_end_offset)
+    assert (log.log_start_offset, log.high_watermark, log.log_end_offset) == (3, 7, 10)
 
 
 @pytest.mark.parametrize("is_trim", [False, True])
@@ -168,7 +168,7 @@ def test_a_checkpoint_writes_indexes_in_steps_and_has_what_was_synced_meanwhile(
             owner.directory.delete_log(TOPIC_ID, 2)
             owner.settle()
             owner.posted.append(next_step)
-    assert [2, 1, 2, 2] == written_counts, "the last step has the last log, and the first one again"
+    assert written_counts == [2, 1, 2, 2], "the last step has the last log, and the first one again"
 
 
 def test_a_checkpoint_that_is_prepared_when_its_directory_closes_writes_nothing_later(monkeypatch):
@@ -182,7 +182,7 @@ def test_a_checkpoint_that_is_prepared_when_its_directory_closes_writes_nothing_
     owner.directory.logs[TOPIC_ID, 0].advance_high_watermark(1)
     storage.calls.clear()
     owner.settle()
-    assert [] == storage.calls
+    assert storage.calls == []
 
 
 def test_a_checkpoint_that_changes_nothing_writes_nothing():
@@ -195,14 +195,14 @@ def test_a_checkpoint_that_changes_nothing_writes_nothing():
     storage.calls.clear()
     owner.directory.checkpoint()
     owner.settle()
-    assert [] == storage.calls
+    assert storage.calls == []
 
 
 def test_settings_are_read_from_topic_keys_and_shared():
     defaults = LogConfig(segment_bytes=77)
     keys = {"retention.ms": "-1", "message.timestamp.type": "LogAppendTime", "min.insync.replicas": "2"}
     config = LogConfig.from_topic_configs(keys, defaults)
-    assert (77, -1) == (config.segment_bytes, config.retention_ms)
+    assert (config.segment_bytes, config.retention_ms) == (77, -1)
     assert config.message_timestamp_type is TimestampType.LOG_APPEND_TIME
     assert config is LogConfig.from_topic_configs(dict(keys), defaults)
 
@@ -217,8 +217,8 @@ def test_many_logs_share_few_descriptors(tmp_path):
     assert owner.directory.open_files <= 10
     owner.settle()
     for log in logs:
-        assert 3 == log.durable_end_offset
-        assert [b"turn 0", b"turn 1", b"turn 2"] == [value for _, value in read_all(log)]
+        assert log.durable_end_offset == 3
+        assert [value for _, value in read_all(log)] == [b"turn 0", b"turn 1", b"turn 2"]
     assert owner.directory.open_files <= 10
     owner.close()
 
@@ -233,7 +233,7 @@ def test_logs_work_with_fewer_descriptors_when_the_process_has_no_more():
     storage.fail("open", errno.EMFILE, path=".log")
     append(logs[19], [b"x"])
     owner.settle()
-    assert 1 == logs[19].durable_end_offset
+    assert logs[19].durable_end_offset == 1
     assert owner.directory.open_files <= 10
 
 
@@ -260,8 +260,8 @@ def test_a_thousand_partitions_take_little_memory_and_no_descriptors(tmp_path):
         before, _ = tracemalloc.get_traced_memory()
         owner = Owner(storage, str(tmp_path)).open()
         opened, _ = tracemalloc.get_traced_memory()
-        assert partitions == len(owner.directory.logs)
-        assert 0 == owner.directory.open_files
+        assert len(owner.directory.logs) == partitions
+        assert owner.directory.open_files == 0
         for log in owner.directory.logs.values():
             append(log, [b"y"])
             log.read(0, max_bytes=100, upper_offset=2)
@@ -295,5 +295,5 @@ def test_with_real_threads_and_a_real_disk_what_is_durable_is_there_after_a_rest
     owner = Owner(PosixStorage(), str(tmp_path)).open(config)
     assert owner.directory.was_clean_shutdown
     for log in owner.directory.logs.values():
-        assert [b"%d" % number + bytes(300) for number in range(200)] == [value for _, value in read_all(log)]
+        assert [value for _, value in read_all(log)] == [b"%d" % number + bytes(300) for number in range(200)]
     owner.close()

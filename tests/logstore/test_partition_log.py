@@ -34,19 +34,19 @@ def test_all_batches_of_a_buffer_get_offsets_and_epoch_with_one_write(owner):
     storage = owner.directory.storage
     storage.calls.clear()
     appended = log.append(buffer, check_batches(buffer, max_batch_bytes=1000), leader_epoch=7, now_ms=0)
-    assert (1, 3, len(buffer), -1, False) == astuple(appended)
-    assert 1 == len([call for call in storage.calls if call[0] == "pwrite"])
+    assert astuple(appended) == (1, 3, len(buffer), -1, False)
+    assert len([call for call in storage.calls if call[0] == "pwrite"]) == 1
     found = list(iterate_batches(log.read(1, max_bytes=1 << 20, upper_offset=4).data))
-    assert [(1, 7), (3, 7)] == [(one.base_offset, one.partition_leader_epoch) for one in found]
+    assert [(one.base_offset, one.partition_leader_epoch) for one in found] == [(1, 7), (3, 7)]
 
 
 def test_log_append_time_is_the_brokers_clock_and_the_crc_still_holds(owner):
     log = owner.log(config=LogConfig(message_timestamp_type=TimestampType.LOG_APPEND_TIME))
-    assert 5555 == append(log, [b"a", b"b"], timestamp_ms=1, now_ms=5555).timestamp_ms
+    assert append(log, [b"a", b"b"], timestamp_ms=1, now_ms=5555).timestamp_ms == 5555
     (found,) = iterate_batches(log.read(0, max_bytes=1000, upper_offset=2).data)
     assert found.crc_is_valid()
-    assert [5555, 5555] == [record.timestamp_ms for record in found.records()]
-    assert 0 == log.offset_for_timestamp(5555, upper_offset=2).offset
+    assert [record.timestamp_ms for record in found.records()] == [5555, 5555]
+    assert log.offset_for_timestamp(5555, upper_offset=2).offset == 0
 
 
 def test_a_lower_leader_epoch_cannot_append(owner):
@@ -56,7 +56,7 @@ def test_a_lower_leader_epoch_cannot_append(owner):
     with pytest.raises(RefusedError) as refused:
         append(log, [b"b"], epoch=4)
     assert ErrorCode.FENCED_LEADER_EPOCH is refused.value.code
-    assert 1 == log.log_end_offset
+    assert log.log_end_offset == 1
 
 
 def test_a_follower_keeps_the_leaders_offsets_and_epochs(owner):
@@ -65,9 +65,9 @@ def test_a_follower_keeps_the_leaders_offsets_and_epochs(owner):
     second = len(batch([b"a", b"b"]))
     stamp(fetched, 0, base_offset=0, leader_epoch=3)
     stamp(fetched, second, base_offset=2, leader_epoch=4)
-    assert (0, 2) == astuple(log.append_replicated(fetched + b"cut short", now_ms=0))[:2]
-    assert [(3, 0), (4, 2)] == log.leader_epochs._entries
-    assert [(0, b"a"), (1, b"b"), (2, b"c")] == read_all(log)
+    assert astuple(log.append_replicated(fetched + b"cut short", now_ms=0))[:2] == (0, 2)
+    assert log.leader_epochs._entries == [(3, 0), (4, 2)]
+    assert read_all(log) == [(0, b"a"), (1, b"b"), (2, b"c")]
     assert log.append_replicated(b"cut short", now_ms=0) is None
 
 
@@ -82,7 +82,7 @@ def test_a_follower_refuses_what_is_broken_or_lies_below_its_end(owner, fault):
     with pytest.raises(RefusedError) as refused:
         log.append_replicated(fetched, now_ms=0)
     assert ErrorCode.CORRUPT_MESSAGE is refused.value.code
-    assert 2 == log.log_end_offset
+    assert log.log_end_offset == 2
 
 
 # ---- rolling
@@ -92,21 +92,21 @@ def test_segments_roll_by_size(owner):
     log = owner.log(config=LogConfig(segment_bytes=3 * len(batch([b"x"]))))
     for _ in range(7):
         append(log, [b"x"])
-    assert [0, 3, 6] == bases(log)
+    assert bases(log) == [0, 3, 6]
 
 
 def test_segments_roll_by_age_in_record_time(owner):
     log = owner.log(config=LogConfig(segment_ms=1000))
     for timestamp_ms in (5000, 6000, 6001, 6500, 4000, 7001, 7002):
         append(log, [b"x"], timestamp_ms=timestamp_ms)
-    assert [0, 2, 6] == bases(log)
+    assert bases(log) == [0, 2, 6]
 
 
 def test_a_full_index_rolls_the_segment(owner):
     log = owner.log(config=LogConfig(index_interval_bytes=10, segment_index_bytes=32))
     for _ in range(12):
         append(log, [b"x"])
-    assert [0, 5, 10] == bases(log)
+    assert bases(log) == [0, 5, 10]
 
 
 def test_offsets_that_a_relative_offset_cannot_hold_roll_the_segment(owner):
@@ -117,7 +117,7 @@ def test_offsets_that_a_relative_offset_cannot_hold_roll_the_segment(owner):
     stamp(fetched, 0, base_offset=far, leader_epoch=1)
     log.config = replace(log.config, cleanup_policy="compact")
     log.append_replicated(fetched, now_ms=0)
-    assert [0, far] == bases(log)
+    assert bases(log) == [0, far]
 
 
 def test_a_batch_larger_than_a_segment_gets_one_of_its_own(owner):
@@ -125,8 +125,8 @@ def test_a_batch_larger_than_a_segment_gets_one_of_its_own(owner):
     append(log, [b"x"])
     append(log, [bytes(1000)])
     append(log, [b"y"])
-    assert [0, 1, 2] == bases(log)
-    assert 3 == len(read_all(log))
+    assert bases(log) == [0, 1, 2]
+    assert len(read_all(log)) == 3
 
 
 # ---- reading
@@ -137,10 +137,10 @@ def test_a_read_gives_whole_batches_and_at_least_one(owner):
     append(log, [bytes(500)])
     append(log, [b"a", b"b", b"c"])
     append(log, [b"d"])
-    assert (0, 1) == astuple(log.read(0, max_bytes=1, upper_offset=5))[1:3]
-    assert (0, 0) == astuple(log.read(0, max_bytes=1, upper_offset=5, at_least_one=False))[1:3]
-    assert (1, 4) == astuple(log.read(2, max_bytes=1, upper_offset=5))[1:3], "the batch that holds offset 2 begins at 1"
-    assert (0, 5) == astuple(log.read(0, max_bytes=1 << 20, upper_offset=5))[1:3]
+    assert astuple(log.read(0, max_bytes=1, upper_offset=5))[1:3] == (0, 1)
+    assert astuple(log.read(0, max_bytes=1, upper_offset=5, at_least_one=False))[1:3] == (0, 0)
+    assert astuple(log.read(2, max_bytes=1, upper_offset=5))[1:3] == (1, 4), "the batch that holds offset 2 begins at 1"
+    assert astuple(log.read(0, max_bytes=1 << 20, upper_offset=5))[1:3] == (0, 5)
 
 
 def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
@@ -148,11 +148,11 @@ def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
     log = owner.log()
     append(log, [b"a", b"b"])
     append(log, [b"c"])
-    assert (0, 2) == astuple(log.read(0, max_bytes=1000, upper_offset=2))[1:3]
-    assert (b"", 0, 0, 0) == astuple(log.read(0, max_bytes=1000, upper_offset=1)), (
+    assert astuple(log.read(0, max_bytes=1000, upper_offset=2))[1:3] == (0, 2)
+    assert astuple(log.read(0, max_bytes=1000, upper_offset=1)) == (b"", 0, 0, 0), (
         "a batch across the bound is not split"
     )
-    assert (b"", 2, 2, 0) == astuple(log.read(2, max_bytes=1000, upper_offset=2))
+    assert astuple(log.read(2, max_bytes=1000, upper_offset=2)) == (b"", 2, 2, 0)
 
 
 @pytest.mark.parametrize("offset", [-1, 1, 4, 10])
@@ -163,7 +163,7 @@ def test_an_offset_outside_the_log_is_refused_with_both_bounds(owner, offset):
     log.delete_records_before(2)
     with pytest.raises(OffsetOutOfRangeError) as refused:
         log.read(offset, max_bytes=10, upper_offset=3)
-    assert (2, 3) == (refused.value.earliest, refused.value.latest)
+    assert (refused.value.earliest, refused.value.latest) == (2, 3)
     assert ErrorCode.OFFSET_OUT_OF_RANGE is refused.value.code
     assert "2" in refused.value.message
     assert "3" in refused.value.message
@@ -179,7 +179,7 @@ def test_reading_on_costs_one_pread(owner):
     while offset < 100:
         offset = log.read(offset, max_bytes=500, upper_offset=100).next_offset
     assert 2 * len(storage.calls) <= 100
-    assert {"pread"} == {call[0] for call in storage.calls}
+    assert {call[0] for call in storage.calls} == {"pread"}
 
 
 # ---- timestamps (ListOffsets)
@@ -193,7 +193,7 @@ def test_a_timestamp_finds_the_first_record_at_or_after_it_inside_the_batch(owne
         buffer = build_batch([(None, b"x" * 50, (), time) for time in group], compression=compression)
         log.append(buffer, check_batches(buffer, max_batch_bytes=1000), leader_epoch=2, now_ms=0)
     for target, expected in ((0, (0, 100)), (101, (1, 300)), (300, (1, 300)), (301, (4, 400)), (400, (4, 400))):
-        assert (*expected, 2) == log.offset_for_timestamp(target, upper_offset=7)
+        assert log.offset_for_timestamp(target, upper_offset=7) == (*expected, 2)
     assert log.offset_for_timestamp(401, upper_offset=7) is None
     assert log.offset_for_timestamp(301, upper_offset=4) is None, "not below the upper offset"
 
@@ -203,7 +203,7 @@ def test_a_timestamp_never_finds_a_deleted_record(owner):
     append(log, [b"a", b"b", b"c"], timestamp_ms=100)
     log.advance_high_watermark(3)
     log.delete_records_before(1)
-    assert (1, 101, 1) == log.offset_for_timestamp(0, upper_offset=3)
+    assert log.offset_for_timestamp(0, upper_offset=3) == (1, 101, 1)
 
 
 # ---- retention
@@ -221,33 +221,33 @@ def filled(owner, **settings):
 def test_old_segments_go_and_the_start_moves_with_them(owner):
     log = filled(owner, retention_ms=2500)
     freed = expire(log, 5000)
-    assert [3, 4, 5] == bases(log)
-    assert 3 == log.log_start_offset
+    assert bases(log) == [3, 4, 5]
+    assert log.log_start_offset == 3
     assert freed > 0
     owner.settle()
     storage = owner.directory.storage
-    assert 3 == len(storage.paths(".log"))
-    assert [] == storage.paths(".deleted")
+    assert len(storage.paths(".log")) == 3
+    assert storage.paths(".deleted") == []
 
 
 def test_retention_by_size_keeps_at_least_so_much(owner):
     one = len(batch([bytes(100)]))
     log = filled(owner, retention_bytes=2 * one + 1)
     expire(log, 0)
-    assert [3, 4, 5] == bases(log)
+    assert bases(log) == [3, 4, 5]
 
 
 def test_retention_for_ever_deletes_nothing(owner):
     log = filled(owner, retention_ms=-1)
-    assert 0 == expire(log, 10**15)
+    assert expire(log, 10**15) == 0
 
 
 def test_the_active_segment_goes_only_after_a_roll_and_offsets_go_on(owner):
     log = filled(owner, retention_ms=1)
     expire(log, 10**9)
-    assert [6] == bases(log)
-    assert (6, 6) == (log.log_start_offset, log.log_end_offset)
-    assert 6 == append(log, [b"x"]).base_offset
+    assert bases(log) == [6]
+    assert (log.log_start_offset, log.log_end_offset) == (6, 6)
+    assert append(log, [b"x"]).base_offset == 6
 
 
 def test_retention_deletes_nothing_above_the_high_watermark(owner):
@@ -257,7 +257,7 @@ def test_retention_deletes_nothing_above_the_high_watermark(owner):
     owner.settle()
     log.advance_high_watermark(2)
     expire(log, 10**9)
-    assert [2, 3] == bases(log)
+    assert bases(log) == [2, 3]
 
 
 def test_records_without_timestamps_age_by_their_file(owner):
@@ -267,8 +267,8 @@ def test_records_without_timestamps_age_by_their_file(owner):
         append(log, [bytes(100)], timestamp_ms=-1)
     owner.settle()
     log.advance_high_watermark(3)
-    assert 0 == expire(log, 6000)
-    assert 0 < expire(log, 6001)
+    assert expire(log, 6000) == 0
+    assert expire(log, 6001) > 0
 
 
 def test_deleting_records_above_the_high_watermark_is_refused(owner):
@@ -284,7 +284,7 @@ def test_a_reader_of_a_deleted_segment_gets_the_new_bounds(owner):
     expire(log, 5000)
     with pytest.raises(OffsetOutOfRangeError) as refused:
         log.read(offset, max_bytes=1, upper_offset=6)
-    assert 3 == refused.value.earliest
+    assert refused.value.earliest == 3
 
 
 def test_a_leader_whose_first_write_was_refused_accepts_older_epochs_as_a_follower(owner):
@@ -296,10 +296,10 @@ def test_a_leader_whose_first_write_was_refused_accepts_older_epochs_as_a_follow
     with pytest.raises(RefusedError, match="free"):
         append(log, [b"b"], epoch=5, now_ms=5000)
     storage.capacity_bytes = 1 << 40
-    assert 4 == log.leader_epochs.latest
+    assert log.leader_epochs.latest == 4
     fetched = batch([b"c"])
     stamp(fetched, 0, base_offset=1, leader_epoch=4)
-    assert 1 == log.append_replicated(fetched, now_ms=10_000).base_offset
+    assert log.append_replicated(fetched, now_ms=10_000).base_offset == 1
 
 
 @pytest.mark.parametrize("base_offset", [0, 2, 100])
@@ -311,8 +311,8 @@ def test_a_follower_takes_only_what_comes_next(owner, base_offset):
     stamp(fetched, 0, base_offset=base_offset, leader_epoch=1)
     with pytest.raises(RefusedError, match="not at offset 1") as refusal:
         log.append_replicated(fetched, now_ms=0)
-    assert ErrorCode.CORRUPT_MESSAGE == refusal.value.code
-    assert [(0, b"a")] == read_all(log)
+    assert refusal.value.code == ErrorCode.CORRUPT_MESSAGE
+    assert read_all(log) == [(0, b"a")]
 
 
 # ---- reading on through old data
@@ -330,10 +330,10 @@ def test_a_sequential_read_fetches_the_next_bytes_in_advance(owner):
     storage = owner.directory.storage
     storage.calls.clear()
     offset = log.read(0, max_bytes=300_000, upper_offset=20).next_offset
-    assert [] == hints(storage), "one read is no habit"
+    assert hints(storage) == [], "one read is no habit"
     while offset < 16:
         offset = log.read(offset, max_bytes=300_000, upper_offset=20).next_offset
-    assert 6 <= len(hints(storage))
+    assert len(hints(storage)) >= 6
 
 
 def test_a_read_near_the_end_fetches_nothing_in_advance(owner):
@@ -345,7 +345,7 @@ def test_a_read_near_the_end_fetches_nothing_in_advance(owner):
     for index in range(1, 5):
         append(log, [bytes(1000)])
         offset = log.read(offset, max_bytes=1 << 20, upper_offset=index + 1).next_offset
-    assert (5, []) == (offset, hints(storage))
+    assert (offset, hints(storage)) == (5, [])
 
 
 def test_a_hint_to_the_real_disk_is_only_a_hint(tmp_path):

@@ -63,7 +63,7 @@ def test_a_write_to_the_redo_log_is_durable_when_it_returns(tmp_path, monkeypatc
 
 def test_a_replaced_file_is_synced_before_it_gets_its_name(tmp_path, syncs):
     replace_file(PosixStorage(), str(tmp_path / "file"), b"content")
-    assert b"content" == syncs.durable()["file"]
+    assert syncs.durable()["file"] == b"content"
     assert "file" not in syncs.paths
 
 
@@ -74,14 +74,14 @@ def test_a_record_that_counts_as_durable_is_on_the_disk_with_all_its_folders(own
             log.roll()
         append(log, [value])
         owner.settle()
-        assert (count, ["data"]) == (log.durable_end_offset, durable_in(syncs, value))
+        assert (log.durable_end_offset, durable_in(syncs, value)) == (count, ["data"])
 
 
 def test_s21_a_log_is_set_aside_durably(owner, syncs):
     append(owner.log(), [b"precious"])
     owner.settle()
     owner.directory.set_log_aside(TOPIC_ID, 0, DESTINATION)
-    assert [f"data/{DESTINATION}"] == durable_in(syncs, b"precious")
+    assert durable_in(syncs, b"precious") == [f"data/{DESTINATION}"]
 
 
 def test_s21_a_truncation_keeps_the_removed_records_durably(owner, syncs):
@@ -92,8 +92,8 @@ def test_s21_a_truncation_keeps_the_removed_records_durably(owner, syncs):
     append(log, [b"is moved"])
     owner.settle()
     log.truncate_to(1, destination=DESTINATION)
-    assert ["data"] == durable_in(syncs, b"stays")
-    assert [f"data/{DESTINATION}"] == durable_in(syncs, b"is copied") == durable_in(syncs, b"is moved")
+    assert durable_in(syncs, b"stays") == ["data"]
+    assert durable_in(syncs, b"is copied") == durable_in(syncs, b"is moved") == [f"data/{DESTINATION}"]
 
 
 def test_s21_unplaced_records_are_set_aside_durably(tmp_path, syncs):

@@ -48,8 +48,8 @@ def test_s21_a_truncation_keeps_exactly_the_records_that_leave_the_log(offset):
     log.truncate_to(offset, destination=permanent_folder("cut", NOW_MS))
     storage.crash(Random(offset))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert (RECORDS[:offset], RECORDS[offset:]) == (read_all(log), kept(storage))
-    assert ["data/set-aside/20270115T0800Z-cut"] == list_destinations(storage, "data")
+    assert (read_all(log), kept(storage)) == (RECORDS[:offset], RECORDS[offset:])
+    assert list_destinations(storage, "data") == ["data/set-aside/20270115T0800Z-cut"]
 
 
 def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(monkeypatch):
@@ -61,7 +61,7 @@ def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(mo
     log.truncate_to(1, destination=permanent_folder("cut", NOW_MS))
     *files, last = sorted(owner.directory.measure_set_aside()[1])
     files.append(last._replace(size_bytes=last.size_bytes - 1))
-    assert 7 + 2 == sum(sum(count_records(storage, file)) for file in files)
+    assert sum(sum(count_records(storage, file)) for file in files) == 7 + 2
 
 
 @pytest.mark.sampled(2)
@@ -75,7 +75,7 @@ def test_s21_no_interruption_of_a_truncation_loses_a_record(operation, offset):
             log.truncate_to(offset, destination=permanent_folder("cut", NOW_MS))
         storage.crash(Random(after))
         log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-        assert set(RECORDS) == {*read_all(log), *kept(storage)}
+        assert {*read_all(log), *kept(storage)} == set(RECORDS)
 
 
 def test_s21_a_tail_that_does_not_fit_is_not_truncated():
@@ -83,7 +83,7 @@ def test_s21_a_tail_that_does_not_fit_is_not_truncated():
     storage.capacity_bytes = 1 << 20
     with pytest.raises(RefusedError, match="no space to keep"):
         log.truncate_to(4, destination=tail_folder(NOW_MS))
-    assert (RECORDS, False) == (read_all(log), owner.directory.is_offline)
+    assert (read_all(log), owner.directory.is_offline) == (RECORDS, False)
 
 
 def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
@@ -94,8 +94,8 @@ def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
     for later_ms, left in ((TAILS_KEPT_MS, RECORDS), (TAILS_KEPT_MS + 60_000, RECORDS[:6])):
         owner.expire(NOW_MS + later_ms)
         owner.settle()
-        assert left == sorted(kept(storage))
-    assert [True] == [path.startswith("data/set-aside/") for path in list_destinations(storage, "data")]
+        assert sorted(kept(storage)) == left
+    assert [path.startswith("data/set-aside/") for path in list_destinations(storage, "data")] == [True]
     assert owner.directory.measure_set_aside()[0] > 6 * len(batch([b"record-00"]))
 
 

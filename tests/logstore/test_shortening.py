@@ -33,7 +33,7 @@ def forty_records(config=KEEPS, storage=None, *, timestamps_ms=range(1000, 1040)
     for number, timestamp_ms in enumerate(timestamps_ms):
         append(log, [b"record-%03d" % number], timestamp_ms=timestamp_ms, epoch=1 + number // 15)
     commit(owner, log)
-    assert 40 * BATCH_BYTES == log.size_bytes
+    assert log.size_bytes == 40 * BATCH_BYTES
     return owner, log
 
 
@@ -69,11 +69,11 @@ def stored_bytes(owner, storage):
 def test_retention_by_size_keeps_the_newest_batches_that_have_that_size(segment_bytes, retention_bytes, first):
     storage = SimulatedStorage()
     owner, log = forty_records(replace(KEEPS, segment_bytes=segment_bytes, retention_bytes=retention_bytes), storage)
-    assert 0 == expire(log, 0)
+    assert expire(log, 0) == 0
     assert shorten(log)
-    assert records(range(first, 40)) == read_all(log)
-    assert (40 - first) * BATCH_BYTES == stored_bytes(owner, storage)
-    assert 30 == log.offset_for_timestamp(1030, upper_offset=40).offset
+    assert read_all(log) == records(range(first, 40))
+    assert stored_bytes(owner, storage) == (40 - first) * BATCH_BYTES
+    assert log.offset_for_timestamp(1030, upper_offset=40).offset == 30
     assert not shorten(log)
 
 
@@ -91,7 +91,7 @@ def test_retention_by_size_keeps_the_newest_batches_that_have_that_size(segment_
 def test_retention_by_age_stops_at_the_first_batch_that_is_not_known_to_be_old(timestamps_ms, first):
     _, log = forty_records(replace(KEEPS, retention_ms=1000), timestamps_ms=timestamps_ms)
     shorten(log, now_ms=2030)
-    assert records(range(first, 40)) == read_all(log)
+    assert read_all(log) == records(range(first, 40))
 
 
 def test_records_that_are_not_committed_stay():
@@ -100,7 +100,7 @@ def test_records_that_are_not_committed_stay():
         append(log, [b"record-%03d" % number], epoch=3)
     assert shorten(log)
     owner.settle()
-    assert (records(range(40, 50)), 50) == (read_all(log), log.durable_end_offset)
+    assert (read_all(log), log.durable_end_offset) == (records(range(40, 50)), 50)
 
 
 def test_nothing_is_shortened_by_retention_that_does_not_apply_or_would_free_little():
@@ -118,7 +118,7 @@ def test_a_trim_into_a_batch_keeps_that_batch_and_its_log_start():
     assert shorten(log)
     assert stored_bytes(owner, storage) < 2 * BATCH_BYTES
     storage.crash(Random(0))
-    assert records([41, 42]) == read_all(Owner(storage).open(KEEPS).log(config=KEEPS))
+    assert read_all(Owner(storage).open(KEEPS).log(config=KEEPS)) == records([41, 42])
 
 
 def test_a_compacted_log_is_shortened_in_a_hole():
@@ -135,10 +135,10 @@ def test_a_compacted_log_is_shortened_in_a_hole():
     log.delete_records_before(5)
     expected = read_keyed(log)
     assert shorten(log)
-    assert expected == read_keyed(log)
+    assert read_keyed(log) == expected
     owner.close()
     log = Owner(storage).open(config).log(config=config)
-    assert (5, [10, 11, 12]) == (log.log_start_offset, [found[0] for found in read_keyed(log)])
+    assert (log.log_start_offset, [found[0] for found in read_keyed(log)]) == (5, [10, 11, 12])
 
 
 @pytest.mark.parametrize(
@@ -154,13 +154,13 @@ def test_a_copy_is_dropped_if_the_log_or_its_retention_changes_meanwhile(change,
     owner, log = forty_records(replace(KEEPS, retention_bytes=10 * BATCH_BYTES), storage)
     assert not shorten(log, meanwhile=lambda: change(log))
     owner.settle()
-    assert (records(offsets), []) == (read_all(log), storage.paths(".cleaned"))
+    assert (read_all(log), storage.paths(".cleaned")) == (records(offsets), [])
 
 
 def test_records_that_are_appended_during_the_copy_stay():
     _, log = forty_records(replace(KEEPS, retention_bytes=10 * BATCH_BYTES))
     assert shorten(log, meanwhile=lambda: append(log, [b"record-040"], epoch=3))
-    assert records(range(30, 41)) == read_all(log)
+    assert read_all(log) == records(range(30, 41))
 
 
 def test_a_further_trim_during_the_copy_keeps_the_copy_and_its_producers():
@@ -173,11 +173,11 @@ def test_a_further_trim_during_the_copy_keeps_the_copy_and_its_producers():
     storage = SimulatedStorage()
     _, log = transactions(storage)
     assert shorten(log, meanwhile=trim_beyond_later_snapshots)
-    assert (10, 13) == (log.segments[0].base_offset, log.log_start_offset)
+    assert (log.segments[0].base_offset, log.log_start_offset) == (10, 13)
     assert storage.paths(f"{10:020}.snapshot")
     storage.crash(Random(0))
     log = Owner(storage).open(KEEPS).log(config=KEEPS)
-    assert [b"3-6", b"3-7"] == [value for _, _, value in read_committed(log)]
+    assert [value for _, _, value in read_committed(log)] == [b"3-6", b"3-7"]
     assert send(log, 1, b"early", sequence=0, is_transactional=False).is_duplicate
 
 
@@ -186,16 +186,16 @@ def test_damage_in_the_part_that_stays_is_not_copied():
     _, log = forty_records(replace(KEEPS, retention_bytes=10 * BATCH_BYTES), storage)
     storage.file(log.segments[0].file.path).live[36 * BATCH_BYTES - 2] ^= 1
     assert not shorten(log)
-    assert (35, 0) == (log.damaged_from, log.log_start_offset)
+    assert (log.damaged_from, log.log_start_offset) == (35, 0)
 
 
 def test_a_copy_stops_before_it_takes_the_space_of_the_metadata():
     storage = SimulatedStorage()
     _, log = forty_records(replace(KEEPS, retention_bytes=20 * BATCH_BYTES), storage)
-    assert (8 << 20) + 20 * BATCH_BYTES == find_shortening_point(log, 0).needed_bytes
+    assert find_shortening_point(log, 0).needed_bytes == (8 << 20) + 20 * BATCH_BYTES
     with pytest.raises(RefusedError, match="must leave 8388608"):
         shorten(log, meanwhile=lambda: setattr(storage, "capacity_bytes", 8 << 20))
-    assert (records(range(40)), []) == (read_all(log), storage.paths(".cleaned"))
+    assert (read_all(log), storage.paths(".cleaned")) == (records(range(40)), [])
 
 
 def transactions(storage):
@@ -218,17 +218,17 @@ def check_transactions(storage, step):
     owner = Owner(storage).open(KEEPS)
     log = owner.log(config=KEEPS)
     log.advance_high_watermark(20)
-    assert (None, 20, 19) == (log.damaged_from, log.log_end_offset, log.last_stable_offset), step
+    assert (log.damaged_from, log.log_end_offset, log.last_stable_offset) == (None, 20, 19), step
     assert log.log_start_offset in {0, 10}, step
     committed = [b"3-%d" % sequence for sequence in range(8)]
     expected = committed[4:] if log.log_start_offset else [b"early", *committed]
-    assert expected == [value for _, _, value in read_committed(log)], step
+    assert [value for _, _, value in read_committed(log)] == expected, step
     log.truncate_to(19)  # drops the snapshot of the roll: only the one at the new start knows producer 1
     assert send(log, 1, b"early", sequence=0, is_transactional=False).is_duplicate, step
     owner.close()
-    assert [] == [path for path in storage.paths() if path.endswith((".cleaned", ".rest", ".deleted"))], step
+    assert [path for path in storage.paths() if path.endswith((".cleaned", ".rest", ".deleted"))] == [], step
     (verified,) = verify_directory(storage, "data")
-    assert [] == [finding for finding in verified.findings if finding.severity is not Severity.NOTE], step
+    assert [finding for finding in verified.findings if finding.severity is not Severity.NOTE] == [], step
     return log
 
 
@@ -241,7 +241,7 @@ def test_the_process_may_die_at_every_step(seed):
         storage.changes_left = step
         try:
             assert shorten(log)
-            assert [b"3-4", b"3-5", b"3-6", b"3-7"] == [value for _, _, value in read_committed(log)]
+            assert [value for _, _, value in read_committed(log)] == [b"3-4", b"3-5", b"3-6", b"3-7"]
             commit(owner, log)
         except PowerFailureError:
             is_over = False
@@ -252,7 +252,7 @@ def test_the_process_may_die_at_every_step(seed):
         log = check_transactions(storage, step)
         if is_over:
             break
-    assert 10 == log.segments[0].base_offset
+    assert log.segments[0].base_offset == 10
     assert step > 40
 
 
@@ -267,7 +267,7 @@ def test_the_space_may_end_at_every_step(operation):
             is_done = shorten(log)
         except (RefusedError, OSError):
             is_done = False
-        assert [] == owner.failures, step
+        assert owner.failures == [], step
         storage.kill()
         check_transactions(storage, step)
         if is_done:

@@ -54,7 +54,7 @@ def written_logs(count, config=None, **options):
     for log in logs:
         append(log, [b"first"])
     owner.settle()
-    assert [] == queue.submissions, "before the first tick, recovery may run in another thread"
+    assert queue.submissions == [], "before the first tick, recovery may run in another thread"
     owner.flusher.tick(0)
     return queue, owner, logs
 
@@ -64,14 +64,14 @@ def test_s2_the_syncs_of_a_round_begin_together_and_each_counts_when_it_has_ende
     for log in logs:
         append(log, [b"x"])
     owner.end_iteration()
-    assert (4, 0) == (len(queue.running), len(owner.jobs))
+    assert (len(queue.running), len(owner.jobs)) == (4, 0)
     assert len(queue.submissions) <= 2
     assert owner.flusher.unfinished_ms() is not None
     append(logs[2], [b"during the sync"])
     queue.end(2)
-    assert [1, 1, 2, 1, 1, 1] == [log.durable_end_offset for log in logs]
+    assert [log.durable_end_offset for log in logs] == [1, 1, 2, 1, 1, 1]
     owner.flusher.drain()
-    assert [2, 2, 3, 2, 2, 2] == [log.durable_end_offset for log in logs]
+    assert [log.durable_end_offset for log in logs] == [2, 2, 3, 2, 2, 2]
     assert owner.flusher.unfinished_ms() is None
 
 
@@ -85,7 +85,7 @@ def test_a_sync_that_is_more_than_a_few_bytes_of_one_file_runs_in_a_thread(kind)
         log.disk.proof.write(b"newer")
     append(log, [bytes(SMALL_SYNC_BYTES_MAX if kind == "many bytes" else 1)])
     owner.settle()
-    assert ([], 2) == (queue.submissions, log.durable_end_offset)
+    assert (queue.submissions, log.durable_end_offset) == ([], 2)
 
 
 def test_s19_after_a_failed_sync_no_other_one_counts():
@@ -95,11 +95,11 @@ def test_s19_after_a_failed_sync_no_other_one_counts():
     owner.end_iteration()
     queue.end(1, errno.EIO)
     owner.flusher.drain()
-    assert [errno.EIO] == [error.errno for error in owner.failures]
-    assert [1] * 6 == [log.durable_end_offset for log in logs]
+    assert [error.errno for error in owner.failures] == [errno.EIO]
+    assert [log.durable_end_offset for log in logs] == [1] * 6
     logs[5].sync_again()
     owner.flusher.drain()
-    assert 4 == sum(queue.submissions), "a disk that has failed gets no more syncs"
+    assert sum(queue.submissions) == 4, "a disk that has failed gets no more syncs"
 
 
 def test_what_the_queue_refuses_runs_in_threads_until_the_next_tick():
@@ -109,13 +109,13 @@ def test_what_the_queue_refuses_runs_in_threads_until_the_next_tick():
         for log in logs:
             append(log, [b"x"])
         owner.settle()
-        assert [end_offset] * 6 == [log.durable_end_offset for log in logs]
-    assert [0] == queue.submissions
+        assert [log.durable_end_offset for log in logs] == [end_offset] * 6
+    assert queue.submissions == [0]
     queue.accepts = 4
     owner.flusher.tick(1000)
     append(logs[0], [b"x"])
     owner.settle()
-    assert 1 == len(queue.running)
+    assert len(queue.running) == 1
 
 
 @pytest.mark.sampled(4)

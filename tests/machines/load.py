@@ -44,12 +44,12 @@ def main(topic, settings):
             read_some()
             if "kafka 0" in read and "http 0" in read:
                 Path("load.started").touch()
-    assert (0, 0) == (over_http.returncode, producer.flush(END_S))
+    assert (over_http.returncode, producer.flush(END_S)) == (0, 0)
     deadline_s = time.monotonic() + END_S
     while written - read and time.monotonic() < deadline_s:
         read_some()
     consumer.close()
-    assert ([], {}, {}) == (failures, written - read, read - written), (failures, written - read, read - written)
+    assert (failures, written - read, read - written) == ([], {}, {}), (failures, written - read, read - written)
     sys.stdout.write(f"load: {len(written)} records, each written and read once\n")
 
 

@@ -50,7 +50,7 @@ def follow(tmp_path):
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, timeout=timeout_s,
         )  # fmt: skip
         logs = "\n".join(f"{log}:\n{log.read_text()[-2000:]}" for log in folder.glob("*/journal"))
-        assert 0 == ended.returncode, f"{ended.stdout}\n{logs}"
+        assert ended.returncode == 0, f"{ended.stdout}\n{logs}"
         return ended.stdout
 
     return run
@@ -189,7 +189,7 @@ def test_an_upgrade_from_the_first_release_fails_no_request(follow, tmp_path):
     )
     for host in HOSTS:
         starts = re.findall(r'.*"event": "ready".*', (tmp_path / "hosts" / host / "journal").read_text())
-        assert [False, True] == ['"code"' in line for line in starts], "only this release logs which code it runs"
+        assert ['"code"' in line for line in starts] == [False, True], "only this release logs which code it runs"
     assert re.search(r"^versions .* metadata version 1 of", printed, re.MULTILINE), "the first release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
@@ -203,4 +203,4 @@ def test_a_host_sees_an_interpreter_below_opt_but_not_the_machines_kraft(tmp_pat
     story = """mount -t tmpfs tmpfs /opt && mkdir -p /opt/kraft/of-machine /opt/tools/python opt/kraft/of-host
         ./cover_opt.sh opt && echo /opt/*/*"""
     ended = subprocess.run([*OWN, "sh", "-ec", story], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "/opt/kraft/of-host /opt/tools/python\n" == ended.stdout, ended.stderr
+    assert ended.stdout == "/opt/kraft/of-host /opt/tools/python\n", ended.stderr

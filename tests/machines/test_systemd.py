@@ -58,5 +58,5 @@ def test_a_service_survives_sighup_a_strict_umask_and_disks_that_come_and_go(tmp
     ended = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
     shutil.rmtree(tmp_path / "machine")
     expected = [*(f"{step}: 0" for step in EXPECTED), "install with a closed disk: 1"]
-    assert expected == ended.stdout.splitlines(), ended.stderr
+    assert ended.stdout.splitlines() == expected, ended.stderr
     assert "/disk1/kraft can't be used" in ended.stderr

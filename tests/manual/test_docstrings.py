@@ -41,7 +41,7 @@ def test_each_method_that_a_guide_calls_has_an_example():
     called = set(re.findall(r"\b(?:kraft|records?|batch|job|mails|send_\w+)\.(\w+)\(", "\n".join(programs)))
     wanted = {name for name, method in METHODS.items() if method.__name__ in called and not name.startswith("Async")}
     assert "Client.send" in wanted
-    assert set() == wanted - EXAMPLES.keys()
+    assert wanted - EXAMPLES.keys() == set()
 
 
 @pytest.mark.sampled(3)
@@ -66,4 +66,4 @@ async def test_example_prints_what_its_comments_say(name, kraft_cluster, kraft_t
     finally:
         for topic in ("orders", "mails", "clicks"):
             kraft_cluster.delete_topic(f"{kraft_topic}-{topic}")
-    assert re.findall(r"print\(.*  # (.*)", source) == capsys.readouterr().out.splitlines()
+    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", source)

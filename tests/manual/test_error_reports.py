@@ -30,7 +30,7 @@ def sentry():
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            assert "gzip" == self.headers["Content-Encoding"]
+            assert self.headers["Content-Encoding"] == "gzip"
             _, header, item, *_ = map(json.loads, gzip.decompress(body).splitlines())
             if header["type"] == "event":
                 events.append(item)
@@ -57,5 +57,5 @@ def test_sentry_gets_one_event_for_each_failed_delivery(sentry, tmp_path):
         subprocess.run(command, cwd=tmp_path, env=os.environ | variables, check=True, timeout=60)
 
     errors = [event["exception"]["values"][-1] for event in events]
-    assert ["KeyError", "KeyError"] == [error["type"] for error in errors]
+    assert [error["type"] for error in errors] == ["KeyError", "KeyError"]
     assert "job" in errors[0]["stacktrace"]["frames"][-1]["vars"]

@@ -35,7 +35,7 @@ def follow():
 @each_page
 def test_a_newcomer_can_follow_the_page(page, follow):
     result = follow(page)
-    assert 0 == result.returncode, result.stderr
+    assert result.returncode == 0, result.stderr
 
 
 @pytest.mark.regression
@@ -62,19 +62,19 @@ def test_the_tutorial_works_with_the_calls_of_macos(follow, monkeypatch, tmp_pat
     monkeypatch.setenv(IMITATION_VARIABLE, str(PROJECT / "tests/runtime/imitated_macos"))
     monkeypatch.setenv("KRAFT_TEST_FULL_SYNCS", str(tmp_path / "syncs"))
     result = follow(PROJECT / "docs/start/tutorial.md")
-    assert 0 == result.returncode, result.stderr
+    assert result.returncode == 0, result.stderr
     assert ".log\n" in (tmp_path / "syncs").read_text(), "segments are synced with F_FULLFSYNC"
 
 
 @each_page
 def test_no_command_escapes_the_test_in_a_block_of_another_language(page):
     command = re.compile(r"(?m)^(\$ |kraft [a-z]+ |curl |from \w+ import |import \w+$)")
-    assert [] == [
+    assert [
         block.line
         for block in blocks_of(page)
         if not block.language
         or (block.language not in RUNNABLE_LANGUAGES and not block.mark and command.search(block.text))
-    ], "begin the block with ```sh or ```python, and put what it prints into a block of its own"
+    ] == [], "begin the block with ```sh or ```python, and put what it prints into a block of its own"
 
 
 @pytest.mark.sampled(1)
@@ -95,5 +95,5 @@ def test_the_newcomer_notices_what_differs_from_the_page(text, complaint, follow
     page = tmp_path / "page.md"
     page.write_text(text + "\n")
     result = follow(page)
-    assert (1 if complaint else 0) == result.returncode, result.stderr
+    assert result.returncode == (1 if complaint else 0), result.stderr
     assert (complaint or "") in result.stderr

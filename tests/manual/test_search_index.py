@@ -20,4 +20,4 @@ def test_the_index_begins_with_the_guides_and_has_no_page_for_contributors(tmp_p
     rank(index, left_out=())
 
     found = [section["location"] for section in json.loads(index.read_text())["items"]]
-    assert ["guides/queues/", "reference/limits/", "reference/metrics/"] == found
+    assert found == ["guides/queues/", "reference/limits/", "reference/metrics/"]

@@ -14,7 +14,7 @@ def built(text):
 
 def test_lists_that_the_generator_would_misread_are_converted_or_reported():
     assert "0 <ul> on the site, but 1 on GitHub" in dialect.differences(LISTS, built(LISTS))
-    assert [] == dialect.differences(LISTS, built(dialect.converted(LISTS)))
+    assert dialect.differences(LISTS, built(dialect.converted(LISTS))) == []
 
 
 def test_a_bar_in_the_code_of_a_table_has_no_backslash():

@@ -56,7 +56,7 @@ def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_
         for broker in move.copied:
             copied[brokers[broker].disk] += partitions[move.partition].size_bytes
             assert copied[brokers[broker].disk] <= brokers[broker].space_bytes
-    assert plan.after == plan_balance(moved(partitions, plan), brokers).before
+    assert plan_balance(moved(partitions, plan), brokers).before == plan.after
 
 
 @pytest.mark.ci
@@ -64,7 +64,7 @@ def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_
 def test_a_second_plan_moves_nothing(cluster):
     partitions, brokers = cluster
     brokers = {broker: one._replace(space_bytes=10**18) for broker, one in brokers.items()}
-    assert [] == plan_balance(moved(partitions, plan_balance(partitions, brokers)), brokers).moves
+    assert plan_balance(moved(partitions, plan_balance(partitions, brokers)), brokers).moves == []
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -77,26 +77,26 @@ def test_a_new_broker_gets_no_more_than_its_share_and_noise_moves_nothing(seed):
     copied_bytes = sum(partitions[move.partition].size_bytes * len(move.copied) for move in plan.moves)
     assert copied_bytes <= 1.08 * 3 * sum(one.size_bytes for one in partitions) / 4
     noisy = [one._replace(bytes_in_per_s=one.bytes_in_per_s * rng.uniform(0.9, 1.1)) for one in moved(partitions, plan)]
-    assert [] == plan_balance(noisy, brokers).moves
+    assert plan_balance(noisy, brokers).moves == []
 
 
 def test_nothing_is_copied_where_other_leaders_are_enough():
     partitions = [PartitionLoad("t", at, (0, 1) if at % 2 else (2, 3), 100 * MB, MB, 5 * MB) for at in range(24)]
     plan = plan_balance(partitions, brokers_of(4))
     assert plan.is_balanced
-    assert 12 == len(plan.moves)
+    assert len(plan.moves) == 12
     assert not any(move.copied for move in plan.moves)
 
 
 def test_a_partition_that_is_too_hot_is_named_and_its_leader_leads_nothing_else():
     partitions = [PartitionLoad("t", at, (0, 1, 2), MB, 0, MB if at else 20 * MB) for at in range(9)]
     plan = plan_balance(partitions, brokers_of(3))
-    assert (False, partitions[:1]) == (plan.is_balanced, plan.too_hot)
-    assert [4 * MB, 4 * MB, 20 * MB] == sorted(load.bytes_per_s for load in plan.after.values())
+    assert (plan.is_balanced, plan.too_hot) == (False, partitions[:1])
+    assert sorted(load.bytes_per_s for load in plan.after.values()) == [4 * MB, 4 * MB, 20 * MB]
 
 
 def test_a_nearly_idle_cluster_stays_as_it_is():
-    assert [] == plan_balance([PartitionLoad("t", at, (0,), 1000, 10, 10) for at in range(50)], brokers_of(3)).moves
+    assert plan_balance([PartitionLoad("t", at, (0,), 1000, 10, 10) for at in range(50)], brokers_of(3)).moves == []
 
 
 def in_racks(racks):
@@ -106,12 +106,12 @@ def in_racks(racks):
 def test_reads_in_a_brokers_own_rack_stay_there_whoever_leads():
     partitions = [PartitionLoad("t", at, (0, 1, 2), MB, 0, MB, (0, 2 * MB, 0)) for at in range(12)]
     plan = plan_balance(partitions, in_racks("abc"))
-    assert [12 * MB, 24 * MB, 0] == [load.bytes_per_s for load in plan.before.values()]
-    assert [6 * MB, 24 * MB, 6 * MB] == [load.bytes_per_s for load in plan.after.values()]
+    assert [load.bytes_per_s for load in plan.before.values()] == [12 * MB, 24 * MB, 0]
+    assert [load.bytes_per_s for load in plan.after.values()] == [6 * MB, 24 * MB, 6 * MB]
 
 
 def test_a_replica_takes_the_consumers_of_its_rack_along_and_never_leaves_that_rack():
     partitions = [PartitionLoad("t", at, (0, 1), 0, 0, 0, (0, MB)) for at in range(12)]
-    assert [] == plan_balance(partitions, in_racks("abc")).moves
+    assert plan_balance(partitions, in_racks("abc")).moves == []
     plan = plan_balance(partitions, in_racks("abb"))
-    assert [0, 6 * MB, 6 * MB] == [load.bytes_per_s for load in plan.after.values()]
+    assert [load.bytes_per_s for load in plan.after.values()] == [0, 6 * MB, 6 * MB]

@@ -34,21 +34,21 @@ def without(*unreached: int) -> BrokerReport:
 
 
 def test_without_cut_links_there_are_no_troubles(world):
-    assert ClusterTroubles() == troubles(world, of_1=without(), of_2=without(), of_3=without())
+    assert troubles(world, of_1=without(), of_2=without(), of_3=without()) == ClusterTroubles()
 
 
 def test_a_link_is_blocked_if_either_of_two_connected_brokers_reports_it(world):
     blocked = ClusterTroubles(cut_links=((2, 3),))
-    assert blocked == troubles(world, of_1=without(), of_2=without(3), of_3=without(2))
-    assert blocked == troubles(world, of_1=without(), of_2=without(), of_3=without(2))
+    assert troubles(world, of_1=without(), of_2=without(3), of_3=without(2)) == blocked
+    assert troubles(world, of_1=without(), of_2=without(), of_3=without(2)) == blocked
 
 
 def test_a_silent_broker_that_others_reach_is_isolated_from_the_controller(world):
-    assert ClusterTroubles(cut_links=((1, 3),)) == troubles(world, of_1=without(3), of_2=without())
+    assert troubles(world, of_1=without(3), of_2=without()) == ClusterTroubles(cut_links=((1, 3),))
 
 
 def test_a_silent_broker_without_a_link_is_down(world):
-    assert ClusterTroubles() == troubles(world, of_1=without(3), of_2=without(3))
+    assert troubles(world, of_1=without(3), of_2=without(3)) == ClusterTroubles()
 
 
 def test_a_broker_that_has_just_stopped_is_not_isolated(world):
@@ -57,23 +57,23 @@ def test_a_broker_that_has_just_stopped_is_not_isolated(world):
     for of_1, of_2 in ((just_lost, missed), (missed, just_lost), (missed, missed)):
         for broker_id, report in ((3, without()), (1, of_1), (2, of_2)):
             world.beat(broker_id, report=report)
-        assert ClusterTroubles() == world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER)
+        assert world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER) == ClusterTroubles()
 
 
 def test_a_silent_broker_that_the_controller_reaches_hangs(world):
-    assert ClusterTroubles(hanging=(3,)) == troubles(world, of_1=without(), of_2=without())
+    assert troubles(world, of_1=without(), of_2=without()) == ClusterTroubles(hanging=(3,))
 
 
 def test_brokers_of_a_version_without_reports_are_in_no_trouble(world):
     world.beat(3)
-    assert ClusterTroubles() == world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER)
+    assert world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER) == ClusterTroubles()
 
 
 def test_a_broker_without_a_disk_is_named(world):
     world.beat(3, wants_fence=True, report=without())
     world.settle()
-    assert ClusterTroubles(without_disk=(3,)) == world.controller.troubles(
-        world.image, world.now_ms, controller_id=CONTROLLER
+    assert world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER) == ClusterTroubles(
+        without_disk=(3,)
     )
 
 
@@ -91,9 +91,9 @@ def test_one_broker_hands_over_and_the_next_only_after_a_pause(world):
     assert waits(world, 2).may_hand_over
     assert not waits(world, 2).may_hand_over, "once"
     after = waits(world, 3, after_ms=PAUSE_MS - 1)
-    assert (False, PAUSE_MS - 1) == (after.may_hand_over, after.relieved_ms_ago)
+    assert (after.may_hand_over, after.relieved_ms_ago) == (False, PAUSE_MS - 1)
     assert waits(world, 3, after_ms=1).may_hand_over
-    assert ClusterTroubles(overwhelmed=(2, 3)) == _after(world)
+    assert _after(world) == ClusterTroubles(overwhelmed=(2, 3))
 
 
 def _after(world: World) -> ClusterTroubles:
@@ -103,7 +103,7 @@ def _after(world: World) -> ClusterTroubles:
 
 def test_the_next_controller_keeps_the_pace(world):
     answer = waits(world, 2)
-    assert (True, 0) == (answer.may_hand_over, answer.relieved_ms_ago)
+    assert (answer.may_hand_over, answer.relieved_ms_ago) == (True, 0)
     world.new_controller()
     assert not waits(world, 3, after_ms=1000, relieved_ms_ago=1000).may_hand_over
     assert waits(world, 3, after_ms=PAUSE_MS, relieved_ms_ago=PAUSE_MS + 1000).may_hand_over
@@ -120,11 +120,11 @@ def test_a_broker_whose_clients_wait_does_not_lead_again_by_itself(world):
         world.beat(1)
         waits(world, 2, after_ms=500)
         world.tick()
-    assert [1] == world.leaders("t")
+    assert world.leaders("t") == [1]
     world.pass_time(PAUSE_MS - 16_000, alive=(1, 2))
-    assert [1] == world.leaders("t"), "its clients would wait there again before the next broker may be relieved"
+    assert world.leaders("t") == [1], "its clients would wait there again before the next broker may be relieved"
     world.pass_time(27_000, alive=(1, 2))
-    assert [2] == world.leaders("t")
+    assert world.leaders("t") == [2]
 
 
 # -- other versions --------------------------------------------------------------------------------------------------
@@ -134,10 +134,10 @@ def test_a_version_without_reports_reads_heartbeats_and_answers_of_this_one(worl
     """They carry more than it knows, and it skips that."""
     heartbeat = Heartbeat(broker_id=1, broker_epoch=3, applied_index=4, report=without(2))
     sent = msgpack.unpackb(codec.encode_request(Envelope(request=heartbeat))[1:])
-    assert {"report", "delays_fence"} == sent["request"].keys() - _KNOWN_OF_HEARTBEATS
+    assert sent["request"].keys() - _KNOWN_OF_HEARTBEATS == {"report", "delays_fence"}
     answer = HeartbeatAnswer(index=1, is_caught_up=True, is_fenced=False, should_shut_down=False)
     fields = msgpack.unpackb(codec.encode_answer(answer)[1:])
-    assert {"troubles", "may_hand_over", "relieved_ms_ago", "applied_by_all"} == fields.keys() - _KNOWN_OF_ANSWERS
+    assert fields.keys() - _KNOWN_OF_ANSWERS == {"troubles", "may_hand_over", "relieved_ms_ago", "applied_by_all"}
     del sent["request"]["report"]
     again = codec.decode_request(b"\x01" + msgspec.msgpack.encode(sent)).request
     assert isinstance(again, Heartbeat)

@@ -35,21 +35,21 @@ quick = settings(deadline=None)
 @quick
 @given(values_of(Proposal))
 def test_every_proposal_survives_its_bytes(proposal):
-    assert proposal == codec.decode_proposal(codec.encode_proposal(proposal))
+    assert codec.decode_proposal(codec.encode_proposal(proposal)) == proposal
 
 
 @pytest.mark.ci
 @quick
 @given(values_of(Envelope))
 def test_every_request_survives_its_bytes(envelope):
-    assert envelope == codec.decode_request(codec.encode_request(envelope))
+    assert codec.decode_request(codec.encode_request(envelope)) == envelope
 
 
 @pytest.mark.ci
 @quick
 @given(values_of(AdminAnswer))
 def test_every_answer_survives_its_bytes(answer):
-    assert answer == codec.decode_answer(codec.encode_answer(answer))
+    assert codec.decode_answer(codec.encode_answer(answer)) == answer
 
 
 @pytest.mark.ci
@@ -71,7 +71,7 @@ def test_every_image_survives_its_snapshot(topics, brokers, next_producer_id, th
         next_producer_id=next_producer_id,
         replication_throttle_bytes_per_s=throttle,
     )
-    assert image == codec.decode_snapshot(codec.encode_snapshot(image))
+    assert codec.decode_snapshot(codec.encode_snapshot(image)) == image
 
 
 @quick
@@ -90,7 +90,7 @@ def test_a_flipped_byte_gives_another_value_or_a_refusal(proposal, position, byt
     data[1 + position % (len(data) - 1)] = byte
     with suppress(MalformedMetadataError):
         again = codec.decode_proposal(bytes(data))
-        assert again == codec.decode_proposal(codec.encode_proposal(again))
+        assert codec.decode_proposal(codec.encode_proposal(again)) == again
 
 
 @pytest.mark.parametrize("length", range(0, 60, 3))
@@ -149,7 +149,7 @@ def test_hostile_bytes_are_refused_before_they_cost_anything(data):
         assert tracemalloc.get_traced_memory()[1] < 100_000
     finally:
         tracemalloc.stop()
-    assert ErrorCode.INVALID_REQUEST == caught.value.code
+    assert caught.value.code == ErrorCode.INVALID_REQUEST
 
 
 def test_nesting_without_end_is_refused_and_not_a_crash():
@@ -178,7 +178,7 @@ def test_values_out_of_bounds_are_refused_by_the_decoder(command, field, value):
 def test_a_newer_nodes_request_may_have_fields_that_this_one_does_not_know():
     plain = msgspec.to_builtins(Envelope(request=DeleteTopicRequest(name="t")))
     plain["request"]["surprise"] = [1, 2]
-    assert DeleteTopicRequest(name="t") == codec.decode_request(b"\x01" + msgspec.msgpack.encode(plain)).request
+    assert codec.decode_request(b"\x01" + msgspec.msgpack.encode(plain)).request == DeleteTopicRequest(name="t")
 
 
 def test_a_command_that_does_not_fit_the_log_is_refused_with_the_limit():
@@ -186,20 +186,20 @@ def test_a_command_that_does_not_fit_the_log_is_refused_with_the_limit():
     many = (PartitionAssignment(replicas=replicas, leader=-1, leader_broker_epoch=-1),) * 2000
     with pytest.raises(RefusedError, match="524288") as caught:
         codec.encode_proposal(Proposal(command=CreateTopic(topic_id=an_id(1), name="t", assignments=many, configs={})))
-    assert ErrorCode.POLICY_VIOLATION == caught.value.code
+    assert caught.value.code == ErrorCode.POLICY_VIOLATION
 
 
 def test_a_refusal_travels_with_its_code_and_message():
     refused = Refused.of(RefusedError(ErrorCode.INVALID_CONFIG, "x" * 9999), index=3)
     back = codec.decode_answer(codec.encode_answer(refused))
-    assert (ErrorCode.INVALID_CONFIG, "x" * 4096) == (back.error().code, back.error().message)
+    assert (back.error().code, back.error().message) == (ErrorCode.INVALID_CONFIG, "x" * 4096)
 
 
 def test_a_payload_is_one_union_each_way():
     command_id = CommandId(broker_id=1, broker_epoch=2, sequence=3)
     for request in (CreateTopicRequest(name="t"), Heartbeat(broker_id=1, broker_epoch=2, applied_index=3)):
         envelope = Envelope(request=request, command_id=command_id)
-        assert envelope == codec.decode_request(codec.encode_request(envelope))
+        assert codec.decode_request(codec.encode_request(envelope)) == envelope
 
 
 @pytest.mark.parametrize(
@@ -217,7 +217,7 @@ def test_no_node_proposes_what_the_others_cannot_read(request_):
     world.upgrade()
     with pytest.raises(RefusedError) as refused:
         world.ask(request_)
-    assert ErrorCode.INVALID_REQUEST == refused.value.code
+    assert refused.value.code == ErrorCode.INVALID_REQUEST
 
 
 def test_a_text_that_no_node_can_store_is_refused_before_it_is_sent():

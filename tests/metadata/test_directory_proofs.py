@@ -57,10 +57,9 @@ def test_s22_a_copy_from_before_the_last_start_is_stale_and_must_store_that_befo
     copy = proof_of(world, 1)
     assert DirectoryTrust.FITS is verdict(world, copy)
     world.start(1, incarnation=2)
-    assert (DirectoryTrust.STALE, DirectoryTrust.STALE) == (verdict(world, copy), verdict(world, DirectoryProof()))
-    assert DirectoriesJudged(index=world.image.applied_index, verdicts=(DirectoryTrust.STALE,)) == register(
-        world, 1, copy
-    )
+    assert (verdict(world, copy), verdict(world, DirectoryProof())) == (DirectoryTrust.STALE, DirectoryTrust.STALE)
+    unchanged = DirectoriesJudged(index=world.image.applied_index, verdicts=(DirectoryTrust.STALE,))
+    assert register(world, 1, copy) == unchanged
     assert isinstance(register(world, 1, structs.replace(copy, verdict=DirectoryTrust.STALE)), Proposal)
 
 
@@ -79,9 +78,9 @@ def test_a_directory_that_missed_a_start_or_that_an_older_release_ran_is_not_sta
     assert DirectoryTrust.UNPROVEN is verdict(world, proof, directory=999)
     world.releases = {1: 3}
     world.start(1, incarnation=3)
-    assert (DirectoryTrust.UNPROVEN, DirectoryTrust.UNPROVEN) == (
-        verdict(world, proof),
-        verdict(world, DirectoryProof()),
+    assert (verdict(world, proof), verdict(world, DirectoryProof())) == (
+        DirectoryTrust.UNPROVEN,
+        DirectoryTrust.UNPROVEN,
     )
 
 
@@ -92,7 +91,7 @@ def test_s22_metadata_from_before_a_registration_or_a_command_is_older(world):
     world.start(1, incarnation=2)
     later_start = proof_of(world, 1)
     world.image = backup
-    assert (DirectoryTrust.AHEAD, DirectoryTrust.AHEAD) == (verdict(world, same_start), verdict(world, later_start))
+    assert (verdict(world, same_start), verdict(world, later_start)) == (DirectoryTrust.AHEAD, DirectoryTrust.AHEAD)
 
 
 def test_s22_metadata_that_went_on_beyond_the_lost_indexes_is_still_older():
@@ -105,7 +104,7 @@ def test_s22_metadata_that_went_on_beyond_the_lost_indexes_is_still_older():
     for number in range(5):
         world.propose(BeginTimeline(timeline_id=an_id(number)))
     world.restore()
-    assert (DirectoryTrust.FITS, DirectoryTrust.AHEAD) == (verdict(world, seen_before), verdict(world, seen_later))
+    assert (verdict(world, seen_before), verdict(world, seen_later)) == (DirectoryTrust.FITS, DirectoryTrust.AHEAD)
 
 
 def test_a_position_from_before_all_remembered_timelines_has_passed():
@@ -114,7 +113,7 @@ def test_a_position_from_before_all_remembered_timelines_has_passed():
     image, position = world.image, position_of(world.image)
     for number in range(TIMELINES_MAX + 1):
         image = with_timeline(image, an_id(number))
-    assert (TIMELINES_MAX, True) == (len(image.timelines), has_passed(image, position))
+    assert (len(image.timelines), has_passed(image, position)) == (TIMELINES_MAX, True)
 
 
 def ahead_of(world):
@@ -134,7 +133,7 @@ def test_s22_older_metadata_serves_nothing_while_that_broker_asks(world):
         with pytest.raises(RefusedError, match="kraft quorum recover"):
             refused()
     world.pass_time(SESSION_MS + 1000, alive=(2, 3))
-    assert 2 == world.partition("pay").leader
+    assert world.partition("pay").leader == 2
 
 
 def two_quorums():
@@ -155,7 +154,7 @@ def test_v14_a_directory_of_a_separately_formed_quorum_is_refused_alone():
     assert not world.controller.would_hold(world.image, request, now_ms=world.now_ms)
     with pytest.raises(RefusedError, match=r"directory number 1 in log\.dirs of node 1 is from another cluster"):
         world.controller.register(world.image, request, now_ms=world.now_ms)
-    assert () == world.controller.hold.broker_ids(world.now_ms)
+    assert world.controller.hold.broker_ids(world.now_ms) == ()
 
 
 @pytest.mark.parametrize("doubt", ["the cluster knows the directory", "an earlier release wrote the proof"])
@@ -168,7 +167,7 @@ def test_s22_any_other_unknown_timeline_holds_the_cluster(doubt):
     world.pass_time(SESSION_MS + 1000, alive=(2, 3))
     with pytest.raises(RefusedError, match=r"stop node 1: any other nodes then resume.*`kraft quorum recover`"):
         world.controller.register(world.image, request, now_ms=world.now_ms)
-    assert (1,) == world.controller.hold.broker_ids(world.now_ms)
+    assert world.controller.hold.broker_ids(world.now_ms) == (1,)
 
 
 def test_s21_an_unknown_directory_is_not_emptied_when_the_first_timelines_are_forgotten():
@@ -210,15 +209,15 @@ def test_s22_a_recovery_lets_the_longest_log_lead_and_gives_no_epoch_or_id_twice
         world.propose(command)
     world.restore()
     state = world.partition("pay")
-    assert (replicas, (), (leader,)) == (state.replicas, state.in_sync_replicas, state.eligible_leader_replicas)
+    assert (state.replicas, state.in_sync_replicas, state.eligible_leader_replicas) == (replicas, (), (leader,))
     assert state.leader_epoch >= 7 + EPOCH_STEP
     assert world.image.next_producer_id >= (1 << 50) + PRODUCER_ID_STEP
     assert DirectoryTrust.RECOVERED is verdict(world, proof)
-    assert (2 if world.image.timelines else 0) == len({quorum_id, world.image.quorum_id} - {None})
-    assert ["late"] == [topic.topic_name for topic in plan.report.unknown_topics]
+    assert len({quorum_id, world.image.quorum_id} - {None}) == (2 if world.image.timelines else 0)
+    assert [topic.topic_name for topic in plan.report.unknown_topics] == ["late"]
     for broker_id in replicas:
         world.start(broker_id, incarnation=2)
-    assert leader == world.partition("pay").leader
+    assert world.partition("pay").leader == leader
 
 
 @pytest.mark.parametrize("is_recovered", [True, False])
@@ -235,8 +234,8 @@ def test_s22_the_image_notes_an_unclean_election_after_a_recovery_if_all_nodes_c
     state = world.partition("pay")
     world.restore()
     is_noted = is_recovered and bool(world.image.timelines)
-    assert (2, state.leader_epoch if is_noted else -1) == (state.leader, world.image.topic("pay").unclean_epoch(0))
-    assert is_noted == (b"unclean_epochs" in encode_snapshot(world.image))
+    assert (state.leader, world.image.topic("pay").unclean_epoch(0)) == (2, state.leader_epoch if is_noted else -1)
+    assert (b"unclean_epochs" in encode_snapshot(world.image)) == is_noted
 
 
 def test_r8_the_formation_outlives_its_timeline_and_a_snapshot():
@@ -244,10 +243,10 @@ def test_r8_the_formation_outlives_its_timeline_and_a_snapshot():
     assert world.image.formation_id is None
     world.upgrade()
     image, formation_id = world.image, world.image.timelines[0].timeline_id
-    assert formation_id == structs.replace(image, first_timeline_id=None).formation_id  # as before version 6
+    assert structs.replace(image, first_timeline_id=None).formation_id == formation_id  # as before version 6
     for number in range(TIMELINES_MAX):
         image = with_timeline(image, an_id(50_000 + number))
-    assert formation_id == decode_snapshot(encode_snapshot(image)).formation_id
+    assert decode_snapshot(encode_snapshot(image)).formation_id == formation_id
     assert structs.replace(image, first_timeline_id=None).formation_id is None
 
 
@@ -259,5 +258,5 @@ def test_r8_the_formation_stays_when_the_cluster_grows_and_loses_its_majority():
     world.start(2)
     plan = plan_for(world, proof_of(world, 1), {1: (0, 5)})
     image = next_generation(world.image, plan, index=10**6, timeline_id=an_id(60_000), secret=bytes(16))
-    assert (formation_id, {1, 2}) == (image.formation_id, image.brokers.keys())
-    assert quorum_id != image.quorum_id
+    assert (image.formation_id, image.brokers.keys()) == (formation_id, {1, 2})
+    assert image.quorum_id != quorum_id

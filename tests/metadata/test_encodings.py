@@ -37,13 +37,13 @@ def test_a_value_keeps_its_bytes(kind, data):
     decode, encode = CODECS[kind.removeprefix("old-")]
     value = decode(data)
     if kind in CODECS:
-        assert shortest(kind, data) == shortest(kind, encode(value))
+        assert shortest(kind, encode(value)) == shortest(kind, data)
 
 
 @pytest.mark.parametrize(("kind", "data"), ENCODINGS)
 def test_another_library_reads_the_same(kind, data):
     body = data[codec.SNAPSHOT_HEADER.size if "snapshot" in kind else 1 :]
-    assert msgspec.msgpack.decode(body) == msgpack.unpackb(body, strict_map_key=False)
+    assert msgpack.unpackb(body, strict_map_key=False) == msgspec.msgpack.decode(body)
 
 
 def test_every_kind_has_an_example():
@@ -79,4 +79,4 @@ def test_every_kind_has_an_example():
     ],
 )
 def test_a_struct_encoded_as_an_array_keeps_the_order_of_its_fields(kind, fields):
-    assert fields.split() == list(kind.__struct_fields__)
+    assert list(kind.__struct_fields__) == fields.split()

@@ -49,4 +49,4 @@ def test_a_released_version_keeps_exactly_its_features():
 
 
 def test_the_features_use_every_version_up_to_the_latest():
-    assert set(range(FIRST_METADATA_VERSION + 1, LATEST_METADATA_VERSION + 1)) == set(DECLARED.values())
+    assert set(DECLARED.values()) == set(range(FIRST_METADATA_VERSION + 1, LATEST_METADATA_VERSION + 1))

@@ -70,18 +70,18 @@ def test_every_node_computes_the_most_cautious_value(name, values, expected):
     files = [{} if value is None else {name: value} for value in values]
     world = cluster(*files)
     world.restore()
-    assert [expected] * 3 == [topic_defaults(own, world.image).get(name) for own in files]
+    assert [topic_defaults(own, world.image).get(name) for own in files] == [expected] * 3
 
 
 def test_a_default_that_is_only_reported_stays_with_its_node():
     files = {"max.message.bytes": "5"}, {"max.message.bytes": "7", "log.cleaner.enable": "false"}
-    assert {"max.message.bytes": "5"} == topic_defaults(files[0], cluster(*files).image)
+    assert topic_defaults(files[0], cluster(*files).image) == {"max.message.bytes": "5"}
 
 
 def test_a_dynamic_default_overrides_all_files():
     world = cluster({"retention.ms": "-1"}, {})
     set_default(world, "log.retention.ms", "5")
-    assert {"retention.ms": "5"} == topic_defaults({}, world.image)
+    assert topic_defaults({}, world.image) == {"retention.ms": "5"}
 
 
 def test_a_lowered_value_acts_at_the_last_restart_and_a_node_that_is_down_counts():
@@ -90,18 +90,18 @@ def test_a_lowered_value_acts_at_the_last_restart_and_a_node_that_is_down_counts
     restart(world, 1, short)
     restart(world, 2, short)
     world.die(3)
-    assert long == topic_defaults(short, world.image)
+    assert topic_defaults(short, world.image) == long
     restart(world, 3, short)
-    assert short == topic_defaults(short, world.image)
+    assert topic_defaults(short, world.image) == short
 
 
 def test_an_older_cluster_stores_nothing_and_each_node_uses_its_own_file():
     world = cluster({"retention.ms": "-1"}, {"retention.ms": "5"}, version=12)
-    assert {"retention.ms": "5"} == topic_defaults({"retention.ms": "5"}, world.image)
+    assert topic_defaults({"retention.ms": "5"}, world.image) == {"retention.ms": "5"}
     assert not awaits_statements(world.image)
     assert b"file_defaults" not in encode_snapshot(world.image)
     stated = StatedDefaults(broker_id=1, broker_epoch=world.epoch(1), values=())
-    assert ErrorCode.UNSUPPORTED_VERSION == world.propose(StoreFileDefaults(files=(stated,))).code
+    assert world.propose(StoreFileDefaults(files=(stated,))).code == ErrorCode.UNSUPPORTED_VERSION
 
 
 def test_the_first_statements_wait_for_all_nodes_in_service_and_for_no_other():
@@ -110,10 +110,10 @@ def test_the_first_statements_wait_for_all_nodes_in_service_and_for_no_other():
     world.beat(1, file_defaults={UNCLEAN: "true"})
     world.beat(2, file_defaults={})
     world.settle()
-    assert ({}, True) == (world.image.file_defaults, awaits_statements(world.image))
+    assert (world.image.file_defaults, awaits_statements(world.image)) == ({}, True)
     world.beat(3, wants_fence=True)
     world.settle()
-    assert ({1, 2}, False) == (set(world.image.file_defaults), awaits_statements(world.image))
+    assert (set(world.image.file_defaults), awaits_statements(world.image)) == ({1, 2}, False)
 
 
 def test_a_node_stays_fenced_until_its_new_file_counts():
@@ -121,7 +121,7 @@ def test_a_node_stays_fenced_until_its_new_file_counts():
     world.register(2, incarnation=2)
     world.beat(2, file_defaults={})
     world.tick()
-    assert ({}, True) == (world.image.file_defaults[2], world.image.brokers[2].fenced)
+    assert (world.image.file_defaults[2], world.image.brokers[2].fenced) == ({}, True)
     world.tick()
     assert not world.image.brokers[2].fenced
 
@@ -131,7 +131,7 @@ def test_a_late_statement_of_an_earlier_process_is_refused():
     late = StatedDefaults(broker_id=1, broker_epoch=world.epoch(1), values=(("retention.ms", "5"),))
     restart(world, 1, {"retention.ms": "-1"})
     assert isinstance(world.propose(StoreFileDefaults(files=(late,))), Refused)
-    assert {"retention.ms": "-1"} == world.image.file_defaults[1]
+    assert world.image.file_defaults[1] == {"retention.ms": "-1"}
 
 
 def _remove_broker_3(world: World) -> None:
@@ -145,22 +145,22 @@ def test_an_entry_that_lowers_the_minimum_clears_eligible_replicas_and_raises_ep
     world.create("own", (1, 2), min_insync_replicas="2")
     world.die(2, 3)
     before, seen = {name: world.partition(name) for name in ("plain", "own")}, len(world.history)
-    assert [(2,), (2,)] == [state.eligible_leader_replicas for state in before.values()]
+    assert [state.eligible_leader_replicas for state in before.values()] == [(2,), (2,)]
     lower(world)
     after = world.partition("plain")
-    assert ((), before["plain"].partition_epoch + 1) == (after.eligible_leader_replicas, after.partition_epoch)
-    assert before["own"] == world.partition("own")
+    assert (after.eligible_leader_replicas, after.partition_epoch) == ((), before["plain"].partition_epoch + 1)
+    assert world.partition("own") == before["own"]
     for (earlier, _), (image, delta) in zip(world.history[seen - 1 :], world.history[seen:], strict=False):
-        assert Delta.between(earlier, image) == delta
+        assert delta == Delta.between(earlier, image)
 
 
 def test_an_entry_that_raises_the_minimum_raises_epochs_and_no_other_does():
     world = cluster({}, {}, {})
     world.create("plain", (1, 2))
     restart(world, 3, {"retention.ms": "5"})
-    assert 0 == world.partition("plain").partition_epoch
+    assert world.partition("plain").partition_epoch == 0
     restart(world, 3, {MINIMUM: "2"})
-    assert 1 == world.partition("plain").partition_epoch
+    assert world.partition("plain").partition_epoch == 1
 
 
 def test_a_controller_whose_own_minimum_is_not_stored_yet_elects_by_the_minimum_of_the_leaders():
@@ -170,7 +170,7 @@ def test_a_controller_whose_own_minimum_is_not_stored_yet_elects_by_the_minimum_
     world.create("plain", (1, 2))
     world.die(2)
     restart(world, 3, {MINIMUM: "2"})
-    assert () == world.partition("plain").eligible_leader_replicas
+    assert world.partition("plain").eligible_leader_replicas == ()
 
 
 def test_the_files_minimum_returns_when_the_dynamic_one_is_deleted():
@@ -179,7 +179,7 @@ def test_the_files_minimum_returns_when_the_dynamic_one_is_deleted():
     set_default(world, MINIMUM, "3")
     world.die(2)
     set_default(world, MINIMUM, None)
-    assert (2,) == world.partition("plain").eligible_leader_replicas
+    assert world.partition("plain").eligible_leader_replicas == (2,)
 
 
 @pytest.mark.parametrize(("other", "expected"), [({}, {MINIMUM: "2"}), ({MINIMUM: "1"}, {})])
@@ -188,4 +188,4 @@ def test_a_grown_topic_gets_a_minimum_of_two_unless_all_files_choose_one(other, 
     world = cluster({MINIMUM: "1"}, other, other, policy=policy)
     world.controller.voters_count = lambda: 3
     world.ask(CreateTopicRequest(name="grown"))
-    assert expected == world.image.topic("grown").configs
+    assert world.image.topic("grown").configs == expected

@@ -238,7 +238,7 @@ class Walk(World):
                 self.beat_all()
                 self.tick()
             if lost := tuple(self.lost()):
-                assert () == self.ask(ElectLeadersRequest(partitions=lost, election="UNCLEAN")).refusals
+                assert self.ask(ElectLeadersRequest(partitions=lost, election="UNCLEAN")).refusals == ()
             for name in TOPICS:
                 for index in range(2):
                     self.leader_wishes(name, index, {*self.partition(name, index).replicas})
@@ -268,11 +268,11 @@ def judge(before, after):
             assert is_new_epoch <= new.leader_epoch - old.leader_epoch <= 1, "S4: an election is a new epoch"
             assert new.leader == -1 or new.leader in new.in_sync_replicas
             counted = (*new.in_sync_replicas, *new.eligible_leader_replicas)
-            assert len(counted) == len({*counted})
+            assert len({*counted}) == len(counted)
             assert {*counted} <= {*new.replicas}
-            assert len(new.replicas) == len({*new.replicas})
+            assert len({*new.replicas}) == len(new.replicas)
             moving = new.is_reassigning
-            assert ({*new.replicas} - {*new.adding_replicas} if moving else set()) == {*new.original_replicas}
+            assert {*new.original_replicas} == ({*new.replicas} - {*new.adding_replicas} if moving else set())
             assert {*new.replicas} - {*old.replicas} <= {*new.adding_replicas}, "who is new has to catch up first"
 
 
@@ -304,7 +304,7 @@ def walk_with(seed: int) -> Walk:
             for index in range(2):
                 state = walk.partition(name, index)
                 assert walk.image.leader_of(walk.image.topic(name), index) is not None, state
-                assert {*state.replicas} == {*state.in_sync_replicas}, state
+                assert {*state.in_sync_replicas} == {*state.replicas}, state
                 assert not state.is_reassigning, state
     except AssertionError as error:
         raise AssertionError(f"seed {seed}: {error}") from error

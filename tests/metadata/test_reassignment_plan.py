@@ -25,34 +25,34 @@ def after(partitions, moves):
 def test_three_partitions_move_to_three_brokers_and_each_leads_one():
     partitions = topic((1, 2, 3), (2, 3, 1), (3, 1, 2))
     moves = spread_over(partitions, [2, 3, 4], locations=APART)
-    assert [(2, 3, 4), (3, 4, 2), (4, 2, 3)] == sorted(after(partitions, moves))
-    assert [(4,), (4,), (4,)] == [move.copied for move in moves]
+    assert sorted(after(partitions, moves)) == [(2, 3, 4), (3, 4, 2), (4, 2, 3)]
+    assert [move.copied for move in moves] == [(4,), (4,), (4,)]
 
 
 def test_a_balanced_topic_is_not_changed():
     partitions = topic((1, 3, 2), (2, 3, 1), (3, 1, 2))
-    assert [] == spread_over(partitions, [1, 2, 3], locations=APART)
+    assert spread_over(partitions, [1, 2, 3], locations=APART) == []
 
 
 def test_a_new_broker_gets_its_share_and_no_more():
     partitions = topic(*[(1 + i % 3, 1 + (i + 1) % 3, 1 + (i + 2) % 3) for i in range(12)])
     moves = spread_over(partitions, [1, 2, 3, 4], locations=APART)
-    assert 9 == sum(len(move.copied) for move in moves)
-    assert {1: 9, 2: 9, 3: 9, 4: 9} == Counter(replica for replicas in after(partitions, moves) for replica in replicas)
-    assert {1: 3, 2: 3, 3: 3, 4: 3} == Counter(replicas[0] for replicas in after(partitions, moves))
+    assert sum(len(move.copied) for move in moves) == 9
+    assert Counter(replica for replicas in after(partitions, moves) for replica in replicas) == {1: 9, 2: 9, 3: 9, 4: 9}
+    assert Counter(replicas[0] for replicas in after(partitions, moves)) == {1: 3, 2: 3, 3: 3, 4: 3}
 
 
 def test_many_topics_of_one_partition_are_spread_too():
     partitions = [placed for i in range(8) for placed in topic((1, 2), name=f"t{i}")]
     moves = spread_over(partitions, [1, 2, 3, 4], locations=APART)
-    assert {1: 4, 2: 4, 3: 4, 4: 4} == Counter(replica for replicas in after(partitions, moves) for replica in replicas)
-    assert {1: 2, 2: 2, 3: 2, 4: 2} == Counter(replicas[0] for replicas in after(partitions, moves))
+    assert Counter(replica for replicas in after(partitions, moves) for replica in replicas) == {1: 4, 2: 4, 3: 4, 4: 4}
+    assert Counter(replicas[0] for replicas in after(partitions, moves)) == {1: 2, 2: 2, 3: 2, 4: 2}
 
 
 def test_a_smaller_factor_keeps_in_sync_replicas():
     partitions = [Placement("pay", 0, (1, 2, 3), (3,))]
     (move,) = spread_over(partitions, [1, 2, 3], replication_factor=1, locations=APART)
-    assert ((3,), ()) == (move.replicas, move.copied)
+    assert (move.replicas, move.copied) == ((3,), ())
 
 
 RACKS = {1: Location("a", "x"), 2: Location("a", "y"), 3: Location("b", "z"), 4: Location("b", "z")}
@@ -63,21 +63,21 @@ MACHINES = {1: Location(None, "x"), 2: Location(None, "x"), 3: Location(None, "y
 def test_new_replicas_go_to_another_rack_or_machine(locations):
     partitions = topic((1,), (1,), (1,), (1,))
     moves = spread_over(partitions, [1, 2, 3, 4], replication_factor=2, locations=locations)
-    assert all(2 == spread_of(replicas, locations).machines for replicas in after(partitions, moves))
+    assert all(spread_of(replicas, locations).machines == 2 for replicas in after(partitions, moves))
     assert all(1 in replicas or 2 in replicas for replicas in after(partitions, moves))
 
 
 def test_replicas_that_share_a_machine_are_separated_by_one_copy_each():
     partitions = topic((1, 2), (2, 1))
     moves = spread_over(partitions, [1, 2, 3, 4], locations=MACHINES)
-    assert [1, 1] == [len(move.copied) for move in moves]
-    assert {1, 2, 3, 4} == {replica for move in moves for replica in move.replicas}
+    assert [len(move.copied) for move in moves] == [1, 1]
+    assert {replica for move in moves for replica in move.replicas} == {1, 2, 3, 4}
 
 
 def test_a_leaving_broker_is_replaced_on_the_same_machine_if_the_other_has_a_replica():
     partitions = [*topic((1, 3)), *topic((4,), (4,), name="load")]
     (move,) = move_away(partitions[:1], {3}, [1, 2, 3, 4], locations=MACHINES, everything=partitions)
-    assert (1, 4) == move.replicas
+    assert move.replicas == (1, 4)
 
 
 def test_too_few_brokers_are_reported_with_the_numbers():
@@ -90,9 +90,9 @@ def test_too_few_brokers_are_reported_with_the_numbers():
 def test_a_leaving_broker_is_replaced_by_the_least_loaded_one_and_nothing_else_moves():
     partitions = topic((4, 1), (1, 4), (2, 3))
     moves = move_away(partitions, {4}, [1, 2, 3, 4], locations=APART, everything=partitions)
-    assert {0, 1} == {move.partition for move in moves}
-    assert all(4 not in move.replicas and 1 == len(move.copied) for move in moves)
-    assert {2, 3} == {move.copied[0] for move in moves}
+    assert {move.partition for move in moves} == {0, 1}
+    assert all(4 not in move.replicas and len(move.copied) == 1 for move in moves)
+    assert {move.copied[0] for move in moves} == {2, 3}
 
 
 BROKERS = st.lists(st.integers(1, 9), min_size=1, max_size=6, unique=True)
@@ -123,7 +123,7 @@ def test_any_cluster_is_spread_evenly_over_any_brokers(partitions, brokers):
         counts = [held[broker] for broker in brokers]
         assert max(counts) - min(counts) <= 1
     again = [before._replace(replicas=replicas) for before, replicas in zip(partitions, placed, strict=True)]
-    assert [] == [move for move in spread_over(again, brokers, locations=APART) if move.copied]
+    assert [move for move in spread_over(again, brokers, locations=APART) if move.copied] == []
 
 
 @pytest.mark.ci
@@ -135,7 +135,7 @@ def test_any_cluster_is_spread_over_all_racks_and_machines(partitions, brokers, 
     for replicas in after(partitions, spread_over(partitions, brokers, locations=locations)):
         factor = len(replicas)
         assert set(replicas) <= set(brokers)
-        assert (min(factor, there.racks), min(factor, there.machines)) == spread_of(replicas, locations)
+        assert spread_of(replicas, locations) == (min(factor, there.racks), min(factor, there.machines))
 
 
 @pytest.mark.ci
@@ -145,5 +145,5 @@ def test_any_broker_can_leave_where_enough_are_left(partitions, leaving):
     moves = move_away(partitions, leaving, brokers, locations=APART, everything=partitions)
     for before, replicas in zip(partitions, after(partitions, moves), strict=True):
         assert not leaving & set(replicas)
-        assert len(before.replicas) == len(set(replicas))
+        assert len(set(replicas)) == len(before.replicas)
         assert set(before.replicas) - leaving <= set(replicas)

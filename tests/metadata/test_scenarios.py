@@ -161,4 +161,4 @@ def test_the_scenario_runs_as_recorded(path, request):
     if request.config.getoption("--rewrite", default=False):
         path.write_text(now)
     else:
-        assert recorded == now
+        assert now == recorded

@@ -13,7 +13,7 @@ from wire.errors import ErrorCode, RefusedError
 
 @pytest.mark.parametrize("config", TOPIC_CONFIGS.values(), ids=lambda config: config.name)
 def test_every_default_is_allowed(config):
-    assert config.default == validate(config.name, config.default)
+    assert validate(config.name, config.default) == config.default
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_every_default_is_allowed(config):
 def test_a_value_out_of_bounds_is_refused_with_what_it_may_be(name, text, allowed):
     with pytest.raises(RefusedError) as caught:
         validate(name, text)
-    assert ErrorCode.INVALID_CONFIG == caught.value.code
+    assert caught.value.code == ErrorCode.INVALID_CONFIG
     assert repr(name) in caught.value.message
     assert allowed in caught.value.message
     assert len(caught.value.message) < 300
@@ -58,7 +58,7 @@ def test_every_topic_setting_of_kafka_is_taken():
         message.timestamp.type min.cleanable.dirty.ratio min.compaction.lag.ms min.insync.replicas preallocate
         remote.log.copy.disable remote.log.delete.on.disable remote.storage.enable retention.bytes retention.ms
         segment.bytes segment.index.bytes segment.jitter.ms segment.ms unclean.leader.election.enable"""
-    assert set(kafkas.split()) == {name for name, config in TOPIC_CONFIGS.items() if config.metadata_version == 1}
+    assert {name for name, config in TOPIC_CONFIGS.items() if config.metadata_version == 1} == set(kafkas.split())
 
 
 def test_a_setting_is_refused_until_the_cluster_has_the_version_that_it_declares(monkeypatch):
@@ -67,17 +67,17 @@ def test_a_setting_is_refused_until_the_cluster_has_the_version_that_it_declares
     check_topic_settings(Image.empty("cluster", cluster_metadata_version=LATEST_METADATA_VERSION), TOPIC_CONFIGS)
     with pytest.raises(RefusedError, match=r"new\.ms") as refused:
         check_topic_settings(Image.empty("cluster", cluster_metadata_version=LATEST_METADATA_VERSION - 1), [new.name])
-    assert ErrorCode.UNSUPPORTED_VERSION == refused.value.code
+    assert refused.value.code == ErrorCode.UNSUPPORTED_VERSION
 
 
 def test_a_setting_without_effect_says_so():
     ignored = {name for name, config in TOPIC_CONFIGS.items() if not config.has_effect}
     assert "segment.jitter.ms" in ignored
-    assert ignored == {name for name, one in TOPIC_CONFIGS.items() if "without effect" in one.documentation}
+    assert {name for name, one in TOPIC_CONFIGS.items() if "without effect" in one.documentation} == ignored
 
 
 def test_a_topic_may_be_kept_whole():
-    assert "" == validate("cleanup.policy", "")
+    assert validate("cleanup.policy", "") == ""
 
 
 def test_a_setting_that_kafka_4_has_removed_is_refused():
@@ -96,12 +96,12 @@ def test_the_topic_wins_over_the_broker_over_the_default():
     entries = {
         e.config.name: e for e in topic_configs.describe({"retention.ms": "5"}, {"retention.ms": "6", "flush.ms": "7"})
     }
-    assert list(TOPIC_CONFIGS) == list(entries) == sorted(entries)
+    assert list(entries) == sorted(entries) == list(TOPIC_CONFIGS)
     retention, flush = entries["retention.ms"], entries["flush.ms"]
-    assert ("5", ConfigSource.TOPIC, False) == (retention.value, retention.source, retention.is_default)
-    assert ["retention.ms", "log.retention.ms", "log.retention.ms"] == [s.name for s in retention.synonyms]
-    assert ("7", ConfigSource.BROKER, True) == (flush.value, flush.source, flush.is_default)
-    assert ConfigSource.DEFAULT == entries["segment.ms"].source
+    assert (retention.value, retention.source, retention.is_default) == ("5", ConfigSource.TOPIC, False)
+    assert [s.name for s in retention.synonyms] == ["retention.ms", "log.retention.ms", "log.retention.ms"]
+    assert (flush.value, flush.source, flush.is_default) == ("7", ConfigSource.BROKER, True)
+    assert entries["segment.ms"].source == ConfigSource.DEFAULT
 
 
 def test_an_acknowledged_record_is_synced_unless_the_topic_relaxed_it():
@@ -113,4 +113,4 @@ def test_an_acknowledged_record_is_synced_unless_the_topic_relaxed_it():
 @pytest.mark.parametrize("text", ["1.0E-4", "0.00001", "0.00012345678901234567", "4.9E-324", "1e0"])
 def test_a_small_number_is_taken_as_java_prints_it_and_again_as_it_is_stored(text):
     stored = validate("min.cleanable.dirty.ratio", text)
-    assert (float(text), stored) == (float(stored), validate("min.cleanable.dirty.ratio", stored))
+    assert (float(stored), validate("min.cleanable.dirty.ratio", stored)) == (float(text), stored)

@@ -61,18 +61,18 @@ def below_the_first_version() -> World:
 def test_every_kind_of_command_that_the_first_release_cannot_read_says_so():
     """`Recover` is needed at every version; a snapshot replaces it before an older node reads it."""
     first = {kind.__name__ for kind in get_args(Command) if kind.METADATA_VERSION <= 1}
-    assert {*FIRST_COMMANDS.split(), "Recover"} == first
+    assert first == {*FIRST_COMMANDS.split(), "Recover"}
 
 
 def test_every_kind_of_request_that_the_first_release_cannot_read_says_so():
-    assert {*FIRST_REQUESTS.split()} == {kind.__name__ for kind in get_args(AdminRequest) if kind.METADATA_VERSION == 1}
+    assert {kind.__name__ for kind in get_args(AdminRequest) if kind.METADATA_VERSION == 1} == {*FIRST_REQUESTS.split()}
 
 
 def test_a_kind_above_the_clusters_version_is_refused_until_the_version_is_raised():
     world = below_the_first_version()
     stray = (PartitionAssignment(replicas=(1,), leader=-1, leader_broker_epoch=-1),)
     create = CreateTopic(topic_id=an_id(1), name="t", assignments=stray, configs={})
-    assert ErrorCode.UNSUPPORTED_VERSION == world.propose(create).code
+    assert world.propose(create).code == ErrorCode.UNSUPPORTED_VERSION
     assert isinstance(world.propose(SetMetadataVersion(expected_version=0, version=1)), Done)
     assert world.history[-1][1].metadata_version_changed
     world.start(1)
@@ -83,8 +83,8 @@ def test_the_version_only_rises_and_only_from_where_it_was_seen():
     world = below_the_first_version()
     for expected, version in ((1, 2), (0, 0)):
         refused = world.propose(SetMetadataVersion(expected_version=expected, version=version))
-        assert ErrorCode.UNSUPPORTED_VERSION == refused.code
-    assert 0 == world.image.cluster_metadata_version
+        assert refused.code == ErrorCode.UNSUPPORTED_VERSION
+    assert world.image.cluster_metadata_version == 0
 
 
 def test_a_version_that_some_broker_does_not_support_is_refused_with_its_name():
@@ -104,7 +104,8 @@ def test_an_old_program_can_not_join_a_newer_cluster():
 
 def test_setting_the_current_version_changes_nothing():
     world = World(brokers=1)
-    assert Done(index=world.image.applied_index) == world.ask(SetMetadataVersionRequest(version=1))
+    unchanged = Done(index=world.image.applied_index)
+    assert world.ask(SetMetadataVersionRequest(version=1)) == unchanged
     with pytest.raises(RefusedError, match=f"must be from 1 to {LATEST_METADATA_VERSION}"):
         world.ask(SetMetadataVersionRequest(version=LATEST_METADATA_VERSION + 1))
 
@@ -118,7 +119,7 @@ def test_what_an_old_node_might_not_know_does_not_get_into_the_log(request_):
     before = len(world.history)
     with pytest.raises(RefusedError, match="is at 1: upgrade brokers 2, 3, then run `kraft cluster upgrade`"):
         world.ask(request_)
-    assert before == len(world.history)
+    assert len(world.history) == before
     world.releases = {}
     for broker_id in (2, 3):
         world.start(broker_id, incarnation=2)
@@ -146,11 +147,11 @@ def test_an_old_node_can_read_the_snapshot_until_the_version_rises():
         return [*msgspec.msgpack.decode(codec.encode_snapshot(image)[codec.SNAPSHOT_HEADER.size :])]
 
     world = World(brokers=1)
-    assert FIRST_SNAPSHOT.split() == fields(world.image)
+    assert fields(world.image) == FIRST_SNAPSHOT.split()
     world.ask(SetMetadataVersionRequest(version=2))
-    assert [*FIRST_SNAPSHOT.split(), "access"] == fields(world.image)
+    assert fields(world.image) == [*FIRST_SNAPSHOT.split(), "access"]
     world.ask(SetMetadataVersionRequest(version=3))
-    assert [*FIRST_SNAPSHOT.split(), "access", "transaction_version"] == fields(world.image)
+    assert fields(world.image) == [*FIRST_SNAPSHOT.split(), "access", "transaction_version"]
 
 
 @pytest.mark.parametrize("older", [1, 2])
@@ -164,13 +165,13 @@ def test_transactions_begin_when_no_older_node_is_left_or_can_join(older):
         world.ask(SetTransactionVersionRequest(version=1))
     with pytest.raises(RefusedError, match="broker 2 cannot read metadata version 3"):
         world.ask(SetMetadataVersionRequest(version=3))
-    assert (False, 0) == (world.image.has_transactions, world.image.transaction_version)
+    assert (world.image.has_transactions, world.image.transaction_version) == (False, 0)
     world.releases = {}
     world.start(2, incarnation=2)
     secret = world.image.access.secret
     world.ask(SetMetadataVersionRequest(version=3))
     check_transactions(world.image)
-    assert (2, older == 2) == (world.image.transaction_version, secret == world.image.access.secret)
+    assert (world.image.transaction_version, secret == world.image.access.secret) == (2, older == 2)
     world.releases = {2: older}
     assert "run a newer version" in world.register(2, incarnation=3).message
 
@@ -181,7 +182,7 @@ def test_the_transaction_version_falls_and_rises_and_survives_a_snapshot():
     for level in (0, 1, 2, 2):
         assert isinstance(world.ask(SetTransactionVersionRequest(version=level)), Done)
         world.restore()
-        assert (True, level) == (world.image.has_transactions, world.image.transaction_version)
+        assert (world.image.has_transactions, world.image.transaction_version) == (True, level)
     for level in (-1, 3):
         with pytest.raises(RefusedError, match="must be from 0 to 2"):
             world.ask(SetTransactionVersionRequest(version=level))
@@ -190,15 +191,15 @@ def test_the_transaction_version_falls_and_rises_and_survives_a_snapshot():
 def test_an_old_node_can_read_every_refusal():
     new = Refused(index=1, code=ErrorCode.RESOURCE_NOT_FOUND, message="no user alice")
     assert new.code not in FIRST_ERROR_CODES
-    assert Refused(index=1, code=ErrorCode.INVALID_REQUEST, message="no user alice") == readable_answer(new, 1)
-    assert new == readable_answer(new, 2)
+    assert readable_answer(new, 1) == Refused(index=1, code=ErrorCode.INVALID_REQUEST, message="no user alice")
+    assert readable_answer(new, 2) == new
 
 
 def test_a_refusal_of_a_newer_release_can_be_read():
     data = codec.encode_answer(Refused(index=1, code=ErrorCode.NONE, message="too new"))
     newer = data.replace(b"\xa4code\x00", b"\xa4code\xcd\x27\x0f")
-    assert data != newer
-    assert Refused(index=1, code=ErrorCode.UNKNOWN_SERVER_ERROR, message="too new") == codec.decode_answer(newer)
+    assert newer != data
+    assert codec.decode_answer(newer) == Refused(index=1, code=ErrorCode.UNKNOWN_SERVER_ERROR, message="too new")
 
 
 # -- new clusters ----------------------------------------------------------------------------------------------------
@@ -207,8 +208,8 @@ def test_a_refusal_of_a_newer_release_can_be_read():
 def test_a_new_cluster_gets_the_latest_version_by_itself():
     world = World(brokers=3)
     world.upgrade()
-    assert LATEST_METADATA_VERSION == world.image.cluster_metadata_version
-    assert 16 == len(world.image.access.secret)
+    assert world.image.cluster_metadata_version == LATEST_METADATA_VERSION
+    assert len(world.image.access.secret) == 16
     assert world.controller.upgrade_new_cluster(world.image, world.now_ms + 60_000, world.new_id) is None
 
 
@@ -219,7 +220,7 @@ def test_a_lost_proposal_for_the_version_is_repeated_but_not_at_each_tick():
         for after_ms in range(0, 2500, 100)
         if world.controller.upgrade_new_cluster(world.image, world.now_ms + after_ms, world.new_id) is not None
     ]
-    assert [0, 1000, 2000] == due
+    assert due == [0, 1000, 2000]
 
 
 @pytest.mark.parametrize("topics", [0, 1])
@@ -231,7 +232,7 @@ def test_an_older_cluster_keeps_its_version_until_its_operator_or_its_last_old_n
     world.releases = {}
     world.start(2, incarnation=2)
     proposal = world.controller.upgrade_new_cluster(world.image, world.now_ms, world.new_id)
-    assert (proposal is None) == bool(topics)
+    assert bool(topics) == (proposal is None)
 
 
 def test_the_secret_stays_and_no_cluster_is_without():
@@ -239,10 +240,10 @@ def test_the_secret_stays_and_no_cluster_is_without():
     assert isinstance(world.propose(SetMetadataVersion(expected_version=1, version=2)), Refused)
     command = SetMetadataVersion(expected_version=1, version=2, secret=SECRET)
     assert isinstance(world.propose(command), Done)
-    assert SECRET == world.image.access.secret
+    assert world.image.access.secret == SECRET
     assert str(SECRET)[2:-1] not in repr((command, world.image, world.history))
     world.restore()
-    assert SECRET == world.image.access.secret
+    assert world.image.access.secret == SECRET
 
 
 def test_s13_two_clusters_that_one_voter_has_formed_give_different_producer_ids():
@@ -253,8 +254,8 @@ def test_s13_two_clusters_that_one_voter_has_formed_give_different_producer_ids(
         world.propose(SetMetadataVersion(expected_version=1, version=version, secret=secret, first_voters_count=voters))
         return world.image.next_producer_id
 
-    assert 3 == len({0, first_id(b"a" * 16, voters=1), first_id(b"b" * 16, voters=1)})
-    assert 0 == first_id(b"a" * 16, voters=1, version=4), "release 0.2.0 applies this entry too"
+    assert len({0, first_id(b"a" * 16, voters=1), first_id(b"b" * 16, voters=1)}) == 3
+    assert first_id(b"a" * 16, voters=1, version=4) == 0, "release 0.2.0 applies this entry too"
 
 
 @pytest.mark.parametrize(

@@ -55,17 +55,17 @@ def empty_environment_with(wheel: Path, folder: Path, extra: str = "") -> Path:
 
 def failure_of(*command, cwd):
     ended = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
-    assert 0 != ended.returncode
+    assert ended.returncode != 0
     return ended.stderr
 
 
 @pytest.mark.parametrize("folder", [".", "kraft_log"])
 def test_both_distributions_have_the_version_of_the_release_a_readme_the_licence_and_valid_classifiers(folder):
     metadata = WheelBuilder(str(PROJECT / folder)).metadata
-    assert kraft_log.__version__ == metadata.version
+    assert metadata.version == kraft_log.__version__
     assert "Kraft" in metadata.core.readme
     licences = [(PROJECT / folder / name).read_text() for name in metadata.core.license_files]
-    assert [(PROJECT / "LICENSE").read_text()] == licences
+    assert licences == [(PROJECT / "LICENSE").read_text()]
     assert "Typing :: Typed" in metadata.core.classifiers
 
 
@@ -75,11 +75,11 @@ def test_the_wheel_fits_everywhere_and_has_the_package_alone_also_from_the_sourc
         with zipfile.ZipFile(wheel) as archive:
             return {name for name in archive.namelist() if ".dist-info/" not in name}
 
-    assert f"kraft_log_client-{VERSION}-py3-none-any.whl" == wheel.name
+    assert wheel.name == f"kraft_log_client-{VERSION}-py3-none-any.whl"
     sources = {str(file.relative_to(checkout)) for file in (checkout / "kraft_log").rglob("*.*")}
-    assert sources - {"kraft_log/pyproject.toml", "kraft_log/README.md"} == files(wheel)
+    assert files(wheel) == sources - {"kraft_log/pyproject.toml", "kraft_log/README.md"}
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path, cwd=checkout / "kraft_log")
-    assert files(wheel) == files(build_wheel(next(tmp_path.glob("*.tar.gz")), tmp_path / "from_archive"))
+    assert files(build_wheel(next(tmp_path.glob("*.tar.gz")), tmp_path / "from_archive")) == files(wheel)
 
 
 @pytest.mark.long
@@ -89,10 +89,10 @@ def test_without_the_extra_it_is_small_and_says_what_asyncio_and_test_clusters_n
     assert sum(file.stat().st_size for file in site_packages.rglob("*") if file.is_file()) < ON_DISK_BYTES_MAX
     topic = kraft_cluster.create_topic()
     program = f"from kraft_log import Client; print(Client({kraft_cluster.http_servers!r}).send({topic!r}, 1).offset)"
-    assert "0\n" == run(python, "-c", program, cwd=tmp_path)
+    assert run(python, "-c", program, cwd=tmp_path) == "0\n"
     program = f"from kraft_log.tasks import Queue; queue = Queue('{topic}-tasks')\n"
     program += "@queue.task\nasync def greet(name: str): print(name)\ngreet.enqueue('Zoe'); queue.drain()"
-    assert "Zoe\n" == run(python, "-c", program, cwd=tmp_path, KRAFT_BOOTSTRAP_SERVER=kraft_cluster.http_servers)
+    assert run(python, "-c", program, cwd=tmp_path, KRAFT_BOOTSTRAP_SERVER=kraft_cluster.http_servers) == "Zoe\n"
     program = "import asyncio; from kraft_log import *; asyncio.run(AsyncClient('127.0.0.1:1').send('t', 1))"
     assert "its extra `async`" in failure_of(python, "-c", program, cwd=tmp_path)
     program = "from kraft_log.testing import cluster\nwith cluster(): pass"

@@ -60,46 +60,47 @@ def start(packages: Path, *arguments: str, wanted: str | None = None) -> str:
 
 @pytest.mark.ci
 def test_a_node_runs_all_compiled_modules(packages):
-    assert "machine code; machine code; compiled" == start(packages)
-    assert "machine code; machine code; compiled" == start(packages, wanted="yes")
+    assert start(packages) == "machine code; machine code; compiled"
+    assert start(packages, wanted="yes") == "machine code; machine code; compiled"
 
 
 def test_an_operator_can_choose_the_sources(packages):
-    assert "source; source; not compiled: KRAFT_COMPILED=no" == start(packages, wanted="no")
+    assert start(packages, wanted="no") == "source; source; not compiled: KRAFT_COMPILED=no"
 
 
 def test_after_a_change_of_any_source_all_run(packages):
     (packages / "parts/second.py").write_text("KIND = 'edited'\n")
-    assert "source; edited; not compiled: the sources have changed since" == start(packages)
+    assert start(packages) == "source; edited; not compiled: the sources have changed since"
     (packages / "parts/second.py").unlink()
-    assert "not compiled: the sources have changed since" == compiled_modules.usable(str(packages))
+    assert compiled_modules.usable(str(packages)) == "not compiled: the sources have changed since"
 
 
 def test_another_python_runs_the_sources(packages):
     write_list(packages, python="cpython-399-x86_64-linux-gnu", digest="")
     reason = f"they were built for cpython-399-x86_64-linux-gnu, this is {compiled_modules.python_version()}"
-    assert f"source; source; not compiled: {reason}" == start(packages)
+    assert start(packages) == f"source; source; not compiled: {reason}"
 
 
 def test_a_library_that_cannot_be_loaded_leaves_the_sources(packages):
     (packages / compiled_modules.FOLDER / "library.py").write_text("raise ImportError('no such symbol')\n")
-    assert "source; source; not compiled: they can't be loaded: no such symbol" == start(packages)
+    assert start(packages) == "source; source; not compiled: they can't be loaded: no such symbol"
 
 
 def test_compiled_modules_are_never_mixed_with_sources(packages):
-    assert "source; source; not compiled: parts.second was imported before them" == start(packages, "early")
+    assert start(packages, "early") == "source; source; not compiled: parts.second was imported before them"
 
 
 def test_a_node_that_must_be_compiled_refuses_to_start_otherwise(packages):
     shutil.rmtree(packages / compiled_modules.FOLDER)
-    assert "kraft node: KRAFT_COMPILED=yes, but the modules are not compiled: scripts/build was not run" == start(
-        packages, wanted="yes"
+    assert (
+        start(packages, wanted="yes")
+        == "kraft node: KRAFT_COMPILED=yes, but the modules are not compiled: scripts/build was not run"
     )
 
 
 def test_a_process_that_imports_the_packages_itself_runs_the_sources():
     """So tests that replace a part of the product, and the simulator, see their replacement called."""
-    assert "not compiled: this process was not started as a node" == compiled_modules.in_use()
+    assert compiled_modules.in_use() == "not compiled: this process was not started as a node"
     assert not [finder for finder in sys.meta_path if type(finder).__module__ == compiled_modules.__name__]
 
 
@@ -111,10 +112,10 @@ def test_a_compiled_class_shares_no_memory_with_the_fields_of_its_bases(module):
             for base in cls.__mro__:
                 if base.__module__ not in MODULES:
                     built_in = next(one for one in base.__mro__ if not one.__flags__ & HEAP_TYPE)
-                    assert built_in.__basicsize__ == base.__basicsize__, f"{base} needs `__slots__ = ()`, for {cls}"
+                    assert base.__basicsize__ == built_in.__basicsize__, f"{base} needs `__slots__ = ()`, for {cls}"
 
 
 def test_the_compiled_modules_of_a_package_end_in_different_names():
     """They are imported through one library, which has a function for each of these names."""
     names = [(module.partition(".")[0], module.rpartition(".")[2]) for module in MODULES]
-    assert [] == [name for name in names if names.count(name) > 1]
+    assert [name for name in names if names.count(name) > 1] == []

@@ -27,10 +27,10 @@ def test_each_written_constructor_takes_and_stores_what_the_generated_one_does()
             if new != old:
                 cls, scope = getattr(module, name), dict(vars(module))
                 exec(f"from __future__ import annotations\n{new.strip()}", scope)
-                assert parameters_of(cls.__init__) == parameters_of(scope["__init__"])
+                assert parameters_of(scope["__init__"]) == parameters_of(cls.__init__)
                 made, values = object.__new__(cls), {field.name: field.name for field in dataclasses.fields(cls)}
                 scope["__init__"](made, **values)
-                assert values == dataclasses.asdict(made)
+                assert dataclasses.asdict(made) == values
                 names.add(name)
     assert {"Fetched", "FetchAnswer", "FetchPosition", "FollowerFetch", "ProducedBatch", "ReadRequest"} <= names
 
@@ -49,4 +49,4 @@ def test_each_written_constructor_takes_and_stores_what_the_generated_one_does()
     ],
 )
 def test_a_class_that_needs_more_than_assignments_is_left_alone(source):
-    assert source == with_constructors(source)
+    assert with_constructors(source) == source

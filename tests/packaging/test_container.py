@@ -34,15 +34,15 @@ def advertised(config):
 def test_clients_of_testcontainers_get_the_address_that_it_mapped(environ):
     config = node_config(environ)
     assert "PLAINTEXT://localhost:32768" in advertised(config)
-    assert "BROKER" == config.replication_listener
-    assert {1} == set(config.voters)
+    assert config.replication_listener == "BROKER"
+    assert set(config.voters) == {1}
 
 
 def test_without_settings_the_host_and_other_containers_have_a_listener_each():
     config = node_config({})
-    assert [f"NETWORK://{HOST_NAME}:19092", "HOST://localhost:9092"] == advertised(config)
-    assert ["NETWORK://0.0.0.0:19092", "HOST://0.0.0.0:9092"] == [str(at) for at in config.kafka_listeners]
-    assert f"http://{HOST_NAME}:8082" == str(config.advertised_http)
+    assert advertised(config) == [f"NETWORK://{HOST_NAME}:19092", "HOST://localhost:9092"]
+    assert [str(at) for at in config.kafka_listeners] == ["NETWORK://0.0.0.0:19092", "HOST://0.0.0.0:9092"]
+    assert str(config.advertised_http) == f"http://{HOST_NAME}:8082"
 
 
 def test_the_log_names_the_ports_that_are_open_on_all_addresses():
@@ -50,18 +50,18 @@ def test_the_log_names_the_ports_that_are_open_on_all_addresses():
     assert (
         "all addresses of this container at port 19092 (NETWORK), 9092 (HOST), 8082 (http); they need no login" in said
     )
-    assert "" == container_settings({"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, {}, HOST_NAME).announcement
+    assert container_settings({"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, {}, HOST_NAME).announcement == ""
 
 
 def test_the_health_check_asks_the_mounted_http_listener():
     at = container_settings({}, {"http.listeners": "https://:8443"}, HOST_NAME).http_listener
-    assert "https://127.0.0.1:8443" == str(at)
+    assert str(at) == "https://127.0.0.1:8443"
 
 
 def test_an_advertised_listener_is_enough():
     undefined = {"KAFKA_LISTENERS": "", "KAFKA_CONTROLLER_QUORUM_VOTERS": ""}  # passed on by a compose file
     config = node_config({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:29092"} | undefined)
-    assert "PLAINTEXT://0.0.0.0:29092" == str(config.kafka_listeners[0])
+    assert str(config.kafka_listeners[0]) == "PLAINTEXT://0.0.0.0:29092"
 
 
 def test_mounted_settings_override_the_defaults_and_the_environment_overrides_them():
@@ -79,7 +79,7 @@ def test_the_http_api_is_open_only_beside_an_open_kafka_listener():
         "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
         "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PUBLIC:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     }
-    assert "http://127.0.0.1:8082" == str(node_config(logins).http_listeners[0])
+    assert str(node_config(logins).http_listeners[0]) == "http://127.0.0.1:8082"
 
 
 def test_several_servers_instead_of_voters_are_refused_with_the_setting_that_works():
@@ -92,10 +92,10 @@ def test_the_nodes_of_the_compose_file_know_each_other_and_the_ports_of_the_host
     for name, service in services.items():
         environ = {key: str(value) for key, value in service["environment"].items()}
         config = load_config(None, container_settings(environ, {}, service["hostname"]).environ, [])[0]
-        assert set(services) == {host for host, _ in config.voters.values()}
-        assert config.voters[config.node_id] == config.peer_listener
-        assert "NETWORK" == config.replication_listener
-        assert f"NETWORK://{name}:19092" == advertised(config)[0]
+        assert {host for host, _ in config.voters.values()} == set(services)
+        assert config.peer_listener == config.voters[config.node_id]
+        assert config.replication_listener == "NETWORK"
+        assert advertised(config)[0] == f"NETWORK://{name}:19092"
         host_port = config.advertised_kafka[1].port
         assert f"{host_port}:{config.kafka_listeners[1].port}" in service["ports"]
 
@@ -103,7 +103,7 @@ def test_the_nodes_of_the_compose_file_know_each_other_and_the_ports_of_the_host
 def test_the_image_gets_all_files_that_the_wheel_is_made_of():
     build_stage = (IMAGE / "Dockerfile").read_text().split("\nFROM ")[1]
     copied = {name for names in re.findall(r"^COPY (.*) \S+$", build_stage, re.MULTILINE) for name in names.split()}
-    assert {
+    assert copied == {
         *WHEEL_PACKAGES,
         "docs",
         "kraft_bundle",
@@ -116,7 +116,7 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
         "pyproject.toml",
         "README.md",
         "LICENSE",
-    } == copied
+    }
     assert all((PROJECT / name).exists() for name in copied)
 
 
@@ -140,11 +140,11 @@ def test_the_container_prints_that_it_is_ready_and_ends_by_sigterm(tmp_path):
         said = node.stdout.readline()  # ends with the process, too
         assert "Transitioning from RECOVERY to RUNNING" in said, log.read_text()
         health = subprocess.run([*command, "--health"], env=environ, capture_output=True, text=True, check=False)
-        assert 0 == health.returncode, health
+        assert health.returncode == 0, health
         node.terminate()
-        assert 0 == node.wait(IN_TIME_S)
+        assert node.wait(IN_TIME_S) == 0
     finally:
         node.kill()
         node.communicate()
     ready = next(json.loads(line) for line in log.read_text().splitlines() if '"event": "ready"' in line)
-    assert "4L6g3nShT-eMCtK--X86sw" == ready["cluster_id"]
+    assert ready["cluster_id"] == "4L6g3nShT-eMCtK--X86sw"

@@ -115,18 +115,18 @@ def test_declared_tasks_run_and_nothing_else(python, tmp_path):
             kraft.create_topic(topic, partitions=1)
         flaky_id = run(python, "enqueue.py", **setup).strip()
         work("shop.default", "-j", "4")
-        assert ["READY", "RUNNING", 5] == signals("add")
-        assert ["READY", "RUNNING", "Zoë"] == signals("greet")
-        assert ["READY", "RUNNING", "READY", "RUNNING", [2, flaky_id]] == signals("flaky")
+        assert signals("add") == ["READY", "RUNNING", 5]
+        assert signals("greet") == ["READY", "RUNNING", "Zoë"]
+        assert signals("flaky") == ["READY", "RUNNING", "READY", "RUNNING", [2, flaky_id]]
 
-        assert [] == list(kraft.read("shop.slow"))
+        assert list(kraft.read("shop.slow")) == []
         nodes.move_time(timedelta(minutes=61))
         kraft.send_many("shop.slow", [{"task": "os.mkdir", "args": ["sprung"]}, {"task": "trap.x"}, "no JSON"])
         kraft.send("shop.slow", {"task": "shop.tasks.greet", "args": ["alone"]})
         run(python.with_name("kraft"), "group", "config", "shop.slow", "-c", "share.retry.delays.ms=0", **setup)
         work("shop.slow")
-        assert (["READY", "RUNNING", "made"], "alone") == (signals("report"), signals("greet")[-1])
-        assert 3 == len(list(kraft.read("dlq.shop.slow")))
+        assert (signals("report"), signals("greet")[-1]) == (["READY", "RUNNING", "made"], "alone")
+        assert len(list(kraft.read("dlq.shop.slow"))) == 3
         assert not (tmp_path / "sprung").exists()
 
 
@@ -163,7 +163,7 @@ def project(python, tmp_path, kraft_cluster, kraft_client, kraft_topic):
     def call(*arguments, code=0):
         command = [python, *arguments] if arguments else [*worker, "kraft_log.django_worker:run"]
         ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-        assert code == ended.returncode, ended.stderr
+        assert ended.returncode == code, ended.stderr
         return ended
 
     return call
@@ -218,7 +218,7 @@ for name in {[*declarations, "outside"]}:
     # The task that no worker finds would otherwise wait for a newer worker.
     write(tmp_path, {"shop/apps.py": "from kraft_log.core.tasks import task_calls\ntask_calls.DEPLOYMENT_S = -1"})
     worker = project()
-    assert sorted(declarations.keys() - {"outside"}) == sorted(worker.stdout.split())
+    assert sorted(worker.stdout.split()) == sorted(declarations.keys() - {"outside"})
     assert not (tmp_path / "sprung").exists()
     assert "the import of shop.optional has failed" in worker.stderr
 
@@ -235,7 +235,7 @@ def test_no_file_of_an_application_stops_the_worker_or_adds_noise(project, tmp_p
     write(tmp_path, files)
     kraft_client.send(f"{kraft_topic}.default", {"task": "shop.views.job"})
     worker = project()
-    assert ("done\n", ["shop.script"]) == (worker.stdout, re.findall(r"import of (\S+) has failed", worker.stderr))
+    assert (worker.stdout, re.findall(r"import of (\S+) has failed", worker.stderr)) == ("done\n", ["shop.script"])
     assert "Warning" not in worker.stderr
 
 
@@ -257,7 +257,7 @@ def refuse(text): raise Reject(text)
     changes = [{"id": "\x1b[1J"}, {"args": ["\x1b[2J"]}, {"backend": "\x1b[3J"}, {"task": "lazy.job"}]
     kraft_client.send_many(f"{kraft_topic}.default", after_deployment(call | change for change in changes))
     printed = project().stderr
-    assert [] == re.findall("\x1b...", printed)
+    assert re.findall("\x1b...", printed) == []
     assert not (tmp_path / "sprung").exists()
     assert all(text in printed for text in (r"id=\x1b[1J", r"Reject: \x1b[2J", r"\x1b[3J"))
 
@@ -291,11 +291,11 @@ def patient(context, attempts):
     calls += [{"task": "shop.tasks.abroad", "backend": "gone"}, "{"]
     kraft_client.send_many(f"{kraft_topic}.default", after_deployment(calls))
     worker = project()
-    assert ["en UTC"] * 3 == worker.stdout.splitlines()
+    assert worker.stdout.splitlines() == ["en UTC"] * 3
     assert "has no task 'shop.tasks.renamed'" in worker.stderr
     errors = [line for line in (tmp_path / "errors").read_text().splitlines() if line.startswith("Task ")]
     wanted = ["no task 'shop.tasks.renamed'", "-0-5 path=shop.tasks.patient state=FAILED", "'gone'", "not a call"]
-    assert (4, [1] * 4) == (len(errors), [sum(words in line for line in errors) for words in wanted])
+    assert (len(errors), [sum(words in line for line in errors) for words in wanted]) == (4, [1] * 4)
 
 
 @pytest.mark.parametrize(("first_line", "code"), [("import django.tasks", 1), ("", 0)])
@@ -324,10 +324,10 @@ def decorated(user): print(user)
     calls = [{"task": f"shop.tasks.{name}"} for name in ("decorated", "added")]
     kraft_client.send_many(f"{kraft_topic}.default", [*calls, {"task": "shop.tasks.changed", "args": [1, 2]}])
     write(tmp_path, {"shop/tasks.py": tasks})
-    assert ["user", "1 2 0"] == project("-c", drain).stdout.splitlines()
+    assert project("-c", drain).stdout.splitlines() == ["user", "1 2 0"]
     write(tmp_path, {"shop/tasks.py": tasks.replace(", a)", ", a, b)") + "@task\ndef added(): print('added')"})
     kraft_cluster.move_time(timedelta(seconds=10))
-    assert ["added", "changed 1", "2 0 0"] == project("-c", drain).stdout.splitlines()
+    assert project("-c", drain).stdout.splitlines() == ["added", "changed 1", "2 0 0"]
 
 
 def test_an_unknown_task_at_its_last_delivery_is_reported_once(project):

@@ -58,7 +58,7 @@ class Container:
         entered = ["nsenter", "--target", str(self.pid), "--net", "--mount", "--uts", "--pid", *command]
         environ = self._environ | {"PATH": os.environ["PATH"]}
         ended = subprocess.run(entered, env=environ, capture_output=True, text=True, check=False, timeout=90)
-        assert 0 == ended.returncode, ended
+        assert ended.returncode == 0, ended
         return ended.stdout
 
 
@@ -84,7 +84,7 @@ def test_a_client_of_testcontainers_writes_and_reads(tmp_path, module, script, r
     environ["KAFKA_ADVERTISED_LISTENERS"] = environ["KAFKA_ADVERTISED_LISTENERS"].replace("32768", port)
     with container(tmp_path, environ, "sh", "-c", script) as running:
         running.wait_for(ready)
-        assert "hello\n" == running.execute(sys.executable, "-P", "-c", ROUND_TRIP, f"localhost:{port}")
+        assert running.execute(sys.executable, "-P", "-c", ROUND_TRIP, f"localhost:{port}") == "hello\n"
 
 
 @pytest.mark.regression
@@ -95,10 +95,10 @@ def test_without_settings_it_says_where_it_listens_is_healthy_and_stops(tmp_path
         running.execute("/etc/kafka/docker/launch", "--health")
         for server in ("localhost:9092", "3f1d2c:19092"):
             running.execute("/opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", server, "--list")
-        assert 1000 == (tmp_path / "var/lib/kafka/data/meta.properties").stat().st_uid
+        assert (tmp_path / "var/lib/kafka/data/meta.properties").stat().st_uid == 1000
         os.kill(running.pid, signal.SIGTERM)
         running.process.communicate(timeout=10)
-        assert 0 == running.process.returncode
+        assert running.process.returncode == 0
 
 
 LOGINS = {
@@ -158,5 +158,5 @@ def test_first_users_come_with_the_cluster_and_no_restart_revives_or_resets_them
     script = TWO_STARTS.format(prepare=prepare and f"{prepare} 2>/dev/null", module=MODULE)
     with container(tmp_path, LOGINS | environ, "bash", "-c", script) as running:
         printed, _ = running.process.communicate(timeout=120)
-    assert ["1", "1", "admin", "refused"] == printed.splitlines(), (tmp_path / "home/log").read_text()
+    assert printed.splitlines() == ["1", "1", "admin", "refused"], (tmp_path / "home/log").read_text()
     assert "builder" not in (tmp_path / "home/log").read_text()

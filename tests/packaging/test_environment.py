@@ -42,7 +42,7 @@ def environment(checkout: Path, path: str, **variables: str) -> subprocess.Compl
 
 def test_an_old_python_is_named_as_the_reason(checkout, tmp_path):
     ended = environment(checkout, only_tools(tmp_path / "bin", python3="exit 1"))
-    assert 1 == ended.returncode
+    assert ended.returncode == 1
     assert "needs Python 3.11 or newer; tried: python3.11 python3.12" in ended.stderr
     assert not (checkout / ".venv").exists()
 
@@ -51,7 +51,7 @@ def test_an_old_python_is_named_as_the_reason(checkout, tmp_path):
 def test_a_python_without_venv_names_the_package_to_install(checkout, tmp_path):
     without_venv = f'case "$2" in *ensurepip*) exit 1;; *) exec "{sys.executable}" "$@";; esac'
     ended = environment(checkout, only_tools(tmp_path / "bin", python3_11=without_venv))
-    assert 1 == ended.returncode
+    assert ended.returncode == 1
     major, minor = sys.version_info[:2]
     assert f"apt install python{major}.{minor}-venv" in ended.stderr
 
@@ -65,7 +65,7 @@ def test_a_copied_checkout_makes_an_environment_of_its_own_and_tries_again_if_th
     path = only_tools(tmp_path / "bin", python3_11="exit 127", python3=f'exec "{sys.executable}" "$@"')
     for _ in range(2):
         ended = environment(checkout, path, PIP_NO_INDEX="1")
-        assert 1 == ended.returncode
+        assert ended.returncode == 1
         assert "pip could not install the dependencies" in ended.stderr
         assert "made in" not in ended.stdout
     assert not (checkout / ".venv/.kraft-run").exists()
@@ -83,8 +83,8 @@ def test_a_finished_environment_is_not_touched_again(checkout, tmp_path):
     ).stdout  # fmt: skip
     (checkout / ".venv/.kraft-run").write_text(stamp)
     ended = environment(checkout, path)
-    assert (0, "") == (ended.returncode, ended.stderr)
-    assert f"made in {checkout}/.venv/bin" == ended.stdout.strip()
+    assert (ended.returncode, ended.stderr) == (0, "")
+    assert ended.stdout.strip() == f"made in {checkout}/.venv/bin"
 
 
 @pytest.mark.parametrize(
@@ -106,9 +106,9 @@ def test_uv_installs_unless_it_fails_or_pip_has_other_sources(checkout, tmp_path
     path = only_tools(tmp_path / "bin", uv=f'echo uv "$@" $UV_NO_EDITABLE >>calls; exit {uv_code}', python=python)
     (checkout / ".venv/bin").mkdir(parents=True)
     shutil.copy(tmp_path / "bin/python", checkout / ".venv/bin")
-    assert 0 == environment(checkout, path, SETTINGS=pip_settings, UV_NO_EDITABLE="1", PIP_QUIET="1").returncode
+    assert environment(checkout, path, SETTINGS=pip_settings, UV_NO_EDITABLE="1", PIP_QUIET="1").returncode == 0
     calls = (checkout / "calls").read_text().splitlines()
-    assert installers == [call.split()[0] for call in calls]
+    assert [call.split()[0] for call in calls] == installers
     assert all(call.endswith("--editable .[protobuf,s3]") for call in calls)
     wanted = "--no-python-downloads --compile-bytecode --build-constraint scripts/build-constraints.txt"
     assert all(wanted in call for call in calls if call.startswith("uv"))

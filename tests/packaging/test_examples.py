@@ -157,8 +157,9 @@ def test_a_function_finds_the_applications_packages_and_none_of_krafts(applicati
     )
     with application.kraft.client() as kraft:
         kraft.send(topic := application.kraft.create_topic(), "x")
-    assert "the application None\n" == application.run(
-        "kraft", "work", topic, "-g", "g", "-q", "--drain", "--call", "api.jobs:show"
+    assert (
+        application.run("kraft", "work", topic, "-g", "g", "-q", "--drain", "--call", "api.jobs:show")
+        == "the application None\n"
     )
 
 
@@ -193,22 +194,23 @@ def test_faststream_answers(application):
             kraft.create_topic(topic)
         kraft.send("names", "Alice")
         with application.running("-m", "faststream", "run", "faststream_app:app"):
-            wait_until(lambda: ["Hello, Alice!"] == [record.text for record in kraft.read("greetings")])
+            wait_until(lambda: [record.text for record in kraft.read("greetings")] == ["Hello, Alice!"])
 
 
 def test_django_sends_only_after_a_commit_and_its_worker_outlives_a_broken_connection(application):
     (application.folder / "shop_checks.py").write_text(SHOP_CHECKS)
     application.kraft.create_topic("receipts")
     application.run("python", "django_shop.py", "createtable")
-    assert "201 409 201\n" == application.run("python", "shop_checks.py")
+    assert application.run("python", "shop_checks.py") == "201 409 201\n"
     with application.kraft.client() as kraft:
-        assert [{"order_id": 1}, {"order_id": 2}] == sorted((job.json() for job in kraft.read("receipts")), key=str)
+        assert sorted((job.json() for job in kraft.read("receipts")), key=str) == [{"order_id": 1}, {"order_id": 2}]
     output = application.run(
         "kraft", "work", "receipts", "-g", "receipts", "-q", "--drain", "--call", "shop_checks:handle"
     )
-    assert ["Receipt for order 1 of a@example.com", "Receipt for order 2 of c@example.com"] == sorted(
-        output.splitlines()
-    )
+    assert sorted(output.splitlines()) == [
+        "Receipt for order 1 of a@example.com",
+        "Receipt for order 2 of c@example.com",
+    ]
 
 
 def test_one_trace_leads_from_the_sender_to_the_job(application):
@@ -218,8 +220,8 @@ def test_one_trace_leads_from_the_sender_to_the_job(application):
     )
     spans = {span["name"]: span for span in map(json.loads, output.splitlines())}
     chain = [spans[name] for name in ("upload", "send thumbnails", "process thumbnails", "scale")]
-    assert 1 == len({span["context"]["trace_id"] for span in chain})
-    assert [None, *(span["context"]["span_id"] for span in chain[:-1])] == [span["parent_id"] for span in chain]
+    assert len({span["context"]["trace_id"] for span in chain}) == 1
+    assert [span["parent_id"] for span in chain] == [None, *(span["context"]["span_id"] for span in chain[:-1])]
 
 
 @contextlib.contextmanager
@@ -268,9 +270,9 @@ def test_webhooks_are_signed_and_each_answer_is_honoured(application):
         application.run("kraft", "group", "config", "hooks", "-c", "share.retry.delays.ms=0")
         application.run("kraft", "work", "deliveries", "-g", "hooks", "--drain", "--call", "webhook_sender:deliver")
         letters = kraft.api.list_share_group_dead_letters("hooks")["letters"]
-    assert {"gone has answered 410", "moved has answered 302"} == {letter["reason"] for letter in letters}
+    assert {letter["reason"] for letter in letters} == {"gone has answered 410", "moved has answered 302"}
     times = {name: [request["at"] for request in requests if request["path"] == name] for name in answers}
-    assert [1, 2, 2, 1, 5] == [*map(len, times.values())]
+    assert [*map(len, times.values())] == [1, 2, 2, 1, 5]
     assert min(times[name][1] - times[name][0] for name in ("seconds", "date")) > 1.99
     verified = application.run("python", "-c", VERIFY_WEBHOOKS, secret, json.dumps(requests))
-    assert [request["path"] for request in requests] == verified.split()
+    assert verified.split() == [request["path"] for request in requests]

@@ -34,7 +34,7 @@ wait $!
 
 def run(*command) -> str:
     ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    assert 0 == ended.returncode, (ended.stdout + ended.stderr)[-5000:]
+    assert ended.returncode == 0, (ended.stdout + ended.stderr)[-5000:]
     return ended.stdout.strip()
 
 
@@ -82,5 +82,5 @@ def test_the_built_image_writes_and_reads_a_record(tmp_path):
         for folder in ("root", "images"):  # they take gigabytes, and pytest keeps the folders of three runs
             shutil.rmtree(tmp_path / folder, ignore_errors=True)
     *_, record, version, user_id = printed.splitlines()
-    assert ("a record", "1000") == (record, user_id)
+    assert (record, user_id) == ("a record", "1000")
     assert "not compiled" not in version

@@ -62,14 +62,14 @@ def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source
     checkout, wheel = built
     with zipfile.ZipFile(wheel) as archive:
         top_level = {name.split("/")[0] for name in archive.namelist()}
-    assert {"kraft_bundle", "kraft_log", wheel.name.removesuffix("-py3-none-any.whl") + ".dist-info"} == top_level
+    assert top_level == {"kraft_bundle", "kraft_log", wheel.name.removesuffix("-py3-none-any.whl") + ".dist-info"}
     carried = set(contents(wheel))
     for package in (*PACKAGES, "docs"):
         for file in (checkout / package).rglob("*.*"):  # the console's files too
             assert f"kraft_bundle/{file.relative_to(checkout)}" in carried
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path / "sdist", cwd=checkout)
     (archive,) = (tmp_path / "sdist").glob("*.tar.gz")
-    assert contents(wheel) == contents(build_wheel(archive, tmp_path / "from_archive"))
+    assert contents(build_wheel(archive, tmp_path / "from_archive")) == contents(wheel)
 
 
 @pytest.mark.regression
@@ -82,7 +82,7 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tm
         shutil.copytree(application / package, site_packages / package)
 
     theirs = run(environment / "bin/python", "application.py", cwd=application)
-    assert "the other project: api | the other project: metadata" == theirs.strip()
+    assert theirs.strip() == "the other project: api | the other project: metadata"
 
     kraft = environment / "bin/kraft"
     around = {"PYTHONPATH": str(application)}
@@ -97,13 +97,13 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tm
         shims = Path(run(kraft, "shims", cwd=application, **around).strip())
         assert environment in shims.parents
         listing = [shims / "kafka-topics.sh", "--list", "--exclude-internal"]
-        assert "" == run(*listing, cwd=application, KRAFT_DATA_DIR=data[1], **around)
+        assert run(*listing, cwd=application, KRAFT_DATA_DIR=data[1], **around) == ""
     finally:
         run(kraft, "down", *data, cwd=application, **around)
     of_a_stopped_cluster = run(kraft, "status", *data, cwd=application, exit_code=5, **around)
     page = Path(re.search(r"(?m)^cluster_down +critical +(\S+)", of_a_stopped_cluster)[1])
     assert environment in page.parents
-    assert (PROJECT / "docs/operate/node-failures.md").read_text() == page.read_text()
+    assert page.read_text() == (PROJECT / "docs/operate/node-failures.md").read_text()
 
     (application / "test_it.py").write_text(
         "import api\ndef test(kraft_topic):\n    assert 'the other project: api' == api.OWNER\n"
@@ -167,4 +167,4 @@ def test_an_edited_line_of_the_checkout_is_what_runs(checkout, tmp_path):
         file.write("\n\ndef main(_):\n    import metadata\n    print('edited', metadata.__file__)\n")
     application = project_with_the_same_package_names(tmp_path / "application")
     ours = run(environment / "bin/kraft", cwd=application, PYTHONPATH=str(application))
-    assert f"edited {checkout / 'metadata/__init__.py'}" == ours.strip()
+    assert ours.strip() == f"edited {checkout / 'metadata/__init__.py'}"

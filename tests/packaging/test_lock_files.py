@@ -64,21 +64,21 @@ def test_every_requirement_has_a_locked_version_that_fits(lock, needed, python, 
 
 def test_the_image_gets_no_package_that_kraft_does_not_ask_for():
     direct = {pin.name for pin, lines in entries(RUN_LOCK) if "(pyproject.toml)" in lines}
-    assert set() == direct - {canonicalize_name(Requirement(one).name) for one in dependencies()}, RENEW
+    assert direct - {canonicalize_name(Requirement(one).name) for one in dependencies()} == set(), RENEW
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("lock", [RUN_LOCK, BUILD_LOCK])
 def test_every_package_has_hashes_and_no_line_names_an_index_or_a_folder(lock):
     assert all("--hash=sha256:" in lines for _, lines in entries(lock))
-    assert [] == re.findall(r"^-.*|.*(?:://|[ =(]/).*", (PROJECT / lock).read_text(), re.MULTILINE)
+    assert re.findall(r"^-.*|.*(?:://|[ =(]/).*", (PROJECT / lock).read_text(), re.MULTILINE) == []
 
 
 def test_no_step_of_the_image_downloads_tools_to_build_a_package():
     """pip checks no hash of what it downloads for an isolated build, not even with `--require-hashes`."""
     steps = re.findall(r"(?:RUN|&&) (pip .*)", (PROJECT / "scripts/container/Dockerfile").read_text())
     assert steps
-    assert [] == [step for step in steps if not re.search("--no-build-isolation|--no-index|--only-binary :all:", step)]
+    assert [step for step in steps if not re.search("--no-build-isolation|--no-index|--only-binary :all:", step)] == []
     assert "setuptools" in {pin.name for pin, _ in entries(BUILD_LOCK)}, "it builds pysyncobj"
 
 

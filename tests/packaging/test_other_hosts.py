@@ -100,7 +100,7 @@ def test_a_node_and_the_command_beside_pip_system_certs_do_not_trust_the_authori
     settings = ("--set", "http.ssl.client.auth=requested", "--set", f"http.ssl.authorities={member['authorities']}")
     cluster.run("up", "--secure", "--host", "localhost", "--any-port", *settings)
     try:
-        assert b"HTTP/1.1 200" == status_line(member)
+        assert status_line(member) == b"HTTP/1.1 200"
         with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
             status_line(stranger)
         list_topics(own_authority, 0)
@@ -129,4 +129,4 @@ def test_the_scripts_build_pysyncobj_although_the_newest_setuptools_is_broken(tm
 
 def test_the_manual_gives_the_constraint_that_the_scripts_use():
     constraint = (PROJECT / CONSTRAINTS).read_text().splitlines()[-1]
-    assert {constraint} == set(re.findall(r"'(setuptools.*)'", (PROJECT / "docs/start/install.md").read_text()))
+    assert set(re.findall(r"'(setuptools.*)'", (PROJECT / "docs/start/install.md").read_text())) == {constraint}

@@ -76,8 +76,8 @@ def test_a_job_inherits_no_dead_connection_or_language(lines_of, kraft_client, k
     kraft_client.send_many(kraft_topic, [{"task": name, "args": [True, index == 3]} for index, name in tasks])
     script = sys.executable, "-c", f"import app; app.{queue}.work(stop=app.stop)"
     command = (KRAFT, "work", "--drain", "--tasks", f"app:{queue}") if uses_command else script
-    assert ["en-us False"] * 4 == lines_of(*command)
+    assert lines_of(*command) == ["en-us False"] * 4
 
 
 def test_eager_tasks_run_in_the_callers_transaction(lines_of):
-    assert ["fr True"] * 5 == lines_of(sys.executable, "-c", EAGER)
+    assert lines_of(sys.executable, "-c", EAGER) == ["fr True"] * 5

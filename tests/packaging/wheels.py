@@ -20,7 +20,7 @@ def run(*command: str | Path, cwd: Path, exit_code: int = 0, **extra_environment
     ended = subprocess.run(
         command, cwd=cwd, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
-    assert exit_code == ended.returncode, f"{' '.join(map(str, command))}\n{ended.stdout}"
+    assert ended.returncode == exit_code, f"{' '.join(map(str, command))}\n{ended.stdout}"
     return ended.stdout
 
 

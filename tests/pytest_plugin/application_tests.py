@@ -23,13 +23,13 @@ def producer(bootstrap_servers):
 def test_kafka_python(producer, kraft_topic, bootstrap_servers):
     producer.send(kraft_topic, b"hello").get(10)
     consumer = KafkaConsumer(kraft_topic, bootstrap_servers=bootstrap_servers, auto_offset_reset="earliest")
-    assert b"hello" == next(consumer).value
+    assert next(consumer).value == b"hello"
     consumer.close()
 
 
 async def test_aiokafka(bootstrap_servers, kraft_topic):
     async with AIOKafkaProducer(bootstrap_servers=bootstrap_servers) as producer:
-        assert 0 == (await producer.send_and_wait(kraft_topic, b"hello")).offset
+        assert (await producer.send_and_wait(kraft_topic, b"hello")).offset == 0
 
 
 def test_confluent_kafka_sees_an_error_that_it_must_not_retry(kraft_cluster, kraft_topic):
@@ -39,7 +39,7 @@ def test_confluent_kafka_sees_an_error_that_it_must_not_retry(kraft_cluster, kra
     for _ in range(2):
         producer.produce(kraft_topic, b"hello", on_delivery=lambda error, _: outcomes.append(error and error.name()))
         producer.flush(10)
-    assert ["RECORD_LIST_TOO_LARGE", None] == outcomes
+    assert outcomes == ["RECORD_LIST_TOO_LARGE", None]
 
 
 def write(http_url, topic):
@@ -52,18 +52,18 @@ def write(http_url, topic):
 
 @pytest.mark.kraft(nodes=3)
 def test_http_on_three_nodes(http_url, kraft_topic, kraft_cluster):
-    assert 0 == write(http_url, kraft_topic)
-    assert 3 == len(kraft_cluster.nodes)
+    assert write(http_url, kraft_topic) == 0
+    assert len(kraft_cluster.nodes) == 3
     kraft_cluster.kill(2)
     kraft_cluster.pause(3)
 
 
 @pytest.mark.kraft(nodes=3)
 def test_what_the_last_test_broke_is_mended(http_url, kraft_topic, kraft_cluster):
-    assert 0 == write(http_url, kraft_topic)
+    assert write(http_url, kraft_topic) == 0
     kraft_cluster.move_time(timedelta(days=8))
 
 
 def test_the_project_keeps_its_own_packages():
-    assert "the other project" == api.OWNER
+    assert api.OWNER == "the other project"
     assert not {"cli", "broker", "metadata"} & set(sys.modules)

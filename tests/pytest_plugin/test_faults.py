@@ -56,26 +56,26 @@ def test_as_many_requests_fail_as_were_asked_for_whichever_node_they_reach(kraft
     kraft_cluster.fail_next("produce", "NOT_LEADER_OR_FOLLOWER", times=4)
     kraft_cluster.fail_next("produce", "TOPIC_AUTHORIZATION_FAILED")
     answers = [write(node, kraft_topic) for node in [*kraft_cluster.nodes] * 2]
-    assert [503, 503, 503, 503, 400, 200] == [status for status, _ in answers]
-    assert "NOT_LEADER_OR_FOLLOWER: a test asked for this error" == answers[0][1]["message"]
-    assert 0 == answers[-1][1]["offset"], "nothing else was written"
+    assert [status for status, _ in answers] == [503, 503, 503, 503, 400, 200]
+    assert answers[0][1]["message"] == "NOT_LEADER_OR_FOLLOWER: a test asked for this error"
+    assert answers[-1][1]["offset"] == 0, "nothing else was written"
 
 
 def test_mend_ends_the_errors_that_are_left(kraft_cluster, kraft_topic):
     kraft_cluster.fail_next("produce", "NOT_LEADER_OR_FOLLOWER", times=100)
-    assert 503 == write(kraft_cluster.nodes[0], kraft_topic)[0]
+    assert write(kraft_cluster.nodes[0], kraft_topic)[0] == 503
     kraft_cluster.mend()
-    assert [200, 200, 200] == [write(node, kraft_topic)[0] for node in kraft_cluster.nodes]
+    assert [write(node, kraft_topic)[0] for node in kraft_cluster.nodes] == [200, 200, 200]
 
 
 def test_a_killed_node_that_starts_again_has_its_data_and_knows_the_faults(kraft_cluster, kraft_topic):
-    assert 200 == write(kraft_cluster.nodes[0], kraft_topic)[0]
+    assert write(kraft_cluster.nodes[0], kraft_topic)[0] == 200
     kraft_cluster.kill(3)
     with pytest.raises(OSError, match="refused"):
         write(kraft_cluster.nodes[2], kraft_topic)
     kraft_cluster.fail_next("fetch", "UNKNOWN_SERVER_ERROR")
     kraft_cluster.start(3)
-    assert [500, 200] == [read(kraft_cluster.nodes[2], kraft_topic)[0] for _ in range(2)]
+    assert [read(kraft_cluster.nodes[2], kraft_topic)[0] for _ in range(2)] == [500, 200]
 
 
 def test_an_order_that_a_timeout_interrupted_does_not_disturb_the_next(kraft_cluster, monkeypatch):
@@ -91,12 +91,12 @@ def test_an_order_that_a_timeout_interrupted_does_not_disturb_the_next(kraft_clu
 
 
 def test_all_nodes_can_be_killed_and_started_one_by_one(kraft_cluster, kraft_topic):
-    assert 200 == write(kraft_cluster.nodes[0], kraft_topic)[0]
+    assert write(kraft_cluster.nodes[0], kraft_topic)[0] == 200
     for node in (1, 2, 3):
         kraft_cluster.kill(node)
     for node in (1, 2, 3):
         kraft_cluster.start(node)
-    assert 200 == read(kraft_cluster.nodes[0], kraft_topic)[0]
+    assert read(kraft_cluster.nodes[0], kraft_topic)[0] == 200
 
 
 def test_a_paused_node_keeps_its_connections_and_answers_nothing(kraft_cluster):
@@ -105,19 +105,19 @@ def test_a_paused_node_keeps_its_connections_and_answers_nothing(kraft_cluster):
     with pytest.raises(TimeoutError):
         urllib.request.urlopen(f"{node.http_url}/readyz", timeout=0.2)
     kraft_cluster.resume(2)
-    assert 200 == ask(f"{node.http_url}/readyz")[0]
+    assert ask(f"{node.http_url}/readyz")[0] == 200
 
 
 def test_records_leave_when_their_retention_is_over(kraft_cluster):
     topic = kraft_cluster.create_topic(configs={"retention.ms": 3_600_000})
     node = kraft_cluster.nodes[0]
-    assert 200 == write(node, topic)[0]
+    assert write(node, topic)[0] == 200
     kraft_cluster.move_time(timedelta(minutes=50))
-    assert 200 == read(node, topic)[0]
+    assert read(node, topic)[0] == 200
     kraft_cluster.move_time(timedelta(minutes=20))
-    assert 416 == read(node, topic)[0]
+    assert read(node, topic)[0] == 416
     kraft_cluster.mend()
-    assert 1 == write(node, topic)[1]["offset"]
+    assert write(node, topic)[1]["offset"] == 1
 
 
 @pytest.mark.ci
@@ -127,10 +127,10 @@ def test_due_schedules_are_written_when_the_time_has_moved(kraft_cluster):
     with Client(kraft_cluster.http_servers) as kraft:
         kraft.schedule_many(topic, [ScheduledMessage("v", delay_s=hours * 3600) for hours in (1, 2, 9) * 20])
         kraft_cluster.move_time(timedelta(minutes=61))
-        assert 20 == len(list(kraft.read(topic)))
+        assert len(list(kraft.read(topic))) == 20
         kraft_cluster.kill(2)
         kraft_cluster.move_time(timedelta(hours=1))
-        assert 40 == len(list(kraft.read(topic)))
+        assert len(list(kraft.read(topic))) == 40
 
 
 async def connect(kraft_cluster):
@@ -150,7 +150,7 @@ async def test_every_kafka_api_can_fail(kraft_cluster):
             without_error.append(key)
         kraft_cluster.mend()
     client.close()
-    assert [] == without_error
+    assert without_error == []
 
 
 async def test_a_consumer_gets_the_error_in_place_of_records_and_then_these(kraft_cluster):
@@ -164,8 +164,8 @@ async def test_a_consumer_gets_the_error_in_place_of_records_and_then_these(kraf
     kraft_cluster.fail_next("fetch", "KAFKA_STORAGE_ERROR")
     refused, answered = [fetched(await client.ask(ApiKey.FETCH, fetch(topic), 12)) for _ in range(2)]
     client.close()
-    assert (ErrorCode.KAFKA_STORAGE_ERROR, b"") == (refused.error_code, bytes(refused.records))
-    assert [b"hello"] == values(answered)
+    assert (refused.error_code, bytes(refused.records)) == (ErrorCode.KAFKA_STORAGE_ERROR, b"")
+    assert values(answered) == [b"hello"]
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_pausing_a_node_that_has_crashed_says_so_and_it_is_mended():
         with pytest.raises(ClusterError, match="node 1 has ended: it exited with signal 9"):
             kraft.pause(1)
         kraft.mend()
-        assert 200 == write(kraft.nodes[0], kraft.create_topic())[0]
+        assert write(kraft.nodes[0], kraft.create_topic())[0] == 200
 
 
 @pytest.mark.ci
@@ -218,19 +218,19 @@ def test_another_language_gives_orders_as_lines():
     command = [sys.executable, "-P", "-m", "kraft_bundle", "up", "--ephemeral", "--format", "json"]
     ended = subprocess.run(command, input="\n".join(lines), capture_output=True, text=True, check=True, timeout=60)
     first, *answers = map(json.loads, ended.stdout.splitlines())
-    assert first["bootstrap_servers"] == first["nodes"][0]["kafka"]
+    assert first["nodes"][0]["kafka"] == first["bootstrap_servers"]
     assert "missing a required argument: 'node'" in answers[0]["error"]
     assert "an order is a JSON object in one line" in answers[1]["error"]
     assert "kill, start, pause, resume, fail_next, move_time, mend" in answers[2]["error"]
-    assert [{}, {"id": 7}] == answers[3:]
+    assert answers[3:] == [{}, {"id": 7}]
 
 
 def test_moved_time_ends_a_retry_delay(kraft_cluster):
     topic, node = kraft_cluster.create_topic(), kraft_cluster.nodes[0]
     records_url = f"{node.http_url}/v3/clusters/-/share-groups/{topic}/records"
     wanted = {"topics": [topic], "timeout": 20_000}
-    assert 200 == write(node, topic)[0]
+    assert write(node, topic)[0] == 200
     (job,) = ask(f"{records_url}:acquire", wanted)[1]["records"]
     ask(f"{records_url}:acknowledge", {"release": [job["receipt"]], "delay_ms": 3_600_000})
     kraft_cluster.move_time(timedelta(hours=1))
-    assert [2] == [job["delivery_count"] for job in ask(f"{records_url}:acquire", wanted)[1]["records"]]
+    assert [job["delivery_count"] for job in ask(f"{records_url}:acquire", wanted)[1]["records"]] == [2]

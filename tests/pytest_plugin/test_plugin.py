@@ -65,7 +65,7 @@ def test_another_project_tests_with_every_client(project):
     running = start_pytest(project)
     output, _ = running.communicate(timeout=100)
     assert "6 passed" in output, output
-    assert [] == list((project / "tmp").glob("kraft-*"))
+    assert list((project / "tmp").glob("kraft-*")) == []
 
 
 @pytest.mark.long
@@ -82,7 +82,7 @@ def test_each_worker_has_a_cluster_of_its_own(project):
     running = start_pytest(project, "-n", "2")
     output, _ = running.communicate(timeout=60)
     assert "2 passed" in output, output
-    assert (project / "a").read_text() != (project / "b").read_text()
+    assert (project / "b").read_text() != (project / "a").read_text()
 
 
 @pytest.mark.ci
@@ -99,7 +99,7 @@ def test_nothing_is_left_when_pytest_is_killed(project):
         wait_until((project / "started").exists)
         (data,) = (project / "tmp").glob("kraft-*")
         processes = processes_of(project)
-        assert 2 == len(processes), "a node, and the process that holds it"
+        assert len(processes) == 2, "a node, and the process that holds it"
     finally:
         running.send_signal(signal.SIGKILL)
         running.communicate()
@@ -118,7 +118,7 @@ def test_a_fork_of_a_killed_pytest_does_not_keep_the_cluster(project):
         "    os.kill(os.getpid(), signal.SIGKILL)\n"
     )
     with start_pytest(project) as running:
-        assert -signal.SIGKILL == running.wait(60)
+        assert running.wait(60) == -signal.SIGKILL
         try:
             wait_until(lambda: is_nothing_left(project))
         finally:
@@ -189,8 +189,8 @@ def test_without_a_test_that_uses_it_nothing_is_imported():
     )
     output = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, check=True).stdout
     of_plugin, of_testing = output.splitlines()
-    assert "kraft_bundle kraft_bundle.pytest_plugin" == of_plugin
-    assert {"kraft_bundle", "kraft_log", "msgspec"} == {*of_testing.split()} - {"typing_extensions"}
+    assert of_plugin == "kraft_bundle kraft_bundle.pytest_plugin"
+    assert {*of_testing.split()} - {"typing_extensions"} == {"kraft_bundle", "kraft_log", "msgspec"}
 
 
 @pytest.mark.long
@@ -298,4 +298,4 @@ def test_a_test_writes_to_the_real_cluster_only_on_purpose(
     assert "3 passed, 1 warning" in output, output
     assert "and not this test's kraft_cluster" in output
     texts = [record.json()["kwargs"]["text"] for record in kraft_client.read(kraft_topic)]
-    assert ["at the import", "named", "without the fixture", "on purpose", "on purpose"] == texts
+    assert texts == ["at the import", "named", "without the fixture", "on purpose", "on purpose"]

@@ -49,7 +49,7 @@ async def test_a_send_does_not_overtake_one_that_waits_for_the_topics_size(kraft
             await asyncio.sleep(0)
         kraft._parts.session._sizes[topic] = 1, time.monotonic()  # as the look-up of a reader does
         second = await kraft.send(topic, "b", key="k")
-        assert (0, 1) == ((await first).offset, second.offset)
+        assert ((await first).offset, second.offset) == (0, 1)
 
 
 async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monkeypatch):
@@ -58,7 +58,7 @@ async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monk
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.2) as kraft:
             errors = await asyncio.gather(*(kraft.send("t", bytes(600_000)) for _ in range(3)), return_exceptions=True)
-    assert [False, False, True] == ["already waiting for the cluster" in str(error) for error in errors]
+    assert ["already waiting for the cluster" in str(error) for error in errors] == [False, False, True]
 
 
 async def test_no_task_factory_gets_the_clients_tasks(kraft_cluster, topic):
@@ -97,14 +97,14 @@ def test_a_send_that_gets_no_thread_is_not_written_later(kraft_client, topic, mo
         with pytest.raises(RuntimeError, match="new thread"):
             kraft_client.send(topic, "never")
     kraft_client.send(topic, "a")
-    assert ["a"] == values(kraft_client.read(topic))
+    assert values(kraft_client.read(topic)) == ["a"]
 
 
 @pytest.mark.ci
 def test_a_forked_child_leaves_a_batch_to_its_parent(kraft_client, kraft_cluster, topic):
     kraft_client.send(topic, "a")
     subprocess.run([sys.executable, "-c", FORKING_IN_A_BATCH, kraft_cluster.http_servers, topic], check=True)
-    assert ["a", "ab"] == values(kraft_client.read(topic))
+    assert values(kraft_client.read(topic)) == ["a", "ab"]
 
 
 @pytest.mark.ci
@@ -134,7 +134,7 @@ def test_a_read_goes_on_after_an_error_and_does_not_seem_to_be_at_its_end(kraft,
         patch.setattr("kraft_log.core.requests.session.Session.request", fail)
         with pytest.raises(Unavailable):
             next(records)
-    assert ["a", "b"] == values(records)
+    assert values(records) == ["a", "b"]
 
 
 @pytest.mark.sampled(1)
@@ -202,7 +202,7 @@ def test_after_a_timeout_no_other_connection_to_the_frozen_node_is_used(connect,
             api.using(attempt_s=0.2).get_liveness()
         finally:
             server.shutdown()
-    assert 1 == len(swallowed)
+    assert len(swallowed) == 1
 
 
 # ---- workers
@@ -220,7 +220,7 @@ def test_an_exception_that_has_no_text_still_fails_its_job(kraft, topic):
     kraft.api.update_group_config_batch(topic, {"data": [{"name": "share.retry.delays.ms", "value": "0"}]})
     kraft.send(topic, "x")
     kraft.work(topic, handle, group=topic, drain=True)
-    assert ["TextlessError"] == [row["reason"] for row in kraft.api.list_share_group_dead_letters(topic)["letters"]]
+    assert [row["reason"] for row in kraft.api.list_share_group_dead_letters(topic)["letters"]] == ["TextlessError"]
 
 
 @pytest.mark.ci
@@ -233,7 +233,7 @@ def test_a_consumer_that_gets_no_more_threads_still_commits_and_leaves(kraft_cli
     for expected in "ab":
         with monkeypatch.context() as patch, kraft_client.consume(topic, group=topic) as consumer:
             records = iter(consumer)
-            assert [expected] == values([next(records)])
+            assert values([next(records)]) == [expected]
             patch.setattr(BlockingRuntime, "spawn", refuse)
 
 
@@ -251,14 +251,14 @@ def test_a_job_that_gets_no_thread_is_given_back(kraft_client, topic, monkeypatc
         with pytest.raises(RuntimeError, match="new thread"):
             kraft_client.work(topic, deliveries.append, group=topic, drain=True)
     kraft_client.work(topic, deliveries.append, group=topic, drain=True)
-    assert [1] == [job.delivery_count for job in deliveries]
+    assert [job.delivery_count for job in deliveries] == [1]
 
 
 async def test_an_async_worker_warns_of_a_handler_that_blocks(kraft_cluster, topic, caplog):
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
         await kraft.send_many(topic, list("ab"))
         await kraft.work(topic, lambda job: None, group=topic, drain=True)
-    assert 1 == caplog.text.count("the handler is not async")
+    assert caplog.text.count("the handler is not async") == 1
 
 
 # ---- logins
@@ -270,10 +270,10 @@ def test_a_file_that_the_program_names_goes_before_the_environment(tmp_path, mon
     monkeypatch.setenv("KRAFT_USER", "other")
     kraft = Client(config_file=tmp_path / "own")
     expected = Client("own:8082", user="own", password="sesame")
-    assert (repr(expected), expected._settings.secrets()) == (repr(kraft), kraft._settings.secrets())
+    assert (repr(kraft), kraft._settings.secrets()) == (repr(expected), expected._settings.secrets())
 
 
 def test_the_workers_of_the_command_get_only_the_servers_that_their_login_is_for():
     own = [Server("https", "127.0.0.1", port, ServerAccess(Login("admin", _password="sesame"))) for port in (1, 2)]
     settings = access_of(HttpClient([*own, Server("http", "other", 3)]), "id", None).settings
-    assert ["https://127.0.0.1:1", "https://127.0.0.1:2"] == [*map(str, settings.servers)]
+    assert [*map(str, settings.servers)] == ["https://127.0.0.1:1", "https://127.0.0.1:2"]

@@ -49,7 +49,7 @@ needs_gevent = pytest.mark.skipif(not importlib.util.find_spec("gevent"), reason
 def output_of(program, *arguments, cwd=None):
     command = [sys.executable, "-c", program, *arguments]
     ended = subprocess.run(command, capture_output=True, text=True, cwd=cwd, timeout=60, check=False)
-    assert 0 == ended.returncode, ended.stderr
+    assert ended.returncode == 0, ended.stderr
     return ended.stdout.splitlines()
 
 
@@ -59,7 +59,7 @@ def output_of(program, *arguments, cwd=None):
     "order", ["first", "after the import", "after the constructor", "after a send", "after a fork"]
 )
 def test_gevent_may_patch_the_standard_library_at_any_time(kraft_cluster, topic, order):
-    assert ["cooperative", "[0, 1, 2, 3, 4, 5]"] == output_of(UNDER_GEVENT, order, topic, kraft_cluster.http_servers)
+    assert output_of(UNDER_GEVENT, order, topic, kraft_cluster.http_servers) == ["cooperative", "[0, 1, 2, 3, 4, 5]"]
 
 
 @needs_gevent
@@ -71,7 +71,7 @@ def test_a_client_with_tls_that_was_created_before_gevents_patch_lets_other_gree
         printed = output_of(UNDER_GEVENT, "after a fork", "orders", cwd=cluster.folder)
     finally:
         cluster.run("down", "--timeout", "20")
-    assert ["cooperative", "[0, 1, 2, 3, 4, 5]"] == printed
+    assert printed == ["cooperative", "[0, 1, 2, 3, 4, 5]"]
 
 
 def test_the_client_needs_no_call_that_windows_lacks(kraft_cluster, topic):
@@ -96,7 +96,7 @@ with Client(servers) as kraft:
         print(next(records).text)
     kraft.work(topic, lambda job: print(job.text), group=topic + "-workers", drain=True)
 """
-    assert ["tea"] * 3 == output_of(program, topic, kraft_cluster.http_servers)
+    assert output_of(program, topic, kraft_cluster.http_servers) == ["tea"] * 3
 
 
 def test_a_client_that_is_dropped_without_close_ends_its_threads(kraft_cluster, topic, monkeypatch):

@@ -16,4 +16,4 @@ with freezegun.freeze_time("2020-01-01"):
 def test_a_batch_that_does_not_fill_and_an_empty_poll_return_under_freezegun(kraft_cluster):
     """It runs in its own process, because freezegun changes every module that is loaded."""
     command = [sys.executable, "-c", PROGRAM, kraft_cluster.http_servers, kraft_cluster.create_topic()]
-    assert "['only'] None\n" == subprocess.check_output(command, text=True, timeout=60)
+    assert subprocess.check_output(command, text=True, timeout=60) == "['only'] None\n"

@@ -53,7 +53,7 @@ asyncio.run(in_parent())
 def test_parent_and_child_both_use_a_client_after_a_fork(kraft_client, kraft_cluster, topic):
     subprocess.run([sys.executable, "-c", FORKING, kraft_cluster.http_servers, topic], check=True, timeout=60)
     expected = ["before", *["child", "parent"] * 3, "async child", *["async parent"] * 2]
-    assert sorted(expected) == sorted(values(kraft_client.read(topic)))
+    assert sorted(values(kraft_client.read(topic))) == sorted(expected)
 
 
 @pytest.mark.ci
@@ -142,7 +142,7 @@ gevent.joinall([gevent.spawn(hold, name) for name in "ab"])
 @pytest.mark.ci
 @pytest.mark.skipif(not importlib.util.find_spec("gevent"), reason="gevent has no wheel for this Python")
 def test_the_mutex_of_python_3_14_excludes_greenlets_without_blocking_their_thread():
-    assert [*"aabb"] == subprocess.check_output([sys.executable, "-c", GREENLETS], text=True, timeout=60).split()
+    assert subprocess.check_output([sys.executable, "-c", GREENLETS], text=True, timeout=60).split() == [*"aabb"]
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited", "ignore::pytest.PytestUnraisableExceptionWarning")
@@ -164,12 +164,12 @@ def test_the_client_works_after_a_signal_handler_has_raised_anywhere_in_a_send(
             break
         (thread := threading.Thread(target=go_on, daemon=True)).start()
         thread.join(30)
-        assert number + 1 == len(offsets), "the next send or `close` hangs"
+        assert len(offsets) == number + 1, "the next send or `close` hangs"
     kraft.close()
     stored = {record.offset: record.text for record in kraft_client.read(topic)}
-    assert ["next"] * number == [stored[offset] for offset in offsets]
+    assert [stored[offset] for offset in offsets] == ["next"] * number
     numbers = [int(text) for text in stored.values() if text.isdecimal()]
-    assert sorted(set(numbers)) == numbers
+    assert numbers == sorted(set(numbers))
     assert number > 20
 
 
@@ -188,7 +188,7 @@ def test_a_sender_that_an_interrupted_send_has_left_sends_nothing():
     writer.add(write)
     for sender, has_taken in zip(senders, (False, True), strict=True):
         run(sender)
-        assert has_taken == write.ended.is_set()
+        assert write.ended.is_set() == has_taken
 
 
 AT_EXIT = """
@@ -212,7 +212,7 @@ farewell = Farewell()
 def test_a_send_at_exit_raises_and_the_client_ends_in_silence(kraft_cluster, topic):
     command = [sys.executable, "-c", AT_EXIT, kraft_cluster.http_servers, topic]
     ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
-    assert ("Python is exiting", "") == (ended.stdout[:17], ended.stderr)
+    assert (ended.stdout[:17], ended.stderr) == ("Python is exiting", "")
 
 
 @pytest.mark.ci
@@ -226,7 +226,7 @@ async def test_sends_keep_their_order_and_a_cancelled_one_is_written_once_or_nev
                 sends[number - number % 7].cancel()
         await asyncio.wait(sends)
         stored = [record.json() async for record in kraft.read(topic)]
-    assert sorted(set(stored)) == stored
+    assert stored == sorted(set(stored))
     assert all(number == stored[send.result().offset] for number, send in enumerate(sends) if not send.cancelled())
 
 
@@ -237,7 +237,7 @@ async def test_tasks_that_begin_together_share_every_request(proxy, topic):
 
     async with AsyncClient(proxy.address) as kraft:
         await asyncio.gather(*(send_some() for _ in range(64)))
-    assert 5 == sum("/records" in request for request in proxy.requests)
+    assert sum("/records" in request for request in proxy.requests) == 5
 
 
 async def test_a_cancelled_wait_for_a_record_loses_none(kraft_cluster, topic):
@@ -246,13 +246,13 @@ async def test_a_cancelled_wait_for_a_record_loses_none(kraft_cluster, topic):
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(anext(records), 0.05)
         await kraft.send(topic, "a")
-        assert ["a", "a"] == values([await anext(consumer), await anext(records)])
+        assert values([await anext(consumer), await anext(records)]) == ["a", "a"]
 
 
 async def test_closing_waits_for_sends_that_no_task_awaits(kraft_client, kraft_cluster, topic):
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
         sends = [asyncio.create_task(kraft.send(topic, number)) for number in range(3)]
-    assert ["0", "1", "2"] == values(kraft_client.read(topic))
+    assert values(kraft_client.read(topic)) == ["0", "1", "2"]
     await asyncio.gather(*sends)
 
 
@@ -268,10 +268,10 @@ async def test_memory_and_time_are_bounded_while_the_cluster_is_away(monkeypatch
         with pytest.raises(Unavailable, match="already waiting for the cluster"):
             await kraft.send(topic, "b")
         errors = await asyncio.wait_for(asyncio.gather(*waiting, return_exceptions=True), 10)
-        assert ["OutcomeUnknown", *["Unavailable"] * 4] == [type(error).__name__ for error in errors]
+        assert [type(error).__name__ for error in errors] == ["OutcomeUnknown", *["Unavailable"] * 4]
         await cluster.resume(1)
         await kraft.send(topic, "c")
-        assert ["a", "c"] == [record.text async for record in kraft.read(topic) if len(record.value) == 1]
+        assert [record.text async for record in kraft.read(topic) if len(record.value) == 1] == ["a", "c"]
 
 
 @pytest.mark.long
@@ -293,7 +293,7 @@ def test_a_killed_leader_or_coordinator_is_not_the_callers_business(connect, kra
                     break
             kraft.work(source, lambda job: jobs.add(job.text), group=target, drain=True)
             kraft_cluster.start(node)
-    assert list("012345") == values(kraft.read(source)) == values(kraft.read(target)) == sorted(jobs)
+    assert values(kraft.read(source)) == values(kraft.read(target)) == sorted(jobs) == list("012345")
 
 
 def test_background_work_that_outlasts_its_client_leaves_no_open_socket(kraft_cluster, topic):
@@ -304,4 +304,4 @@ def test_background_work_that_outlasts_its_client_leaves_no_open_socket(kraft_cl
     sockets = [connection.sock for idle in session.runtime._idle.values() for connection in idle]
     del session
     gc.collect()
-    assert {-1} == {one.fileno() for one in sockets}
+    assert {one.fileno() for one in sockets} == {-1}

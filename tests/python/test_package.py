@@ -41,7 +41,7 @@ def test_both_clients_have_the_same_methods_with_the_same_arguments():
             if not name.startswith("_")
         }
 
-    assert surface(Client) == surface(AsyncClient)
+    assert surface(AsyncClient) == surface(Client)
     assert all(getattr(kraft_log, name).__name__ == name for name in kraft_log.__all__)
 
 
@@ -111,7 +111,7 @@ def test_only_the_last_failure_ends_a_request_and_doubt_is_never_forgotten(call,
 )
 def test_a_login_goes_only_to_addresses_that_surely_are_this_clusters(given, advertised, expected):
     listeners = {node_id: parse_server(address)[1:3] for node_id, address in enumerate(advertised)}
-    assert expected == [*map(str, usable_nodes([parse_server(given)], listeners, has_login=True).values())]
+    assert [*map(str, usable_nodes([parse_server(given)], listeners, has_login=True).values())] == expected
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ async def test_a_list_lacks_what_any_of_its_pages_lacks():
         return Answer(200, {}, json.dumps(pages[call.target]).encode())
 
     whole = await read_answer(request, READ, {})
-    assert ([1, 2], ["a", "b"], False) == (whole["data"], whole["unanswered"], whole["is_complete"])
+    assert (whole["data"], whole["unanswered"], whole["is_complete"]) == ([1, 2], ["a", "b"], False)
 
 
 class CountedWrites(AsyncRuntime):
@@ -174,4 +174,4 @@ async def test_senders_that_have_missed_a_request_share_the_next_ones_with_the_o
             await producer.send("t", Message(b""), schema=False)
 
     await asyncio.gather(*(sender(is_late=number >= 6) for number in range(8)))
-    assert [6, 8, 8, 8, 8, 2] == node.sizes
+    assert node.sizes == [6, 8, 8, 8, 8, 2]

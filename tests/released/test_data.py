@@ -99,7 +99,7 @@ class Released:
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("KRAFT_", "KAFKA_"))}
         environment["KRAFT_DATA_DIR"] = str(self.data)
         ended = subprocess.run([*KRAFT, *arguments], capture_output=True, env=environment, text=True, check=False)
-        assert 0 == ended.returncode, ended.stderr
+        assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
 
@@ -133,13 +133,13 @@ def assert_records_are_whole(released: Released, names: list[str]) -> None:
         partition = released.manifest["partitions"][name]
         topic, _, number = name.rpartition("-")
         at = TopicPartition(topic, int(number))
-        assert (partition["begin"], partition["end"]) == watermarks(consumer, at)
+        assert watermarks(consumer, at) == (partition["begin"], partition["end"])
         consumer.assign([TopicPartition(topic, int(number), partition["begin"])])
         rows = [row(message) for message in read(consumer, until=partition["end"])]
         if topic == "state":  # compacted: the last record of each key stays
-            assert {one[2]: one for one in partition["rows"]} == {one[2]: one for one in rows}
+            assert {one[2]: one for one in rows} == {one[2]: one for one in partition["rows"]}
         else:
-            assert partition["rows"] == rows
+            assert rows == partition["rows"]
     consumer.close()
 
 
@@ -187,7 +187,7 @@ def test_settings_and_committed_offsets_are_there(released):
     committed = {(lag["topic_name"], lag["partition_id"]): lag["current_offset"] for lag in released.manifest["group"]}
     wanted = [TopicPartition(topic, partition) for topic, partition in committed]
     (listed,) = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("billing", wanted)]).values()
-    assert committed == {(one.topic, one.partition): one.offset for one in listed.result(30).topic_partitions}
+    assert {(one.topic, one.partition): one.offset for one in listed.result(30).topic_partitions} == committed
 
 
 def order(released: Released, number: int) -> bytes:
@@ -201,7 +201,7 @@ def test_the_retries_of_an_idempotent_producer_are_recognised_and_a_gap_is_refus
     for batch in released.state_batches[-5:]:
         values = ("again",) * (batch.last_offset - batch.base_offset + 1)  # compaction may have removed some
         retry = record_batches.encode(values, timestamp_ms=0, producer=batch.producer, key=b"k")
-        assert batch.base_offset == released.produce("state", retry)
+        assert released.produce("state", retry) == batch.base_offset
     with pytest.raises(StepError, match="OUT_OF_ORDER_SEQUENCE_NUMBER"):
         released.produce("orders", order(released, 1))
 
@@ -236,10 +236,10 @@ def assert_transactions_are_whole(released: Released) -> None:
             if message.error() is None:
                 values.append(message.value().decode())
             else:
-                assert KafkaError._PARTITION_EOF == message.error().code()
+                assert message.error().code() == KafkaError._PARTITION_EOF
                 ends += 1
-    assert written["read_committed"] == sorted(values)
-    assert written["offset_of_orders_0"] == committed.offset
+    assert sorted(values) == written["read_committed"]
+    assert committed.offset == written["offset_of_orders_0"]
 
 
 @pytest.mark.parametrize("number", FORMATS[1:])
@@ -253,7 +253,7 @@ def test_users_acls_and_quotas_are_there(started, number):
     released = started(number)
     for command, entries in released.manifest["lists"].items():
         listed = json.loads(released.kraft(command, "list", "--format", "json"))
-        assert len(entries) == len(listed)
+        assert len(listed) == len(entries)
         assert all(any(entry.items() <= one.items() for one in listed) for entry in entries), listed
 
 
@@ -263,7 +263,7 @@ def test_a_user_logs_in_with_the_stored_password_only(started, number):
     ((user, password),) = released.manifest["password"].items()
     for given, status in ((password, 200), ("another", 401)):
         with Client("127.0.0.1", released.http_port, timeout_s=30, headers=basic(user, given)) as client:
-            assert status == client.get("/v3/clusters").status
+            assert client.get("/v3/clusters").status == status
 
 
 def assert_schemas_are_whole(released: Released) -> None:
@@ -277,11 +277,11 @@ def assert_the_queue_goes_on(released: Released) -> None:
     """Workers get the unfinished jobs and no others, and the dead letters are there."""
     queue = released.manifest["queue"]
     done = released.kraft("work", queue["topic"], "-g", queue["group"], "--drain", "--", "sh", "-c", "cat; echo")
-    assert [f"job {offset}" for offset in queue["unfinished"]] == sorted(
-        done.splitlines(), key=lambda job: int(job[4:])
-    )
+    assert sorted(done.splitlines(), key=lambda job: int(job[4:])) == [
+        f"job {offset}" for offset in queue["unfinished"]
+    ]
     letters = released.kraft("consume", f"dlq.{queue['group']}", "--from-beginning", "-n", str(len(queue["dead"])))
-    assert queue["dead"] == letters.splitlines()
+    assert letters.splitlines() == queue["dead"]
 
 
 @pytest.mark.regression
@@ -294,12 +294,12 @@ def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
     settings = {"group.id": group["group"], "group.protocol": "consumer", "enable.auto.commit": False}
     with contextlib.closing(Consumer(released.client | settings)) as consumer:
         consumer.subscribe([group["topic"]])
-        assert group["offset"] == consumer.poll(60).offset()
+        assert consumer.poll(60).offset() == group["offset"]
 
 
 def assert_schedules_are_whole(released: Released) -> None:
     schedules = released.manifest["schedules"]
-    assert schedules["pending"] == sorted(released.kraft("-q", "schedule", "list", schedules["topic"]).split())
+    assert sorted(released.kraft("-q", "schedule", "list", schedules["topic"]).split()) == schedules["pending"]
     with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
         for path, stored in schedules["answers"].items():
             today = client.get(path).json()
@@ -312,7 +312,7 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     released = started(number)
     assert_schedules_are_whole(released)
     redone = released.manifest["redone"]
-    assert redone["records"] == len(released.kraft("consume", redone["topic"], "--from-beginning").splitlines())
+    assert len(released.kraft("consume", redone["topic"], "--from-beginning").splitlines()) == redone["records"]
 
 
 @pytest.mark.regression
@@ -320,7 +320,7 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
 def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, number):
     released = started(number)
     group = released.manifest["own_group"]
-    assert group["next"] == released.kraft("consume", group["topic"], "-g", group["group"], "-n", "1").strip()
+    assert released.kraft("consume", group["topic"], "-g", group["group"], "-n", "1").strip() == group["next"]
 
 
 @pytest.mark.parametrize("number", FORMATS[6:])
@@ -329,8 +329,8 @@ def test_a_paused_queue_keeps_its_pause_its_rate_limit_and_its_jobs(started, num
     queue = released.manifest["paused_queue"]
     listed = json.loads(released.kraft("group", "config", queue["group"], "--format", "json"))
     configs = {row["name"]: row["value"] for row in listed}
-    assert "true" == configs["share.paused"]
-    assert queue["rate_limit"] == configs["share.rate.limit"]
+    assert configs["share.paused"] == "true"
+    assert configs["share.rate.limit"] == queue["rate_limit"]
     with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
         path = f"/v3/clusters/-/share-groups/{queue['group']}"
         wait_until(lambda: len(queue["unfinished"]) == client.get(path).json().get("lag"), "the unfinished jobs wait")
@@ -343,13 +343,13 @@ def test_an_ordered_queue_delivers_the_jobs_of_each_key_in_turn(started, number)
     group, wanted = queue["group"], {"topics": [queue["topic"]], "max_records": 10, "timeout": 20_000}
     with kraft_log.Client(f"127.0.0.1:{released.http_port}") as kraft:
         configs = {row["name"]: row["value"] for row in kraft.api.list_group_configs(group)["data"]}
-        assert queue["urgent"] == configs["share.urgent.topics"]
+        assert configs["share.urgent.topics"] == queue["urgent"]
         released.kraft("group", "resume", group)
         for offsets in queue["rounds"]:
             jobs = kraft.api.acquire_share_group_records(group, wanted)["records"]
-            assert offsets == sorted(job["offset"] for job in jobs)
+            assert sorted(job["offset"] for job in jobs) == offsets
             kraft.api.acknowledge_share_group_records(group, {"accept": [job["receipt"] for job in jobs]})
-        assert queue["dead"] == [letter.text for letter in kraft.read(f"dlq.{group}")]
+        assert [letter.text for letter in kraft.read(f"dlq.{group}")] == queue["dead"]
 
 
 @pytest.mark.parametrize("number", FORMATS[7:])
@@ -369,15 +369,15 @@ def test_a_deduplication_id_and_the_last_run_of_a_schedule_are_there(started, nu
 def test_snoozed_tasks_run_and_a_declaration_keeps_the_setting_of_an_operator(started, number, tmp_path, monkeypatch):
     released = started(number)
     tasks = released.manifest["tasks"]
-    assert tasks["periodic"] == released.kraft("-q", "schedule", "list", tasks["queue"]).split()
+    assert released.kraft("-q", "schedule", "list", tasks["queue"]).split() == tasks["periodic"]
     (tmp_path / "billing.py").write_text(tasks["module"])
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("DELIVERIES", "4")
-    assert tasks["printed"] == sorted(released.kraft("work", "--tasks", "billing:bills", "--drain").splitlines())
+    assert sorted(released.kraft("work", "--tasks", "billing:bills", "--drain").splitlines()) == tasks["printed"]
     listed = json.loads(released.kraft("group", "config", tasks["queue"], "--format", "json"))
     configs = {row["name"]: row["value"] for row in listed}
-    assert "4" == configs["share.delivery.count.limit"]
-    assert tasks["set_by_an_operator"] == configs["share.retry.delays.ms"]
+    assert configs["share.delivery.count.limit"] == "4"
+    assert configs["share.retry.delays.ms"] == tasks["set_by_an_operator"]
 
 
 @pytest.mark.regression
@@ -393,7 +393,7 @@ def test_celery_runs_the_tasks_that_were_waiting_and_keeps_the_scheduled_one(sta
             wait_until(lambda: stored["notes"] == sorted(notes.read_text().split()), "both tasks have run")
         finally:
             worker.terminate()
-    assert stored["scheduled"] == released.kraft("-q", "schedule", "list", stored["topic"]).split()
+    assert released.kraft("-q", "schedule", "list", stored["topic"]).split() == stored["scheduled"]
 
 
 @pytest.mark.parametrize("number", FORMATS[8:])
@@ -409,7 +409,7 @@ def test_a_job_behind_the_long_backlog_of_another_key_is_delivered(started, numb
             return len(offsets) >= len(queue["ready"])
 
         wait_until(has_all, "the first job of each key is delivered")
-    assert queue["ready"] == sorted(offsets)
+    assert sorted(offsets) == queue["ready"]
 
 
 @pytest.mark.long
@@ -440,7 +440,7 @@ def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade
     try:
         if number in FORMATS[2:]:
             first = back_up()
-            assert ([1], []) == (first["deleted_checkpoints"], first["spared_checkpoints"])
+            assert (first["deleted_checkpoints"], first["spared_checkpoints"]) == ([1], [])
             assert first["new_bytes"] < first["size_bytes"] / 2
         released.kraft("--yes", "cluster", "upgrade")
         before = back_up()
@@ -448,7 +448,7 @@ def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade
         released.kraft("up")
         released.kraft("produce", "orders", "order 0", "-p", "0")
         after = back_up()
-        assert ([before["checkpoint"]], []) == (after["deleted_checkpoints"], after["spared_checkpoints"])
+        assert (after["deleted_checkpoints"], after["spared_checkpoints"]) == ([before["checkpoint"]], [])
         assert 0 < after["new_bytes"] < after["size_bytes"] / 2
     finally:
         released.kraft("down")
@@ -469,23 +469,23 @@ def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tm
     released = Released(tmp_path, number)
     try:
         end = released.manifest["partitions"]["orders-0"]["end"]
-        assert end == released.produce("orders", order(released, 0))
+        assert released.produce("orders", order(released, 0)) == end
         released.kraft("--yes", "cluster", "upgrade")
         producer = Producer(released.client | {"transactional.id": "till", "log_level": 0})
         producer.init_transactions(60)
         for value, finish in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
             producer.begin_transaction()
             producer.produce("orders", value, partition=0)
-            assert 0 == producer.flush(60)
+            assert producer.flush(60) == 0
             finish(60)
         released.kraft("down")
         released.kraft("up")
-        assert end == released.produce("orders", order(released, 0))
+        assert released.produce("orders", order(released, 0)) == end
         last = released.produce("orders", order(released, 1))
         with contextlib.closing(Consumer(released.client | {"group.id": "reader"})) as consumer:
             consumer.assign([TopicPartition("orders", 0, 0)])
             values = [message.value() for message in read(consumer, until=last + 1)]
-        assert [b"order 0", b"committed", b"order 1"] == values[end:]
+        assert values[end:] == [b"order 0", b"committed", b"order 1"]
         if "transactions" in released.manifest:
             assert_transactions_are_whole(released)
         if "queue" in released.manifest:

@@ -18,7 +18,7 @@ def test_the_products_structs_are_encoded_as_recorded():
     """It runs in a process of its own, because it imports every module."""
     command = [sys.executable, "-m", "tests.released.encodings"]
     ended = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
-    assert 0 == ended.returncode, ended.stderr
+    assert ended.returncode == 0, ended.stderr
 
 
 def struct(name, fields, kind=int, **options):
@@ -63,7 +63,7 @@ def test_a_changed_encoding_fails_and_is_not_recorded(before, after, rewrites, t
     record = record_of(before, tmp_path)
     text = record.read_text()
     assert "undo their change" in check(encodings_of(after), record, rewrites=rewrites)
-    assert text == record.read_text()
+    assert record.read_text() == text
 
 
 def test_a_name_that_is_not_encoded_may_change(tmp_path):

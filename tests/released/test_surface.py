@@ -57,7 +57,7 @@ def test_every_command_has_its_options(surface):
     # A name that ends with a dash is only the first half of an option, where the release's help wrapped its line.
     whole = {name: {word for word in words if not word.endswith("-")} for name, words in surface["commands"].items()}
     missing = {name: wanted - today.get(name, set()) for name, wanted in whole.items()}
-    assert {} == {name: lacking for name, lacking in missing.items() if lacking}
+    assert {name: lacking for name, lacking in missing.items() if lacking} == {}
 
 
 @EACH_RELEASE
@@ -65,7 +65,7 @@ def test_every_route_is_served(surface):
     from api.http.routes import routes  # noqa: PLC0415 - aiohttp takes a good part of a second
 
     served = {(route.method, route.path) for route in routes()}
-    assert set() == {tuple(route) for route in surface["routes"]} - served
+    assert {tuple(route) for route in surface["routes"]} - served == set()
 
 
 @EACH_RELEASE
@@ -74,12 +74,12 @@ def test_every_kafka_api_is_served_in_its_versions(surface):
 
     today = {str(key.value): set(versions) for key, versions in VERSIONS.items()}
     released = {key: set(range(first, last + 1)) for key, (first, last) in surface["kafka"].items()}
-    assert {} == {key: versions for key, versions in released.items() if not versions <= today.get(key, set())}
+    assert {key: versions for key, versions in released.items() if not versions <= today.get(key, set())} == {}
 
 
 @EACH_RELEASE
 def test_every_setting_is_known(surface):
-    assert set() == set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS}
+    assert set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS} == set()
 
 
 @pytest.mark.ci
@@ -90,7 +90,7 @@ async def test_every_metric_is_served(tmp_path):
         client.close()
         async with cluster.client.get(cluster.url("/metrics")) as answer:
             served = set(re.findall(r"^# TYPE (\w+)", await answer.text(), flags=re.MULTILINE))
-    assert set() == set(LAST_SURFACE["metrics"]) - served
+    assert set(LAST_SURFACE["metrics"]) - served == set()
 
 
 @pytest.mark.parametrize(("name", "parameters"), LAST_SURFACE["testing"].items(), ids=list(LAST_SURFACE["testing"]))
@@ -99,7 +99,7 @@ def test_every_fixture_and_function_for_tests_takes_its_arguments(name, paramete
         assert "pytest_fixture" in repr(getattr(pytest_plugin, name.removeprefix("fixture ")))
     else:
         today = list(inspect.signature(operator.attrgetter(name)(testing)).parameters)
-        assert parameters == [one for one in today if one in parameters]
+        assert [one for one in today if one in parameters] == parameters
 
 
 def test_every_name_of_the_python_client_takes_its_arguments_in_their_order():
@@ -111,4 +111,4 @@ def test_every_name_of_the_python_client_takes_its_arguments_in_their_order():
             today = list(inspect.signature(found).parameters)
             if parameters != [one for one in today if one in parameters]:
                 changed[name] = today
-    assert {} == changed
+    assert changed == {}

@@ -17,7 +17,7 @@ async def test_an_exception_is_reported_with_the_name_of_its_task_and_ended_task
     tasks = Tasks(bugs.append)
     kept = [tasks.start(fail(bug), "duty"), tasks.start(asyncio.sleep(0), "short")]
     await asyncio.wait(kept)
-    assert ([bug], ["in the task 'duty'"], 0) == (bugs, bug.__notes__, tasks.count)
+    assert (bugs, bug.__notes__, tasks.count) == ([bug], ["in the task 'duty'"], 0)
 
 
 async def test_an_expected_exception_goes_to_the_caller_and_any_other_is_a_bug():
@@ -25,10 +25,10 @@ async def test_an_expected_exception_goes_to_the_caller_and_any_other_is_a_bug()
     tasks = Tasks(bugs.append).child()
     with pytest.raises(TimeoutError):
         await tasks.start(fail(TimeoutError()), "question", may_raise=(TimeoutError,))
-    assert [] == bugs
+    assert bugs == []
     with pytest.raises(KeyError):
         await tasks.start(fail(KeyError()), "question", may_raise=(TimeoutError,))
-    assert [KeyError] == list(map(type, bugs))
+    assert list(map(type, bugs)) == [KeyError]
 
 
 async def test_close_cancels_in_the_order_of_the_starts_and_lets_nothing_start_later():
@@ -50,15 +50,15 @@ async def test_close_cancels_in_the_order_of_the_starts_and_lets_nothing_start_l
         tasks.start(duty(number), "duty")
     await tasks.wait(0.001)
     await tasks.close()
-    assert (list(range(20)), [], 0) == (ended, begun_late, tasks.count)
-    assert [AssertionError] == list(map(type, bugs))
+    assert (ended, begun_late, tasks.count) == (list(range(20)), [], 0)
+    assert list(map(type, bugs)) == [AssertionError]
 
 
 def test_pauses_double_up_to_the_limit_and_begin_again_after_a_success():
     backoff, pauses_s = Backoff(1, 5), [1, 2, 4, 5, 5]
-    assert pauses_s == [backoff.take_s() for _ in pauses_s] == [pause_after_s(count, 1, 5) for count in range(5)]
+    assert [backoff.take_s() for _ in pauses_s] == [pause_after_s(count, 1, 5) for count in range(5)] == pauses_s
     backoff.reset()
-    assert (1, 5) == (backoff.next_s, pause_after_s(10**9, 1, 5))
+    assert (backoff.next_s, pause_after_s(10**9, 1, 5)) == (1, 5)
 
 
 async def test_an_event_ends_one_wait():
@@ -74,13 +74,13 @@ async def test_an_event_ends_one_wait():
 async def test_polling_ends_at_the_first_check_that_holds():
     results = iter([False, None, "found", "not checked"])
     assert await poll_until(lambda: next(results), 0.001) is True
-    assert ["not checked"] == list(results)
+    assert list(results) == ["not checked"]
 
 
 @pytest.mark.parametrize("holds", [True, False])
 async def test_polling_after_the_deadline_checks_once_and_does_not_sleep(holds):
     async with asyncio.timeout(0):
-        assert holds == await poll_until([holds].pop, 3600, deadline_s=asyncio.get_running_loop().time())
+        assert await poll_until([holds].pop, 3600, deadline_s=asyncio.get_running_loop().time()) == holds
 
 
 async def test_polling_gives_up_at_the_deadline():

@@ -31,5 +31,5 @@ async def test_each_accepted_socket_reaches_its_protocol(iterations):
         for _ in range(5):
             await asyncio.sleep(0)
     assert not server.sockets
-    assert accepted == lost
+    assert lost == accepted
     assert accepted or iterations < 2

@@ -35,8 +35,8 @@ def test_settings_keep_their_link_their_mode_and_their_owner(linked):
     owner = (1234, 5678) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
     os.chown(target, *owner)
     write_settings(link, "new")
-    assert (True, "new", 0o664) == (link.is_symlink(), target.read_text(), mode_of(target))
-    assert owner == (target.stat().st_uid, target.stat().st_gid)
+    assert (link.is_symlink(), target.read_text(), mode_of(target)) == (True, "new", 0o664)
+    assert (target.stat().st_uid, target.stat().st_gid) == owner
 
 
 def test_a_private_file_replaces_a_link_and_is_never_readable_for_others(linked, monkeypatch):
@@ -45,8 +45,8 @@ def test_a_private_file_replaces_a_link_and_is_never_readable_for_others(linked,
     modes = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: modes.append(stat.S_IMODE(os.fstat(descriptor).st_mode)))
     write_file(link, b"secret", mode=PRIVATE)
-    assert (False, "secret", "old") == (link.is_symlink(), link.read_text(), target.read_text())
-    assert 0o600 == modes[0] == mode_of(link)
+    assert (link.is_symlink(), link.read_text(), target.read_text()) == (False, "secret", "old")
+    assert modes[0] == mode_of(link) == 0o600
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EIO, errno.EINVAL])
@@ -55,7 +55,7 @@ def test_a_failed_write_names_its_file_and_leaves_only_the_old_content(linked, m
     monkeypatch.setattr(os, "fsync", failing(number))
     with pytest.raises(OSError, match="/target'"):
         write_settings(link, "new")
-    assert ("old", {link, target}) == (target.read_text(), set(link.parent.iterdir()))
+    assert (target.read_text(), set(link.parent.iterdir())) == ("old", {link, target})
 
 
 def test_settings_that_are_mounted_into_a_container_are_overwritten(linked, monkeypatch):
@@ -64,4 +64,4 @@ def test_settings_that_are_mounted_into_a_container_are_overwritten(linked, monk
     monkeypatch.setattr(os, "replace", failing(errno.EBUSY))
     monkeypatch.setattr(os, "fsync", lambda _: synced.append(target.read_text()))
     write_settings(link, "n")
-    assert ("n", {link, target}) == (synced[-1], set(link.parent.iterdir()))
+    assert (synced[-1], set(link.parent.iterdir())) == ("n", {link, target})

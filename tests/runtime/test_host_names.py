@@ -42,8 +42,8 @@ def dns(monkeypatch):
 
 
 async def test_numbers_are_not_looked_up(dns):
-    assert [("127.0.0.1",), ("::1",)] == [await addresses_of("127.0.0.1"), await addresses_of("::1")]
-    assert ("", 0) == (await addresses_to_bind(""), dns.asked)
+    assert [await addresses_of("127.0.0.1"), await addresses_of("::1")] == [("127.0.0.1",), ("::1",)]
+    assert (await addresses_to_bind(""), dns.asked) == ("", 0)
 
 
 async def test_callers_share_one_look_up_and_its_deadline_names_the_host(dns):
@@ -53,24 +53,24 @@ async def test_callers_share_one_look_up_and_its_deadline_names_the_host(dns):
         with pytest.raises(socket.gaierror, match=r"'node\.test' has no response after 0\.01 s"):
             await addresses_of(NAME, timeout_s=0.01)
     dns.is_open.set()
-    assert (("127.0.0.1",), 1) == (await remaining, dns.asked)
+    assert (await remaining, dns.asked) == (("127.0.0.1",), 1)
 
 
 async def test_the_last_address_serves_meanwhile_and_a_changed_one_is_found(dns, monkeypatch):
     await addresses_of(NAME)
     dns.is_open.clear()
     dns.answer = ["127.0.0.2"]
-    assert ("127.0.0.1",) == await addresses_of(NAME)
+    assert await addresses_of(NAME) == ("127.0.0.1",)
     monkeypatch.setattr(host_names, "REFRESH_WAIT_S", 20)
     dns.is_open.set()
-    assert ("127.0.0.2",) == await addresses_of(NAME)
+    assert await addresses_of(NAME) == ("127.0.0.2",)
 
 
 async def test_an_address_outlasts_a_failing_name_server_but_not_its_name(dns, monkeypatch):
     monkeypatch.setattr(host_names, "REFRESH_WAIT_S", 20)
     await addresses_of(NAME)
     dns.answer = socket.gaierror(socket.EAI_AGAIN, "try again")
-    assert ("127.0.0.1",) == await addresses_of(NAME)
+    assert await addresses_of(NAME) == ("127.0.0.1",)
     dns.answer = socket.gaierror(socket.EAI_NONAME, "not known")
     with pytest.raises(socket.gaierror, match="failed: not known"):
         await addresses_of(NAME)
@@ -90,7 +90,7 @@ async def test_replication_and_forwarding_connect_while_the_name_server_hangs(dn
     connection.close()
     connector = aiohttp.TCPConnector(resolver=NodeResolver(), use_dns_cache=False)
     async with aiohttp.ClientSession(connector=connector) as session, session.get(f"http://{NAME}:{port}") as response:
-        assert 204 == response.status
+        assert response.status == 204
     for writer in writers:
         writer.close()
     server.close()

@@ -20,7 +20,7 @@ def test_jobs_run_side_by_side_and_the_others_wait_for_a_thread():
     for _ in range(30):
         threads.submit(meet)
     threads.shutdown()
-    assert (30, 3) == (len(ran), len(set(ran)))
+    assert (len(ran), len(set(ran))) == (30, 3)
     assert not any(thread.is_alive() for thread in ran)
     with pytest.raises(RuntimeError, match="shut down"):
         threads.submit(meet)
@@ -32,7 +32,7 @@ def test_jobs_begin_in_order_whether_the_thread_is_idle_or_busy():
         job = threads.submit(partial(ran.append, number))
         if number % 3 == 2:
             job.result()
-            assert list(range(number + 1)) == ran
+            assert ran == list(range(number + 1))
     threads.shutdown()
 
 
@@ -44,7 +44,7 @@ def test_the_exception_of_a_job_is_its_result_and_the_thread_goes_on():
         with pytest.raises(IndexError):
             failed.result()
     threads.shutdown()
-    assert [1] == ran
+    assert ran == [1]
 
 
 def test_the_arguments_of_failed_work_are_freed_without_a_garbage_collection():

@@ -26,7 +26,7 @@ def on_macos(*arguments, cwd=PROJECT, **variables):
     environment = kept | {"PYTHONPATH": str(IMITATION)} | variables
     command = [sys.executable, *arguments]
     ended = subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, check=False)
-    assert 0 == ended.returncode, ended.stdout + ended.stderr
+    assert ended.returncode == 0, ended.stdout + ended.stderr
     return ended.stdout
 
 
@@ -50,7 +50,7 @@ def test_a_process_knows_its_limits_its_addresses_and_other_processes():
         print(identity.arguments, processes.wait_for_exit(child))
     """
     expected = ["10240 True", str(addresses_by_interface()), "('sleep', '60') -9"]
-    assert expected == on_macos("-c", textwrap.dedent(program)).splitlines()
+    assert on_macos("-c", textwrap.dedent(program)).splitlines() == expected
 
 
 @pytest.mark.parametrize(("number", "falls_back"), [(errno.ENOTSUP, True), (errno.ENOTTY, True), (errno.EIO, False)])
@@ -67,7 +67,7 @@ def test_only_a_file_system_without_the_full_sync_gets_the_weaker_one(monkeypatc
     else:
         with pytest.raises(OSError):
             syncs.sync_data(7)
-    assert [7] * falls_back == weaker
+    assert weaker == [7] * falls_back
 
 
 @pytest.mark.ci
@@ -78,7 +78,7 @@ def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
     words = ("os.fsync", "os.fdatasync", "sys.platform")
     found = {str(file.relative_to(PROJECT)) for file in files if any(map(file.read_text().__contains__, words))}
     # The launcher only refuses Windows, where `runtime.system` can't be imported.
-    assert {"kraft_bundle/launcher.py", "runtime/system/__init__.py", "runtime/system/syncs.py"} == found
+    assert found == {"kraft_bundle/launcher.py", "runtime/system/__init__.py", "runtime/system/syncs.py"}
 
 
 @pytest.mark.regression
@@ -89,7 +89,7 @@ def test_another_project_uses_the_fixtures(tmp_path):
         (tmp_path / package / "__init__.py").write_text("OWNER = 'the other project'\n")
     options = ["-p", "no:schemathesis", "-p", "no:hypothesispytest", "-o", "asyncio_mode=auto"]
     assert "6 passed" in on_macos("-m", "pytest", "-q", *options, cwd=tmp_path, TMPDIR=str(tmp_path))
-    assert [] == list(tmp_path.glob("kraft-*"))
+    assert list(tmp_path.glob("kraft-*")) == []
 
 
 @pytest.mark.long
@@ -126,4 +126,4 @@ def test_a_job_that_ends_gets_sigterm_also_in_another_process_group(tmp_path):
         processes.forget(job)
         processes.close()
     """
-    assert "-15 b'asked\\n'\n" == on_macos("-c", textwrap.dedent(program))
+    assert on_macos("-c", textwrap.dedent(program)) == "-15 b'asked\\n'\n"

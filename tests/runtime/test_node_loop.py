@@ -47,8 +47,8 @@ def test_work_counts_as_busy_and_as_a_delay_but_waiting_does_not(loop, monkeypat
     loop.iterations.select(5.0)
     now_s[0] += 0.4
     loop.iterations.select(0.0)
-    assert 0.4 == pytest.approx(loop.iterations.busy_s)
-    assert [0.0, 0.3] == pytest.approx(delays, abs=1e-6)
+    assert pytest.approx(loop.iterations.busy_s) == 0.4
+    assert pytest.approx(delays, abs=1e-6) == [0.0, 0.3]
 
 
 def test_an_iteration_reads_few_sockets_and_each_socket_gets_its_chance(loop):
@@ -59,8 +59,8 @@ def test_an_iteration_reads_few_sockets_and_each_socket_gets_its_chance(loop):
             loop.add_reader(ours, print)
             stack.callback(loop.remove_reader, ours)
         chosen = [{key.fd for key, _ in loop.iterations.select(0)} for _ in range(3)]
-    assert [node_loop.SOCKETS_AT_ONCE] * 3 == list(map(len, chosen))
-    assert 150 == len(set().union(*chosen))
+    assert list(map(len, chosen)) == [node_loop.SOCKETS_AT_ONCE] * 3
+    assert len(set().union(*chosen)) == 150
 
 
 def test_clients_share_one_thread_for_computations_which_delays_no_check_of_a_batch(loop):
@@ -77,7 +77,7 @@ def test_clients_share_one_thread_for_computations_which_delays_no_check_of_a_ba
         return set(await computing)
 
     (thread,) = loop.run_until_complete(run())
-    assert "other long computations" == loop.work_queue.take_usage().awaited
+    assert loop.work_queue.take_usage().awaited == "other long computations"
     loop.close()
     assert not thread.is_alive()
 
@@ -176,7 +176,7 @@ async def test_connections_that_wait_when_the_port_closes_are_refused(port):
         close_port(port.server)
         await asyncio.sleep(0)
     await until(lambda: not port.queue.is_in_use)
-    assert [b"429"] * 4 == [client.recv(10) for client in waiting]
+    assert [client.recv(10) for client in waiting] == [b"429"] * 4
 
 
 @pytest.mark.parametrize(
@@ -203,7 +203,7 @@ async def test_a_connection_that_has_waited_too_long_is_refused_unless_it_is_exe
         while hold.waiting_count:
             hold.pass_time(acceptor.REQUEST_WAIT_S + 1)
             await hold.serve_once()
-    assert b"429" == late.recv(10)
+    assert late.recv(10) == b"429"
     await until(lambda: b"POST /v3/webhook" in port.served)
 
 
@@ -234,5 +234,5 @@ async def test_the_handshake_of_a_late_tls_hello_waits_in_the_queue(port, tmp_pa
 
 async def test_a_tls_client_that_sends_no_hello_is_disconnected(port, tmp_path):
     server = await port.listen(tls=server_tls(tmp_path), handshake_timeout_s=0.01)
-    assert b"" == await asyncio.to_thread(port.connect(server, b"").recv, 1)
+    assert await asyncio.to_thread(port.connect(server, b"").recv, 1) == b""
     close_port(server)

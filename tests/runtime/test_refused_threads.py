@@ -34,7 +34,7 @@ def test_syncs_share_the_first_thread_and_the_pool_grows_later():
         jobs = [threads.submit(partial(ran.append, number)) for number in range(3)]
         is_free.set()
         jobs[-1].result()
-    assert [0, 1, 2] == ran
+    assert ran == [0, 1, 2]
     both = threading.Barrier(2, timeout=60)
     for job in [threads.submit(both.wait), threads.submit(both.wait)]:
         job.result()
@@ -53,9 +53,9 @@ def test_work_of_a_pool_without_a_thread_runs_once_when_threads_are_allowed_agai
     with asyncio.Runner(loop_factory=NodeLoop) as runner:
         with no_threads():
             (waiting,) = runner.run(begin())
-        assert [] == ran
+        assert ran == []
         runner.run(asyncio.wait_for(waiting, 60))
-    assert ([0, 1, 2], []) == (ran, starved_pools())
+    assert (ran, starved_pools()) == ([0, 1, 2], [])
 
 
 @pytest.mark.parametrize("cancels", [False, True])
@@ -65,7 +65,7 @@ async def test_a_shutdown_leaves_no_work_waiting_for_a_thread(cancels):
         future = pool.submit(divmod, 1, 0)
         pool.shutdown(cancel_futures=cancels)
     assert future.cancelled() if cancels else isinstance(future.exception(0), ZeroDivisionError)
-    assert [] == starved_pools()
+    assert starved_pools() == []
 
 
 def test_the_threads_of_a_dropped_pool_end():

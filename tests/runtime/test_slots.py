@@ -23,10 +23,10 @@ async def test_a_small_client_does_not_wait_behind_a_flood_and_health_sees_the_q
             await asyncio.sleep(0)
 
     await asyncio.gather(*map(request, [FLOOD] * 50 + [SMALL]))
-    assert 3 == order.index(SMALL)
+    assert order.index(SMALL) == 3
     usage = queue.take_usage()
-    assert "other batches" == usage.awaited
-    assert {FLOOD, SMALL} == usage.cpu_s.keys()
+    assert usage.awaited == "other batches"
+    assert usage.cpu_s.keys() == {FLOOD, SMALL}
 
 
 async def test_a_client_that_gives_up_shortens_the_wait_of_the_next(monkeypatch):
@@ -35,7 +35,7 @@ async def test_a_client_that_gives_up_shortens_the_wait_of_the_next(monkeypatch)
     await Claim(slots, FLOOD).take()
     assert Admission.GONE is await Claim(slots, FLOOD, is_gone=lambda: True).take(0.001)
     assert Admission.LATE is await Claim(slots, FLOOD).take(3600)
-    assert 1 == queue.refusals_count
+    assert queue.refusals_count == 1
     assert not slots.has_waiters
 
 
@@ -48,13 +48,13 @@ async def test_stuck_requests_on_an_idle_node_get_more_slots_up_to_a_bound_and_a
     for has_spare_cpu in (False, True, True, True, True, False, False, False):
         adapt_slots(slots, has_spare_cpu=has_spare_cpu)
         counts.append(slots.count)
-    assert [1, 2, 4, 8, 8, 4, 2, 1] == counts
+    assert counts == [1, 2, 4, 8, 8, 4, 2, 1]
     await asyncio.gather(*first)
     for claim in claims[:-1]:
         assert slots.has_waiters
         claim.free()
     await last
-    assert 0 == queue.take_usage().wait_s_max
+    assert queue.take_usage().wait_s_max == 0
 
 
 async def test_a_stuck_request_makes_way_on_a_busy_node(monkeypatch):
@@ -94,4 +94,4 @@ def test_no_timeout_or_cancellation_loses_or_adds_a_slot(requests):
                 tasks.create_task(cancel(tasks.create_task(request(flow, wait_s_max)), iterations))
         return [await Claim(slots, FLOOD).take(0) for _ in range(3)]
 
-    assert [Admission.BEGIN, Admission.BEGIN, Admission.LATE] == asyncio.run(run())
+    assert asyncio.run(run()) == [Admission.BEGIN, Admission.BEGIN, Admission.LATE]

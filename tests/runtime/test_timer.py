@@ -60,7 +60,7 @@ def test_a_node_repeats_callbacks_only_with_a_timer():
     ],
 )
 def test_a_callback_that_sets_itself_is_noticed(source):
-    assert {"check"} == self_setting_callbacks(source)
+    assert self_setting_callbacks(source) == {"check"}
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ async def test_a_callback_that_raises_is_reported_and_runs_again(errors):
 
     timer.set_after(0, check, "duty")
     await until(lambda: not timer.is_set)
-    assert (["duty"] * 5, ["2", "3"]) == (runs, errors)
+    assert (runs, errors) == (["duty"] * 5, ["2", "3"])
 
 
 @pytest.mark.parametrize("sets_next_run", [False, True])
@@ -98,7 +98,7 @@ async def test_a_callback_that_has_set_or_cancelled_its_timer_is_not_retried(err
 
     timer.set_after(0, check)
     await until(lambda: errors)
-    assert (1e12 if sets_next_run else math.inf) == timer.when_s
+    assert timer.when_s == (1e12 if sets_next_run else math.inf)
     timer.cancel()
 
 
@@ -110,4 +110,4 @@ async def test_only_the_last_setting_counts():
     timer.set_after(0, runs.append, "replaced")
     timer.set_after(0.001, runs.append, "last")
     await until(lambda: runs)
-    assert (["last"], False) == (runs, timer.is_set)
+    assert (runs, timer.is_set) == (["last"], False)

@@ -70,7 +70,7 @@ async def test_an_iteration_starts_only_a_few_milliseconds_of_work(core):
     for _ in range(1000):
         core.add(WRITES)
     await core.run()
-    assert 1000 == len(core.labels())
+    assert len(core.labels()) == 1000
     assert core.longest_iteration_s <= work_queue.ALLOWANCE_S_MAX + 0.002
 
 
@@ -132,18 +132,18 @@ async def test_clients_that_give_up_are_dropped_and_make_their_kind_refuse_soone
     core.add(READS, "other kind", may_refuse=True, is_gone=lambda: False)
     core.now_s += 0.3
     await core.run()
-    assert {"gone": Admission.GONE, "waits": Admission.LATE, "other kind": Admission.BEGIN} == dict(core.done)
+    assert dict(core.done) == {"gone": Admission.GONE, "waits": Admission.LATE, "other kind": Admission.BEGIN}
     core.now_s += work_queue.HURRIED_S
     core.add(WRITES, "later", may_refuse=True)
     core.now_s += 0.3
     await core.run()
-    assert ("later", Admission.BEGIN) == core.done[-1]
+    assert core.done[-1] == ("later", Admission.BEGIN)
 
 
 async def test_a_client_that_closes_at_once_keeps_its_request(core):
     core.add(WRITES, may_refuse=True, is_gone=lambda: True)
     await core.run()
-    assert [WRITES] == core.labels()
+    assert core.labels() == [WRITES]
 
 
 @pytest.mark.ci
@@ -197,7 +197,7 @@ async def test_a_bug_in_the_queue_is_reported_so_that_the_node_stops(core):
     core.queue.on_bug = bugs.append
     core.queue.add(WRITES, lambda _: 1 / 0)
     await core.run()
-    assert [ZeroDivisionError] == [type(bug) for bug in bugs]
+    assert [type(bug) for bug in bugs] == [ZeroDivisionError]
 
 
 @settings(max_examples=40, deadline=None)
@@ -220,7 +220,7 @@ def test_all_work_is_decided_once_and_each_flow_begins_in_order(pieces):
 
     core = Core()
     asyncio.run(run())
-    assert list(range(len(pieces))) == sorted(number for (_, number), _ in core.done)
+    assert sorted(number for (_, number), _ in core.done) == list(range(len(pieces)))
     begun = core.labels()
-    assert sorted(begun) == sorted(begun, key=lambda label: label[0])
+    assert sorted(begun, key=lambda label: label[0]) == sorted(begun)
     assert all(pieces[number][3] for _, number in core.labels(Admission.LATE))

@@ -35,11 +35,11 @@ def named(site):
 @pytest.mark.ci
 async def test_d2_schedule_whose_last_run_is_in_the_future_is_named_and_starts_again(site, kraft):
     first = await declare(site)
-    assert [None] == [row["last_run"] for row in await site.pending()]
+    assert [row["last_run"] for row in await site.pending()] == [None]
     ahead = await run_ahead(site, 5 * HOUR_S)
-    assert [ms(ahead["last_run"])] == [record["timestamp"] for record in await site.records()]
-    assert ahead["due"] == (await declare(site))["due"]
-    assert ([ahead], []) == (await site.pending(), named(site))
+    assert [record["timestamp"] for record in await site.records()] == [ms(ahead["last_run"])]
+    assert (await declare(site))["due"] == ahead["due"]
+    assert (await site.pending(), named(site)) == ([ahead], [])
     assert f"Last run:  {ahead['last_run'][:19]}" in (await kraft(site, "schedule", "describe", "t", "report")).out
     assert ahead["last_run"][:19] in (await kraft(site, "schedule", "list", "t")).out
 
@@ -48,11 +48,11 @@ async def test_d2_schedule_whose_last_run_is_in_the_future_is_named_and_starts_a
     assert "topic t have their last run in the future, because a clock has gone back ('report')" in named(site)[0]
     again = await declare(site)
     assert 0 <= ms(again["due"]) - ms(first["due"]) < 60_000
-    assert 0 == again["missed_count"]
+    assert again["missed_count"] == 0
     await until(lambda: not named(site))
     assert not any(core.last_runs for core in site.cores())
     await run_ahead(site, HOUR_S + 1)
-    assert 2 == len(await site.records())
+    assert len(await site.records()) == 2
 
 
 @pytest.mark.long
@@ -61,7 +61,7 @@ async def test_d2_small_step_back_repeats_no_run(site):
     ahead = await run_ahead(site, HOUR_S)
     site.move_time(-115)
     await site.schedule(id="report", cron="0 * * * *")
-    assert ([ahead], []) == (await site.pending(), named(site))
+    assert (await site.pending(), named(site)) == ([ahead], [])
 
 
 @pytest.mark.long
@@ -75,7 +75,7 @@ async def test_last_run_is_the_time_of_the_batch_even_if_a_later_coordinator_set
     for shard in list(site.node.coordinators.schedules.loaded_shards()):
         shard.resign()
     await until(lambda: named(site))
-    assert [record["timestamp"]] == [ms(row["last_run"]) for row in await site.pending()]
+    assert [ms(row["last_run"]) for row in await site.pending()] == [record["timestamp"]]
     await site.http("DELETE", "/topics/t")
     await until(lambda: not named(site) and not any(core.last_runs for core in site.cores()))
 
@@ -87,7 +87,7 @@ async def test_last_run_is_neither_stored_nor_inferred_before_metadata_version_9
         earlier.setattr("metadata.features.SCHEDULE_RUN_TIMES", LATEST_METADATA_VERSION + 1)
         ahead = await run_ahead(site, 5 * HOUR_S)
     site.move_time(-5 * HOUR_S)
-    assert (None, ahead["due"], []) == (ahead["last_run"], (await declare(site))["due"], named(site))
+    assert (ahead["last_run"], (await declare(site))["due"], named(site)) == (None, ahead["due"], [])
 
 
 @pytest.mark.long
@@ -102,4 +102,4 @@ async def test_last_run_is_restored_only_with_metadata_version_9(
     await kraft(original, "backup", folder)
     monkeypatch.setattr("metadata.features.SCHEDULE_RUN_TIMES", LATEST_METADATA_VERSION + (not is_upgraded))
     await kraft(restored, "restore", folder)
-    assert [ahead["last_run"] if is_upgraded else None] == [row["last_run"] for row in await restored.pending()]
+    assert [row["last_run"] for row in await restored.pending()] == [ahead["last_run"] if is_upgraded else None]

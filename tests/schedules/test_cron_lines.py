@@ -23,13 +23,13 @@ START = dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
     ],
 )
 def test_a_line_with_one_meaning_is_rewritten(line, stored):
-    assert stored == standard_line(line)
+    assert standard_line(line) == stored
     assert next(CronSim(stored, START)) > START
 
 
 @pytest.mark.parametrize("line", ["@reboot", "0 0 28-3/2 * *", "0 25-2 * * *", "0 22-2/0 * * *", "0  3 * * 1-7"])
 def test_other_lines_stay_as_they_are(line):
-    assert line == standard_line(line)
+    assert standard_line(line) == line
 
 
 @given(st.integers(0, 4), st.lists(st.sampled_from([*"01257-/,*L#²", "SUN", "DEC"]), min_size=1, max_size=6))
@@ -40,7 +40,7 @@ def test_a_valid_line_is_never_changed(position, parts):
         CronSim(line, START)
     except CronSimError:
         return
-    assert line == rewritten
+    assert rewritten == line
 
 
 @pytest.mark.parametrize(
@@ -59,4 +59,4 @@ def test_a_pitfall_is_named_with_what_to_write(line, advice):
 
 @pytest.mark.parametrize("line", ["*/60 */24 * * *", "0 3 */2 * MON", "0 3 1-7 * *", "0 3 * * MON#1"])
 def test_a_line_that_means_what_it_says_gets_no_warning(line):
-    assert [] == warnings_for(line)
+    assert warnings_for(line) == []

@@ -31,15 +31,15 @@ async def is_duplicate(site, value="v", name="t", *, delay_s=0, **more):
 async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
     key = {"Idempotency-Key": "1"}
     first = await site.schedule("first", deduplication_id="order-17", delay_s=0, by=key)
-    assert ["first"] == await site.delivered()
-    assert first == await site.schedule("first", deduplication_id="order-17", delay_s=0, by=key)
+    assert await site.delivered() == ["first"]
+    assert await site.schedule("first", deduplication_id="order-17", delay_s=0, by=key) == first
     assert not await site.cancel(first["id"])
     site.move_time(590)
-    assert first | {"is_duplicate": True} == await site.schedule("second", deduplication_id="order-17", delay_s=9)
+    assert await site.schedule("second", deduplication_id="order-17", delay_s=9) == first | {"is_duplicate": True}
     site.move_time(21)
     assert not await is_duplicate(site, "third")
     assert await is_duplicate(site, "fourth")
-    assert ["first", "third"] == await site.delivered()
+    assert await site.delivered() == ["first", "third"]
 
 
 @pytest.mark.ci
@@ -73,7 +73,7 @@ async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succee
             calls.append(asyncio.create_task(end_offset_after_response()))
             await until(lambda: is_writing.is_set() and len(waiting) == len(calls), "each request waits")
         may_write.set()
-        assert [1, 1] == await asyncio.gather(*calls)
+        assert await asyncio.gather(*calls) == [1, 1]
 
     may_write.clear()
     monkeypatch.setattr(changes, "WRITE_WAIT_S", 0.01)
@@ -89,12 +89,12 @@ async def test_d4_repeated_cancel_leaves_a_newer_job_with_the_same_deduplication
     for value in "first", "second":
         assert not await is_duplicate(site, value, delay_s=HOUR_S)
         assert (await site.http("DELETE", path, headers=key))["is_cancelled"]
-    assert "second" == (await site.http("GET", path))["value"]["data"]
+    assert (await site.http("GET", path))["value"]["data"] == "second"
 
 
 def test_deduplicated_id_and_older_messages_stay_the_same():
-    assert "ac2caa56c6c132e19c53226f9f8a41dc" == deduplicated_id("order-17")
-    assert [5, False, 0] == msgpack.decode(msgpack.encode(Stored(5, is_replacement=False, missed_count=0)))
+    assert deduplicated_id("order-17") == "ac2caa56c6c132e19c53226f9f8a41dc"
+    assert msgpack.decode(msgpack.encode(Stored(5, is_replacement=False, missed_count=0))) == [5, False, 0]
     call = StoreSchedules(0, UUID(int=1), [], b"", [])
     assert b"deduplicated_ids" not in msgpack.encode(call)
 
@@ -109,7 +109,7 @@ async def test_d6_pending_schedule_is_a_duplicate_until_it_is_cancelled(site):
     site.move_time(HOUR_S / 2)
     assert await is_duplicate(site, "third")
     site.move_time(HOUR_S)
-    assert ["second"] == await site.delivered()
+    assert await site.delivered() == ["second"]
 
 
 @pytest.mark.long
@@ -117,8 +117,8 @@ async def test_d6_batch_stores_the_first_entry_of_each_deduplication_id(site):
     entries = [{"deduplication_id": str(at % 20), "value": text(f"{at:02}"), "delay_s": 0} for at in range(40)]
     entries.append({"value": text("plain"), "delay_s": 0})
     receipts = (await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries}))["data"]
-    assert [False] * 20 + [True] * 20 + [False] == [receipt["is_duplicate"] for receipt in receipts]
-    assert [*(f"{at:02}" for at in range(20)), "plain"] == await site.delivered()
+    assert [receipt["is_duplicate"] for receipt in receipts] == [False] * 20 + [True] * 20 + [False]
+    assert await site.delivered() == [*(f"{at:02}" for at in range(20)), "plain"]
     clash = [entries[0], {"id": receipts[0]["id"], "delay_s": 0}]
     await site.http("POST", "/topics/t/schedules:batch", json={"entries": clash}, status=422)
 
@@ -161,7 +161,7 @@ async def test_deduplication_id_is_forgotten_only_if_the_clock_goes_far_back(sit
     await is_duplicate(site)
     await site.delivered()
     site.move_time(-back_s)
-    assert expected == await is_duplicate(site)
+    assert await is_duplicate(site) == expected
 
 
 @pytest.mark.long
@@ -194,9 +194,9 @@ async def test_d6_another_user_neither_sees_nor_replaces_the_first_record(tmp_pa
         await set_acls(site.node, allow("alice", Operation.DESCRIBE, ResourceType.TOPIC, "t"))
         await site.schedule("other", by=basic("alice"), status=403, **fields)
         await set_acls(site.node, allow("alice", Operation.WRITE, ResourceType.TOPIC, "t"))
-        assert first | {"is_duplicate": True} == await site.schedule("other", by=basic("alice"), **fields)
+        assert await site.schedule("other", by=basic("alice"), **fields) == first | {"is_duplicate": True}
         kept = await site.http("GET", f"/topics/t/schedules/{first['id']}")
-        assert ("User:root", "secret") == (kept["owner"], kept["value"]["data"])
+        assert (kept["owner"], kept["value"]["data"]) == ("User:root", "secret")
 
 
 @pytest.mark.long
@@ -236,13 +236,13 @@ async def test_d6_simultaneous_calls_at_three_nodes_store_one_job_also_for_the_n
             return sum(not receipt["is_duplicate"] for receipt in await asyncio.gather(*calls))
 
         await site.cancel("creates the coordinators")
-        assert 24 == await stored_count([1, 2, 3])
+        assert await stored_count([1, 2, 3]) == 24
         await site.delivered()
         await site.cluster.members[3].stop()
-        assert 0 == await stored_count([1, 2])
+        assert await stored_count([1, 2]) == 0
         await until(lambda: site.node.image.topic("t").partitions[0].leader != 3)
         await site.cluster.led("t", 1)
-        assert [f"{at:02}" for at in range(24)] == await site.delivered()
+        assert await site.delivered() == [f"{at:02}" for at in range(24)]
 
 
 @pytest.mark.long

@@ -28,17 +28,17 @@ async def test_a_record_is_written_at_its_time_with_its_key_and_headers(site):
     began_ms, headers = site.node.clock.wall_ms(), [{"name": "h", "value": "eA=="}, {"name": "__schedule.missed"}]
     receipt = await site.schedule("soon", "keyed", key=text("alice"), headers=headers, delay_s=0.2)
     await site.schedule("much later", "keyed", delay_s=HOUR_S)
-    assert ["soon"] == await site.delivered("keyed", left=1)
+    assert await site.delivered("keyed", left=1) == ["soon"]
     (record,) = await site.records("keyed")
     assert began_ms + 200 <= due_ms(receipt) <= record["timestamp"]
-    assert {"h": "x", "__schedule.id": receipt["id"], "__schedule.due": str(due_ms(receipt))} == record["headers"]
-    assert partition_for_key(b"alice", 5) == record["partition_id"]
+    assert record["headers"] == {"h": "x", "__schedule.id": receipt["id"], "__schedule.due": str(due_ms(receipt))}
+    assert record["partition_id"] == partition_for_key(b"alice", 5)
 
 
 async def test_a_cluster_without_schedules_has_no_topic_for_them(site):
-    assert [] == await site.pending()
-    assert [] == (await site.http("GET", "/schedules"))["data"]
-    assert ["t"] == list(site.node.image.topic_ids)
+    assert await site.pending() == []
+    assert (await site.http("GET", "/schedules"))["data"] == []
+    assert list(site.node.image.topic_ids) == ["t"]
 
 
 @pytest.mark.ci
@@ -46,7 +46,7 @@ async def test_a_repeated_cancel_spares_even_the_first_schedule_of_a_cluster(sit
     assert not await site.cancel("a", by={"Idempotency-Key": "1"})
     await site.schedule(id="a", delay_s=HOUR_S)
     assert not await site.cancel("a", by={"Idempotency-Key": "1"})
-    assert 1 == len(await site.pending())
+    assert len(await site.pending()) == 1
 
 
 @pytest.mark.ci
@@ -54,26 +54,26 @@ async def test_an_id_replaces_and_a_cancel_says_whether_it_came_in_time(site):
     assert not (await site.schedule("first", id="a/b ü", delay_s=HOUR_S))["is_replacement"]
     assert (await site.schedule("second", id="a/b ü", at="2000-01-01T00:00:00Z"))["is_replacement"]
     await site.schedule("never", id="c", delay_s=HOUR_S)
-    assert ["second"] == await site.delivered(left=1)
-    assert [False, True, False] == [await site.cancel(name) for name in ("a%2Fb%20ü", "c", "c")]
+    assert await site.delivered(left=1) == ["second"]
+    assert [await site.cancel(name) for name in ("a%2Fb%20ü", "c", "c")] == [False, True, False]
     site.move_time(2 * HOUR_S)
     await site.schedule("last", delay_s=0)
-    assert ["last", "second"] == await site.delivered()
+    assert await site.delivered() == ["last", "second"]
 
 
 @pytest.mark.ci
 async def test_a_repeated_request_changes_nothing_and_gets_its_first_answer(site):
     store, cancel = {"Idempotency-Key": "1"}, {"Idempotency-Key": "2"}
     receipt = await site.schedule(delay_s=0, by=store)
-    assert ["v"] == await site.delivered()
-    assert receipt == await site.schedule(delay_s=0, by=store)
+    assert await site.delivered() == ["v"]
+    assert await site.schedule(delay_s=0, by=store) == receipt
     await site.schedule(id="x", delay_s=HOUR_S)
     assert await site.cancel("x", by=cancel)
     await site.schedule(id="x", delay_s=HOUR_S)
     assert await site.cancel("x", by=cancel)
-    assert ["v"] == await site.delivered(left=1)
+    assert await site.delivered(left=1) == ["v"]
     await site.schedule("another request with the same key", delay_s=0, by=store)
-    assert 2 == len(await site.delivered(left=1))
+    assert len(await site.delivered(left=1)) == 2
 
 
 @pytest.mark.ci
@@ -88,13 +88,13 @@ async def test_receipts_expire_and_leave_nothing_behind(site):
 async def test_a_repeating_schedule_keeps_its_time_and_counts_what_an_outage_misses(site):
     first = await site.schedule("old", id="r", every_s=HOUR_S)
     site.move_time(60)
-    assert first["due"] == (await site.schedule("new", id="r", every_s=HOUR_S))["due"]
+    assert (await site.schedule("new", id="r", every_s=HOUR_S))["due"] == first["due"]
     site.move_time(3 * HOUR_S)
     (record,) = await eventually(site.records)
-    assert ("new", "2") == (record["text"], record["headers"]["__schedule.missed"])
-    assert due_ms(first) + 2 * HOUR_S * 1000 == int(record["headers"]["__schedule.due"])
+    assert (record["text"], record["headers"]["__schedule.missed"]) == ("new", "2")
+    assert int(record["headers"]["__schedule.due"]) == due_ms(first) + 2 * HOUR_S * 1000
     again = await site.schedule("new", id="r", every_s=HOUR_S)
-    assert (due_ms(first) + 3 * HOUR_S * 1000, 2) == (due_ms(again), again["missed_count"])
+    assert (due_ms(again), again["missed_count"]) == (due_ms(first) + 3 * HOUR_S * 1000, 2)
     assert due_ms(await site.schedule(id="r", every_s=2 * HOUR_S)) > due_ms(again)
 
 
@@ -108,9 +108,9 @@ async def test_many_records_are_listed_in_pages_and_written_once(site):
         page = await site.http("GET", path)
         listed += [row["id"] for row in page["data"]]
         path = page["metadata"]["next"] and "/topics" + page["metadata"]["next"].partition("/topics")[2]
-    assert [entry["id"] for entry in reversed(entries)] == listed
+    assert listed == [entry["id"] for entry in reversed(entries)]
     site.move_time(HOUR_S)
-    assert sorted(listed) == await site.delivered()
+    assert await site.delivered() == sorted(listed)
 
 
 @pytest.mark.sampled(2)
@@ -131,7 +131,7 @@ async def test_a_useless_schedule_is_refused_at_once(site, fields, status, words
     await site.create("compacted", cleanup_policy="compact")
     await site.schedule(delay_s=HOUR_S)
     assert words in (await site.schedule(status=status, **fields))["message"]
-    assert 1 == sum(one.count for one in site.cores())
+    assert sum(one.count for one in site.cores()) == 1
 
 
 async def test_a_full_coordinator_refuses_new_schedules_but_not_replacements(site, monkeypatch):
@@ -149,7 +149,7 @@ async def test_a_record_that_is_refused_at_its_time_stays_and_holds_up_no_other(
     await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
     await site.configure(cleanup_policy="compact", max_message_bytes="2000")
     site.move_time(HOUR_S + 1)
-    assert ["good"] * 30 == await site.delivered(left=2)
+    assert await site.delivered(left=2) == ["good"] * 30
     assert "has no key" in await site.obstacle("keyless")
     assert "above max.message.bytes=2000" in await site.obstacle("large")
     await until(lambda: any("2 schedules of topic t are overdue" in one for one in site.node.health().reasons))
@@ -167,12 +167,12 @@ async def test_a_schema_is_checked_when_the_record_is_scheduled_and_when_it_is_d
     async with site.cluster.client.post(
         site.cluster.url("/subjects/t-value/versions"), json={"schema": '"int"'}
     ) as got:
-        assert 200 == got.status
+        assert got.status == 200
     await site.configure(confluent_value_schema_validation="true")
     assert "do not have the topic's schema" in (await site.schedule(delay_s=1, status=400))["message"]
     await site.http("POST", "/topics/t/schedules", json={"value": {"data": 7}, "delay_s": HOUR_S})
     site.move_time(HOUR_S + 1)
-    assert ["\0\0\0\0\x01\x0e"] == await site.delivered(left=1)
+    assert await site.delivered(left=1) == ["\0\0\0\0\x01\x0e"]
     assert "does not begin with a byte 0" in await site.obstacle("plain")
 
 
@@ -199,7 +199,7 @@ async def test_refused_records_do_not_wait_for_a_retry_when_their_topic_changes(
     site.node.coordinators.schedules.hurry(0, [1])
     await eventually(lambda: _all_have_obstacles(site))
     await site.configure(**remedy)
-    assert 60 == len(await site.delivered())
+    assert len(await site.delivered()) == 60
 
 
 @pytest.mark.sampled(1)
@@ -239,10 +239,10 @@ async def test_a_read_only_topic_waits_and_holds_up_no_other_topic(site):
     await site.create("copy", mirror_source="other:x")
     await site.schedule("waits", "copy", id="w", delay_s=0)
     await site.schedule("goes", delay_s=0)
-    assert ["goes"] == await site.delivered()
+    assert await site.delivered() == ["goes"]
     assert "read-only copy" in await site.obstacle("w", "copy")
     await site.configure("copy", mirror_source=None)
-    assert ["waits"] == await site.delivered("copy")
+    assert await site.delivered("copy") == ["waits"]
 
 
 @pytest.mark.ci
@@ -253,13 +253,13 @@ async def test_the_schedules_of_a_deleted_topic_go_and_its_successor_gets_none(s
     await until(lambda: not any(one.count for one in site.cores()))
     site.move_time(2 * HOUR_S)
     await site.schedule("new", delay_s=0)
-    assert ["new"] == await site.delivered()
+    assert await site.delivered() == ["new"]
 
 
 async def test_a_users_topic_may_have_the_name_of_the_internal_topic(site):
     await site.create("__schedules")
     await site.schedule(name="__schedules", delay_s=0)
-    assert ["v"] == await site.delivered("__schedules")
+    assert await site.delivered("__schedules") == ["v"]
     assert (await site.http("GET", "/topics/__schedules_2"))["is_internal"]
 
 
@@ -283,7 +283,7 @@ async def test_each_delivery_needs_the_right_of_its_owner(tmp_path, monkeypatch)
         site.move_time(HOUR_S + 1)
         assert "User:alice needs WRITE" in await site.obstacle("a")
         await set_acls(site.node, write)
-        assert ["secret"] == await site.delivered()
+        assert await site.delivered() == ["secret"]
 
 
 @pytest.mark.ci
@@ -297,11 +297,11 @@ async def test_schedules_outlive_compaction_and_a_restart(tmp_path, monkeypatch)
             ]
             await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
         await until(lambda: all(site.replica("__schedules", at).log.may_have_holes for at in range(6)))
-        assert "3.3" == (await site.http("GET", "/topics/t/schedules/3"))["value"]["data"]
+        assert (await site.http("GET", "/topics/t/schedules/3"))["value"]["data"] == "3.3"
         await site.cluster.members[1].stop()
         await site.start_again()
         site.move_time(HOUR_S + 1)
-        assert sorted(f"{at}.{min(at, 7)}" for at in range(40)) == await site.delivered()
+        assert await site.delivered() == sorted(f"{at}.{min(at, 7)}" for at in range(40))
 
 
 @pytest.mark.ci
@@ -318,4 +318,4 @@ async def test_deliveries_go_on_when_a_node_stops_and_a_leaderless_partition_hol
         await site.schedule("waits", id="w", partition_id=0, delay_s=0)
         assert "t-0 has no leader" in await site.obstacle("w")
         await asyncio.wait_for(site.cluster.start_node(3), 60)
-        assert [*(f"{at:03}" for at in range(200)), "waits"] == await site.delivered()
+        assert await site.delivered() == [*(f"{at:03}" for at in range(200)), "waits"]

@@ -43,9 +43,9 @@ async def test_schedules_of_many_topics_are_read_only_as_memory_becomes_free(sit
     monkeypatch.setattr(deliveries, "KEEP_S", keep_s)
     site.move_time(HOUR_S + 1)
     await until(lambda: len(sent) > 2 or (len(sent) == 2 and len(budget._queue._waiters or ()) == 3))
-    assert 2 == len(sent)
+    assert len(sent) == 2
     may_append.set()
-    assert [[MAIL + name] for name in TOPICS] == [await site.delivered(name) for name in TOPICS]
+    assert [await site.delivered(name) for name in TOPICS] == [[MAIL + name] for name in TOPICS]
     await until(lambda: not budget.held_bytes)
 
 
@@ -72,8 +72,8 @@ async def test_unavailable_topics_leave_the_memory_to_others(site, budget, monke
     site.move_time(HOUR_S + 1)
     await until(lambda: len(stuck) == len(TOPICS) + 1 and not budget.held_bytes)
     await site.schedule("goes", delay_s=0)
-    assert ["goes"] == await site.delivered()
+    assert await site.delivered() == ["goes"]
     is_back.set()
-    assert [[MAIL + name] for name in TOPICS] == [await site.delivered(name) for name in TOPICS]
+    assert [await site.delivered(name) for name in TOPICS] == [[MAIL + name] for name in TOPICS]
     await eventually(has_run)
-    assert [MAIL] == await site.values("hourly")
+    assert await site.values("hourly") == [MAIL]

@@ -42,4 +42,4 @@ async def test_s19_a_full_disk_refuses_new_schedules_and_frees_those_that_are_re
         await until(lambda: not logs[0].disk.is_nearly_full)
         await site.http("DELETE", "/topics/other")
         await until(lambda: stored_bytes(site) < 550_000)
-        assert [f"s{number}" for number in range(1, 6)] == sorted(one["id"] for one in await site.pending())
+        assert sorted(one["id"] for one in await site.pending()) == [f"s{number}" for number in range(1, 6)]

@@ -31,7 +31,7 @@ async def test_deliveries_go_on_without_a_request_after_isolation_that_has_chang
     shard._commit_in_order = never_commit  # the leader notices its isolation while the intent waits for its replicas
     site.move_time(HOUR_S + 1)
     await until(lambda: shard.is_over)
-    assert ["v"] == await eventually(site.values)
+    assert await eventually(site.values) == ["v"]
 
 
 async def test_a_cancel_holds_its_schedule_until_it_is_committed_even_during_a_network_partition(site):

@@ -55,7 +55,7 @@ def pending(line, due_ms, *, has_local=True):
 def test_unchanged_rules_move_no_time_even_at_a_change_of_the_clocks(install, zone, day, line, has_local):
     install(zone)
     for due_ms in islice(timing.cron_times(Timing(cron=line, timezone=ZONE), ms(f"{day}T00:00Z")), 30):
-        assert due_ms == due_time_in(encode_value(due_ms, pending(line, due_ms, has_local=has_local)))
+        assert due_time_in(encode_value(due_ms, pending(line, due_ms, has_local=has_local))) == due_ms
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_new_rules_convert_the_pending_time(install, line, old, old_time, new, e
     install(old)
     schedules = [pending(line, ms(f"2027-03-28T{old_time}Z"), has_local=has_local) for has_local in (True, False)]
     install(new)
-    assert [ms(f"2027-03-28T{time}Z") for time in (exact, nearest)] == [by_own_rules(one).due_ms for one in schedules]
+    assert [by_own_rules(one).due_ms for one in schedules] == [ms(f"2027-03-28T{time}Z") for time in (exact, nearest)]
 
 
 @pytest.mark.parametrize("local", [None, dt.datetime.min, dt.datetime.max])  # noqa: DTZ901 - local times have no zone
@@ -83,7 +83,7 @@ def test_new_rules_convert_the_pending_time(install, line, old, old_time, new, e
 def test_a_restored_time_that_no_rules_explain_stays(zone, local):
     rule = Timing(cron="0 3 1 1 *", timezone=zone)
     odd = Schedule(schedule_id="a", due_ms=ms("2027-06-01T00:00Z"), timing=rule, owner=("", ""), due_local=local)
-    assert odd == by_own_rules(odd)
+    assert by_own_rules(odd) == odd
 
 
 class Story:
@@ -142,14 +142,14 @@ async def test_each_time_fires_once_after_a_failover_to_other_rules(
     story, install, old, new, failover, fired_before, fired
 ):
     install(old)
-    assert -old == await story.declare()
-    assert fired_before == await story.fired_until(failover)
+    assert await story.declare() == -old
+    assert await story.fired_until(failover) == fired_before
     install(new)
     await story.fail_over()
     await story.fired_until(failover + 0.1)
     await story.declare()  # as an application does at each start
     for hours in range(int(failover + 0.5), 3):
-        assert [time for time in fired if time <= hours] == await story.fired_until(hours + 0.25)
+        assert await story.fired_until(hours + 0.25) == [time for time in fired if time <= hours]
 
 
 @pytest.mark.ci
@@ -160,8 +160,8 @@ async def test_a_successor_with_other_rules_finishes_a_delivery_and_keeps_its_ne
         await eventually(story.site.records)
     install(-1)
     await story.fail_over()
-    assert [0] == await story.fired_until(1.5)
-    assert [0, 2] == await story.fired_until(2.5)
+    assert await story.fired_until(1.5) == [0]
+    assert await story.fired_until(2.5) == [0, 2]
 
 
 async def stored_local_times(site):
@@ -177,11 +177,11 @@ async def test_the_local_time_is_stored_only_with_metadata_version_8(story, inst
         await story.declare()
         install(-0.25)
         await story.fail_over()
-        assert ([], [0.25]) == (await story.fired_until(0.1), await story.fired_until(0.5))
-        assert [None] == await stored_local_times(story.site)
-    assert [0.25, 1.25] == await story.fired_until(1.5)
+        assert (await story.fired_until(0.1), await story.fired_until(0.5)) == ([], [0.25])
+        assert await stored_local_times(story.site) == [None]
+    assert await story.fired_until(1.5) == [0.25, 1.25]
     (local,) = await stored_local_times(story.site)
-    assert 24 == story.hours(local.replace(tzinfo=dt.UTC).timestamp() * 1000)
+    assert story.hours(local.replace(tzinfo=dt.UTC).timestamp() * 1000) == 24
 
 
 @pytest.mark.sampled(1)
@@ -195,4 +195,4 @@ async def test_the_local_time_survives_a_backup(source, target, kraft, folder, i
     install(1)
     monkeypatch.setattr("metadata.features.SCHEDULE_LOCAL_TIMES", version)
     await kraft(restored, "restore", folder)
-    assert hours == story.hours(ms((await restored.pending())[0]["due"]))
+    assert story.hours(ms((await restored.pending())[0]["due"])) == hours

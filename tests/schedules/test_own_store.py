@@ -32,7 +32,7 @@ async def test_a_take_over_warns_of_the_schedules_of_topics_that_the_cluster_has
         await site.create("t")
         taken = await kraft(site, "restore", folder, "--take-over", "-y")
         assert "The checkpoint has 1 schedule of topics that this cluster has already" in taken.err
-        assert 1 == len(await site.pending())
+        assert len(await site.pending()) == 1
 
 
 @pytest.fixture
@@ -66,13 +66,13 @@ async def test_a_checkpoint_reads_and_uploads_only_the_schedules_near_a_change(s
     assert len(before) >= 15
     with monkeypatch.context() as unchanged:
         unchanged.delattr(ScheduleClient, "export")
-        assert [] == (await stored.checkpoint())["lacks"]
-    assert before == files_in(folder / "schedules")
+        assert (await stored.checkpoint())["lacks"] == []
+    assert files_in(folder / "schedules") == before
     await stored.cancel("7")
     await stored.schedule("second", id="50", delay_s=HOUR_S)
     await stored.checkpoint()
     del expected["7"]
-    assert expected | {"50": "second"} == await values_in(folder)
+    assert await values_in(folder) == expected | {"50": "second"}
     assert before.keys() < files_in(folder / "schedules").keys(), "the previous checkpoint still needs its files (R3)"
     assert len(files_in(folder / "schedules")) <= len(before) + 4
     await stored.checkpoint()
@@ -92,7 +92,7 @@ async def test_d5_a_schedule_that_changes_while_it_is_read_stays_in_the_checkpoi
     monkeypatch.setattr(ScheduleClient, "export", replace_all_and_export)
     for _ in range(2):
         await stored.checkpoint()
-        assert dict.fromkeys(map(str, range(120)), "second") == await values_in(folder)
+        assert await values_in(folder) == dict.fromkeys(map(str, range(120)), "second")
 
 
 @pytest.mark.ci
@@ -108,7 +108,7 @@ async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folde
     for _ in range(2):
         assert "those of an earlier checkpoint" in (await stored.checkpoint())["lacks"][0]
     assert "120 schedules" in (await kraft(target, "restore", folder, "--topics", "t")).out
-    assert 120 == len(await SchedulingSite(target.cluster).pending())
+    assert len(await SchedulingSite(target.cluster).pending()) == 120
 
 
 @pytest.mark.ci
@@ -120,7 +120,7 @@ async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored
         path.write_bytes(path.read_bytes()[:-1] + bytes([path.read_bytes()[-1] ^ 1]))
     for _ in range(3 * len(paths)):  # a replaced file changes the order of the others
         await stored.checkpoint()
-    assert 120 == len(await values_in(folder))
+    assert len(await values_in(folder)) == 120
 
 
 @pytest.mark.ci
@@ -129,10 +129,10 @@ async def test_schedules_move_into_files_only_with_metadata_version_8(stored, fo
         earlier.setattr("metadata.features.SCHEDULE_FILES", LATEST_METADATA_VERSION + 1)
         earlier.delattr(ScheduleClient, "stretches")
         inline = (await stored.checkpoint())["number"]
-    assert 120 == len(await values_in(folder))
+    assert len(await values_in(folder)) == 120
     assert not (folder / "schedules").exists()
     in_files = (await stored.checkpoint())["number"]
-    assert 120 == len(await values_in(folder))
+    assert len(await values_in(folder)) == 120
     monkeypatch.setattr(frames, "READ_VERSION_MAX", 1)  # as in release 0.5.0
     await read_checkpoint(FolderStore(str(folder)), inline)
     with pytest.raises(NewerFormatError):
@@ -152,7 +152,7 @@ def test_d5_stretches_cover_all_schedules_and_only_equal_stretches_look_equal(mo
         covered = []
         for one in stretches.stretches_of(list(census.cells.values()), census.end_offset):
             offsets = [offset for offset in pending if one.start_offset <= offset < one.end_offset]
-            assert offsets == seen.setdefault((one.start_offset, one.count, one.offsets_sum), offsets)
+            assert seen.setdefault((one.start_offset, one.count, one.offsets_sum), offsets) == offsets
             assert len(offsets) <= 6
             covered += offsets
-        assert pending == covered
+        assert covered == pending

@@ -25,7 +25,7 @@ async def test_a_refusal_after_the_first_transferred_page_is_an_unknown_outcome(
     url = site.cluster.url("/v3/clusters/-/schedules:transfer", node=site.node.broker_id)
     async with site.cluster.client.post(url, json={"owner": "User:ANONYMOUS", "new_owner": "User:shop"}) as response:
         body = await response.json()
-    assert outcome == body.get("outcome")
+    assert body.get("outcome") == outcome
     assert "the disk is full" in body["message"]
     owners = (await site.http("GET", "/schedule-owners"))["data"]
-    assert pages_count == sum(row["pending_count"] for row in owners if row["owner"] == "User:shop")
+    assert sum(row["pending_count"] for row in owners if row["owner"] == "User:shop") == pages_count

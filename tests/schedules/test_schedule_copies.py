@@ -38,10 +38,10 @@ async def test_a_restore_brings_the_pending_schedules_with_their_times(old, new,
     await old.delivered(left=2)
     assert "2 schedules" in (await kraft(old, "backup", folder)).out
     assert "2 schedules" in (await kraft(new, "restore", folder)).out
-    assert await facts(old) == await facts(new)
+    assert await facts(new) == await facts(old)
     await new.cancel("nightly")
     new.move_time(HOUR_S + 1)
-    assert ["delivered", "replaced"] == await new.delivered()
+    assert await new.delivered() == ["delivered", "replaced"]
 
 
 @pytest.mark.ci
@@ -57,7 +57,7 @@ async def test_a_record_that_becomes_due_during_a_backup_is_not_lost(old, new, k
     monkeypatch.setattr(backup_run, "with_schedules", deliver_first)
     await kraft(old, "backup", folder)
     await kraft(new, "restore", folder)
-    assert ["meanwhile"] == await new.delivered(left=1)
+    assert await new.delivered(left=1) == ["meanwhile"]
 
 
 @pytest.mark.ci
@@ -73,7 +73,8 @@ async def test_a_backup_that_cannot_read_the_schedules_has_the_records_and_the_e
     monkeypatch.setattr(backup_run, "with_schedules", refuse)
     assert "those of an earlier checkpoint: no coordinator" in (await kraft(old, "backup", folder, code=1)).err
     await kraft(new, "restore", folder, "--checkpoint", "2")
-    assert (["later"], await facts(old)) == (await new.delivered(left=2), await facts(new))
+    expected = (["later"], await facts(old))
+    assert (await new.delivered(left=2), await facts(new)) == expected
 
 
 @pytest.mark.ci
@@ -84,7 +85,7 @@ async def test_a_topic_under_another_name_gets_its_schedules_only_on_request(old
     assert "unless you add --with-schedules" in (await kraft(old, "restore", folder, "--prefix", "a-")).err
     await kraft(old, "restore", folder, "--prefix", "b-", "--with-schedules")
     await kraft(new, "restore", folder, "--without-schedules")
-    assert ([], await facts(old), []) == (await facts(old, "a-t"), await facts(old, "b-t"), await facts(new))
+    assert (await facts(old, "a-t"), await facts(old, "b-t"), await facts(new)) == ([], await facts(old), [])
 
 
 async def test_a_page_that_is_no_list_of_schedules_is_refused(old):
@@ -100,7 +101,7 @@ async def test_a_take_over_brings_the_schedules_of_the_last_checkpoint_that_coul
         site = SchedulingSite(lost.cluster)
         await site.create(**TIERED)
         await site.schedule("stored", delay_s=HOUR_S)
-        assert [] == (await lost.checkpoint())["lacks"]
+        assert (await lost.checkpoint())["lacks"] == []
         with monkeypatch.context() as patch:
             patch.setattr(uploaded_schedules, "PAGES_BYTES_MAX", 1)
             (lack,) = (await lost.checkpoint())["lacks"]
@@ -109,4 +110,4 @@ async def test_a_take_over_brings_the_schedules_of_the_last_checkpoint_that_coul
         site = SchedulingSite(successor.cluster)
         await kraft(site, "restore", folder, "--take-over", "-y")
         site.move_time(HOUR_S + 1)
-        assert ["stored"] == await site.delivered()
+        assert await site.delivered() == ["stored"]

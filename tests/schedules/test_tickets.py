@@ -35,18 +35,18 @@ async def test_a_ticket_allows_one_append_and_none_after_its_revocation(site):
     await leader.append(used := await leader.issue())
     assert (await leader.revoke(used)).is_written
     unused = await leader.issue()
-    assert [False, False] == [(await leader.revoke(unused)).is_written for _ in range(2)]
+    assert [(await leader.revoke(unused)).is_written for _ in range(2)] == [False, False]
     for ticket in (used, unused):
         with pytest.raises(RefusedError):
             await leader.append(ticket)
-    assert 1 == site.replica().high_watermark
+    assert site.replica().high_watermark == 1
 
 
 async def test_a_leader_without_memory_for_new_producers_still_takes_due_records(site):
     site.replica().log.disk.producer_bytes_left = 0
     leader = Leader(site)
     await leader.append(await leader.issue())
-    assert 1 == site.replica().high_watermark
+    assert site.replica().high_watermark == 1
 
 
 async def test_a_log_that_has_forgotten_the_producer_is_searched_in_steps(site, monkeypatch):
@@ -57,8 +57,8 @@ async def test_a_log_that_has_forgotten_the_producer_is_searched_in_steps(site, 
     await site.fill(4)
     await leader.append(ticket)
     site.replica().log.known_producers().expire(2**62)
-    assert TicketUse(is_written=False, search_offset=3) == await leader.revoke(ticket)
-    assert TicketUse(is_written=True) == await leader.revoke(ticket, 3)
+    assert await leader.revoke(ticket) == TicketUse(is_written=False, search_offset=3)
+    assert await leader.revoke(ticket, 3) == TicketUse(is_written=True)
 
 
 async def test_a_new_leader_gives_no_answer_while_a_follower_may_still_have_the_batch(site, monkeypatch):

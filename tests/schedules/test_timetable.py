@@ -23,10 +23,10 @@ def test_a_timetable_agrees_with_a_dict(monkeypatch):
             model[digest] = Entry(digest, rng.randrange(100), offset)
             timetable.put(model[digest])
         ordered, now_ms = sorted(model.values(), key=lambda entry: entry[1:]), rng.randrange(100)
-        assert (model.get(digest), len(model)) == (timetable.get(digest), len(timetable))
-        assert [entry for entry in ordered if entry.time_ms <= now_ms][:9] == timetable.due(now_ms, 9)
-        assert sum(entry.time_ms < now_ms for entry in ordered) == (timetable.overdue(now_ms) or [0])[0]
-        assert ordered[1:] == list(timetable.entries_after(ordered[0].position if ordered else b""))
+        assert (timetable.get(digest), len(timetable)) == (model.get(digest), len(model))
+        assert timetable.due(now_ms, 9) == [entry for entry in ordered if entry.time_ms <= now_ms][:9]
+        assert (timetable.overdue(now_ms) or [0])[0] == sum(entry.time_ms < now_ms for entry in ordered)
+        assert list(timetable.entries_after(ordered[0].position if ordered else b"")) == ordered[1:]
 
 
 def test_a_held_schedule_is_neither_due_nor_next():
@@ -35,7 +35,7 @@ def test_a_held_schedule_is_neither_due_nor_next():
     timetable.put(first)
     timetable.put(second)
     timetable.held.add(first.digest)
-    assert ([second], 20) == (timetable.due(20, 9), timetable.next_time())
+    assert (timetable.due(20, 9), timetable.next_time()) == ([second], 20)
 
 
 def test_a_postponed_schedule_stays_overdue_until_it_ends():
@@ -43,9 +43,9 @@ def test_a_postponed_schedule_stays_overdue_until_it_ends():
     for number, digest in enumerate(digests):
         timetable.put(Entry(digest, 10 + number, number))
         timetable.postpone(digest, f"reason {number}", Cause.RECORD, 9_000)
-    assert [] == timetable.due(8_999, 9)
-    assert (len(digests), 10, "reason 0") == timetable.overdue(5_000)
-    assert "reason 7" == timetable.obstacle_of(digests[7])
+    assert timetable.due(8_999, 9) == []
+    assert timetable.overdue(5_000) == (len(digests), 10, "reason 0")
+    assert timetable.obstacle_of(digests[7]) == "reason 7"
     assert "see the reasons of other schedules" in timetable.obstacle_of(digests[-1])
     for digest in digests:
         timetable.remove(digest)
@@ -82,20 +82,20 @@ def test_refused_schedules_cost_the_same_however_many_they_are_and_each_is_retri
     for now_ms in range(0, 60_000, 100):
         retry(timetable, now_ms)
     tried = [offset for now_ms in range(60_000, 100_000, 100) for offset in retry(timetable, now_ms)]
-    assert 8 * PROBE_RECORDS == len(tried) == len(set(tried))
-    assert (count, 10, "refused") == timetable.overdue(50_000)
-    assert list(range(count)) == [entry.offset for entry in timetable.entries_after()]
+    assert len(tried) == len(set(tried)) == 8 * PROBE_RECORDS
+    assert timetable.overdue(50_000) == (count, 10, "refused")
+    assert [entry.offset for entry in timetable.entries_after()] == list(range(count))
 
 
 def test_d2_one_success_or_a_change_has_all_schedules_retried():
     timetable = refused_timetable(300)
     assert len(retry(timetable, 200, lambda offset: offset % 3 == 0)) < 600
-    assert 200 == len(timetable)
+    assert len(timetable) == 200
     timetable.retry_all([Cause.OUTAGE, Cause.PERMISSION])
-    assert [] == retry(timetable, 200)
+    assert retry(timetable, 200) == []
     timetable.retry_all([Cause.RECORD])
     retry(timetable, 200, lambda offset: offset == 151)
-    assert 199 == len(timetable)
+    assert len(timetable) == 199
 
 
 def test_retries_leave_room_for_a_schedule_that_has_just_become_due():
@@ -103,7 +103,7 @@ def test_retries_leave_room_for_a_schedule_that_has_just_become_due():
     timetable.put(fresh := Entry(digest_of("fresh"), 150, 100))
     timetable.retry_all()
     timetable.begin_retries(200, 20, lambda _: 5_000)
-    assert fresh == timetable.due(200, 20)[19]
+    assert timetable.due(200, 20)[19] == fresh
 
 
 @pytest.mark.ci

@@ -29,31 +29,31 @@ def times(line, start, count, zone="Europe/Berlin"):
     due_ms = first_time(timing, ms(start))
     while len(found) < count:
         when = occurrence(timing, due_ms, due_ms + 40)
-        assert (due_ms, 0) == when[:2]
+        assert when[:2] == (due_ms, 0)
         found.append(dt.datetime.fromtimestamp(due_ms / 1000, ZoneInfo(zone)).strftime("%d %H:%M%z"))
         due_ms = when.next_ms
     return found
 
 
 def test_a_local_time_that_summer_time_skips_fires_once():
-    assert ["27 02:30+0100", "28 03:00+0200", "29 02:30+0200"] == times("30 2 * * *", "2027-03-27T00:00Z", 3)
+    assert times("30 2 * * *", "2027-03-27T00:00Z", 3) == ["27 02:30+0100", "28 03:00+0200", "29 02:30+0200"]
 
 
 def test_a_local_time_that_summer_time_repeats_fires_once():
-    assert ["30 02:30+0200", "31 02:30+0200", "01 02:30+0100"] == times("30 2 * * *", "2027-10-30T00:00Z", 3)
+    assert times("30 2 * * *", "2027-10-30T00:00Z", 3) == ["30 02:30+0200", "31 02:30+0200", "01 02:30+0100"]
 
 
 def test_a_line_that_is_declared_in_the_repeated_hour_does_not_fire_in_the_past():
-    assert ["01 02:30+0100"] == times("30 2 * * *", "2027-10-31T02:10+01:00", 1)
+    assert times("30 2 * * *", "2027-10-31T02:10+01:00", 1) == ["01 02:30+0100"]
 
 
 def test_a_delivery_in_the_repeated_hour_does_not_repeat_its_time():
     timing, due_ms = Timing(cron="30 2 * * *", timezone="Europe/Berlin"), ms("2027-10-31T02:30+02:00")
-    assert (due_ms, 0, ms("2027-11-01T02:30+01:00")) == occurrence(timing, due_ms, ms("2027-10-31T02:10+01:00"))
+    assert occurrence(timing, due_ms, ms("2027-10-31T02:10+01:00")) == (due_ms, 0, ms("2027-11-01T02:30+01:00"))
 
 
 def test_an_hourly_line_follows_the_real_time():
-    assert ["31 02:00+0200", "31 02:00+0100", "31 03:00+0100"] == times("0 * * * *", "2027-10-31T01:30+02:00", 3)
+    assert times("0 * * * *", "2027-10-31T01:30+02:00", 3) == ["31 02:00+0200", "31 02:00+0100", "31 03:00+0100"]
 
 
 @pytest.mark.parametrize(
@@ -77,20 +77,20 @@ def test_a_line_with_a_star_fires_whenever_the_clocks_show_its_time(zone, day, l
     quarters = (ms(f"{day}T00:15Z") // 1000 + at * 900 for at in range(2 * 96))
     shown = (dt.datetime.fromtimestamp(second, ZoneInfo(zone)) for second in quarters)
     expected = [local.strftime("%d %H:%M%z") for local in shown if local.minute in minutes and local.hour in hours]
-    assert expected == times(line, start, len(expected), zone)
+    assert times(line, start, len(expected), zone) == expected
 
 
 def test_after_an_outage_the_latest_time_is_written_and_the_others_are_counted():
-    assert (31_000, 3, 41_000) == occurrence(Timing(every_ms=10_000), 1_000, 40_999)
+    assert occurrence(Timing(every_ms=10_000), 1_000, 40_999) == (31_000, 3, 41_000)
     daily = Timing(cron="0 3 * * *", timezone="UTC")
     expected = (ms("2027-01-04T03:00Z"), 3, ms("2027-01-05T03:00Z"))
-    assert expected == occurrence(daily, ms("2027-01-01T03:00Z"), ms("2027-01-04T03:00Z"))
+    assert occurrence(daily, ms("2027-01-01T03:00Z"), ms("2027-01-04T03:00Z")) == expected
 
 
 def test_the_latest_time_of_a_line_is_found_after_years():
     working_hours = Timing(cron="* 9-16 * * MON-FRI", timezone="UTC")
     expected = (ms("2030-01-04T16:59Z"), COUNTED_MAX, ms("2030-01-07T09:00Z"))
-    assert expected == occurrence(working_hours, ms("2027-01-04T09:00Z"), ms("2030-01-06T12:00Z"))
+    assert occurrence(working_hours, ms("2027-01-04T09:00Z"), ms("2030-01-06T12:00Z")) == expected
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_the_latest_time_of_a_line_is_found_after_years():
 )
 def test_the_first_time(timing, due_ms):
     check_timing(timing, 50_000)
-    assert due_ms == first_time(timing, 50_000)
+    assert first_time(timing, 50_000) == due_ms
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_an_id_that_no_url_or_list_could_show_is_refused(schedule_id):
 def test_an_interval_that_begins_now_fires_only_for_a_new_id_and_postpones_nothing(at_ms, pending_every_ms, due_ms):
     before = Timing(every_ms=pending_every_ms, at_ms=10_000)
     pending = pending_every_ms and Schedule(schedule_id="a", due_ms=70_000, timing=before, owner=("", ""))
-    assert due_ms == declared_time(Timing(every_ms=60_000, at_ms=at_ms), pending, 50_000)
+    assert declared_time(Timing(every_ms=60_000, at_ms=at_ms), pending, 50_000) == due_ms
 
 
 @pytest.mark.parametrize(("version", "hours"), [("2016a", 3), ("unknown", 3), ("2999a", 2)])
@@ -166,7 +166,7 @@ def test_the_newer_rules_of_a_time_zone_count(tmp_path, version, hours):
     (tmp_path / "tzdata.zi").write_text(f"# version {version}\n")
     zoneinfo.reset_tzpath([tmp_path])
     try:
-        assert dt.timedelta(hours=hours) == dt.datetime(2027, 1, 1, tzinfo=load_zone.__wrapped__("Turkey")).utcoffset()
+        assert dt.datetime(2027, 1, 1, tzinfo=load_zone.__wrapped__("Turkey")).utcoffset() == dt.timedelta(hours=hours)
     finally:
         zoneinfo.reset_tzpath()
         ZoneInfo.clear_cache(only_keys=["Turkey"])

@@ -30,7 +30,7 @@ class RegistryApi(GroupApi):
 
     async def ok(self, method, path, **options):
         answer = await self(method, path, **options)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return answer.body
 
     async def code(self, method, path, **options):
@@ -46,7 +46,7 @@ class RegistryApi(GroupApi):
     async def register(self, subject, schema, kind="AVRO", **more):
         """Returns the id."""
         answer = await self.try_register(subject, schema, kind, **more)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return answer.body["id"]
 
     async def write(self, topic, **options):
@@ -54,7 +54,7 @@ class RegistryApi(GroupApi):
 
     async def decoded(self, topic, query="", **options):
         answer = await self.fetch(topic, query=f"format=schema{query}", **options)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return [record["value"] for record in answer.body["records"]]
 
 

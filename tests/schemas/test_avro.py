@@ -34,7 +34,7 @@ def enum(*symbols, **more):
 def test_spellings_of_a_schema_are_the_same_one():
     short = record(("size", enum("S")), ("other", "Size"), ("item", "string"), namespace="shop")
     long = record(("size", enum("S", namespace="shop")), ("other", "shop.Size"), ("item", {"type": "string"}))
-    assert avro(short).canonical == avro(dict(reversed(long.items())) | {"name": "shop.Order"}).canonical
+    assert avro(dict(reversed(long.items())) | {"name": "shop.Order"}).canonical == avro(short).canonical
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_spellings_of_a_schema_are_the_same_one():
     [record(("id", "long", 1)), record(("id", "long"), doc="d"), record(("id", logical("long", "timestamp-millis")))],
 )
 def test_defaults_docs_and_logical_types_make_another_schema(other):
-    assert avro(record(("id", "long"))).canonical != avro(other).canonical
+    assert avro(other).canonical != avro(record(("id", "long"))).canonical
 
 
 def nested(depth):
@@ -74,7 +74,7 @@ def test_an_invalid_schema_is_refused_with_the_location(schema, reason):
 def test_a_default_that_does_not_fit_is_refused_only_when_it_is_needed():
     schema = avro(record(("a", "int", "none")))
     schema.check_new()
-    assert b"\x02" == schema.encode(b'{"a":1}', is_v2=False)
+    assert schema.encode(b'{"a":1}', is_v2=False) == b"\x02"
     with pytest.raises(MismatchError, match="a: is missing, and its default does not fit"):
         schema.encode(b"{}", is_v2=False)
 
@@ -99,12 +99,12 @@ PRICE = record(("cents", "long"), ("currency", "string", "EUR"), name="Price")
 )
 def test_a_default_counts_only_if_it_fits_its_type(kind, fitting, unfit):
     for default in fitting:
-        assert [] == avro(record(("new", kind, default))).problems_reading(avro(record()))
+        assert avro(record(("new", kind, default))).problems_reading(avro(record())) == []
     for default in unfit:
         stored = avro(record(("new", kind, default)))
         [problem] = stored.problems_reading(avro(record()))
         assert problem.endswith(f"its default {json.dumps(default)} does not fit its type")
-        assert [] == avro(record(("new", kind, default), doc="later")).problems_reading(stored)
+        assert avro(record(("new", kind, default), doc="later")).problems_reading(stored) == []
 
 
 def from_text(text):
@@ -139,12 +139,12 @@ def test_a_text_that_only_java_takes_is_stored_as_the_one_that_all_take(given, u
     parsed = from_text(given if isinstance(given, str) else json.dumps(given))
     parsed.check_new()
     assert avro(usual).canonical == parsed.canonical == from_text(parsed.text).canonical
-    assert avro(usual).normal_form() == parsed.normal_form()
+    assert parsed.normal_form() == avro(usual).normal_form()
     fastavro.parse_schema(json.loads(parsed.text))
 
 
 def test_a_valid_text_is_stored_as_it_is_and_an_error_keeps_its_line():
-    assert ' {"type": "long"}\n' == from_text(' {"type": "long"}\n').text
+    assert from_text(' {"type": "long"}\n').text == ' {"type": "long"}\n'
     with pytest.raises(RegistryError, match="line 3 column 7"):
         from_text("/* a\nb */\n/* */ ]")
 
@@ -175,7 +175,7 @@ def test_a_valid_text_is_stored_as_it_is_and_an_error_keeps_its_line():
 )
 def test_compatibility_names_the_location(reader, writer, problem):
     problems = avro(reader).problems_reading(avro(writer))
-    assert [True] * bool(problem) == [one.startswith(problem) for one in problems], problems
+    assert [one.startswith(problem) for one in problems] == [True] * bool(problem), problems
 
 
 EVERYTHING = record(
@@ -198,15 +198,15 @@ def test_json_becomes_the_bytes_that_another_writer_makes():
         "parts": {"é": [None, 0.1]},
     }
     payload = avro(EVERYTHING).encode(json.dumps(document).encode(), is_v2=False)
-    assert {
+    assert fastavro.schemaless_reader(io.BytesIO(payload), EVERYTHING) == {
         "time": dt.datetime(1969, 12, 31, 23, 59, 59, 1, tzinfo=dt.UTC),
         "day": dt.date(2026, 1, 31),
         "price": Decimal(document["price"]),
         "size": "M",
         "raw": b"\0\xff",
         "parts": {"é": [None, pytest.approx(0.1)]},
-    } == fastavro.schemaless_reader(io.BytesIO(payload), EVERYTHING)
-    assert document == json.loads(avro(EVERYTHING).decode(payload, is_v2=False))
+    }
+    assert json.loads(avro(EVERYTHING).decode(payload, is_v2=False)) == document
 
 
 @pytest.mark.parametrize(
@@ -231,8 +231,8 @@ def test_json_becomes_the_bytes_that_another_writer_makes():
 def test_a_value_is_read_back_without_loss(schema, given, read, in_v2):
     parsed = avro(schema)
     payload = parsed.encode(json.dumps(given).encode(), is_v2=False)
-    assert [read, in_v2] == [json.loads(parsed.decode(payload, is_v2=is_v2)) for is_v2 in (False, True)]
-    assert payload == parsed.encode(json.dumps(in_v2).encode(), is_v2=True)
+    assert [json.loads(parsed.decode(payload, is_v2=is_v2)) for is_v2 in (False, True)] == [read, in_v2]
+    assert parsed.encode(json.dumps(in_v2).encode(), is_v2=True) == payload
 
 
 @pytest.mark.parametrize(
@@ -311,7 +311,7 @@ MONEY = logical("bytes", "decimal", precision=38, scale=18)
 )
 def test_a_number_keeps_its_digits(schema, given, read):
     parsed = avro(schema)
-    assert read == parsed.decode(parsed.encode(given.encode(), is_v2=False), is_v2=False).decode()
+    assert parsed.decode(parsed.encode(given.encode(), is_v2=False), is_v2=False).decode() == read
 
 
 def test_a_decimal_with_too_many_digits_is_refused_although_a_float_would_drop_them():
@@ -359,10 +359,10 @@ def test_json_that_was_read_is_written_with_the_same_branch_and_names_it_only_if
             for value in values:
                 payload = parsed.encode(json.dumps({label_of(kind): value}).encode(), is_v2=True)
                 shown = parsed.decode(payload, is_v2=False)
-                assert payload == parsed.encode(shown, is_v2=False), (parsed.text, shown)
+                assert parsed.encode(shown, is_v2=False) == payload, (parsed.text, shown)
                 if shown != (plain := avro([kind]).decode(b"\0" + payload[1:], is_v2=False)):
                     with contextlib.suppress(MismatchError):
-                        assert payload != parsed.encode(plain, is_v2=False), (parsed.text, shown)
+                        assert parsed.encode(plain, is_v2=False) != payload, (parsed.text, shown)
 
 
 @pytest.mark.parametrize(
@@ -379,7 +379,7 @@ def test_json_that_was_read_is_written_with_the_same_branch_and_names_it_only_if
 def test_a_value_that_fits_several_branches_takes_the_one_that_changes_it_least(union, given, branch):
     parsed = avro(union)
     payload = parsed.encode(json.dumps(given).encode(), is_v2=False)
-    assert {branch: given} == json.loads(parsed.decode(payload, is_v2=True))
+    assert json.loads(parsed.decode(payload, is_v2=True)) == {branch: given}
 
 
 @pytest.mark.parametrize(("union", "given"), [([CREATED, DELETED], {"id": 7}), ([enum("S"), enum("S", name="B")], "S")])
@@ -393,23 +393,24 @@ def test_a_key_that_is_the_name_of_its_own_branch_is_not_lost(value):
     maps = {"type": "map", "values": {"type": "map", "values": {"type": "map", "values": "int"}}}
     parsed = avro([record(("n", "int", 0)), maps])
     payload = parsed.encode(json.dumps({"map": value}).encode(), is_v2=True)
-    assert payload == parsed.encode(parsed.decode(payload, is_v2=False), is_v2=False)
+    assert parsed.encode(parsed.decode(payload, is_v2=False), is_v2=False) == payload
 
 
 def test_a_default_takes_the_first_branch_that_it_fits():
     parsed = avro(record(("a", ["bytes", "string"], "x"), ("b", [CREATED, DELETED], {"id": 1})))
-    assert b"\x00\x02x\x00\x02" == parsed.encode(b"{}", is_v2=False)
+    assert parsed.encode(b"{}", is_v2=False) == b"\x00\x02x\x00\x02"
 
 
 @pytest.mark.parametrize("union", [["null", "string"], ["null", "long", "double", "string"], ["null", CREATED, NOTED]])
 def test_the_output_of_a_usual_union_is_not_tried_out(union, monkeypatch):
     monkeypatch.delattr(JsonConverter, "means")
     value = {"id": 7} if CREATED in union else "a"
-    assert value == json.loads(
-        avro(union).decode(avro(union).encode(json.dumps(value).encode(), is_v2=False), is_v2=False)
+    assert (
+        json.loads(avro(union).decode(avro(union).encode(json.dumps(value).encode(), is_v2=False), is_v2=False))
+        == value
     )
 
 
 def test_a_type_of_a_reference_is_found_by_its_name():
     schema = avro(record(("size", "Size"), namespace="shop"), size=enum("S", "M", namespace="shop"))
-    assert b'{"size":"M"}' == schema.decode(b"\x02", is_v2=False)
+    assert schema.decode(b"\x02", is_v2=False) == b'{"size":"M"}'

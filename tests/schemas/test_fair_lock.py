@@ -41,7 +41,7 @@ class Worker:
 async def test_a_request_of_many_cheap_jobs_waits_for_one_costly_job():
     worker = Worker()
     await asyncio.gather(*(worker.run(Owner("eve"), 3) for _ in range(5)), worker.run(Owner("bob"), *[0.001] * 50))
-    assert ["eve", *["bob"] * 50, *["eve"] * 4] == worker.done
+    assert worker.done == ["eve", *["bob"] * 50, *["eve"] * 4]
 
 
 async def test_a_user_saves_no_time_by_pausing():
@@ -58,13 +58,13 @@ async def test_only_the_user_with_too_many_jobs_is_refused_and_at_once(monkeypat
     requests = [*(worker.run(Owner("eve"), 1) for _ in range(40)), *(worker.run(Owner("bob"), 0) for _ in range(30))]
     served = 2 + COSTLY_WAITING_MAX
     refused = [ErrorCode.THROTTLING_QUOTA_EXCEEDED] * (40 - served)
-    assert [*[None] * served, *refused, *[None] * 30] == await asyncio.gather(*requests)
+    assert await asyncio.gather(*requests) == [*[None] * served, *refused, *[None] * 30]
 
 
 async def test_a_job_for_which_others_wait_goes_first():
     worker = Worker()
     await asyncio.gather(*(worker.run(Owner("eve", is_urgent=at == 3), 0) for at in range(4)))
-    assert ["eve", "eve!", "eve", "eve"] == worker.done
+    assert worker.done == ["eve", "eve!", "eve", "eve"]
 
 
 @pytest.mark.parametrize("holds_lock", [False, True])
@@ -77,13 +77,13 @@ async def test_a_cancelled_job_does_not_keep_the_lock(holds_lock):
     for step in reversed(steps) if holds_lock else steps:
         step()
     await following
-    assert ["bob"] == worker.done
+    assert worker.done == ["bob"]
     assert worker.fair_lock._holder is None
 
 
 async def test_clients_that_do_not_log_in_take_turns_by_address():
     clients = [Identity(principal, host) for principal in (ANONYMOUS, "User:a") for host in ("10.0.0.1", "10.0.0.2")]
-    assert ["10.0.0.1", "10.0.0.2", "User:a", "User:a"] == list(map(user_of, clients))
+    assert list(map(user_of, clients)) == ["10.0.0.1", "10.0.0.2", "User:a", "User:a"]
 
 
 async def until(condition):
@@ -115,10 +115,10 @@ async def test_the_coordinator_knows_the_clients_of_all_nodes_and_drops_the_work
         os.kill(worker._process.pid, signal.SIGCONT)
     await staying
     await api.register(name, ORDER)
-    assert [1] == await api.ok("GET", f"/subjects/{name}/versions")
+    assert await api.ok("GET", f"/subjects/{name}/versions") == [1]
 
 
 async def test_slow_changes_do_not_shorten_the_queue_of_their_user(api, name, monkeypatch):
     monkeypatch.setattr(fair_lock, "COSTLY_S", 0.0)  # as with a slow disk, on which each commit takes long
     changes = (api("PUT", f"/config/{name}-{number}", json={"compatibility": "FULL"}) for number in range(30))
-    assert {200} == {answer.status for answer in await asyncio.gather(*changes)}
+    assert {answer.status for answer in await asyncio.gather(*changes)} == {200}

@@ -43,14 +43,17 @@ async def test_json_is_written_read_and_searched_by_the_latest_schema(api, name,
     schema_id = await topic_with(api, name, ORDERS[kind], kind)
     for item in ("tea", "coffee"):
         receipt = (await api.write(name, json={"value": {"data": {"id": 1, "item": item}}}, node=2)).body["value"]
-    assert (TYPES[kind], schema_id, f"{name}-value", 1) == tuple(
-        receipt[key] for key in ("type", "schema_id", "subject", "schema_version")
+    assert tuple(receipt[key] for key in ("type", "schema_id", "subject", "schema_version")) == (
+        TYPES[kind],
+        schema_id,
+        f"{name}-value",
+        1,
     )
     expected = {"type": TYPES[kind], "data": TEA, "schema_id": schema_id}
-    assert expected == (await api.decoded(name))[0]
+    assert (await api.decoded(name))[0] == expected
     path = f"{C}/topics/{name}"
     consumed = await api.ok("POST", f"{path}/partitions/-/records:consume?format=schema", json={"from_beginning": True})
-    assert expected == consumed["partition_data_list"][0]["records"][0]["value"]
+    assert consumed["partition_data_list"][0]["records"][0]["value"] == expected
     for search, count in (("", 2), ("&json=item:tea", 1), ("&contains=tea%22", 1), ("&json=id>1", 0)):
         address = f"{path}/records:stream?offset=earliest&timeout=0&format=schema{search}"
         async with api.cluster.client.get(
@@ -59,7 +62,7 @@ async def test_json_is_written_read_and_searched_by_the_latest_schema(api, name,
             values = [
                 one["value"] for one in map(json.loads, (await answer.read()).split(b"\n")[:-1]) if "value" in one
             ]
-        assert (count, [expected][:count]) == (len(values), values[:1]), search
+        assert (len(values), values[:1]) == (count, [expected][:count]), search
 
 
 @pytest.mark.ci
@@ -79,7 +82,7 @@ async def test_each_way_to_name_a_schema_makes_the_bytes_of_a_serializer(api, na
     await api.ok("POST", f"{C}/records:batch", json={"atomic": True, "entries": entries})
     stored = base64.b64encode(prefix_of(schema_id) + TEA_IN_AVRO).decode()
     found = (await api.fetch(name, query="format=binary")).body["records"]
-    assert [stored] * 4 + [None, stored] == [one["value"] and one["value"]["data"] for one in found]
+    assert [one["value"] and one["value"]["data"] for one in found] == [stored] * 4 + [None, stored]
 
 
 @pytest.mark.sampled(2)
@@ -98,18 +101,18 @@ async def test_each_way_to_name_a_schema_makes_the_bytes_of_a_serializer(api, na
 async def test_an_entry_that_does_not_fit_fails_alone(api, name, value, status, reason):
     await topic_with(api, name, ORDER)
     refused = await api.write(name, json={"value": value})
-    assert (status, "not_written") == (refused.status, refused.body["outcome"])
+    assert (refused.status, refused.body["outcome"]) == (status, "not_written")
     assert reason in refused.body["message"]
     if "schema_idd" not in value:
         entries = [{"id": "bad", "value": value}, {"id": "good", "value": {"data": TEA}}]
         answer = (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body
-        assert [["good"], ["bad"]] == [[one["id"] for one in answer[key]] for key in ("successes", "failures")]
+        assert [[one["id"] for one in answer[key]] for key in ("successes", "failures")] == [["good"], ["bad"]]
 
 
 async def test_a_payload_larger_than_its_json_is_still_split_into_batches(api, name):
     await topic_with(api, name, record(("text", "string", "x" * 600)), max_message_bytes="1000")
     entries = [{"id": str(index), "value": {"data": {}}} for index in range(3)]
-    assert [] == (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body["failures"]
+    assert (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body["failures"] == []
 
 
 @pytest.mark.ci
@@ -118,14 +121,14 @@ async def test_v2_writes_and_reads_the_json_of_avro(api, name):
     kind, value = "application/vnd.kafka.avro.v2+json", TEA | {"note": {"string": "hot"}}
     body = {"value_schema": text_of(ORDER_WITH_NOTE), "key_schema": '"int"', "records": [{"key": 5, "value": value}]}
     written = await api.ok("POST", f"/topics/{name}", json=body, headers={"Content-Type": kind})
-    assert [written["value_schema_id"]] == [one["schema_id"] for one in await api.decoded(name)]
+    assert [one["schema_id"] for one in await api.decoded(name)] == [written["value_schema_id"]]
     expected = [{"topic": name, "key": 5, "value": value, "partition": 0, "offset": 0}]
-    assert expected == await api.ok("GET", f"/topics/{name}/partitions/0/records", headers={"Accept": kind})
+    assert await api.ok("GET", f"/topics/{name}/partitions/0/records", headers={"Accept": kind}) == expected
     await api.ok("POST", f"/consumers/{name}", json={"name": "a", "format": "avro", "auto.offset.reset": "earliest"})
     await api(
         "POST", f"/consumers/{name}/instances/a/assignments", json={"partitions": [{"topic": name, "partition": 0}]}
     )
-    assert expected == await api.ok("GET", f"/consumers/{name}/instances/a/records?timeout=20000")
+    assert await api.ok("GET", f"/consumers/{name}/instances/a/records?timeout=20000") == expected
 
 
 @pytest.mark.ci
@@ -139,7 +142,7 @@ async def test_a_worker_of_a_queue_gets_its_job_decoded(api, name):
     await api.write(name, json={"value": {"data": TEA}})
     wanted = {"topics": [name], "timeout": 30_000}
     [job] = (await api.ok("POST", f"{C}/share-groups/{name}/records:acquire?format=schema", json=wanted))["records"]
-    assert {"type": "AVRO", "data": TEA, "schema_id": schema_id} == job["value"]
+    assert job["value"] == {"type": "AVRO", "data": TEA, "schema_id": schema_id}
 
 
 async def test_what_cannot_be_decoded_is_shown_as_stored_with_the_reason(api, name):
@@ -150,17 +153,20 @@ async def test_what_cannot_be_decoded_is_shown_as_stored_with_the_reason(api, na
     for content in (b"text", prefix_of(999_999) + b"\xff", prefix_of(schema_id) + b"\xff"):
         await api.write(name, data=content, headers=OCTETS)
     by_header, text, unknown, broken = await api.decoded(name)
-    assert ({"type": "AVRO", "data": TEA, "schema_id": schema_id}, {"type": "STRING", "data": "text"}) == (
-        by_header,
-        text,
+    assert (by_header, text) == (
+        {"type": "AVRO", "data": TEA, "schema_id": schema_id},
+        {"type": "STRING", "data": "text"},
     )
-    assert ("BINARY", 999_999) == (unknown["type"], unknown["schema_id"])
+    assert (unknown["type"], unknown["schema_id"]) == ("BINARY", 999_999)
     assert "does not exist" in unknown["error"]
-    assert "BINARY" == broken["type"]
+    assert broken["type"] == "BINARY"
     assert "payload" in broken["error"]
-    assert {"type": "STRING", "data": '{"id"', "size": 21, "schema_id": schema_id} == (
-        await api.decoded(name, "&max_value_bytes=5")
-    )[0]
+    assert (await api.decoded(name, "&max_value_bytes=5"))[0] == {
+        "type": "STRING",
+        "data": '{"id"',
+        "size": 21,
+        "schema_id": schema_id,
+    }
 
 
 async def test_an_answer_ends_when_its_json_is_large_and_loses_no_record(api, name, monkeypatch):
@@ -184,21 +190,21 @@ async def test_an_answer_ends_when_its_json_is_large_and_loses_no_record(api, na
         page = (await api.fetch(name, query=f"format=schema&offset={offset}")).body
         pages.append([one["offset"] for one in page["records"] if one["value"]["data"] == TEA])
         offset = page["next_offset"]
-    assert [[0, 1], [2, 3], [4]] == pages
+    assert pages == [[0, 1], [2, 3], [4]]
 
 
 async def test_ten_bytes_that_never_end_cost_their_record_and_not_the_node(api, name):
     schema_id = await topic_with(api, name, ENDLESS_NULLS[0])
     for payload in (b"\x02\x00", ENDLESS_NULLS[1], b"\x00"):
         await api.write(name, data=prefix_of(schema_id) + payload, headers=OCTETS)
-    assert [[None], None, []] == [None if "error" in one else one["data"] for one in await api.decoded(name)]
+    assert [None if "error" in one else one["data"] for one in await api.decoded(name)] == [[None], None, []]
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("number", "is_blamed"), [(signal.SIGPROF, True), (signal.SIGKILL, False)])
 async def test_a_worker_that_ends_is_replaced(api, name, number, is_blamed):
     await topic_with(api, name, ORDER)
-    assert 200 == (await api.write(name, json={"value": {"data": TEA}})).status
+    assert (await api.write(name, json={"value": {"data": TEA}})).status == 200
     worker = api.cluster.running_nodes[0].schemas.converter
     os.kill(worker._process.pid, signal.SIGSTOP)
     writing = asyncio.create_task(api.write(name, json={"value": {"data": TEA}}))
@@ -207,8 +213,8 @@ async def test_a_worker_that_ends_is_replaced(api, name, number, is_blamed):
     os.kill(worker._process.pid, number)
     if is_blamed:
         os.kill(worker._process.pid, signal.SIGCONT)
-    assert (422 if is_blamed else 503) == (await writing).status
-    assert 200 == (await api.write(name, json={"value": {"data": TEA}})).status
+    assert (await writing).status == (422 if is_blamed else 503)
+    assert (await api.write(name, json={"value": {"data": TEA}})).status == 200
 
 
 async def produce(api, topic, *values, compression=Compression.NONE, headers=(), **stamp):
@@ -230,18 +236,18 @@ async def test_a_topic_that_validates_names_each_record_without_its_schema(api, 
     good = prefix_of(await topic_with(api, name, ORDER, **VALIDATES)) + b"any payload"
     foreign = prefix_of(await api.register("other", "int")) + b"\x02"
     refused = await produce(api, name, good, b"garbage", None, foreign, b"", compression=compression)
-    assert (ErrorCode.INVALID_RECORD, [1, 3, 4]) == (
-        refused.error_code,
-        [one.batch_index for one in refused.record_errors],
+    assert (refused.error_code, [one.batch_index for one in refused.record_errors]) == (
+        ErrorCode.INVALID_RECORD,
+        [1, 3, 4],
     )
-    assert (0, 0) == (
+    assert (
         (accepted := await produce(api, name, good, None, compression=compression)).error_code,
         accepted.base_offset,
-    )
-    assert ErrorCode.INVALID_RECORD == (await produce(api, name, *[good] * 3000, b"garbage")).error_code
+    ) == (0, 0)
+    assert (await produce(api, name, *[good] * 3000, b"garbage")).error_code == ErrorCode.INVALID_RECORD
     await api.ok("PUT", f"/config/{name}-value", json={"compatibility": "NONE"})
     await api.register(f"{name}-value", "int", node=2)
-    assert 0 == (await produce(api, name, foreign)).error_code, "the node asks again before it refuses"
+    assert (await produce(api, name, foreign)).error_code == 0, "the node asks again before it refuses"
 
 
 @pytest.mark.ci
@@ -261,7 +267,7 @@ async def test_a_header_that_names_a_schema_counts_instead_of_the_first_bytes(ap
             (good, "__value_schema_id", b"", True),
         ]
     ):
-        assert passes == (not (await produce(api, name, value, headers=[(header, named)])).error_code), (header, named)
+        assert (not (await produce(api, name, value, headers=[(header, named)])).error_code) == passes, (header, named)
 
 
 @pytest.mark.sampled(1)
@@ -271,17 +277,16 @@ async def test_no_route_passes_garbage(api, name, node):
     bad, good = binary(prefix + b"\x02"), binary(prefix + TEA_IN_AVRO)
     entries = [{"id": "bad", "value": bad}, {"id": "good", "value": good}]
     answer = (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries}, node=node)).body
-    assert [("bad", True)] == [(one["id"], "does not fit schema" in one["message"]) for one in answer["failures"]]
+    assert [(one["id"], "does not fit schema" in one["message"]) for one in answer["failures"]] == [("bad", True)]
     atomic = {"atomic": True, "entries": [{"topic_name": name, "value": one} for one in (good, bad)]}
     refused = await api("POST", f"{C}/records:batch", json=atomic, node=node)
-    assert [1] == [one["index"] for one in refused.body["record_errors"]]
-    assert 400 == (await api("POST", f"/topics/{name}", json={"records": [{"value": TEA}]}, node=node)).status
+    assert [one["index"] for one in refused.body["record_errors"]] == [1]
+    assert (await api("POST", f"/topics/{name}", json={"records": [{"value": TEA}]}, node=node)).status == 400
     batch, headers = build_batch([(None, b"garbage", (), 1)]), {"Content-Type": "application/vnd.kafka.recordbatch"}
     assert (
-        400
-        == (await api("POST", f"{C}/topics/{name}/partitions/0/records", data=batch, headers=headers, node=node)).status
-    )
-    assert [TEA] == [one["data"] for one in await api.decoded(name)]
+        await api("POST", f"{C}/topics/{name}/partitions/0/records", data=batch, headers=headers, node=node)
+    ).status == 400
+    assert [one["data"] for one in await api.decoded(name)] == [TEA]
 
 
 async def test_without_the_registry_nothing_passes_and_nothing_overtakes_the_retry(api, name, monkeypatch):
@@ -294,7 +299,7 @@ async def test_without_the_registry_nothing_passes_and_nothing_overtakes_the_ret
     with monkeypatch.context() as patch:
         patch.setattr(api.cluster.running_nodes[0].schemas, "_send", fail)
         patch.setattr("broker.schemas.validation.WAIT_S", 0.05)
-        assert ErrorCode.NOT_ENOUGH_REPLICAS == (await produce(api, name, good, **producer, base_sequence=0)).error_code
+        assert (await produce(api, name, good, **producer, base_sequence=0)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
     overtaking = await produce(api, name, good, **producer, base_sequence=1)
-    assert ErrorCode.NOT_ENOUGH_REPLICAS == overtaking.error_code
-    assert 0 == (await produce(api, name, good, **producer, base_sequence=0)).error_code
+    assert overtaking.error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+    assert (await produce(api, name, good, **producer, base_sequence=0)).error_code == 0

@@ -45,7 +45,7 @@ def tree(leaf):
     ],
 )
 def test_a_wider_schema_reads_a_narrower_one_and_not_the_other_way(wider, narrower, problem):
-    assert [] == schema(wider).problems_reading(schema(narrower))
+    assert schema(wider).problems_reading(schema(narrower)) == []
     assert schema(narrower).problems_reading(schema(wider))[0].startswith(problem)
 
 
@@ -61,7 +61,7 @@ def test_a_fault_in_a_circle_is_not_hidden_by_an_earlier_assumption():
         return closed(first=first, second={"$ref": "#/definitions/b"}) | {"definitions": {"a": a, "b": b}}
 
     problems = schema(document(WHOLE, [{}])).problems_reading(schema(document(NUMBER, [])))
-    assert ["#/properties/second/properties/a/properties/leaf"] == [one.partition(":")[0] for one in problems]
+    assert [one.partition(":")[0] for one in problems] == ["#/properties/second/properties/a/properties/leaf"]
 
 
 @pytest.mark.parametrize("base", [{}, {"$id": "https://example.com/schemas/order.json"}, {"$id": "urn:order"}])
@@ -72,7 +72,7 @@ def test_a_reference_is_used_for_compatibility_and_for_validation(base, name):
     root = closed(price={"$ref": f"{name}#/definitions/amount"}) | base
     whole, any_number = (schema(root, **{name: {"definitions": {"amount": one}}}) for one in (WHOLE, NUMBER))
     whole.check_new()
-    assert ([], 1) == (any_number.problems_reading(whole), len(whole.problems_reading(any_number)))
+    assert (any_number.problems_reading(whole), len(whole.problems_reading(any_number))) == ([], 1)
     with pytest.raises(MismatchError, match=r"price: 1\.5 is not of type"):
         whole.validate(b'{"price":1.5}')
 
@@ -126,7 +126,7 @@ def takes(parsed, value):
 def test_a_pattern_of_java_or_javascript_registers_and_means_the_same_here(pattern, matches, others):
     parsed = schema(TEXT | {"pattern": pattern})
     parsed.check_new()
-    assert matches == [text for text in matches + others if takes(parsed, text)]
+    assert [text for text in matches + others if takes(parsed, text)] == matches
 
 
 @pytest.mark.parametrize("draft", ["draft-04", "draft-07", "draft/2019-09", "draft/2020-12"])

@@ -66,12 +66,12 @@ def normal_form(kind, text, references=()):
     ],
 )
 def test_a_print_has_the_normal_form_of_its_text(kind, written, printed):
-    assert normal_form(kind, written) == normal_form(kind, printed)
+    assert normal_form(kind, printed) == normal_form(kind, written)
 
 
 @pytest.mark.parametrize("kind", OTHER_SCHEMAS)
 def test_schemas_that_differ_in_a_default_a_type_or_an_option_are_never_the_same(kind):
-    assert len(OTHER_SCHEMAS[kind]) == len({normal_form(kind, text) for text in OTHER_SCHEMAS[kind]})
+    assert len({normal_form(kind, text) for text in OTHER_SCHEMAS[kind]}) == len(OTHER_SCHEMAS[kind])
 
 
 async def look_up(api, subject, text, kind="AVRO", query="", **more):
@@ -86,10 +86,10 @@ async def test_a_print_finds_the_version_and_registers_no_other(api, name):
     written, printed = AVRO["a name on an array"]
     schema_id = await api.register(name, json.loads(written))
     await api.register(name, json.loads(with_field(LIST, doc="newer")))
-    assert 1 == await look_up(api, name, printed)
-    assert schema_id == await api.register(name, json.loads(printed))
+    assert await look_up(api, name, printed) == 1
+    assert await api.register(name, json.loads(printed)) == schema_id
     await api.ok("DELETE", f"/subjects/{name}/versions/1")
-    assert [40403, 1] == [await look_up(api, name, printed, query=query) for query in ("", "?deleted=true")]
+    assert [await look_up(api, name, printed, query=query) for query in ("", "?deleted=true")] == [40403, 1]
 
 
 @pytest.mark.ci
@@ -104,7 +104,7 @@ async def test_clients_that_search_at_once_share_the_work_on_the_versions(api, n
     jobs, exchange = [], WorkerProcess._exchange
     monkeypatch.setattr(WorkerProcess, "_exchange", lambda worker, job: jobs.append(job) or exchange(worker, job))
     printed = with_field("int", doc=f"{name} 0", aliases=[], order="ascending")
-    assert {1} == set(await asyncio.gather(*(look_up(api, name, printed) for _ in range(clients_count))))
+    assert set(await asyncio.gather(*(look_up(api, name, printed) for _ in range(clients_count)))) == {1}
     assert sum(isinstance(job, Normalise) for job in jobs) <= versions_count + 3 * clients_count
 
 
@@ -114,9 +114,9 @@ async def test_c1_spellings_that_have_ids_of_their_own_keep_them(api, name):
     texts = AVRO["the usual order"]
     await api.ok("PUT", f"/mode/{name}", json={"mode": "IMPORT"})
     for schema_id, text in enumerate(texts, 5_000):
-        assert schema_id == await api.register(name, json.loads(text), id=schema_id)
-    assert [1, 2] == [await look_up(api, name, text) for text in texts]
-    assert 2 == await look_up(api, name, with_field("int", aliases=[]))
+        assert await api.register(name, json.loads(text), id=schema_id) == schema_id
+    assert [await look_up(api, name, text) for text in texts] == [1, 2]
+    assert await look_up(api, name, with_field("int", aliases=[])) == 2
 
 
 @on_shared_nodes
@@ -125,20 +125,20 @@ async def test_a_generated_class_finds_the_version_that_has_its_types_as_referen
     await api.register(f"{name}-part", part)
     references = [{"name": "Part", "subject": f"{name}-part", "version": 1}]
     await api.register(name, record(("part", "Part")), references=references)
-    assert 1 == await look_up(api, name, text_of(record(("part", part))))
-    assert 40403 == await look_up(api, name, text_of(record(("part", record(("n", "long"), name="Part")))))
+    assert await look_up(api, name, text_of(record(("part", part)))) == 1
+    assert await look_up(api, name, text_of(record(("part", record(("n", "long"), name="Part"))))) == 40403
 
 
 @on_shared_nodes
 async def test_a_descriptor_with_other_indexes_is_registered_as_a_version_of_its_own(api, name):
     written, printed = PROTOBUF["a message before a map"]
     schema_id = await api.register(name, written, "PROTOBUF")
-    assert schema_id == await api.register(name, printed, "PROTOBUF")
+    assert await api.register(name, printed, "PROTOBUF") == schema_id
     descriptor = base64.b64encode(PARSED[Definition("PROTOBUF", (SchemaFile("", printed),))].descriptor).decode()
     registered = await api.ok(
         "POST", f"/subjects/{name}/versions", json={"schema": descriptor, "schemaType": "PROTOBUF"}
     )
-    assert 2 == registered["version"]
+    assert registered["version"] == 2
 
 
 @on_shared_nodes
@@ -147,36 +147,36 @@ async def test_a_text_alone_finds_a_version_with_metadata_and_the_next_version_i
         return {"properties": {key.replace("_", ":"): value for key, value in properties.items()}}
 
     schema_id = await api.register(name, ORDER, metadata=metadata(owner="shop", confluent_version="1"))
-    assert schema_id == await api.register(name, ORDER)
+    assert await api.register(name, ORDER) == schema_id
     sent = [None, metadata(owner="shop"), metadata(owner="bank"), metadata(owner="shop", confluent_version="2")]
-    assert [1, 1, 40403, 40403] == [await look_up(api, name, text_of(ORDER), metadata=given) for given in sent]
+    assert [await look_up(api, name, text_of(ORDER), metadata=given) for given in sent] == [1, 1, 40403, 40403]
     second_id = await api.register(name, ORDER_WITH_NOTE)
     assert (
         metadata(owner="shop", confluent_version="2") == (await api.ok("GET", f"/schemas/ids/{second_id}"))["metadata"]
     )
-    assert [schema_id, second_id] == [await api.register(name, schema) for schema in (ORDER, ORDER_WITH_NOTE)]
+    assert [await api.register(name, schema) for schema in (ORDER, ORDER_WITH_NOTE)] == [schema_id, second_id]
     third_id = await api.register(name, ORDER_WITH_NOTE, metadata={})
     assert "metadata" not in await api.ok("GET", f"/schemas/ids/{third_id}")
-    assert 3 == await look_up(api, name, text_of(ORDER_WITH_NOTE), metadata=metadata(confluent_version="3"))
+    assert await look_up(api, name, text_of(ORDER_WITH_NOTE), metadata=metadata(confluent_version="3")) == 3
 
 
 @on_shared_nodes
 async def test_normalize_is_stored_beside_the_level_and_other_settings_are_named(api, name):
     path = f"/config/{name}"
-    assert {"normalize": True} == await api.ok("PUT", path, json={"normalize": True, "validateFields": False})
-    assert {"normalize": True} == await api.ok("GET", path)
+    assert await api.ok("PUT", path, json={"normalize": True, "validateFields": False}) == {"normalize": True}
+    assert await api.ok("GET", path) == {"normalize": True}
     await api.ok("PUT", path, json={"compatibility": "FULL"})
     refused = await api("PUT", path, json={"compatibility": "NONE", "compatibilityPolicy": "LENIENT", "colour": 1})
     assert "does not apply compatibilityPolicy, colour" in refused.body["message"]
-    assert {"compatibilityLevel": "FULL", "normalize": True} == await api.ok("DELETE", path)
-    assert 40408 == await api.code("GET", path)
+    assert await api.ok("DELETE", path) == {"compatibilityLevel": "FULL", "normalize": True}
+    assert await api.code("GET", path) == 40408
 
 
 @on_shared_nodes
 async def test_normalize_is_not_stored_while_a_node_may_be_of_an_older_release(api, name, monkeypatch):
     monkeypatch.setattr("metadata.features.SCHEMA_NORMALIZATION", LATEST_METADATA_VERSION + 1)
     await api.ok("PUT", f"/config/{name}", json={"compatibility": "FULL", "normalize": True})
-    assert {"compatibilityLevel": "FULL"} == await api.ok("GET", f"/config/{name}")
+    assert await api.ok("GET", f"/config/{name}") == {"compatibilityLevel": "FULL"}
 
 
 def installed_protos():
@@ -209,8 +209,8 @@ def test_what_the_libraries_of_java_print_has_the_normal_form_of_its_text(tmp_pa
         subprocess.run([*java_printers(), *paths], check=True, timeout=200)
     except MissingError as error:
         pytest.skip(str(error))
-    assert [] == [
+    assert [
         path
         for path, (kind, text, references) in zip(paths, schemas, strict=True)
         if normal_form(kind, text, references) != normal_form(kind, path.read_text(), references)
-    ]
+    ] == []

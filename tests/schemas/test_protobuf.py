@@ -71,8 +71,8 @@ def from_descriptor(data):
 def test_a_descriptor_is_printed_as_a_text_of_the_same_schema(text):
     original = protobuf(text)
     printed = from_descriptor(original.descriptor)
-    assert (text, original.descriptor) == (original.text, printed.descriptor)
-    assert original.canonical == protobuf(printed.text).canonical
+    assert (original.text, printed.descriptor) == (text, original.descriptor)
+    assert protobuf(printed.text).canonical == original.canonical
 
 
 @pytest.mark.parametrize("module", [descriptor_pb2, struct_pb2, type_pb2, datetime_pb2])
@@ -90,7 +90,7 @@ def test_the_descriptor_of_a_generated_class_keeps_all_that_it_says(module):
             for one in messages
         ]
 
-    assert outline(given.message_type) == outline(stored.message_type)
+    assert outline(stored.message_type) == outline(given.message_type)
 
 
 def test_the_text_that_java_makes_of_a_class_is_the_same_schema():
@@ -100,7 +100,7 @@ def test_the_text_that_java_makes_of_a_class_is_the_same_schema():
         oneof paid { int32 cash = 1; }
         message CountsEntry { option map_entry = true; string key = 1; int32 value = 2; }
     }"""
-    assert protobuf(proto(written)).canonical == protobuf(proto(of_java)).canonical
+    assert protobuf(proto(of_java)).canonical == protobuf(proto(written)).canonical
     protobuf(proto('message Order { int32 id = 1 [(confluent.field_meta) = { doc: "d" }]; }')).check_new()
 
 
@@ -121,7 +121,7 @@ def test_the_name_of_a_reference_is_no_path(tmp_path):
         with pytest.raises(RegistryError, match="not found"):
             protobuf(proto("message B {}", name))
     protobuf(proto("message B {}"), **{f"{tmp_path}/written.proto": proto("message A {}")})
-    assert ["a.proto"] == [path.name for path in tmp_path.iterdir()]
+    assert [path.name for path in tmp_path.iterdir()] == ["a.proto"]
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_the_name_of_a_reference_is_no_path(tmp_path):
 )
 def test_compatibility_names_the_field(reader, writer, problem):
     reader, writer = (protobuf(proto(f"message A {{ {fields} }}")) for fields in (reader, writer))
-    assert [True] * bool(problem) == [one.startswith(problem) for one in reader.problems_reading(writer)]
+    assert [one.startswith(problem) for one in reader.problems_reading(writer)] == [True] * bool(problem)
 
 
 def test_a_change_in_an_import_counts():
@@ -157,9 +157,9 @@ def test_json_has_the_names_of_the_file_and_all_fields():
         proto("message A { int64 order_id = 1; string item = 2; } message B { message C { bool on = 1; } }")
     )
     payload = schema.encode(b'{"order_id":9007199254740993}', is_v2=False)
-    assert {"order_id": "9007199254740993", "item": ""} == json.loads(schema.decode(payload, is_v2=False))
+    assert json.loads(schema.decode(payload, is_v2=False)) == {"order_id": "9007199254740993", "item": ""}
     assert "orderId" in json.loads(schema.decode(payload, is_v2=True))
-    assert b'{"on":true}' == schema.decode(b"\x04\x02\x00" + b"\x08\x01", is_v2=False)
+    assert schema.decode(b"\x04\x02\x00" + b"\x08\x01", is_v2=False) == b'{"on":true}'
     for document in (b'{"order":1}', b'{"item":1}', b"[]", b'""'):
         with pytest.raises(MismatchError):
             schema.encode(document, is_v2=False)
@@ -170,7 +170,7 @@ def test_json_has_the_names_of_the_file_and_all_fields():
 
 def test_a_whole_number_is_not_rounded_through_a_float():
     schema = protobuf(proto("message A { int64 n = 1; double d = 2; }"))
-    assert b'{"n":"1000","d":0.1}' == schema.decode(schema.encode(b'{"n":1e3,"d":0.1}', is_v2=False), is_v2=False)
+    assert schema.decode(schema.encode(b'{"n":1e3,"d":0.1}', is_v2=False), is_v2=False) == b'{"n":"1000","d":0.1}'
     for number in (b"9007199254740993.0", b"1.00000000000000000001"):
         with pytest.raises(MismatchError):
             schema.encode(b'{"n":%s}' % number, is_v2=False)

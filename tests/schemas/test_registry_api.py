@@ -26,14 +26,14 @@ def reference(subject, version=1, name=None):
 @pytest.mark.parametrize("kind", ORDERS)
 async def test_a_schema_has_one_id_in_all_subjects_and_on_all_nodes(api, name, kind):
     first = await api.register(name, ORDERS[kind], kind)
-    assert [first] * 2 == [await api.register(one, ORDERS[kind], kind, node=2) for one in (name, f"{name}%2Fb")]
+    assert [await api.register(one, ORDERS[kind], kind, node=2) for one in (name, f"{name}%2Fb")] == [first] * 2
     for node in (1, 2):
         found = await api.ok("GET", f"/schemas/ids/{first}", node=node)
-        assert (text_of(ORDERS[kind]), kind) == (found["schema"], found["schemaType"])
-        assert found == await api.ok("GET", f"/schemas/guids/{found['guid']}", node=node)
-    assert text_of(ORDERS[kind]).encode() == await api.ok("GET", f"/subjects/{name}/versions/-1/schema")
-    assert [name, f"{name}/b"] == await api.ok("GET", f"/subjects?subjectPrefix={name}&unknown=1")
-    assert [f"{name}/b"] == await api.ok("GET", f"/subjects?subjectPrefix=:*:{name}&offset=1&limit=5&deleted=False")
+        assert (found["schema"], found["schemaType"]) == (text_of(ORDERS[kind]), kind)
+        assert await api.ok("GET", f"/schemas/guids/{found['guid']}", node=node) == found
+    assert await api.ok("GET", f"/subjects/{name}/versions/-1/schema") == text_of(ORDERS[kind]).encode()
+    assert await api.ok("GET", f"/subjects?subjectPrefix={name}&unknown=1") == [name, f"{name}/b"]
+    assert await api.ok("GET", f"/subjects?subjectPrefix=:*:{name}&offset=1&limit=5&deleted=False") == [f"{name}/b"]
     assert {"subject": name, "version": 1} in await api.ok("GET", f"/schemas/ids/{first}/versions")
 
 
@@ -44,14 +44,14 @@ async def test_a_descriptor_finds_the_version_that_was_registered_as_text(api, n
     found = await api.ok(
         "POST", f"/subjects/{name}?normalize=False", json={"schema": descriptor, "schemaType": "PROTOBUF"}
     )
-    assert (schema_id, ORDERS["PROTOBUF"]) == (found["id"], found["schema"])
+    assert (found["id"], found["schema"]) == (schema_id, ORDERS["PROTOBUF"])
 
 
 async def test_metadata_is_part_of_a_schema(api, name):
     ids = [await api.register(name, ORDER, metadata=one) for one in ({"properties": {"team": "a"}}, {"tags": {}}, None)]
     assert ids[0] != ids[1] == ids[2]
     found = await api.ok("GET", f"/subjects/{name}/metadata?key=team&value=a")
-    assert (1, {"properties": {"team": "a"}}) == (found["version"], found["metadata"])
+    assert (found["version"], found["metadata"]) == (1, {"properties": {"team": "a"}})
 
 
 @pytest.mark.sampled(2)
@@ -62,24 +62,24 @@ async def test_metadata_is_part_of_a_schema(api, name):
 async def test_the_level_decides_what_may_follow(api, name, level, accepted):
     await api.register(name, record(("n", "string")))
     await api.register(name, record())
-    assert {"compatibility": level} == await api.ok("PUT", f"/config/{name}", json={"compatibility": level.lower()})
+    assert await api.ok("PUT", f"/config/{name}", json={"compatibility": level.lower()}) == {"compatibility": level}
     candidates = {"a": record(("n", "int", 0)), "b": record(("m", "int")), "c": record(("k", "int", 0)), "d": "int"}
     accepted += "c" if "a" in accepted else ""
     for key, schema in candidates.items():
         path = f"/compatibility/subjects/{name}/versions?verbose=true"
         found = await api.ok("POST", path, json={"schema": text_of(schema)})
-        assert (key in accepted, key not in accepted) == (found["is_compatible"], bool(found["messages"])), key
+        assert (found["is_compatible"], bool(found["messages"])) == (key in accepted, key not in accepted), key
 
 
 async def test_an_incompatible_schema_is_refused_with_location_and_reason_but_a_known_one_is_answered(api, name):
     first = await api.register(name, record(("id", "int")))
     await api.register(name, record(("id", "long")))
     refused = await api.try_register(name, ORDER)
-    assert (409, 409) == (refused.status, refused.body["error_code"])
+    assert (refused.status, refused.body["error_code"]) == (409, 409)
     assert "version 2, read by the new one: Order.item: the writer lacks this field" in refused.body["message"]
-    assert 409 == (await api.try_register(name, ORDERS["JSON"], "JSON")).status
-    assert first == await api.register(name, record(("id", "int")))
-    assert [1, 2] == await api.ok("GET", f"/subjects/{name}/versions")
+    assert (await api.try_register(name, ORDERS["JSON"], "JSON")).status == 409
+    assert await api.register(name, record(("id", "int"))) == first
+    assert await api.ok("GET", f"/subjects/{name}/versions") == [1, 2]
 
 
 async def test_of_registrations_that_exclude_each_other_one_succeeds(api, name):
@@ -90,64 +90,65 @@ async def test_of_registrations_that_exclude_each_other_one_succeeds(api, name):
         for kind, default in (("int", 0), ("string", ""), ("boolean", True), ("null", None))
     ]
     answers = await asyncio.gather(*(api.try_register(name, one, node=1 + at % 2) for at, one in enumerate(rivals)))
-    assert [200, 409, 409, 409] == sorted(answer.status for answer in answers)
+    assert sorted(answer.status for answer in answers) == [200, 409, 409, 409]
 
 
 @pytest.mark.ci
 async def test_deletion_is_soft_first_and_never_frees_an_id(api, name):
     """C1."""
     schema_id, subject = await api.register(name, unique(name)), f"/subjects/{name}"
-    assert [40405, 40407] == [
-        await api.code("DELETE", f"{path}?permanent=true") for path in (subject, f"{subject}/versions/1")
+    assert [await api.code("DELETE", f"{path}?permanent=true") for path in (subject, f"{subject}/versions/1")] == [
+        40405,
+        40407,
     ]
-    assert 1 == await api.ok("DELETE", f"{subject}/versions/latest")
-    assert [40404, 40406] == [await api.code("DELETE", path) for path in (subject, f"{subject}/versions/1")]
-    assert 40401 == await api.code("GET", f"{subject}/versions")
+    assert await api.ok("DELETE", f"{subject}/versions/latest") == 1
+    assert [await api.code("DELETE", path) for path in (subject, f"{subject}/versions/1")] == [40404, 40406]
+    assert await api.code("GET", f"{subject}/versions") == 40401
     assert (await api.ok("GET", f"{subject}/versions/1?deleted=true"))["deleted"]
-    assert [name] == await api.ok("GET", f"/subjects?subjectPrefix={name}&deletedOnly=true")
+    assert await api.ok("GET", f"/subjects?subjectPrefix={name}&deletedOnly=true") == [name]
     for node in (1, 2):
         await api.ok("GET", f"/schemas/ids/{schema_id}", node=node)
-    assert [1] == await api.ok("DELETE", f"{subject}?permanent=true")
-    assert [40403] * 2 == [await api.code("GET", f"/schemas/ids/{schema_id}", node=node) for node in (1, 2)]
+    assert await api.ok("DELETE", f"{subject}?permanent=true") == [1]
+    assert [await api.code("GET", f"/schemas/ids/{schema_id}", node=node) for node in (1, 2)] == [40403] * 2
     assert schema_id < await api.register(name, unique(name, ("other", "int")))
     await api.ok("PUT", f"/mode/{name}?force=true", json={"mode": "IMPORT"})
     refused = await api.try_register(name, "int", id=schema_id)
-    assert 42205 == refused.body["error_code"]
+    assert refused.body["error_code"] == 42205
     assert "named another schema" in refused.body["message"]
 
 
 async def test_a_referenced_version_cannot_be_deleted(api, name):
     await api.register(name, proto("message Money { int32 cents = 1; }"), "PROTOBUF")
     user, text = f"{name}-value", proto("message Order { Money price = 1; }", "a/money.proto")
-    assert 42201 == (await api.try_register(user, text, "PROTOBUF")).body["error_code"]
+    assert (await api.try_register(user, text, "PROTOBUF")).body["error_code"] == 42201
     user_id = await api.register(user, text, "PROTOBUF", references=[reference(name, -1, "a/money.proto")])
-    assert [reference(name, 1, "a/money.proto")] == (await api.ok("GET", f"/schemas/ids/{user_id}"))["references"]
-    assert [user_id] == await api.ok("GET", f"/subjects/{name}/versions/1/referencedby")
-    assert 42206 == await api.code("DELETE", f"/subjects/{name}")
+    assert (await api.ok("GET", f"/schemas/ids/{user_id}"))["references"] == [reference(name, 1, "a/money.proto")]
+    assert await api.ok("GET", f"/subjects/{name}/versions/1/referencedby") == [user_id]
+    assert await api.code("DELETE", f"/subjects/{name}") == 42206
     await api.ok("DELETE", f"/subjects/{user}")
     await api.ok("DELETE", f"/subjects/{name}")
-    assert 42206 == await api.code("DELETE", f"/subjects/{name}?permanent=true")
+    assert await api.code("DELETE", f"/subjects/{name}?permanent=true") == 42206
 
 
 @pytest.mark.ci
 async def test_modes_allow_only_their_changes(api, name):
     first = await api.register(name, ORDER)
-    assert [40408, 40409] == [await api.code("GET", f"/{kind}/{name}") for kind in ("config", "mode")]
-    assert {"mode": "READWRITE"} == await api.ok("GET", f"/mode/{name}?defaultToGlobal=true")
-    assert 42205 == (await api.try_register(name, ORDER_WITH_NOTE, id=9000)).body["error_code"]
+    assert [await api.code("GET", f"/{kind}/{name}") for kind in ("config", "mode")] == [40408, 40409]
+    assert await api.ok("GET", f"/mode/{name}?defaultToGlobal=true") == {"mode": "READWRITE"}
+    assert (await api.try_register(name, ORDER_WITH_NOTE, id=9000)).body["error_code"] == 42205
     await api.ok("PUT", f"/mode/{name}", json={"mode": "READONLY"})
-    assert first == await api.register(name, ORDER)
-    assert 42205 == (await api.try_register(name, ORDER_WITH_NOTE)).body["error_code"]
-    assert 42205 == await api.code("DELETE", f"/subjects/{name}")
-    assert 42205 == await api.code("PUT", f"/mode/{name}", json={"mode": "IMPORT"})
+    assert await api.register(name, ORDER) == first
+    assert (await api.try_register(name, ORDER_WITH_NOTE)).body["error_code"] == 42205
+    assert await api.code("DELETE", f"/subjects/{name}") == 42205
+    assert await api.code("PUT", f"/mode/{name}", json={"mode": "IMPORT"}) == 42205
     await api.ok("PUT", f"/mode/{name}?force=True", json={"mode": "IMPORT"})
-    assert 42205 == (await api.try_register(name, "int")).body["error_code"]
-    assert 42207 == (await api.try_register(name, "int", id=9000, version=1)).body["error_code"]
-    assert 9000 == await api.register(name, ORDER, id=9000, version=7)
-    assert {"mode": "IMPORT"} == await api.ok("DELETE", f"/mode/{name}")
-    assert first == await api.register(name, ORDER), "of two ids of one schema, the lowest"
-    assert 9000 < await api.register(name, record(("id", "long"), ("item", "string"), (name, "int", 0)))
-    assert [1, 7, 8] == await api.ok("GET", f"/subjects/{name}/versions")
+    assert (await api.try_register(name, "int")).body["error_code"] == 42205
+    assert (await api.try_register(name, "int", id=9000, version=1)).body["error_code"] == 42207
+    assert await api.register(name, ORDER, id=9000, version=7) == 9000
+    assert await api.ok("DELETE", f"/mode/{name}") == {"mode": "IMPORT"}
+    assert await api.register(name, ORDER) == first, "of two ids of one schema, the lowest"
+    assert await api.register(name, record(("id", "long"), ("item", "string"), (name, "int", 0))) > 9000
+    assert await api.ok("GET", f"/subjects/{name}/versions") == [1, 7, 8]
 
 
 @pytest.mark.parametrize(
@@ -188,8 +189,11 @@ async def test_modes_allow_only_their_changes(api, name):
 async def test_bad_input_gets_the_code_on_which_clients_branch(api, method, path, body, code):
     await api.register("known", "int")
     data, headers = io.BytesIO(json.dumps(body).encode()), {"Content-Type": "application/json"}
-    assert code == await api.code(
-        method, path, data=None if body is None else data, headers=headers, node=api.coordinator_id % 3 + 1
+    assert (
+        await api.code(
+            method, path, data=None if body is None else data, headers=headers, node=api.coordinator_id % 3 + 1
+        )
+        == code
     )
     assert "s" not in await api.ok("GET", "/subjects")
 
@@ -197,15 +201,15 @@ async def test_bad_input_gets_the_code_on_which_clients_branch(api, method, path
 async def test_a_full_registry_refuses_new_versions_and_answers_known_ones(api, name, monkeypatch):
     schema_id = await api.register(name, ORDER)
     monkeypatch.setattr(decisions, "VERSIONS_MAX", 1)
-    assert 42209 == (await api.try_register(name, ORDER_WITH_NOTE)).body["error_code"]
-    assert schema_id == await api.register(name, ORDER)
+    assert (await api.try_register(name, ORDER_WITH_NOTE)).body["error_code"] == 42209
+    assert await api.register(name, ORDER) == schema_id
 
 
 async def test_the_answer_has_the_type_that_the_client_asks_for(api):
     kind = "application/vnd.schemaregistry.v1+json"
     headers = {"Accept": f"{kind}, application/json", "Content-Type": kind}
     answer = await api("POST", "/subjects/known/versions", data=json.dumps({"schema": '"int"'}), headers=headers)
-    assert (200, kind) == (answer.status, answer.headers["Content-Type"])
+    assert (answer.status, answer.headers["Content-Type"]) == (200, kind)
 
 
 async def test_clients_cannot_change_the_log(api):

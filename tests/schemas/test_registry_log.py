@@ -32,13 +32,13 @@ from wire.record_batch import build_batch
 @pytest.mark.ci
 async def test_a_topic_of_a_user_keeps_the_name_and_the_log_outlives_a_restart_and_damage(tmp_path):
     async with registry_cluster(tmp_path) as api:
-        assert [] == await api.ok("GET", "/subjects")
+        assert await api.ok("GET", "/subjects") == []
         await api.cluster.create("_.schemas")
         await api.cluster.create("__schemas_2")
         first = await api.register("s", ORDER)
         assert (await api.ok("GET", f"{C}/topics/__schemas_3"))["is_internal"]
         assert not (await api.ok("GET", f"{C}/topics/__schemas_2"))["is_internal"]
-        assert 204 == (await api("DELETE", f"{C}/topics/_.schemas")).status
+        assert (await api("DELETE", f"{C}/topics/_.schemas")).status == 204
         lost = await api.register("t", "int")
         [shard] = api.cluster.running_nodes[0].coordinators.schema_host.shards()
         damage = [(key, b"{", (), 1) for key in (b"schema/%d" % lost, b"version/1/t")]
@@ -46,7 +46,7 @@ async def test_a_topic_of_a_user_keeps_the_name_and_the_log_outlives_a_restart_a
         await api.cluster.members[1].stop()
         started = await api.cluster.start_node(1)
         await until(lambda: started.is_ready)
-        assert first == await api.register("s", ORDER)
+        assert await api.register("s", ORDER) == first
         assert lost < await api.register("s", ORDER_WITH_NOTE)
         assert "__schemas" not in started.node.image.topic_ids
 
@@ -62,8 +62,8 @@ async def test_known_ids_are_served_while_the_coordinator_moves_and_the_next_one
         await api.ok("GET", f"/schemas/ids/{first}", node=other)
         registering = asyncio.create_task(api.register("s", ORDER_WITH_NOTE, node=other))
         await api.cluster.members[former].leave()
-        assert first + 1 == await registering
-        assert [1, 2] == await api.ok("GET", "/subjects/s/versions", node=other)
+        assert await registering == first + 1
+        assert await api.ok("GET", "/subjects/s/versions", node=other) == [1, 2]
 
 
 @pytest.mark.ci
@@ -85,7 +85,7 @@ async def test_a_write_that_outlives_its_request_counts_for_the_next_one(tmp_pat
         monkeypatch.setattr(RegistryShard, "_wait", lambda _shard, appended, _ms: waiting.append(appended))
         given_up = asyncio.create_task(coordinator.answer(calls.RegisterSchema("s", source("int", 0))))
         await asyncio.wait([given_up])
-        assert (True, 1) == (given_up.cancelled(), len(waiting))
+        assert (given_up.cancelled(), len(waiting)) == (True, 1)
         monkeypatch.undo()
         with pytest.raises(RegistryError, match="incompatible"):
             await coordinator.answer(calls.RegisterSchema("s", source("string", "")))
@@ -117,7 +117,7 @@ async def test_c1_ids_that_only_the_lost_nodes_had_are_not_given_again(tmp_path)
         return (await node.schemas.ask(call)).version.schema_id
 
     async with three_nodes(tmp_path, "offsets.topic.replication.factor=3", "min.insync.replicas=1") as three:
-        assert 1 == await register(three.nodes[1], "int")
+        assert await register(three.nodes[1], "int") == 1
         await three.cluster.members[1].leave()
         del three.nodes[1]
         lost = await register(three.nodes[2], "long")
@@ -130,9 +130,9 @@ async def test_c1_ids_that_only_the_lost_nodes_had_are_not_given_again(tmp_path)
         await three.nodes[1].schemas.ask(calls.SetSubjectLevel("s", Level.FULL))  # a write without an id
         await three.stop(1)
         await three.start(1)
-        assert (1, lost + SKIPPED_IDS) == (
-            await register(three.nodes[1], "int"),
-            await register(three.nodes[1], "null"),
+        assert (await register(three.nodes[1], "int"), await register(three.nodes[1], "null")) == (
+            1,
+            lost + SKIPPED_IDS,
         )
 
 
@@ -161,7 +161,7 @@ def test_the_compacted_log_gives_the_same_registry_in_any_order(seed):
     loaded, records = Registry(), [one for one in log.items() if one[1] is not None]
     for key, value in chance.sample(records, len(records)):
         loaded.apply(decode_entry(key, value))
-    assert vars(registry) == vars(loaded)
+    assert vars(loaded) == vars(registry)
     assert loaded.next_id > max(named) > len(registry.schemas)
 
 
@@ -196,4 +196,4 @@ asyncio.run(main())
 def test_a_node_that_meets_no_schema_imports_no_library_for_them_and_starts_no_worker(tmp_path, request):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path)]
     ran = subprocess.run(command, cwd=request.config.rootpath, capture_output=True, text=True, check=False)
-    assert (0, ["[]"]) == (ran.returncode, ran.stdout.splitlines()[-1:]), ran.stderr
+    assert (ran.returncode, ran.stdout.splitlines()[-1:]) == (0, ["[]"]), ran.stderr

@@ -45,8 +45,8 @@ async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
             in (await kraft(source, "schema", verb, "s", bad, code=1)).err
         )
     await kraft(source, "schema", "register", "s", second)
-    assert ["s", "2", "2", "AVRO", "-"] == (await kraft(source, "schema", "list")).out.splitlines()[1].split()
-    assert ORDER == json.loads((await kraft(source, "schema", "get", "s", "1")).out)
+    assert (await kraft(source, "schema", "list")).out.splitlines()[1].split() == ["s", "2", "2", "AVRO", "-"]
+    assert json.loads((await kraft(source, "schema", "get", "s", "1")).out) == ORDER
     assert '+      "name": "note",' in (await kraft(source, "schema", "diff", "s")).out.splitlines()
     assert (await kraft(source, "schema", "compatibility", "s", "--set", "none")).out.endswith("NONE\n")
     assert (await kraft(source, "schema", "compatibility", "s", "--set", "default")).out.endswith("BACKWARD\n")
@@ -70,7 +70,7 @@ async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, sourc
     assert "missing from line 4 on" in failed.err, failed
     printed = await kraft(source, "consume", "t", "--from-beginning", "--decode", "--format", "csv")
     rows = [line.split(",", 4)[4] for line in printed.out.splitlines()]
-    assert ["key,value,headers,id,zip,total", "1,,,1,01234,1.5", '2,,,2,"",'] == rows
+    assert rows == ["key,value,headers,id,zip,total", "1,,,1,01234,1.5", '2,,,2,"",']
 
 
 @pytest.mark.ci
@@ -81,7 +81,7 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     )
     await kraft(source, "schema", "check", "t-value", save(tmp_path / "shop/order.proto", text))
     await kraft(source, "schema", "register", "t-value", "shop/order.proto")
-    assert ["shop/money.proto", "t-value"] == await source.ok("GET", "/subjects")
+    assert await source.ok("GET", "/subjects") == ["shop/money.proto", "t-value"]
     await source.cluster.create("t")
     await kraft(source, "produce", "t", "--schema", '{"price":{"amount":0.5}}')
     (tmp_path / "lines").write_text('{"price":{"amount":2}}\n\n \r\n{"prize":1}\n{}\n')
@@ -92,13 +92,15 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     assert "missing from line 2 on" in failed.err
     await kraft(source, "produce", "t", "plain")
     printed = await kraft(source, "consume", "t", "--from-beginning", "--decode")
-    assert '{"price":{"amount":0.5}}\n{"price":{"amount":2.0}}\nplain\n' == printed.out
+    assert printed.out == '{"price":{"amount":0.5}}\n{"price":{"amount":2.0}}\nplain\n'
     monkeypatch.setattr("signal.signal", lambda *_: None)  # the command runs in a thread
     printed = await kraft(
         source, "consume", "t", "-g", "g", "--from-beginning", "-n", "3", "--decode", "--format", "json"
     )
-    assert [{"price": {"amount": 0.5}}, {"price": {"amount": 2}}, "plain"] == [
-        one["value"] for one in json.loads(printed.out)
+    assert [one["value"] for one in json.loads(printed.out)] == [
+        {"price": {"amount": 0.5}},
+        {"price": {"amount": 2}},
+        "plain",
     ]
 
 
@@ -110,13 +112,13 @@ async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(k
         for fields in ("int32 a = 1;", "int32 a = 1; string b = 2;"):
             save(tmp_path / folder / "sum.proto", proto(f"message Sum {{ {fields} }}"))
             await kraft(source, "schema", "register", f"s{count}", order)
-        assert [1, 2] == await source.ok("GET", f"/subjects/s{count}/versions")
+        assert await source.ok("GET", f"/subjects/s{count}/versions") == [1, 2]
     built_in = [{"name": "google/type/date.proto", "subject": "s0", "version": 1}]
     plain, indirect = (proto("message A {}", name) for name in ("google/type/date.proto", "confluent/sum.proto"))
     assert await source.register("a", plain, "PROTOBUF") == await source.register(
         "b", plain, "PROTOBUF", references=built_in
     )
-    assert 422 == (await source.try_register("c", indirect, "PROTOBUF", references=built_in)).status
+    assert (await source.try_register("c", indirect, "PROTOBUF", references=built_in)).status == 422
 
 
 @pytest.mark.ci
@@ -126,7 +128,7 @@ async def test_check_and_register_agree_when_imported_files_change_too(kraft, so
         order = save(tmp_path / "order.proto", proto(f"message Order {{ {fields} }}", "middle.proto"))
         before = await source.ok("GET", "/schemas")
         await kraft(source, "schema", "check", "s", order, code=code)
-        assert before == await source.ok("GET", "/schemas")
+        assert await source.ok("GET", "/schemas") == before
         await kraft(source, "schema", "register", "s", order, code=code)
 
     save(tmp_path / "middle.proto", proto('import public "common.proto";'))
@@ -167,13 +169,13 @@ async def test_c1_an_import_copies_what_it_can_and_names_the_rest_whose_ids_it_s
     async with RawTestServer(answer) as server:
         arguments = ("schema", "import", "--from", f"http://127.0.0.1:{server.port}")
         await kraft(target, *arguments, "--subjects", "good")
-        assert 10 == await target.register("own", "long")
+        assert await target.register("own", "long") == 10
         done = await kraft(target, *arguments, code=1)
-    assert [":.test:good", "odd", "ruled", "user"] == re.findall(r"Version 1 of (\S+) is left out", done.err)
-    assert ["1"] == re.findall(r"Its id (\d+) is in use here", done.err)
+    assert re.findall(r"Version 1 of (\S+) is left out", done.err) == [":.test:good", "odd", "ruled", "user"]
+    assert re.findall(r"Its id (\d+) is in use here", done.err) == ["1"]
     assert "settings of good are not imported: compatibilityGroup, the mode READONLY." in done.err
-    assert ["good", "own"] == await target.ok("GET", "/subjects")
-    assert {"compatibilityLevel": "BACKWARD", "normalize": True} == await target.ok("GET", "/config")
+    assert await target.ok("GET", "/subjects") == ["good", "own"]
+    assert await target.ok("GET", "/config") == {"compatibilityLevel": "BACKWARD", "normalize": True}
 
 
 async def fill(api):
@@ -194,11 +196,11 @@ async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source
     monkeypatch.setattr("schemas.copies.PART_ENTRIES", 1)
     schemas, arguments = await fill(source), ("schema", "import", "--from", source.cluster.url("/"))
     await kraft(target, *arguments, "--dry-run")
-    assert [] == await target.ok("GET", "/subjects")
+    assert await target.ok("GET", "/subjects") == []
     assert "3 of them are new" in (await kraft(target, *arguments)).out
     assert "0 of them are new" in (await kraft(target, *arguments)).out
-    assert schemas == await target.ok("GET", "/schemas?deleted=true")
-    assert {"compatibilityLevel": "FULL"} == await target.ok("GET", "/config/a-value")
+    assert await target.ok("GET", "/schemas?deleted=true") == schemas
+    assert await target.ok("GET", "/config/a-value") == {"compatibilityLevel": "FULL"}
     assert await target.register("own", "int") == await source.register("zz", "long")
     await source.register("c", "string")
     assert "names another schema here" in (await kraft(target, *arguments, code=1)).err
@@ -213,7 +215,7 @@ async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_d
         await source.ok("PUT", f"/config/{subject}", json={"compatibility": "NONE"})
     await source.ok("PUT", "/config", json={"compatibility": "FORWARD"})
     arguments = ("schema", "import", "--from", source.cluster.url("/"))
-    assert "" == (await kraft(target, *arguments)).err
+    assert (await kraft(target, *arguments)).err == ""
     await source.ok("DELETE", "/subjects/s/versions/2")
     await target.ok("DELETE", "/subjects/t/versions/2")
     await source.ok("PUT", "/config/s", json={"compatibility": "FULL"})
@@ -221,12 +223,12 @@ async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_d
         await source.ok("DELETE", path)
     again = await kraft(target, *arguments)
     assert "0 of them are new" in again.out
-    assert [[1], [1], [1, 2]] == [await target.ok("GET", f"/subjects/{subject}/versions") for subject in "stu"]
+    assert [await target.ok("GET", f"/subjects/{subject}/versions") for subject in "stu"] == [[1], [1], [1, 2]]
     advice = re.findall(r"kraft (schema compatibility .*)", again.err)
-    assert ["--set BACKWARD", "s --set FULL", "t --set default"] == [one.split(maxsplit=2)[2] for one in advice]
+    assert [one.split(maxsplit=2)[2] for one in advice] == ["--set BACKWARD", "s --set FULL", "t --set default"]
     for line in advice:
         await kraft(target, *line.split())
-    assert "" == (await kraft(target, *arguments)).err
+    assert (await kraft(target, *arguments)).err == ""
 
 
 @pytest.mark.ci
@@ -237,10 +239,10 @@ async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, 
     await source.write("a", json={"value": {"data": {"part": {}}}})
     await kraft(source, "backup", tmp_path / "all")
     await kraft(target, "restore", tmp_path / "all")
-    assert schemas == await target.ok("GET", "/schemas?deleted=true")
-    assert await source.decoded("a") == await target.decoded("a")
+    assert await target.ok("GET", "/schemas?deleted=true") == schemas
+    assert await target.decoded("a") == await source.decoded("a")
     exports = [await api.cluster.running_nodes[0].schemas.export() for api in (source, target)]
-    assert (exports[0].retired, exports[0].settings) == (exports[1].retired, exports[1].settings)
+    assert (exports[1].retired, exports[1].settings) == (exports[0].retired, exports[0].settings)
 
 
 @pytest.mark.ci
@@ -250,8 +252,8 @@ async def test_some_topics_come_with_their_schemas_only(kraft, source, target, t
     await source.cluster.create("a")
     await kraft(source, "backup", tmp_path / "some", *options[0])
     await kraft(target, "restore", tmp_path / "some", *options[1])
-    assert ["a-value", "z"] == await target.ok("GET", "/subjects?deleted=true")
-    assert 5 + SKIPPED_IDS == await target.register("own", "int"), "records may name any id of the source (C1)"
+    assert await target.ok("GET", "/subjects?deleted=true") == ["a-value", "z"]
+    assert await target.register("own", "int") == 5 + SKIPPED_IDS, "records may name any id of the source (C1)"
 
 
 @pytest.mark.ci
@@ -265,10 +267,10 @@ async def test_c1_no_restore_frees_an_id_that_came_after_the_backup(kraft, sourc
     await target.cluster.members[1].stop()
     started = await target.cluster.start_node(1)
     await until(lambda: started.is_ready)
-    assert later + SKIPPED_IDS == await target.register("own", "string")
+    assert await target.register("own", "string") == later + SKIPPED_IDS
     if "--prefix" in options:
         await kraft(source, "restore", tmp_path / "all", *options)
-        assert later + 1 == await source.register("own", "string")
+        assert await source.register("own", "string") == later + 1
 
 
 @pytest.mark.ci

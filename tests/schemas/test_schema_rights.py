@@ -43,7 +43,7 @@ async def api(tmp_path_factory):
 
 async def test_a_subject_follows_the_topic_before_its_last_hyphen():
     subjects = ["a-key", "a-b-value", "a-com.shop.Order", "com.shop.Order", "a/b.proto", "a-1", "-value"]
-    assert ["a", "a-b", "a", *subjects[3:]] == list(map(topic_of, subjects))
+    assert list(map(topic_of, subjects)) == ["a", "a-b", "a", *subjects[3:]]
 
 
 async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_more(api):
@@ -56,23 +56,23 @@ async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_m
         "/subjects/shared/versions/2",
     ):
         refused = await api("GET", path, headers=ALICE)
-        assert 403 == refused.status, path
+        assert refused.status == 403, path
         assert "secret" not in refused.body["message"], path
-    assert [] == await api.ok("GET", f"/schemas/ids/{SHARED}/subjects", headers=ALICE)
+    assert await api.ok("GET", f"/schemas/ids/{SHARED}/subjects", headers=ALICE) == []
     subjects = {one["subject"] for one in await api.ok("GET", "/schemas", headers=ALICE)}
-    assert {"own-value"} == subjects & {"own-value", "shared", "secret-value"}
+    assert subjects & {"own-value", "shared", "secret-value"} == {"own-value"}
 
 
 async def test_naming_a_schema_does_not_reveal_it(api):
     body = {"schema": '"Secret"', "references": reference("secret-value")}
     for path in ("/subjects/own-key/versions", "/subjects/own-value", "/compatibility/subjects/own-value/versions"):
-        assert 40301 == await api.code("POST", path, json=body, headers=ALICE)
+        assert await api.code("POST", path, json=body, headers=ALICE) == 40301
     for way in (
         {"schema_id": SECRET},
         {"subject": "secret-value"},
         {"subject": "new", "type": "AVRO", "schema": '"int"'},
     ):
-        assert 403 == (await api.write("own", json={"value": {"data": {}, **way}}, headers=ALICE)).status
+        assert (await api.write("own", json={"value": {"data": {}, **way}}, headers=ALICE)).status == 403
     await api.write("own", data=prefix_of(SECRET), headers=ALICE | {"Content-Type": "application/octet-stream"})
     assert ["hidden" in str(await api.decoded("own", headers=user)) for user in (ROOT, ALICE)] == [True, False]
 
@@ -81,19 +81,19 @@ async def test_the_schemas_that_refer_to_a_version_are_listed_only_for_their_rea
     await api.register("own-Part", record(name="Part"), headers=ROOT)
     await api.register("secret-key", record(("a", "Part")), references=reference("own-Part"), headers=ROOT)
     path = "/subjects/own-Part/versions/1/referencedby"
-    assert [1, 0] == [len(await api.ok("GET", path, headers=user)) for user in (ROOT, ALICE)]
+    assert [len(await api.ok("GET", path, headers=user)) for user in (ROOT, ALICE)] == [1, 0]
 
 
 async def test_only_an_administrator_of_the_cluster_chooses_ids(api):
     await api.ok("PUT", "/mode/own-key", json={"mode": "IMPORT"}, headers=ROOT)
-    assert 403 == (await api.try_register("own-key", "int", id=2**31 - 1, headers=ALICE)).status
+    assert (await api.try_register("own-key", "int", id=2**31 - 1, headers=ALICE)).status == 403
 
 
 async def test_the_owner_of_a_topic_sets_any_mode_of_its_subjects_but_import(api):
     node = api.cluster.running_nodes[0]
     await set_acls(node, *node.image.access.acls, allow("alice", Operation.ALL, ResourceType.TOPIC, "managed"))
     for mode, status in ("READONLY", 200), ("IMPORT", 403):
-        assert status == (await api("PUT", "/mode/managed-key", json={"mode": mode}, headers=ALICE)).status
+        assert (await api("PUT", "/mode/managed-key", json={"mode": mode}, headers=ALICE)).status == status
 
 
 async def test_a_change_is_logged_with_its_client_and_a_repetition_is_not(api, monkeypatch):
@@ -103,6 +103,6 @@ async def test_a_change_is_logged_with_its_client_and_a_repetition_is_not(api, m
     )
     for schema in ("int", "int", "string"):
         await api.try_register("own-Other", schema, headers=ALICE)
-    assert [("User:alice", "own-Other", outcome) for outcome in ("done", "INCOMPATIBLE")] == [
-        (one["principal"], one["subject"], one["outcome"]) for one in logged
+    assert [(one["principal"], one["subject"], one["outcome"]) for one in logged] == [
+        ("User:alice", "own-Other", outcome) for outcome in ("done", "INCOMPATIBLE")
     ]

@@ -59,9 +59,9 @@ async def test_a_serializer_and_a_node_read_what_the_other_wrote(api, name, kind
     context = SerializationContext(name, "value")
     written = await asyncio.to_thread(serialize, value, context)
     await api.write(name, data=written, headers={"Content-Type": "application/octet-stream"})
-    assert [document] == [one["data"] for one in await api.decoded(name)]
+    assert [one["data"] for one in await api.decoded(name)] == [document]
     await api.write(name, json={"value": {"data": document}})
     leader = api.cluster.leader(api.cluster.running_nodes[0].image.topic(name)).node
     [replica] = [one for one in leader.replicas() if one.topic == name]
     stored = next(iterate_batches(replica.fetch_now(1, max_bytes=1000).slice.data)).records()[0].value
-    assert value == await asyncio.to_thread(deserialize, stored, context)
+    assert await asyncio.to_thread(deserialize, stored, context) == value

@@ -22,4 +22,4 @@ def test_a_worker_prints_nothing_when_its_node_dies(sent):
         worker.stdout.close()
         worker.stdin.write(sent)
         worker.stdin.close()
-        assert b"" == worker.stderr.read()
+        assert worker.stderr.read() == b""

@@ -15,7 +15,7 @@ MIB = 1024 * 1024
 
 @pytest.mark.parametrize(("node_mib", "expected_mib"), [(256, 128), (2048, 341), (3072, 512), (16384, 1024)])
 def test_three_workers_get_half_of_the_nodes_memory(node_mib, expected_mib):
-    assert expected_mib == worker_memory.worker_memory_bytes(node_mib * MIB) // MIB
+    assert worker_memory.worker_memory_bytes(node_mib * MIB) // MIB == expected_mib
 
 
 @pytest.mark.ci
@@ -29,10 +29,10 @@ async def test_the_smallest_worker_serves_all_formats_and_refuses_what_does_not_
         for kind, schema in ORDERS.items():
             encoded = await convert("encode", kind, schema, b'{"id": 1, "item": "%s"}' % (b"t" * MIB))
             assert isinstance(encoded, bytes), encoded
-            assert MIB < len(await convert("decode", kind, schema, encoded))
-        assert (128 * MIB,) * 2 == resource.prlimit(worker._process.pid, resource.RLIMIT_DATA)
+            assert len(await convert("decode", kind, schema, encoded)) > MIB
+        assert resource.prlimit(worker._process.pid, resource.RLIMIT_DATA) == (128 * MIB,) * 2
         many_maps = {"type": "array", "items": {"type": "map", "values": "int"}}, b"[%s{}]" % (b"{}," * 3 * MIB)
-        assert worker_process.TOO_COSTLY == await convert("encode", "AVRO", *many_maps)
+        assert await convert("encode", "AVRO", *many_maps) == worker_process.TOO_COSTLY
         assert isinstance(await convert("encode", "AVRO", ORDERS["AVRO"], b'{"id": 1, "item": "tea"}'), bytes)
     finally:
         await worker.close()

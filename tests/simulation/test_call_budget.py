@@ -21,7 +21,7 @@ def test_no_request_exceeds_its_budget_of_calls():
         text=True,
         check=False,
     )
-    assert 0 == counted.returncode, counted.stderr
+    assert counted.returncode == 0, counted.stderr
     kinds = Calls._fields if sys.version_info[:2] == RECORDED_PYTHON else ("disk", "network")
     lines = excesses(from_table(RECORDED.read_text(encoding="utf-8")), from_table(counted.stdout), kinds)
     advice = (
@@ -34,8 +34,8 @@ def test_no_request_exceeds_its_budget_of_calls():
 def test_a_rise_beyond_the_limit_is_named_and_a_fall_is_not():
     budget = {"read": Calls(100, 0, 2), "write": Calls(100, 2, 2), "gone": Calls(1, 1, 1)}
     counts = {"read": Calls(105, 1, 2), "write": Calls(106, 1, 2)}
-    assert [
+    assert excesses(budget, counts, Calls._fields) == [
         "gone: only one of the budget and the requests has it",
         "read: 1 disk calls instead of 0",
         "write: 106 python calls instead of 100",
-    ] == excesses(budget, counts, Calls._fields)
+    ]

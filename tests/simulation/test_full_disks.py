@@ -17,10 +17,10 @@ async def test_a_full_leader_hands_over_to_the_replica_with_space_and_leads_agai
     one.fill(one.second, free=None)
     await one.cluster.until(lambda: one.second in one.state.in_sync_replicas, "in sync", 5)
     await one.write()
-    assert 32 == one.replica(one.third).high_watermark
+    assert one.replica(one.third).high_watermark == 32
     epoch = one.state.leader_epoch
     await one.cluster.run_for(12)  # two rounds of the balance of leaders
-    assert epoch == one.state.leader_epoch
+    assert one.state.leader_epoch == epoch
     for node_id in one.cluster.node_ids:
         assert f"the disk of node {one.first} is full: log directory " in one.reasons(node_id)
         assert "catching up" not in one.reasons(node_id)
@@ -36,13 +36,13 @@ async def test_the_leader_stays_if_all_disks_are_full_and_a_full_replica_succeed
     await one.cluster.run_for(1)
     leader, epoch = one.state.leader, one.state.leader_epoch
     await one.cluster.run_for(7)
-    assert (leader, epoch) == (one.state.leader, one.state.leader_epoch)
+    assert (one.state.leader, one.state.leader_epoch) == (leader, epoch)
     with pytest.raises(RefusedError, match="reads still work"):
         await one.write()
     one.cluster.kill(leader)
     await one.cluster.until(lambda: one.state.leader not in (leader, -1), "another leader", 5)
     await one.led_by(one.state.leader)
-    assert 30 == one.replica(one.state.leader).fetch_now(0, max_bytes=1 << 20).slice.next_offset
+    assert one.replica(one.state.leader).fetch_now(0, max_bytes=1 << 20).slice.next_offset == 30
 
 
 @pytest.mark.ci
@@ -57,7 +57,7 @@ async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_lea
     await one.cluster.until(one.cluster.is_fully_replicated, "in sync", 10)
     await one.cluster.run_for(7)
     assert one.third not in {state.leader for state in one.cluster.states()}
-    assert {*one.cluster.node_ids} == one.cluster.processes[one.first].node.reporter.full_broker_ids
+    assert one.cluster.processes[one.first].node.reporter.full_broker_ids == {*one.cluster.node_ids}
     one.fill(one.third, free=None)
     await one.led_by(one.third)
 
@@ -74,13 +74,13 @@ async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_no
     one.fill(one.second)
     one.fill(one.third, free=1 << 20)
     await one.cluster.run_for(3)
-    assert [10, 20, 10] == [one.replica(node_id).log.segments[0].base_offset for node_id in one.state.replicas]
+    assert [one.replica(node_id).log.segments[0].base_offset for node_id in one.state.replicas] == [10, 20, 10]
     assert one.replica(one.second).log.size_bytes < size_bytes / 2
     assert f"node {one.third} can't free 0.0 MiB of " in one.reasons(one.first)
     assert f"node {one.second} can't free" not in one.reasons(one.first)
     one.fill(one.third)
     await one.cluster.until(lambda: "can't free" not in one.reasons(one.first), "freed", 3)
-    assert 20 == one.replica(one.third).log.segments[0].base_offset
+    assert one.replica(one.third).log.segments[0].base_offset == 20
     one.cluster.fail_power(one.third)
 
 

@@ -28,7 +28,7 @@ def test_a_follower_whose_disk_was_full_takes_over_the_log_start_afterwards() ->
         cluster.watch.of(key).deleted_to = 20
         cluster.act_as(state.leader, lambda: leader.log.delete_records_before(20))
         await cluster.run_for(10)
-        assert (20, 0) == (leader.log.log_start_offset, follower.log.log_start_offset)
+        assert (leader.log.log_start_offset, follower.log.log_start_offset) == (20, 0)
         cluster.heal()
         await cluster.until(lambda: follower.log.log_start_offset == 20, "the log start is moved", 30)
 

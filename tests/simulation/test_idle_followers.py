@@ -97,7 +97,7 @@ def test_an_idle_follower_asks_every_five_seconds_once_no_older_node_can_lead(cl
             await idle.until_next_wait()
         before = idle.fetches()
         await cluster.run_for(10 + PROMPT_S)
-        assert 2 * 10 / wait_s == idle.fetches() - before
+        assert idle.fetches() - before == 2 * 10 / wait_s
 
     play(cluster, story)
 
@@ -107,7 +107,7 @@ def test_a_write_is_committed_at_once_and_followers_learn_that_as_soon_as_busy_o
     async def story(idle: Idle) -> None:
         await idle.write(ACKS_ALL)
         await cluster.run_for(POLL_S + PROMPT_S)
-        assert [2, 2] == [follower.high_watermark for follower in idle.followers]
+        assert [follower.high_watermark for follower in idle.followers] == [2, 2]
 
     play(cluster, story)
 
@@ -119,10 +119,10 @@ def test_a_high_watermark_that_moves_late_wakes_an_idle_follower(cluster):
         slow.stop()
         await idle.write(ACKS_LEADER)
         await cluster.run_for(3 * POLL_S)
-        assert 1 == idle.followers[0].high_watermark
+        assert idle.followers[0].high_watermark == 1
         slow.resume()
         await cluster.run_for(PROMPT_S)
-        assert 2 == idle.followers[0].high_watermark
+        assert idle.followers[0].high_watermark == 2
 
     play(cluster, story)
 
@@ -133,7 +133,7 @@ def test_a_deletion_of_records_does_not_wait_for_idle_followers(cluster):
         await idle.at_leader(
             delete_records(idle.leader, 1, image=lambda: node.image, purgatory=node.purgatory, timeout_s=30)
         )
-        assert [1, 1] == [follower.log.log_start_offset for follower in idle.followers]
+        assert [follower.log.log_start_offset for follower in idle.followers] == [1, 1]
 
     play(cluster, story)
 
@@ -145,7 +145,7 @@ def test_a_log_start_that_moves_without_an_event_arrives_with_the_next_full_read
     async def story(idle: Idle) -> None:
         cluster.act_as(idle.leader_id, lambda: idle.leader.log.delete_records_before(1))
         await cluster.run_for(5 + PROMPT_S)
-        assert [1, 1] == [follower.log.log_start_offset for follower in idle.followers]
+        assert [follower.log.log_start_offset for follower in idle.followers] == [1, 1]
 
     play(cluster, story)
 
@@ -187,7 +187,7 @@ def test_a_new_partition_ends_the_wait_and_that_is_no_death(cluster):
         for _ in range(40):
             await cluster.run_for(0.1)
             assert not idle.is_deserted()
-        assert before == cluster.states()[0]
+        assert cluster.states()[0] == before
         assert not any(broker.fenced for broker in idle.node.image.brokers.values())
 
     play(cluster, story)
@@ -216,7 +216,7 @@ def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_gets_a_new_
         cluster.act_as(idle.leader_id, lambda: idle.leader.log.delete_records_before(1))
         cluster.act_as(idle.leader_id, idle.leader.announce_change)
         await cluster.run_for(POLL_S + PROMPT_S)
-        assert [1, 1] == [follower.log.log_start_offset for follower in idle.followers]
+        assert [follower.log.log_start_offset for follower in idle.followers] == [1, 1]
 
     play(cluster, story)
 
@@ -226,7 +226,7 @@ def test_a_partition_at_rest_is_not_read_and_its_followers_stay_caught_up(cluste
     async def story(idle: Idle) -> None:
         reads = idle.leader.counts.fetches
         await cluster.run_for(15)
-        assert reads == idle.leader.counts.fetches
+        assert idle.leader.counts.fetches == reads
         for follower in idle.leader.follower_states():
             assert cluster.loop.time() - follower.last_caught_up_ms / 1000 < 5 + PROMPT_S
 

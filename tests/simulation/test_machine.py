@@ -75,8 +75,8 @@ def test_a_process_that_dies_in_a_write_leaves_the_old_file_or_the_new_one(where
         with virtual_loop() as loop:
             dying = DyingProcess(loop, writes=writes, loses_power=loses_power)
             loop.run_until_complete(where(dying))
-            assert [] == dying.done
-            assert [] == loop.bugs
+            assert dying.done == []
+            assert loop.bugs == []
             found.append(Context().run(read_whole_file, dying.machine.disk, "file"))
     assert {OLD, NEW} >= set(found)
     assert found[:5] == [OLD] * 5, "not renamed"
@@ -108,4 +108,4 @@ def test_a_resumed_process_does_not_run_a_timer_that_an_earlier_callback_has_can
         os_process.stop()
         loop.call_later(4, os_process.resume, context=Context())
         loop.run_until_complete(asyncio.sleep(5))  # sleeps: virtual time
-    assert ["kept"] == done
+    assert done == ["kept"]

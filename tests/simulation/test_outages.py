@@ -51,10 +51,10 @@ async def test_the_best_running_log_leads_although_its_node_was_the_first_to_ret
         cluster.start(node_id)
     await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
     await partition.led_by(partition.second, 5)
-    assert WRITTEN == partition.replica(partition.second).log.log_end_offset
+    assert partition.replica(partition.second).log.log_end_offset == WRITTEN
     cluster.heal()
     await cluster.until(cluster.is_settled, "all in sync", 10)
-    assert "" == notices(partition)
+    assert notices(partition) == ""
     assert not any(one.crash for one in cluster.watch.image.brokers.values())
 
 
@@ -73,7 +73,7 @@ async def test_records_that_a_doubtful_leader_lacks_are_reported_if_it_was_elect
         cluster.start(node_id)
     await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
     await partition.led_by(partition.first, 5)
-    assert "" == notices(partition)
+    assert notices(partition) == ""
     assert cluster.topic.loss_epochs_of(0)
     cluster.start(partition.second)
     await cluster.until(lambda: f"node {partition.second} has set aside 1 record" in notices(partition), "a notice", 5)
@@ -97,7 +97,7 @@ async def test_the_last_replica_leads_again_after_an_error_of_all_disks(partitio
     last = await lose_all_disks(partition)
     partition.cluster.heal()
     await partition.led_by(last, 5)
-    assert (30, ()) == (partition.replica(last).log.log_end_offset, partition.cluster.watch.image.losses)
+    assert (partition.replica(last).log.log_end_offset, partition.cluster.watch.image.losses) == (30, ())
 
 
 @pytest.mark.ci
@@ -111,7 +111,7 @@ async def test_a_snapshot_with_a_current_proof_and_valid_crcs_does_not_lead(part
     cluster.machines[last].disk.root = snapshots[last]
     cluster.heal()
     await cluster.run_for(4)
-    assert (-1, 30) == (partition.state.leader, partition.replica(last).log.log_end_offset)
+    assert (partition.state.leader, partition.replica(last).log.log_end_offset) == (-1, 30)
     cluster.ask(last, ElectLeadersRequest(election="UNCLEAN", leader=None))
     await cluster.until(lambda: cluster.topic.offline_end(0) is None, "another leader ends the wait", 5)
 
@@ -135,12 +135,12 @@ async def test_a_copy_from_before_the_last_start_does_not_lead_although_it_reach
     await cluster.run_for(0.5)
     await cluster.until(cluster.is_fully_replicated, "in sync again", 5)
     await fail_other_disks(partition, last)
-    assert last == await lose_all_disks(partition)
+    assert await lose_all_disks(partition) == last
     allow_losses(partition)
     cluster.machines[last].disk.root = backup
     cluster.heal()
     await cluster.run_for(4)
-    assert (-1, 30) == (partition.state.leader, partition.replica(last).log.log_end_offset)
+    assert (partition.state.leader, partition.replica(last).log.log_end_offset) == (-1, 30)
     cluster.ask(last, ElectLeadersRequest(election="UNCLEAN", leader=None))
 
 
@@ -164,13 +164,13 @@ async def test_the_last_replica_leads_again_after_a_failed_read_and_a_restart(pa
     cluster, last = partition.cluster, partition.first
     await fail_a_read(partition, is_damaged=False)
     await cluster.run_for(2)
-    assert -1 == partition.state.leader
+    assert partition.state.leader == -1
     assert "so that replica refuses writes: repair the disk, then restart the node" in partition.reasons(last)
     for node_id in cluster.node_ids:
         cluster.kill(node_id)
     cluster.heal()
     await partition.led_by(last, 5)
-    assert (30, ()) == (partition.replica(last).log.log_end_offset, cluster.watch.image.losses)
+    assert (partition.replica(last).log.log_end_offset, cluster.watch.image.losses) == (30, ())
 
 
 @pytest.mark.ci
@@ -183,7 +183,7 @@ async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(p
         cluster.kill(node_id)
     cluster.heal()
     await cluster.run_for(4)
-    assert (-1, None) == (partition.state.leader, cluster.topic.offline_end(0))
+    assert (partition.state.leader, cluster.topic.offline_end(0)) == (-1, None)
     cluster.ask(partition.first, ElectLeadersRequest(election="UNCLEAN", leader=None))
 
 
@@ -197,12 +197,12 @@ async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_truncat
     disk.fail("fdatasync", errno.EIO, path=".log")
     file, synced_bytes = disk.file(log.segments.active.file.path), log.size_bytes
     await partition.write(2, acks=ACKS_LEADER)
-    assert last == await lose_all_disks(partition)
+    assert await lose_all_disks(partition) == last
     file.sync()
     file.durable[synced_bytes : synced_bytes + 40] = bytes(40)
     cluster.heal()
     await partition.led_by(last, 5)
-    assert (30, None) == (partition.replica(last).log.log_end_offset, partition.replica(last).log.damaged_from)
+    assert (partition.replica(last).log.log_end_offset, partition.replica(last).log.damaged_from) == (30, None)
 
 
 @pytest.mark.ci
@@ -219,8 +219,8 @@ async def test_a_replica_with_a_hole_is_copied_again_and_costs_no_log_loss_if_it
     cluster.watch.of(partition.key).torn.add(victim)
     cluster.heal()
     await cluster.until(cluster.is_settled, "all in sync", 20)
-    assert {partition.key: 30} == cluster.processes[victim].node._directories.torn_logs()
-    assert (30, ()) == (partition.replica(victim).log.log_end_offset, cluster.topic.loss_epochs_of(0))
+    assert cluster.processes[victim].node._directories.torn_logs() == {partition.key: 30}
+    assert (partition.replica(victim).log.log_end_offset, cluster.topic.loss_epochs_of(0)) == (30, ())
     assert not [path for path in disk.paths() if "set-aside" in path]
 
 

@@ -56,7 +56,7 @@ def test_recording_keeps_the_other_bugs_seeds_and_forgets_removed_bugs(tmp_path,
     hunting.FIRST_SEEDS_FILE.write_text(json.dumps({another.name: 3, "removed": 4}))
     record_first_seed(Hunt(one, 8, 1.0, 7, Finding(min(one.killed_by), "", "")))
     record_first_seed(Hunt(another, 8, 1.0, 9, Finding("something unexpected", "", "")))
-    assert {one.name: 7, another.name: 3} == first_seeds()
+    assert first_seeds() == {one.name: 7, another.name: 3}
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda one: one.name)
@@ -70,14 +70,14 @@ def test_another_violation_than_the_expected_ones_fails_the_hunt() -> None:
     (mutant,) = (one for one in MUTANTS if one.name == "acknowledged_on_local_append")
     hunted = hunt(replace(mutant, killed_by=frozenset({"S17"}), seeds=3))
     assert hunted.has_failed
-    assert "something else: S2" == hunted.found_by
+    assert hunted.found_by == "something else: S2"
 
 
 def test_the_page_lists_the_promises_that_mutants_break() -> None:
     (line,) = (line for line in PAGE.splitlines() if line.startswith("Found broken by a bug put in: "))
     listed = line.removeprefix("Found broken by a bug put in: ").rstrip(".").split(", ")
     broken = {name for one in UNMASKED for name in one.killed_by if name[1:].isdigit()}
-    assert sorted(broken, key=_number) == listed
+    assert listed == sorted(broken, key=_number)
 
 
 def _number(promise: str) -> tuple[int, int]:
@@ -95,5 +95,5 @@ def test_faults_that_do_not_matter_are_left_out() -> None:
         smaller, _ = shrink(whole, frozenset())
     assert whole.found is not None
     assert smaller.found is not None
-    assert whole.found.name == smaller.found.name
+    assert smaller.found.name == whole.found.name
     assert smaller.faults.total() < whole.faults.total()

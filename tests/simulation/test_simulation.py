@@ -179,7 +179,7 @@ def test_a_paused_and_limited_queue_keeps_its_rate_and_loses_no_job_whatever_fai
     seed: int, record_counts: RecordCounts
 ) -> None:
     counts = checked(seed, THROTTLED_QUEUES).transactions
-    assert 1 == counts["pauses"]
+    assert counts["pauses"] == 1
     record_counts(counts)
 
 
@@ -257,7 +257,7 @@ def test_all_features_keep_their_promises_through_the_recipes_of_the_manual(
 
 @each_seed(few(range(4), ci=1), many(range(4, 2 * len(NETWORK_FAULTS))))
 def test_l6_every_client_continues_during_a_lasting_network_partition(seed: int) -> None:
-    assert 1 == checked(seed, PROGRESS).faults[NETWORK_FAULTS[seed // 2]]
+    assert checked(seed, PROGRESS).faults[NETWORK_FAULTS[seed // 2]] == 1
 
 
 @each_seed(few(range(2), means=RACK_MEANS), many(range(2, 6), means=RACK_MEANS))
@@ -294,4 +294,4 @@ def test_one_seed_is_one_run_in_any_process(kind: str, monkeypatch: pytest.Monke
     ran = run(seed, kind=kind)
     here = (ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))
     *_logged_at_shutdown, there = again.stdout.splitlines()
-    assert ast.literal_eval(there) == here
+    assert here == ast.literal_eval(there)

@@ -89,13 +89,13 @@ def run(scenario, **by):
 def test_bytes_that_the_kernel_does_not_take_stay_buffered_until_the_reader_resumes():
     async def scenario(connected):
         await connected.write(bytes(3_000))
-        assert [] == connected.server.calls
-        assert 2_000 == connected.server.transport.get_write_buffer_size()
+        assert connected.server.calls == []
+        assert connected.server.transport.get_write_buffer_size() == 2_000
         await connected.write(b"x")
-        assert [("pause", 2_001)] == connected.server.calls
+        assert connected.server.calls == [("pause", 2_001)]
         await connected.read()
-        assert [("pause", 2_001), ("resume", 1)] == connected.server.calls
-        assert 3_001 == len(connected.client.received)
+        assert connected.server.calls == [("pause", 2_001), ("resume", 1)]
+        assert len(connected.client.received) == 3_001
 
     run(scenario)
 
@@ -104,8 +104,8 @@ def test_below_the_high_mark_the_server_is_not_paused():
     async def scenario(connected):
         await connected.write(bytes(2_500))
         await connected.read()
-        assert [] == connected.server.calls
-        assert 0 == connected.server.transport.get_write_buffer_size()
+        assert connected.server.calls == []
+        assert connected.server.transport.get_write_buffer_size() == 0
 
     run(scenario)
 
@@ -115,10 +115,10 @@ def test_a_close_waits_for_the_reader():
         await connected.write(bytes(1_500))
         connected.os_processes[0].context.run(connected.server.transport.close)
         await connected.pass_time()
-        assert [] == connected.server.calls
+        assert connected.server.calls == []
         await connected.read()
-        assert [("lost", None)] == connected.server.calls
-        assert 1_500 == len(connected.client.received)
+        assert connected.server.calls == [("lost", None)]
+        assert len(connected.client.received) == 1_500
 
     run(scenario)
 
@@ -126,14 +126,14 @@ def test_a_close_waits_for_the_reader():
 def test_bytes_written_to_the_descriptor_overtake_what_lies_in_the_buffer():
     async def scenario(connected):
         descriptor = connected.server.transport.get_extra_info("socket").fileno()
-        assert 3 == os.writev(descriptor, [b"a", b"bc"])
+        assert os.writev(descriptor, [b"a", b"bc"]) == 3
         await connected.write(b"-" * WINDOW_BYTES)
         with pytest.raises(BlockingIOError):
             os.writev(descriptor, [b"d"])
         connected.reader.peer.window_bytes += 1
-        assert 1 == os.writev(descriptor, [b"de"])
+        assert os.writev(descriptor, [b"de"]) == 1
         await connected.read()
-        assert b"abc" + b"-" * 997 + b"d---" == connected.client.received
+        assert connected.client.received == b"abc" + b"-" * 997 + b"d---"
 
     run(scenario)
 

@@ -99,7 +99,7 @@ def test_a_leader_whose_port_is_blocked_hands_over_once_within_ten_seconds(rejec
             assert cluster.loop.time() < deadline_s, one.state
             await cluster.run_for(0.1)
         assert await one.keeps_leaders(2 * BALANCED_S)
-        assert 3 == len(one.state.in_sync_replicas)
+        assert len(one.state.in_sync_replicas) == 3
         followers = " and ".join(map(str, sorted((one.second, one.third))))
         assert one.reasons().startswith(
             f"node {one.first} runs, but nodes {followers} can't reach its replication port "
@@ -119,7 +119,7 @@ def test_a_port_that_fails_again_and_again_moves_its_leaderships_once_and_they_r
         for _ in range(2):
             block.end(one.cluster)
             assert await one.keeps_leaders(BALANCED_S)
-            assert "" == one.reasons()
+            assert one.reasons() == ""
             block.begin(one.cluster)
             assert await one.keeps_leaders(3)
         block.end(one.cluster)
@@ -139,10 +139,10 @@ def test_restarts_do_not_bring_a_blocked_leader_back():
             await cluster.run_for(1)
             cluster.start(node_id)
             await cluster.until(cluster.is_fully_replicated, "in sync", 20)
-            assert one.first != one.state.leader
+            assert one.state.leader != one.first
             epoch = one.state.leader_epoch
             await cluster.run_for(BALANCED_S)
-            assert epoch == one.state.leader_epoch
+            assert one.state.leader_epoch == epoch
 
     play(story)
 
@@ -160,7 +160,7 @@ def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_kee
         BlockedPort(one.first, "kafka", is_inbound=False, rejects=rejects).begin(cluster)
         await cluster.until(lambda: one.state.leader != one.first, "handed over", 13)
         assert await one.keeps_leaders(2 * BALANCED_S)
-        assert others == [cluster.states()[index].leader_epoch for index in kept]
+        assert [cluster.states()[index].leader_epoch for index in kept] == others
         assert await one.write()
         assert "catching up" not in one.reasons()
 
@@ -196,7 +196,7 @@ def test_short_faults_and_stalls_move_no_leader(fault):
             await cluster.run_for(4.5 if stalled else 0.7)
             cluster.heal()
             await cluster.run_for(2.2)
-        assert elections_count == cluster.watch.elections
+        assert cluster.watch.elections == elections_count
 
     play(story)
 
@@ -217,7 +217,7 @@ def test_a_leader_that_is_too_busy_to_answer_probes_in_time_keeps_its_partitions
             os_process.resume()
             await asyncio.sleep(0.00005)  # sleeps: in virtual time, for less than a round trip
         await cluster.run_for(3)
-        assert elections_count == cluster.watch.elections
+        assert cluster.watch.elections == elections_count
 
     play(story)
 
@@ -230,7 +230,7 @@ def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_lin
         await one.cluster.run_for(1.2)  # the followers have just begun their longest polls
         one.cluster.network.narrow |= outward | {link[::-1] for link in outward if is_both_ways}
         await one.write_within(20, 2000)
-        assert one.first != one.state.leader
+        assert one.state.leader != one.first
         assert await one.keeps_leaders(2 * BALANCED_S)
         assert await one.write(2000)
         assert f"large packets are dropped between node {one.first} " in one.reasons()
@@ -248,8 +248,8 @@ def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
         for _ in range(6):
             await one.cluster.run_for(2)
             assert await one.write(2000)
-        assert epoch == one.state.leader_epoch
-        assert 2 == one.reasons().count(f"and node {one.third}, although small ones pass")
+        assert one.state.leader_epoch == epoch
+        assert one.reasons().count(f"and node {one.third}, although small ones pass") == 2
 
     play(story)
 
@@ -273,8 +273,8 @@ def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_pro
                 end._is_paused = False
                 end.os_process.context.run(end.deliver)
                 end.pause_reading()
-            assert [] == [line for line in one.reasons().splitlines() if not line.startswith("writes with acks=all")]
-        assert elections_count == cluster.watch.elections
+            assert [line for line in one.reasons().splitlines() if not line.startswith("writes with acks=all")] == []
+        assert cluster.watch.elections == elections_count
         assert probes
         for end in ends:
             end.os_process.context.run(end.resume_reading)
@@ -300,10 +300,10 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
             for _ in range(4):
                 await cluster.run_for(1)
                 assert await one.write()
-        assert [True, True] + [False] * (len(stalls) - 2) == stalls
+        assert stalls == [True, True] + [False] * (len(stalls) - 2)
         if is_fenced:
             assert flapping not in one.state.in_sync_replicas
-            assert 1 == one.reasons().count(f"node {flapping} keeps dropping out")
+            assert one.reasons().count(f"node {flapping} keeps dropping out") == 1
             cluster.kill(steady)
             await one.write_within(5)
 
@@ -327,6 +327,6 @@ def test_a_node_at_which_forwarded_records_vanish_gives_up_its_leaderships(is_se
         await cluster.until(lambda: one.state.leader != one.first, "handed over", 14)
         await one.write_within(3, 2000)
         assert await one.keeps_leaders(BALANCED_S)
-        assert kept == {index: cluster.states()[index].leader_epoch for index in kept}
+        assert {index: cluster.states()[index].leader_epoch for index in kept} == kept
 
     play(story, minimum=3 if is_sender_at_fault else 2)

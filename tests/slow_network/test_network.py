@@ -33,7 +33,7 @@ def test_a_link_delays_limits_and_loses_packets():
             network.link("far", "near", Link(mbit=0.8), back=Link())
             began_s = time.monotonic()
             sender.sendall(bytes(20_000))
-            assert bytes(20_000) == receiver.recv(20_000, socket.MSG_WAITALL)
+            assert receiver.recv(20_000, socket.MSG_WAITALL) == bytes(20_000)
             assert time.monotonic() - began_s >= 0.2
             before = network.traffic("far", "near")
             assert before.bytes > 20_000 > network.traffic("near", "far").bytes
@@ -48,4 +48,4 @@ def test_the_end_of_a_network_ends_the_processes_of_its_hosts():
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         assert network.address("far") in process.stdout.readline()
     process.communicate()
-    assert -signal.SIGKILL == process.returncode
+    assert process.returncode == -signal.SIGKILL

@@ -40,7 +40,7 @@ async def run_commands(site, kraft, message):
     """Run each command that the message has between backticks."""
     for command in dict.fromkeys(re.findall("`(.*?)`", message)):
         if not command.startswith("kraft "):
-            assert 0 == await (await asyncio.create_subprocess_shell(command)).wait()
+            assert await (await asyncio.create_subprocess_shell(command)).wait() == 0
         elif command != "kraft status":
             await kraft(site, *shlex.split(command)[1:], "-y")
 
@@ -59,7 +59,7 @@ async def restore_metadata(site, kraft, copy, *settings):
     metadata = site.cluster.directories[1] / "metadata"
     metadata.rename(copy.with_name("metadata.damaged"))
     shutil.copytree(copy, metadata)
-    assert "" == await start(site, *settings)
+    assert await start(site, *settings) == ""
     await until(lambda: "kraft quorum recover" in " ".join(site.node.readiness()))
     said = (await kraft(site, "quorum", "recover", "-y")).err
     await until(lambda: site.cluster.members[1].is_ready and not site.node.health().leaderless)

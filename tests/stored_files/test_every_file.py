@@ -50,7 +50,7 @@ async def run_its_commands(trial, message):
 
 async def repair_identity(trial, message):
     await run_commands(trial.site, trial.kraft, message)
-    assert "" == await start(trial.site)
+    assert await start(trial.site) == ""
     if "`rm " in message:
         await elect_the_replicas(trial, "")
     if "is missing" in message:  # the file has another inode now, like that of a copy
@@ -238,11 +238,11 @@ async def trial(tmp_path, kraft):
 async def test_the_table_has_every_kind_of_file_that_the_manual_names_or_a_cluster_writes(trial):
     first_cells = re.findall(r"(?m)^\| (`.*?) \|", PAGE.read_text())
     named = [name for cell in first_cells for name in re.findall("`(.*?)`", cell)]
-    assert {*named} == {*(kind.name for kind in (*KINDS, SEGMENT)), *FILES_OF_KRAFT_UP}
+    assert {*(kind.name for kind in (*KINDS, SEGMENT)), *FILES_OF_KRAFT_UP} == {*named}
     await trial.site.cluster.members[1].stop()
     patterns = [re.sub(r"(t|table)-0\.\*", "*-[0-9]*.*", kind.pattern) for kind in (*KINDS, SEGMENT)] + ["copy/*"]
     written = [str(path.relative_to(trial.folder)) for path in trial.folder.rglob("*") if path.is_file()]
-    assert [] == [path for path in written if not any(fnmatchcase(path, pattern) for pattern in patterns)]
+    assert [path for path in written if not any(fnmatchcase(path, pattern) for pattern in patterns)] == []
 
 
 def case(kind, how):
@@ -266,15 +266,15 @@ async def test_damage_has_no_effect_is_repaired_with_a_notice_or_is_refused_with
     damage(trial.path, how)
     with capture_logs() as events:
         said = await trial.refusal(kind, outcome)
-        assert bool(said) == (outcome.follow is not None), said
+        assert (outcome.follow is not None) == bool(said), said
         if outcome.follow is not None:
             await outcome.follow(trial, said)
         await until(lambda: not site.reasons() and not site.node.health().leaderless)
-        assert before == await trial.state()
+        assert await trial.state() == before
         said += await trial.use_every_file()
     said += " ".join(event["event"] for event in events if event["log_level"] in {"warning", "error"})
     assert outcome.message is None or re.search(outcome.message, said), said
-    assert (before, "") == (await trial.state(), site.reasons())
+    assert (await trial.state(), site.reasons()) == (before, "")
 
 
 @pytest.mark.sampled(1, rest="regression")
@@ -290,7 +290,7 @@ async def test_s16_a_running_node_repairs_its_metadata_files_and_health_names_th
             await until(lambda notice=notice: notice in " ".join(site.node.health().notices))
         await site.cluster.members[1].stop()
         await site.start_again()
-        assert ["t"] == site.topic_names
+        assert site.topic_names == ["t"]
 
 
 @pytest.mark.regression
@@ -304,13 +304,13 @@ async def test_a_segment_is_repaired_from_another_replica_with_a_notice(tmp_path
         path = sorted(tmp_path.glob(SEGMENT.pattern))[1]
         intact = path.read_bytes()
         damage(path, how)
-        assert "" == await start(site)
+        assert await start(site) == ""
         await until(lambda: not site.node.health().reasons or how != "flip")
         await asyncio.to_thread(run, ["log", "verify", "t", "--replicas", "-b", site.servers])  # in place of the scrub
         await until(lambda: "has repaired damaged records" in " ".join(site.node.health().notices))
         await until(lambda: not site.node.health().reasons)
         assert intact in b"".join(one.read_bytes() for one in sorted(tmp_path.glob(SEGMENT.pattern)))
-        assert before == await site.read()
+        assert await site.read() == before
 
 
 @pytest.mark.long
@@ -325,16 +325,16 @@ def test_of_the_files_of_kraft_up_only_the_settings_must_be_put_back(tmp_path, n
 
     path = tmp_path / "kraft-data/node-1" / name
     try:
-        assert [0, 0] == [code_of("up", "--any-port"), code_of("topic", "create", "t")]
+        assert [code_of("up", "--any-port"), code_of("topic", "create", "t")] == [0, 0]
         intact = b"none" if name == "pid" else path.read_bytes()  # a damaged number could be another process's
         for how in DAMAGES:
-            assert 0 == code_of("down")
+            assert code_of("down") == 0
             path.write_bytes(intact)
             damage(path, how)
             if name == "server.properties":  # it has no checksum, so only some damage is refused
                 code_of("up", "--timeout", "20")
                 code_of("down")
                 path.write_bytes(intact)
-            assert [0, 0] == [code_of("up"), code_of("topic", "describe", "t")]
+            assert [code_of("up"), code_of("topic", "describe", "t")] == [0, 0]
     finally:
         code_of("down")

@@ -50,7 +50,7 @@ async def test_a_flip_outside_the_directory_id_gets_the_command_that_repairs_the
             assert message.startswith(str(path))
             assert f"`printf '%s\\n' {' '.join(lines)} > {path}`" in message
         else:  # the key `version` is optional, and white space separates like `=`
-            assert identity == read_meta_properties(path.parent)
+            assert read_meta_properties(path.parent) == identity
 
 
 async def test_a_file_that_the_system_does_not_open_gets_no_advice_to_replace_it(stopped, monkeypatch):
@@ -63,7 +63,7 @@ async def test_a_file_that_the_system_does_not_open_gets_no_advice_to_replace_it
     monkeypatch.setattr(Path, "read_text", read_text)
     for directory in (stopped, stopped / "data"):
         for code in (errno.EACCES, errno.ESTALE, errno.EIO):
-            assert "" == refusal_of(stopped)
+            assert refusal_of(stopped) == ""
             with pytest.raises(ConfigError, match=os.strerror(code)):  # this refuses the start instead
                 read_meta_properties(directory)
 
@@ -77,7 +77,7 @@ async def test_a_later_version_is_not_called_damage_without_a_doubt(stopped):
 async def test_a_directory_that_the_metadata_does_not_know_gets_no_command_that_would_adopt_it(tmp_path, stopped):
     async with running_site(tmp_path / "other") as other:
         foreign = other.cluster.directories[1] / "data"
-    assert "" == refusal_of(stopped)
+    assert refusal_of(stopped) == ""
     for name in ("meta.properties", "data/meta.properties"):
         intact = (stopped / name).read_bytes()
         shutil.copy(foreign / "meta.properties", stopped / name)
@@ -87,7 +87,7 @@ async def test_a_directory_that_the_metadata_does_not_know_gets_no_command_that_
         assert not re.search("printf|--format", message)
         (stopped / name).write_bytes(intact)
     own_id = read_meta_properties(stopped).cluster_id
-    assert "" == refusal_of(stopped, f"cluster.id={own_id[::-1].strip('-')}"), "no file is blamed for a wrong setting"
+    assert refusal_of(stopped, f"cluster.id={own_id[::-1].strip('-')}") == "", "no file is blamed for a wrong setting"
 
 
 async def test_of_two_files_that_differ_neither_is_blamed_until_the_setting_decides(stopped):
@@ -104,7 +104,7 @@ async def test_a_node_starts_again_once_its_unreadable_place_is_deleted_as_advis
         (path := site.cluster.directories[1] / "place.properties").write_bytes(b"\xff")
         assert re.search("place.properties: .* Delete that file", await start(site))
         path.unlink()
-        assert "" == await start(site)
+        assert await start(site) == ""
 
 
 @pytest.mark.ci
@@ -149,16 +149,16 @@ async def test_s22_older_metadata_is_recovered_and_its_retention_is_corrected_be
         paused = "log.retention.check.interval.ms=9000000000000", "log.cleaner.enable=false"
         said = await restore_metadata(site, kraft, tmp_path / "copy", *paused)
         assert all(part in said for part in ("Old users and ACLs return", "can delete newer records", *paused))
-        assert {"alice"} == site.node.image.access.users.keys()
+        assert site.node.image.access.users.keys() == {"alice"}
         await run_advice(kraft, site, "--take-over")
         await site.checkpoint()
         await correct_settings()
         await site.cluster.members[1].stop()
         await site.start_again()
         await until(lambda: not site.reasons())
-        assert written == [await site.read(name) for name in site.topic_names]
-        assert 5 == (await site.offsets())["g", "t", 0][0]
-        assert [4, 5] == sorted(offset for offset, _ in await acquire(site, timeout=60_000))
+        assert [await site.read(name) for name in site.topic_names] == written
+        assert (await site.offsets())["g", "t", 0][0] == 5
+        assert sorted(offset for offset, _ in await acquire(site, timeout=60_000)) == [4, 5]
 
 
 @pytest.mark.ci
@@ -175,6 +175,6 @@ async def test_s22_a_restart_does_not_end_the_pause_of_a_tiered_topics_retention
         past_first_check_s = site.node.loop.time() + 2 * leaders.TICK_S
         await until(lambda: site.node.loop.time() > past_first_check_s)
         await site.checkpoint()
-        assert 0 == site.uploaded().start_offset
+        assert site.uploaded().start_offset == 0
         site.node.apply_retention()
         await until(lambda: site.uploaded().start_offset == 1)

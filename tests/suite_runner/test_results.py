@@ -33,9 +33,9 @@ TESTS = """
 def test_a_killed_run_is_resumed_with_the_tests_that_have_not_passed(tmp_path, workers):
     project, file = SmallProject(tmp_path, "tests.results"), tmp_path / "results.jsonl"
     project.write("test_it.py", TESTS)
-    assert -signal.SIGKILL == project.run(f"--results={file}")[0]
+    assert project.run(f"--results={file}")[0] == -signal.SIGKILL
     recorded = list(results.read(file).values())
-    assert ["passed", "failed", "failed"] == [result["outcome"] for result in recorded]
+    assert [result["outcome"] for result in recorded] == ["passed", "failed", "failed"]
     assert "broken test" in recorded[1]["details"]
     assert "broken teardown" in recorded[2]["details"]
 
@@ -43,10 +43,10 @@ def test_a_killed_run_is_resumed_with_the_tests_that_have_not_passed(tmp_path, w
     file.write_text(earlier + '{"test": "test_it.py::test_last", "outcome": "pas')
     project.write("fixed", "")
     code, output = project.run(f"--results={file}", *workers)
-    assert 0 == code, output
+    assert code == 0, output
     assert "on the first commit: 1 passed\n" in output
-    assert ["passed"] * 5 == [result["outcome"] for result in results.read(file).values()]
-    assert 0 == project.run(f"--results={file}", *workers)[0], "nothing is left to run"
+    assert [result["outcome"] for result in results.read(file).values()] == ["passed"] * 5
+    assert project.run(f"--results={file}", *workers)[0] == 0, "nothing is left to run"
 
 
 def test_a_resumed_run_does_not_repeat_an_expected_failure(tmp_path):

@@ -34,15 +34,15 @@ def test_each_test_of_the_project_is_in_one_suite_and_no_suite_is_empty():
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q"]
     output = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=True).stdout
     sizes = sizes_in(output)
-    assert {*REGRESSION_SUITES, *NAMED_SUITES} == sizes.keys()
-    assert len(re.findall(r"(?m)^tests/\S+\.py::", output)) == sizes.total()
+    assert sizes.keys() == {*REGRESSION_SUITES, *NAMED_SUITES}
+    assert sizes.total() == len(re.findall(r"(?m)^tests/\S+\.py::", output))
 
 
 def test_each_suite_is_in_the_nightly_workflow_and_in_the_manual():
     workflow = yaml.safe_load((PROJECT / ".github/workflows/nightly.yml").read_text(encoding="utf-8"))
-    assert ["long", *NAMED_SUITES] == workflow["jobs"]["suite"]["strategy"]["matrix"]["suite"]
+    assert workflow["jobs"]["suite"]["strategy"]["matrix"]["suite"] == ["long", *NAMED_SUITES]
     page = (PROJECT / "docs/internals/reliability.md").read_text(encoding="utf-8")
-    assert [] == [suite for suite in NAMED_SUITES if f"\n| `{suite}` |" not in page]
+    assert [suite for suite in NAMED_SUITES if f"\n| `{suite}` |" not in page] == []
     assert f"for suite in long {' '.join(NAMED_SUITES)};" in (PROJECT / "docs/internals/releasing.md").read_text(
         encoding="utf-8"
     )
@@ -54,10 +54,10 @@ def test_marks_and_folders_choose_the_suite_and_a_wrong_mark_is_refused(tmp_path
     project.write("tests/faults/test_one.py", MARKED)
     project.write("tests/a_new_folder/test_another.py", MARKED)
     frequent = Counter(fast=2, ci=2, regression=2)
-    assert frequent + Counter(mutants=2, faults=1, features=1) == sizes_in(project.run("--collect-only")[1])
+    assert sizes_in(project.run("--collect-only")[1]) == frequent + Counter(mutants=2, faults=1, features=1)
     sample = Counter(mutants=1, faults=1, features=1)
-    assert frequent + sample == sizes_in(project.run("--collect-only", "--suite=long")[1])
-    assert Counter(fast=2) == sizes_in(project.run("--collect-only", "-m", "not long")[1]), "ci implies long"
+    assert sizes_in(project.run("--collect-only", "--suite=long")[1]) == frequent + sample
+    assert sizes_in(project.run("--collect-only", "-m", "not long")[1]) == Counter(fast=2), "ci implies long"
     project.write("tests/faults/test_one.py", MARKED.replace("mutants", "mistyped"))
     assert "names the suite mistyped" in project.run()[1]
 
@@ -79,10 +79,10 @@ def test_the_sample_follows_the_seed_and_a_resumed_run_draws_no_further_tests(tm
 
     sample = passed(1, "--suite=sample")
     assert 5 <= len(sample) <= 15
-    assert sample != passed(2, "--suite=sample")
+    assert passed(2, "--suite=sample") != sample
     first = min(sample)
-    assert sample - {first} == passed(1, "--suite=long", "--results=results", f"--deselect={first}")
-    assert {first} == passed(1, "--suite=long", "--results=results")
+    assert passed(1, "--suite=long", "--results=results", f"--deselect={first}") == sample - {first}
+    assert passed(1, "--suite=long", "--results=results") == {first}
 
 
 @pytest.mark.ci
@@ -99,7 +99,7 @@ def test_strict_mode_fails_the_skips_that_an_installation_would_avoid(tmp_path):
     project.write("test_it.py", tests)
     assert "3 skipped" in project.run()[1]
     code, output = project.run("--strict-skips")
-    assert 1 == code
+    assert code == 1
     assert "1 failed, 1 skipped, 1 error" in output
     assert "needs the program no-such-program" in output
 
@@ -115,15 +115,15 @@ def test_a_series_is_checked_over_all_its_seeds_also_after_a_resume(tmp_path):
         def test_run(seed, record_counts): record_counts({"reads": 1, **({} if seed else {"rare": 1, "writes": 6})})
     """
     project.write("test_it.py", tests)
-    assert 0 == project.run("--results=results", "-k", "not 2")[0], "a part of a series is not checked"
+    assert project.run("--results=results", "-k", "not 2")[0] == 0, "a part of a series is not checked"
     code, output = project.run("--results=results", "-n1")
-    assert 1 == code
-    assert [
+    assert code == 1
+    assert re.findall(r"from seed 0: (.*)", output) == [
         "no run had 'never'",
         "the mean of 'reads' is 1, expected at least 2",
         "the median of 'writes' is 0, expected at least 2",
-    ] == re.findall(r"from seed 0: (.*)", output)
+    ]
     project.write("test_it.py", tests.replace("many(range(3), ", "many(range(3))  # "))
     code, output = project.run("--results=results")
-    assert 0 == code, "the seeds of the failed series run again"
+    assert code == 0, "the seeds of the failed series run again"
     assert "3 passed in" in output, "the seeds of the failed series run again"

@@ -60,7 +60,7 @@ class Kio:
 
     def decode(self, cls, data, version):
         theirs, size = entity_reader(kio_class(cls, version))(data, 0)
-        assert len(data) == size
+        assert size == len(data)
         return from_kio(theirs, cls, version)
 
 

@@ -38,35 +38,35 @@ def read_by_us(batch):
 @pytest.mark.ci
 @given(RECORDS)
 def test_an_uncompressed_batch_has_the_same_bytes(records):
-    assert theirs(records, Compression.NONE) == build_batch(records)
+    assert build_batch(records) == theirs(records, Compression.NONE)
 
 
 @given(st.integers(0, 2**40), st.integers(0, 2**15 - 1), st.integers(0, 2**31 - 1))
 def test_a_producers_identity_lies_where_they_put_it(producer_id, producer_epoch, base_sequence):
     identity = {"producer_id": producer_id, "producer_epoch": producer_epoch, "base_sequence": base_sequence}
     records = [(None, b"v", [], 5)]
-    assert theirs(records, Compression.NONE, **identity) == build_batch(records, **identity)
+    assert build_batch(records, **identity) == theirs(records, Compression.NONE, **identity)
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("compression", Compression)
 @given(records=RECORDS)
 def test_each_reads_what_the_other_wrote(compression, records):
-    assert records == read_by_us(theirs(records, compression))
-    assert records == read_by_them(build_batch(records, compression=compression))
-    assert records == read_by_us(build_batch(records, compression=compression))
+    assert read_by_us(theirs(records, compression)) == records
+    assert read_by_them(build_batch(records, compression=compression)) == records
+    assert read_by_us(build_batch(records, compression=compression)) == records
 
 
 @pytest.mark.ci
 def test_more_records_than_two_varint_bytes_can_count():
     records = [(None, b"%d" % number, [], 1_700_000_000_000 + number // 3) for number in range(20_000)]
-    assert theirs(records, Compression.NONE) == build_batch(records)
-    assert records == read_by_us(build_batch(records, compression=Compression.ZSTD))
+    assert build_batch(records) == theirs(records, Compression.NONE)
+    assert read_by_us(build_batch(records, compression=Compression.ZSTD)) == records
 
 
 @pytest.mark.ci
 def test_fields_of_several_mebibytes():
     big = bytes(range(256)) * 20_000
     records = [(big, None, [], 1), (None, big, [], 2), (b"k", b"v", [("h", big)], 3)]
-    assert theirs(records, Compression.NONE) == build_batch(records)
-    assert records == read_by_us(build_batch(records))
+    assert build_batch(records) == theirs(records, Compression.NONE)
+    assert read_by_us(build_batch(records)) == records

@@ -77,7 +77,7 @@ def test_a_frame_that_ends_early_is_refused_at_every_byte(api, cls, seed):
     for version in edge_versions(api):
         data = small_message(cls, version, seed + version)
         assert is_decoded(cls, data, version)
-        assert [] == [size for size in range(len(data)) if is_decoded(cls, data[:size], version)]
+        assert [size for size in range(len(data)) if is_decoded(cls, data[:size], version)] == []
 
 
 @pytest.mark.ci
@@ -195,14 +195,14 @@ def heartbeat(section):
 def test_unknown_tagged_fields_are_skipped():
     section = tagged(3, (5, b""), (200, b"x" * 300), (4_000_000_000, b"y"))
     expected = HeartbeatRequest("g", 7, "m", None)
-    assert expected == decode(HeartbeatRequest, heartbeat(section), 4, exact=True)
+    assert decode(HeartbeatRequest, heartbeat(section), 4, exact=True) == expected
 
 
 def test_tagged_fields_within_tagged_fields_are_bytes_to_skip():
     section = b"\x00"
     for _ in range(5_000):
         section = tagged(1, (9, section))
-    assert HeartbeatRequest("g", 7, "m", None) == decode(HeartbeatRequest, heartbeat(section), 4, exact=True)
+    assert decode(HeartbeatRequest, heartbeat(section), 4, exact=True) == HeartbeatRequest("g", 7, "m", None)
 
 
 @pytest.mark.parametrize(
@@ -223,7 +223,7 @@ def test_tagged_fields_that_lie_are_refused(section):
 
 def test_a_known_tagged_field_ends_where_its_size_says():
     whole = b"".join(encode(FetchRequest(cluster_id="abc"), 12))
-    assert "abc" == decode(FetchRequest, whole, 12).cluster_id
+    assert decode(FetchRequest, whole, 12).cluster_id == "abc"
     at = whole.index(b"\x04abc") - 1
     for size in (3, 5):
         with pytest.raises(DecodeError):
@@ -234,7 +234,7 @@ def test_a_tagged_field_sent_twice_counts_once():
     whole = b"".join(encode(FetchRequest(cluster_id="abc"), 12))
     at = whole.rindex(b"\x01\x00\x04\x04abc")
     twice = whole[:at] + tagged(2, (0, b"\x04abc"), (0, b"\x04xyz"))
-    assert "xyz" == decode(FetchRequest, twice, 12, exact=True).cluster_id
+    assert decode(FetchRequest, twice, 12, exact=True).cluster_id == "xyz"
 
 
 @pytest.mark.parametrize("version", [2, 0])
@@ -254,7 +254,7 @@ def test_a_tagged_field_sent_twice_counts_once():
 def test_a_string_that_is_no_utf8_is_read_as_java_reads_it(version, octets, text):
     """Group ids as Kafka 4.3 lists them: an encoded surrogate becomes one U+FFFD, not three."""
     length = varint(len(octets) + 1) if version == 2 else pack(">h", len(octets))
-    assert text == decode(InitProducerIdRequest, length + octets + bytes(20), version).transactional_id
+    assert decode(InitProducerIdRequest, length + octets + bytes(20), version).transactional_id == text
 
 
 def test_null_where_there_must_be_a_value_is_refused():
@@ -275,7 +275,7 @@ def test_an_unknown_version_is_refused(version):
 
 def test_trailing_bytes_are_tolerated_unless_an_exact_message_is_wanted():
     data = b"".join(encode(MetadataRequest(topics=None), 9))
-    assert MetadataRequest(topics=None) == decode(MetadataRequest, data + b"\x00\x00\x00", 9)
+    assert decode(MetadataRequest, data + b"\x00\x00\x00", 9) == MetadataRequest(topics=None)
     with pytest.raises(DecodeError, match="3 bytes too many"):
         decode(MetadataRequest, data + b"\x00\x00\x00", 9, exact=True)
 
@@ -289,9 +289,9 @@ def test_records_are_views_into_the_frame():
     (topic,) = decode(ProduceRequest, frame, 9).topic_data
     records = topic.partition_data[0].records
     assert isinstance(records, memoryview)
-    assert records == batch
+    assert batch == records
     frame[frame.index(batch)] = 77
-    assert 77 == records[0]
+    assert records[0] == 77
 
 
 def test_records_are_among_the_buffers_as_they_are():

@@ -21,9 +21,9 @@ def agree(oracle, cls, version, seed):
     message = random_message(cls, version, Random(seed), plain=oracle.name == "kio")
     expected = clipped(message, version)
     theirs = oracle.encode(message, version)
-    assert theirs == b"".join(encode(message, version))
-    assert expected == decode(cls, theirs, version, exact=True)
-    assert expected == oracle.decode(cls, theirs, version)
+    assert b"".join(encode(message, version)) == theirs
+    assert decode(cls, theirs, version, exact=True) == expected
+    assert oracle.decode(cls, theirs, version) == expected
 
 
 @pytest.mark.sampled(24)

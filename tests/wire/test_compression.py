@@ -46,10 +46,10 @@ OTHERS = {
 )
 def test_what_another_client_compressed_is_read_and_the_other_way_round(name, data):
     codec, encode, decode = OTHERS[name]
-    assert data == decompress(codec, encode(data))
-    assert data == decompress(codec, compress(codec, data))
+    assert decompress(codec, encode(data)) == data
+    assert decompress(codec, compress(codec, data)) == data
     if decode is not None and data:  # their reader takes a xerial stream of no blocks for a raw one
-        assert data == decode(compress(codec, data))
+        assert decode(compress(codec, data)) == data
 
 
 def test_no_compression_is_the_bytes_themselves():
@@ -61,10 +61,10 @@ def test_no_compression_is_the_bytes_themselves():
 @pytest.mark.parametrize("codec", REAL_CODECS)
 def test_the_cap_is_exact(codec):
     data = bytes(300 * KIB)
-    assert data == decompress(codec, compress(codec, data), decompressed_bytes_max=len(data))
+    assert decompress(codec, compress(codec, data), decompressed_bytes_max=len(data)) == data
     with pytest.raises(RefusedError, match=f"more than the allowed {len(data) - 1} bytes") as refusal:
         decompress(codec, compress(codec, data), decompressed_bytes_max=len(data) - 1)
-    assert ErrorCode.INVALID_RECORD == refusal.value.code
+    assert refusal.value.code == ErrorCode.INVALID_RECORD
 
 
 @pytest.mark.sampled(1)
@@ -113,6 +113,6 @@ def test_noise_and_truncated_streams_are_refusals(codec, noise, length):
 
 
 def test_the_default_cap_lets_real_batches_through_and_stops_at_its_ceiling():
-    assert DECOMPRESSED_BYTES_ALWAYS_ALLOWED == decompressed_bytes_cap(10)
-    assert DECOMPRESSED_BYTES_MAX == decompressed_bytes_cap(KIB * KIB)
-    assert 16 * 100 * KIB * KIB == decompressed_bytes_cap(100 * KIB * KIB)
+    assert decompressed_bytes_cap(10) == DECOMPRESSED_BYTES_ALWAYS_ALLOWED
+    assert decompressed_bytes_cap(KIB * KIB) == DECOMPRESSED_BYTES_MAX
+    assert decompressed_bytes_cap(100 * KIB * KIB) == 16 * 100 * KIB * KIB

@@ -60,12 +60,12 @@ def test_a_conversation_survives_any_splitting_of_its_bytes(seed):
         answers[correlation_id] = (random_message(api.response, version, chance), version)
     frames = [frame for piece in in_pieces(sent, chance) for frame in server.receive(piece)]
     got = [(f.header.api_key, f.header.api_version, f.header.correlation_id, f.header.client_id) for f in frames]
-    assert expected == [(*header, frame.request()) for header, frame in zip(got, frames, strict=True)]
-    assert len(sent) == sum(frame.size_bytes for frame in frames)
+    assert [(*header, frame.request()) for header, frame in zip(got, frames, strict=True)] == expected
+    assert sum(frame.size_bytes for frame in frames) == len(sent)
     answered = b"".join(joined(server.respond(f, answers[f.header.correlation_id][0])) for f in frames)
     received = [pair for piece in in_pieces(answered, chance) for pair in client.receive(piece)]
-    assert [(number, clipped(*answer)) for number, answer in answers.items()] == received
-    assert 0 == client.awaited_count
+    assert received == [(number, clipped(*answer)) for number, answer in answers.items()]
+    assert client.awaited_count == 0
 
 
 @pytest.mark.sampled(24)
@@ -77,7 +77,7 @@ def test_the_header_is_flexible_with_its_request_and_keeps_the_old_client_id(api
     values = {"request_api_key": api.key, "request_api_version": version, "correlation_id": 0}
     entity_writer(theirs)(header, theirs(**values, client_id="cli\N{LATIN SMALL LETTER E WITH ACUTE}nt"))
     body = joined(encode(api.request(), version))
-    assert framed(header.getvalue() + body) == joined(buffers)
+    assert joined(buffers) == framed(header.getvalue() + body)
 
 
 def test_a_client_may_have_no_name():
@@ -90,23 +90,23 @@ def test_a_client_may_have_no_name():
 def test_a_header_may_have_unknown_tagged_fields():
     header = pack(">hhih", ApiKey.HEARTBEAT, 4, 9, -1) + b"\x01\x07\x02ab"
     (frame,) = ServerConnection(MAX).receive(framed(header + joined(encode(HeartbeatRequest("g"), 4))))
-    assert HeartbeatRequest("g") == frame.request()
+    assert frame.request() == HeartbeatRequest("g")
 
 
 def test_an_answer_has_the_header_of_its_version():
     header = RequestHeader(ApiKey.HEARTBEAT, 4, 77, None)
-    assert framed(pack(">i", 77) + b"\x00" + bytes(6) + b"\x00") == joined(
-        ServerConnection.respond(header, HeartbeatResponse())
+    assert joined(ServerConnection.respond(header, HeartbeatResponse())) == framed(
+        pack(">i", 77) + b"\x00" + bytes(6) + b"\x00"
     )
     header = RequestHeader(ApiKey.HEARTBEAT, 3, 77, None)
-    assert framed(pack(">i", 77) + bytes(6)) == joined(ServerConnection.respond(header, HeartbeatResponse()))
+    assert joined(ServerConnection.respond(header, HeartbeatResponse())) == framed(pack(">i", 77) + bytes(6))
 
 
 @pytest.mark.parametrize("version", range(5))
 def test_api_versions_is_answered_with_a_header_that_every_client_reads(version):
     response = ApiVersionsResponse(api_keys=[ApiVersion(18, 0, 4)])
     buffers = ServerConnection.respond(RequestHeader(ApiKey.API_VERSIONS, version, 77, None), response)
-    assert framed(pack(">i", 77) + joined(encode(response, version))) == joined(buffers)
+    assert joined(buffers) == framed(pack(">i", 77) + joined(encode(response, version)))
 
 
 def test_an_api_versions_request_of_the_future_is_answered_in_version_0():
@@ -114,15 +114,15 @@ def test_an_api_versions_request_of_the_future_is_answered_in_version_0():
     future = pack(">hhih", ApiKey.API_VERSIONS, 9, 5, 2) + b"me" + b"\x00" + b"\xde\xad\xbe\xef"
     (frame,) = ServerConnection(MAX).receive(framed(future))
     assert not frame.has_known_version
-    assert (ApiKey.API_VERSIONS, 9, 5, "me") == (
-        frame.header.api_key,
-        frame.header.api_version,
-        frame.header.correlation_id,
-        frame.header.client_id,
+    assert (frame.header.api_key, frame.header.api_version, frame.header.correlation_id, frame.header.client_id) == (
+        ApiKey.API_VERSIONS,
+        9,
+        5,
+        "me",
     )
     answer = ApiVersionsResponse(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(ApiKey.API_VERSIONS, 0, 4)])
     expected = framed(pack(">ih", 5, 35) + pack(">ihhh", 1, 18, 0, 4))
-    assert expected == joined(ServerConnection.respond(frame, answer))
+    assert joined(ServerConnection.respond(frame, answer)) == expected
 
 
 def test_trailing_bytes_of_a_request_are_tolerated():
@@ -130,7 +130,7 @@ def test_trailing_bytes_of_a_request_are_tolerated():
     _, buffers = ClientConnection("rdkafka").send(ApiKey.METADATA, 12, MetadataRequest(topics=None))
     whole = joined(buffers)[4:] + b"\x00\x00\x00"
     (frame,) = ServerConnection(MAX).receive(framed(whole))
-    assert MetadataRequest(topics=None) == frame.request()
+    assert frame.request() == MetadataRequest(topics=None)
 
 
 def test_bytes_left_over_in_an_answer_end_the_connection():
@@ -144,7 +144,7 @@ def test_a_produce_without_acknowledgement_waits_for_no_answer():
     client = ClientConnection("me")
     client.send(ApiKey.PRODUCE, 9, ProduceRequest(acks=0))
     correlation_id, _ = client.send(ApiKey.HEARTBEAT, 3, HeartbeatRequest())
-    assert [(correlation_id, HeartbeatResponse())] == client.receive(framed(pack(">i", correlation_id) + bytes(6)))
+    assert client.receive(framed(pack(">i", correlation_id) + bytes(6))) == [(correlation_id, HeartbeatResponse())]
 
 
 @pytest.mark.parametrize(
@@ -203,9 +203,9 @@ def test_a_request_of_an_unknown_version_is_seen_but_not_read():
 def test_a_promised_length_takes_no_memory_before_its_bytes_come():
     server = ServerConnection(100 << 20)
     tracemalloc.start()
-    assert [] == server.receive(pack(">i", 100 << 20))
+    assert server.receive(pack(">i", 100 << 20)) == []
     for _ in range(100):
-        assert [] == server.receive(bytes(100))
+        assert server.receive(bytes(100)) == []
     held, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert held < 2 * 10_000
@@ -216,7 +216,7 @@ def test_a_body_is_writable_so_that_a_leader_can_stamp_it_where_it_lies():
     _, buffers = ClientConnection("me").send(ApiKey.HEARTBEAT, 3, HeartbeatRequest("group"))
     (frame,) = ServerConnection(MAX).receive(joined(buffers))
     frame.body[2] = ord("G")
-    assert HeartbeatRequest("Group") == frame.request()
+    assert frame.request() == HeartbeatRequest("Group")
 
 
 def test_requests_in_one_piece_do_not_share_what_comes_after_them():
@@ -226,4 +226,4 @@ def test_requests_in_one_piece_do_not_share_what_comes_after_them():
     server = ServerConnection(MAX)
     (one,) = server.receive(data[:-5])
     (two,) = server.receive(data[-5:])
-    assert [HeartbeatRequest("one"), HeartbeatRequest("two")] == [one.request(), two.request()]
+    assert [one.request(), two.request()] == [HeartbeatRequest("one"), HeartbeatRequest("two")]

@@ -53,12 +53,12 @@ def test_frames_are_as_sent_and_do_not_change_while_a_view_exists(seed: int) -> 
         held[at] += put(streams[at], queued[at][:size], at_once=chance.choice((7000, MIB)))
         queued[at] = queued[at][size:]
         if chance.random() < 0.5:  # look at all that is there, then at nothing any more
-            assert sent[at][checked[at] :][: len(held[at])] == [bytes(frame) for frame in held[at]]
+            assert [bytes(frame) for frame in held[at]] == sent[at][checked[at] :][: len(held[at])]
             checked[at] += len(held[at])
             held[at].clear()
     for at in range(3):
-        assert sent[at][checked[at] :] == [bytes(frame) for frame in held[at]]
-        assert 0 == streams[at].pending_bytes
+        assert [bytes(frame) for frame in held[at]] == sent[at][checked[at] :]
+        assert streams[at].pending_bytes == 0
 
 
 def test_a_large_frame_reuses_the_last_ones_buffer_without_views():
@@ -81,9 +81,9 @@ def test_what_is_small_keeps_no_large_buffer():
     streams = [Frames(MIB, buffers) for _ in range(3)]
     for frames in streams:
         (space,) = {len(frames.space())}
-        assert 300_000 < space
+        assert space > 300_000
         put(frames, framed(bytes(100))[:50])
-        assert 50 == frames.pending_bytes
+        assert frames.pending_bytes == 50
 
 
 @pytest.mark.ci
@@ -100,7 +100,7 @@ def test_lengths_that_are_only_announced_take_no_memory():
         held_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert 5 * MIB > held_bytes
+    assert held_bytes < 5 * MIB
     for frames in stalled:
         frames.close()
 
@@ -113,7 +113,7 @@ def test_a_connection_that_ends_gives_back_what_it_was_lent():
     for _ in range(3):
         frames = Frames(MIB, buffers)
         put(frames, framed(bytes(300_000))[:100_000])
-        assert SHARED_BYTES != len(frames.space())
+        assert len(frames.space()) != SHARED_BYTES
         frames.close()
     (frame,) = put(Frames(MIB, buffers), framed(bytes(200_000)))
     assert where is frame.obj

@@ -18,9 +18,9 @@ def control(key, value):
 def test_a_marker_is_one_control_record_without_a_sequence(commits, key):
     marker = Marker(7, 2, commits, 258)
     batch = RecordBatch(build_marker(marker, timestamp_ms=5), 0)
-    assert (78, 0x30, -1, True) == (batch.size_bytes, batch.attributes, batch.base_sequence, batch.crc_is_valid())
-    assert [(0, 5, key, b"\0\0\0\0\1\2", ())] == batch.records()
-    assert marker == read_marker(batch)
+    assert (batch.size_bytes, batch.attributes, batch.base_sequence, batch.crc_is_valid()) == (78, 0x30, -1, True)
+    assert batch.records() == [(0, 5, key, b"\0\0\0\0\1\2", ())]
+    assert read_marker(batch) == marker
     with pytest.raises(RefusedError, match="only brokers"):
         check_batches(batch.source, max_batch_bytes=1000)
 
@@ -41,7 +41,7 @@ def test_a_short_marker_is_refused(key, value):
 def test_no_batch_passes_with_the_verification_of_another(other):
     fields = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0, "is_transactional": True}
     one, two = (build_batch([(None, b"v", (), 5)], **fields | changed) for changed in ({}, other))
-    assert 2 == len(check_batches(one + one, max_batch_bytes=1000))
+    assert len(check_batches(one + one, max_batch_bytes=1000)) == 2
     for buffer in (one + two, two + one):
         with pytest.raises(RefusedError, match="not of one transaction"):
             check_batches(buffer, max_batch_bytes=1000)
@@ -57,4 +57,4 @@ def test_skip_markers_stops_at_the_first_other_or_incomplete_batch(horizon_ms):
     others = [build_batch([(b"k", b"v" * size, (), 0)]) for size in range(25)]
     assert len(marker) in map(len, others)
     for rest in (b"", marker[:-1], *(other + marker for other in others)):
-        assert 1 + 3 * len(marker) == skip_markers(memoryview(b"x" + marker * 3 + rest), 1)
+        assert skip_markers(memoryview(b"x" + marker * 3 + rest), 1) == 1 + 3 * len(marker)

@@ -21,18 +21,18 @@ KAFKA_VECTORS = [  # org.apache.kafka.common.utils.UtilsTest
 
 @pytest.mark.parametrize(("key", "signed"), KAFKA_VECTORS)
 def test_hashes_are_those_of_kafkas_own_tests(key, signed):
-    assert signed % 2**32 == murmur2(key)
+    assert murmur2(key) == signed % 2**32
 
 
 @given(st.binary(max_size=200), st.integers(1, 10_000))
 def test_a_key_lands_where_another_clients_partitioner_puts_it(key, partitions):
-    assert aiokafka.partitioner.murmur2(key) == murmur2(key)
+    assert murmur2(key) == aiokafka.partitioner.murmur2(key)
     everywhere = list(range(partitions))
-    assert aiokafka.partitioner.DefaultPartitioner()(key, everywhere, everywhere) == partition_for_key(key, partitions)
+    assert partition_for_key(key, partitions) == aiokafka.partitioner.DefaultPartitioner()(key, everywhere, everywhere)
 
 
 def test_the_empty_key_is_a_key():
-    assert 275646681 == murmur2(b"")
+    assert murmur2(b"") == 275646681
     assert 0 <= partition_for_key(b"", 3) < 3
 
 
@@ -42,4 +42,4 @@ def test_many_keys_go_where_each_would_go_by_itself():
     keys += [b"\xff" * 7] * 20 + [b"\0" * 8] * 20
     rng.shuffle(keys)
     for partitions in (1, 6, 10_000):
-        assert [partition_for_key(key, partitions) for key in keys] == partitions_for_keys(keys, partitions)
+        assert partitions_for_keys(keys, partitions) == [partition_for_key(key, partitions) for key in keys]

@@ -61,10 +61,10 @@ def test_the_view_names_every_field_of_the_header():
     batch = read_header(
         plain_batch(base_offset=40, leader_epoch=7, producer_id=9, producer_epoch=2, base_sequence=11), 0
     )
-    assert (40, 42, 43, 3) == (batch.base_offset, batch.last_offset, batch.next_offset, batch.record_count)
-    assert (7, 2) == (batch.partition_leader_epoch, batch.magic)
-    assert (9, 2, 11) == (batch.producer_id, batch.producer_epoch, batch.base_sequence)
-    assert (NOW_MS, NOW_MS + 2) == (batch.base_timestamp, batch.max_timestamp)
+    assert (batch.base_offset, batch.last_offset, batch.next_offset, batch.record_count) == (40, 42, 43, 3)
+    assert (batch.partition_leader_epoch, batch.magic) == (7, 2)
+    assert (batch.producer_id, batch.producer_epoch, batch.base_sequence) == (9, 2, 11)
+    assert (batch.base_timestamp, batch.max_timestamp) == (NOW_MS, NOW_MS + 2)
     assert len(batch.buffer) == batch.size_bytes == batch.batch_length + 12
     assert batch.crc_is_valid()
     assert Compression.NONE is batch.compression
@@ -76,7 +76,7 @@ def test_a_view_copies_nothing():
     batch = read_header(buffer)
     buffer[-2] ^= 1
     assert not batch.crc_is_valid()
-    assert buffer == batch.buffer
+    assert batch.buffer == buffer
 
 
 def test_records_come_back_with_offsets_keys_nulls_and_headers():
@@ -86,47 +86,47 @@ def test_records_come_back_with_offsets_keys_nulls_and_headers():
         (b"key", None, [("a", b"1"), ("", None), ("ключ", b"")], 5),
         (None, None, (), 1_000_000),
     ]
-    assert [
+    assert read_header(build_batch(written, base_offset=100)).records() == [
         Record(100, 10, None, b"plain", ()),
         Record(101, 10, b"", b"", ()),
         Record(102, 5, b"key", None, (("a", b"1"), ("", None), ("ключ", b""))),
         Record(103, 1_000_000, None, None, ()),
-    ] == read_header(build_batch(written, base_offset=100)).records()
+    ]
 
 
 @pytest.mark.parametrize("size", [0, 57, 58, 63, 64, 8181, 8182, 8183, 8192, 100_000])
 def test_values_come_back_whatever_their_length(size):
     written = [(None, b"v" * size, (), 10)] * 70
-    assert [b"v" * size] * 70 == [record.value for record in read_header(build_batch(written)).records()]
+    assert [record.value for record in read_header(build_batch(written)).records()] == [b"v" * size] * 70
 
 
 def test_the_maximum_timestamp_is_the_latest_wherever_it_stands():
     batch = read_header(build_batch([(None, b"", (), time) for time in (50, 90, 10)]))
-    assert (50, 90) == (batch.base_timestamp, batch.max_timestamp)
-    assert [50, 90, 10] == [record.timestamp_ms for record in batch.records()]
+    assert (batch.base_timestamp, batch.max_timestamp) == (50, 90)
+    assert [record.timestamp_ms for record in batch.records()] == [50, 90, 10]
 
 
 def test_batches_one_after_the_other_are_found_and_a_partial_last_one_is_left():
     first, second = plain_batch(), plain_batch(5, base_offset=3)
     whole = first + second
-    assert [3, 5] == [batch.record_count for batch in iterate_batches(whole)]
+    assert [batch.record_count for batch in iterate_batches(whole)] == [3, 5]
     for length in range(len(first), len(whole)):
-        assert [3] == [batch.record_count for batch in iterate_batches(memoryview(whole)[:length])]
-    assert [] == list(iterate_batches(whole[:60]))
-    assert 3 == read_header(whole, len(first)).base_offset
+        assert [batch.record_count for batch in iterate_batches(memoryview(whole)[:length])] == [3]
+    assert list(iterate_batches(whole[:60])) == []
+    assert read_header(whole, len(first)).base_offset == 3
 
 
 def test_a_producer_may_send_several_batches():
     sizes = [batch.size_bytes for batch in check_batches(plain_batch() + plain_batch(2), max_batch_bytes=MIB)]
-    assert [len(plain_batch()), len(plain_batch(2))] == sizes
+    assert sizes == [len(plain_batch()), len(plain_batch(2))]
 
 
 def test_a_producers_batch_truncated_anywhere_is_refused():
     whole = plain_batch()
     for length in range(1, len(whole)):
-        assert ErrorCode.CORRUPT_MESSAGE == refusal_of(whole[:length]).code, length
-    assert ErrorCode.CORRUPT_MESSAGE == refusal_of(whole + b"\0").code
-    assert ErrorCode.INVALID_RECORD == refusal_of(b"").code
+        assert refusal_of(whole[:length]).code == ErrorCode.CORRUPT_MESSAGE, length
+    assert refusal_of(whole + b"\0").code == ErrorCode.CORRUPT_MESSAGE
+    assert refusal_of(b"").code == ErrorCode.INVALID_RECORD
 
 
 def test_one_flipped_bit_anywhere_that_the_crc_covers_is_noticed():
@@ -134,7 +134,7 @@ def test_one_flipped_bit_anywhere_that_the_crc_covers_is_noticed():
     for position in range(17, len(whole)):
         broken = bytearray(whole)
         broken[position] ^= 0x10
-        assert ErrorCode.CORRUPT_MESSAGE == refusal_of(broken).code, position
+        assert refusal_of(broken).code == ErrorCode.CORRUPT_MESSAGE, position
 
 
 @pytest.mark.parametrize(
@@ -168,21 +168,21 @@ def test_one_flipped_bit_anywhere_that_the_crc_covers_is_noticed():
     ],
 )
 def test_a_header_that_lies_is_refused_although_its_crc_fits(fields, code):
-    assert code == refusal_of(altered(plain_batch(), **fields)).code
+    assert refusal_of(altered(plain_batch(), **fields)).code == code
 
 
 def test_an_old_message_shorter_than_a_header_is_called_by_its_format():
     message = bytes(8) + struct.pack(">i", 14) + bytes(4) + b"\x01" + bytes(9)
     refusal = refusal_of(message)
-    assert ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT == refusal.code
+    assert refusal.code == ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT
     assert "send record batches of format 2" in refusal.message
 
 
 def test_a_batch_above_the_limit_is_refused_and_one_at_the_limit_is_not():
     batch = plain_batch()
-    assert 1 == len(check_batches(batch, max_batch_bytes=len(batch)))
+    assert len(check_batches(batch, max_batch_bytes=len(batch))) == 1
     refusal = refusal_of(batch, max_batch_bytes=len(batch) - 1)
-    assert ErrorCode.MESSAGE_TOO_LARGE == refusal.code
+    assert refusal.code == ErrorCode.MESSAGE_TOO_LARGE
     assert f"max.message.bytes={len(batch) - 1}" in refusal.message
 
 
@@ -191,7 +191,7 @@ def test_an_idempotent_batch_passes(producer):
     producer_id, epoch, sequence = producer
     batch = plain_batch(producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence)
     (view,) = check_batches(batch, max_batch_bytes=MIB)
-    assert producer == (view.producer_id, view.producer_epoch, view.base_sequence)
+    assert (view.producer_id, view.producer_epoch, view.base_sequence) == producer
 
 
 @pytest.mark.parametrize(
@@ -199,17 +199,17 @@ def test_an_idempotent_batch_passes(producer):
 )
 def test_sequences_wrap_after_the_greatest(base_sequence, last_sequence):
     batch = plain_batch(3, producer_id=5, producer_epoch=0, base_sequence=base_sequence)
-    assert last_sequence == check_batches(batch, max_batch_bytes=MIB)[0].last_sequence
+    assert check_batches(batch, max_batch_bytes=MIB)[0].last_sequence == last_sequence
 
 
 def test_a_batch_without_a_producer_has_no_sequence():
-    assert -1 == read_header(plain_batch()).last_sequence
+    assert read_header(plain_batch()).last_sequence == -1
 
 
 @pytest.mark.parametrize("fields", [{"base_sequence": 0}, {"producer_epoch": 0, "base_sequence": 0}])
 def test_clients_that_leave_zeros_beside_a_missing_producer_id_are_served(fields):
     """Sarama does; Kafka takes such batches too."""
-    assert 1 == len(check_batches(altered(plain_batch(), **fields), max_batch_bytes=MIB))
+    assert len(check_batches(altered(plain_batch(), **fields), max_batch_bytes=MIB)) == 1
 
 
 def test_control_batches_can_be_viewed_for_the_broker_writes_them():
@@ -224,9 +224,9 @@ def test_stamping_moves_the_batch_and_leaves_its_crc_valid(base_offset, leader_e
     buffer = b"\xee" * 5 + plain_batch()
     stamp(memoryview(buffer := bytearray(buffer)), 5, base_offset=base_offset, leader_epoch=leader_epoch)
     batch = read_header(buffer, 5)
-    assert (base_offset, leader_epoch) == (batch.base_offset, batch.partition_leader_epoch)
+    assert (batch.base_offset, batch.partition_leader_epoch) == (base_offset, leader_epoch)
     assert batch.crc_is_valid()
-    assert [base_offset, base_offset + 1, base_offset + 2] == [record.offset for record in batch.records()]
+    assert [record.offset for record in batch.records()] == [base_offset, base_offset + 1, base_offset + 2]
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.ZSTD])
@@ -235,8 +235,8 @@ def test_log_append_time_is_every_records_time(compression):
     stamp_log_append_time(buffer, 3, timestamp_ms=NOW_MS + 5_000)
     batch = read_header(buffer, 3)
     assert batch.crc_is_valid()
-    assert (True, compression) == (batch.is_log_append_time, batch.compression)
-    assert {NOW_MS + 5_000} == {record.timestamp_ms for record in batch.records()}
+    assert (batch.is_log_append_time, batch.compression) == (True, compression)
+    assert {record.timestamp_ms for record in batch.records()} == {NOW_MS + 5_000}
 
 
 def test_a_batch_that_compression_makes_larger_is_sent_plain():
@@ -248,7 +248,7 @@ def test_timestamps_and_header_names_that_cannot_be_written_are_refused():
     for timestamp_ms in (2**63, -(2**63)):
         with pytest.raises(RefusedError, match="milliseconds") as refusal:
             build_batch([(None, b"", (), timestamp_ms)])
-        assert ErrorCode.INVALID_TIMESTAMP == refusal.value.code
+        assert refusal.value.code == ErrorCode.INVALID_TIMESTAMP
     with pytest.raises(RefusedError, match="header name"):
         build_batch([(None, b"", [("\ud800", b"")], 1)])
 
@@ -262,4 +262,4 @@ def test_more_records_than_can_be_parsed_are_refused():
 
 
 def test_the_header_is_61_bytes():
-    assert HEADER_BYTES == len(build_batch([(None, None, (), 1)])) - 7
+    assert len(build_batch([(None, None, (), 1)])) - 7 == HEADER_BYTES

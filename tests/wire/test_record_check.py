@@ -54,7 +54,7 @@ def checks(batch):
 
 @given(records=RECORDS, codec=st.sampled_from(Compression))
 def test_whatever_a_producer_builds_is_taken(records, codec):
-    assert "" == checks(view(build_batch(records, compression=codec)))
+    assert checks(view(build_batch(records, compression=codec))) == ""
 
 
 @pytest.mark.ci
@@ -69,7 +69,7 @@ def test_a_broken_record_is_refused_where_a_reader_fails(records, data):
     broken = made(payload, count=batch.record_count, base_timestamp=batch.base_timestamp)
     found = reads(broken)
     if "UTF-8" not in found:
-        assert bool(found) == bool(checks(broken)), (found, checks(broken))
+        assert bool(checks(broken)) == bool(found), (found, checks(broken))
 
 
 def test_an_offset_delta_of_three_bytes_is_read_whole():
@@ -78,7 +78,7 @@ def test_an_offset_delta_of_three_bytes_is_read_whole():
     before = bytes(build_batch([(None, b"", (), 0)] * count)[61:])
     valid = made(before + one(ATTRIBUTES, ZERO, number(count), NULL, VALUE, ZERO), count=count + 1)
     broken = made(before + one(ATTRIBUTES, ZERO, number(count), VALUE, ZERO), count=count + 1)
-    assert ("", "") == (reads(valid), checks(valid))
+    assert (reads(valid), checks(valid)) == ("", "")
     assert reads(broken)
     assert checks(broken)
     assert record_check.malformed_reason(broken)
@@ -88,7 +88,7 @@ def test_an_offset_delta_of_three_bytes_is_read_whole():
 def test_what_does_not_decompress_is_refused(codec):
     twice = compress(codec, compress(codec, bytes(PLAIN) * 100))
     assert "decompress as" in checks(made(PLAIN, codec=codec))
-    assert "" != checks(made(twice, codec=codec))
+    assert checks(made(twice, codec=codec)) != ""
 
 
 @pytest.mark.sampled(2)
@@ -97,7 +97,7 @@ def test_what_does_not_decompress_is_refused(codec):
 def test_lz4_is_refused_where_java_clients_cannot_read_it(options, count):
     payload = bytes(build_batch([(None, b"v", (), 0)] * count)[61:])
     independent = lz4.frame.compress(payload, block_linked=False, **options)
-    assert "" == checks(made(independent, codec=Compression.LZ4, count=count))
+    assert checks(made(independent, codec=Compression.LZ4, count=count)) == ""
     two_frames = independent + lz4.frame.compress(b"", block_linked=False, **options)
     assert "more than one frame" in checks(made(two_frames, codec=Compression.LZ4, count=count))
     if count > 1:
@@ -121,7 +121,7 @@ def test_no_large_copy_holds_up_other_threads(monkeypatch, codec):
     for module in (compression, record_filter, record_check):
         for made_by in (bytes, bytearray):
             monkeypatch.setattr(module, made_by.__name__, small(made_by), raising=False)
-    assert "" == checks(batch)
+    assert checks(batch) == ""
 
 
 @pytest.mark.parametrize(
@@ -155,23 +155,23 @@ def test_counts_that_lie_are_refused(payload, count, reason):
 def test_the_record_at_fault_is_named(record, reason):
     with pytest.raises(InvalidRecordsError, match=reason) as refused:
         check_records(made(PLAIN + record, count=2), first_index=40)
-    assert [41] == [record.batch_index for record in refused.value.records]
+    assert [record.batch_index for record in refused.value.records] == [41]
 
 
 def test_a_headers_name_may_be_any_bytes():
-    assert "" == checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, ONE, ONE, b"\xff", NULL)))
+    assert checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, ONE, ONE, b"\xff", NULL))) == ""
 
 
 def test_a_long_check_rests_now_and_then():
     rests = []
     check_records(view(build_batch([(None, b"v", (), 0)] * 1200)), rest=lambda: rests.append(1))
-    assert 3 == len(rests)
+    assert len(rests) == 3
 
 
 @pytest.mark.parametrize(("position", "is_refused"), [(HEADERS_CHECKED_MAX - 1, True), (HEADERS_CHECKED_MAX, False)])
 def test_only_the_first_headers_of_a_record_are_checked(position, is_refused):
     headers = [NULL + NULL if index == position else ZERO + NULL for index in range(1000)]
-    assert is_refused == bool(checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, number(1000), *headers))))
+    assert bool(checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, number(1000), *headers)))) == is_refused
 
 
 TIMES = st.one_of(st.integers(-70, 70), st.integers(-9000, 9000), st.integers(-(2**40), 2**40))

@@ -36,7 +36,7 @@ def test_columns_are_encoded_as_their_records(count):
         keys = values[::-1] if has_keys else None
         records = [(keys and keys[index], value, headers, NOW_MS) for index, value in enumerate(values)]
         batch = assemble_batch(encode_columns(keys, values, headers), count=count, timestamps=(NOW_MS, NOW_MS))
-        assert build_batch(records) == batch
+        assert batch == build_batch(records)
 
 
 @pytest.mark.sampled(2)
@@ -51,7 +51,7 @@ def test_records_of_text_without_headers_are_parsed_as_columns(seed):
     if seed % 4 == 3:
         stamp_log_append_time(built, 0, timestamp_ms=7)
     batch = read_header(built)
-    assert plain_columns(batch) == as_lists(parse_columns(batch))
+    assert as_lists(parse_columns(batch)) == plain_columns(batch)
 
 
 @pytest.mark.ci
@@ -69,7 +69,7 @@ def test_no_content_is_taken_for_a_record():
         batch = read_header(build_batch(records))
         if (columns := parse_columns(batch)) is not None:
             parsed += 1
-            assert plain_columns(batch) == as_lists(columns), records
+            assert as_lists(columns) == plain_columns(batch), records
     assert 200 < parsed < 1300
 
 
@@ -87,5 +87,5 @@ def test_a_changed_byte_gives_the_same_records_or_none():
                 refused += 1
                 assert columns is None, (at, byte)
             else:
-                assert columns is None or expected == as_lists(columns), (at, byte)
+                assert columns is None or as_lists(columns) == expected, (at, byte)
     assert refused > 100

@@ -36,23 +36,23 @@ def test_the_records_that_stay_are_as_they_were(records, seed, horizon_ms):
     data = uncompressed_records(batch)
     spans = record_spans(batch, data)
     whole = batch.records()
-    assert [(record.offset, record.key, record.value is None) for record in whole] == [
-        (70 + span.offset_delta, span.key, span.is_tombstone) for span in spans
+    assert [(70 + span.offset_delta, span.key, span.is_tombstone) for span in spans] == [
+        (record.offset, record.key, record.value is None) for record in whole
     ]
-    assert [index for index, record in enumerate(whole) if record.key is None] == keyless_records(batch)
+    assert keyless_records(batch) == [index for index, record in enumerate(whole) if record.key is None]
     kept = [index for index in range(len(whole)) if seed.random() < 0.5] or [0]
     found = view(filtered_batch(batch, data, [spans[index] for index in kept], horizon_ms=horizon_ms))
-    assert [whole[index] for index in kept] == found.records()
-    assert horizon_ms == delete_horizon_ms(found)
-    assert (70, batch.last_offset, 9, 3, 5) == (
+    assert found.records() == [whole[index] for index in kept]
+    assert delete_horizon_ms(found) == horizon_ms
+    assert (
         found.base_offset, found.last_offset, found.producer_id, found.producer_epoch, found.base_sequence,
-    )  # fmt: skip
-    assert max(whole[index].timestamp_ms for index in kept) == found.max_timestamp
+    ) == (70, batch.last_offset, 9, 3, 5)  # fmt: skip
+    assert found.max_timestamp == max(whole[index].timestamp_ms for index in kept)
     empty = view(empty_batch(found))
-    assert [] == empty.records()
-    assert (HEADER_BYTES, batch.last_offset, batch.last_sequence) == (
+    assert empty.records() == []
+    assert (
         empty.size_bytes, empty.last_offset, empty.last_sequence,
-    )  # fmt: skip
+    ) == (HEADER_BYTES, batch.last_offset, batch.last_sequence)  # fmt: skip
 
 
 @given(payload=st.binary(max_size=60), count=st.integers(-1, 5))
@@ -67,8 +67,8 @@ def test_bytes_that_are_no_records_are_refused(payload, count):
         code = refused.code
     assert code in {ErrorCode.NONE, ErrorCode.INVALID_RECORD}
     if code is ErrorCode.NONE:
-        assert count == len(spans)
-        assert payload == b"".join(payload[span.start : span.end] for span in spans)
+        assert len(spans) == count
+        assert b"".join(payload[span.start : span.end] for span in spans) == payload
 
 
 def test_a_batch_that_ends_inside_a_record_is_refused():

@@ -25,7 +25,7 @@ def parsed_prefixes(data, count, *, of_keys):
 @given(rows, st.sampled_from([1, 40]), st.booleans())
 def test_usual_records_have_an_answer(records, times, of_keys):
     data, count = b"".join(encode_records(records * times, 0)), len(records) * times
-    assert parsed_prefixes(data, count, of_keys=of_keys) == prefixes_of(data, count, 5, of_keys=of_keys, header=b"id")
+    assert prefixes_of(data, count, 5, of_keys=of_keys, header=b"id") == parsed_prefixes(data, count, of_keys=of_keys)
 
 
 @pytest.mark.ci
@@ -38,7 +38,7 @@ def test_no_changed_byte_gets_a_wrong_answer():
             data = intact[:position] + bytes([byte]) + intact[position + 1 :]
             for of_keys in (False, True):
                 if (found := prefixes_of(data, len(records), 5, of_keys=of_keys, header=b"id")) is not None:
-                    assert parsed_prefixes(data, len(records), of_keys=of_keys) == found
+                    assert found == parsed_prefixes(data, len(records), of_keys=of_keys)
         assert prefixes_of(intact[:position], len(records), 5, of_keys=False, header=b"id") is None
 
 

@@ -38,7 +38,7 @@ PLAIN = (ATTRIBUTES, ZERO, ZERO, NULL)
 def test_the_name_of_a_header_may_be_no_utf8():
     """Java's consumers read U+FFFD, and so does the HTTP API."""
     (found,) = parse(record(*PLAIN, NULL, number(1), number(2), b"\xffa", NULL))
-    assert (("\ufffda", None),) == found.headers
+    assert found.headers == (("\ufffda", None),)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_the_name_of_a_header_may_be_no_utf8():
 def test_a_lie_is_named(data, reason):
     with pytest.raises(RefusedError, match=reason) as refusal:
         parse(data)
-    assert ErrorCode.INVALID_RECORD == refusal.value.code
+    assert refusal.value.code == ErrorCode.INVALID_RECORD
 
 
 @pytest.mark.parametrize("count", [-1, -(2**31), 2, 1000, 2**31 - 1])
@@ -92,12 +92,12 @@ def test_offsets_must_rise_within_a_batch(size):
 def test_a_compacted_batch_with_gaps_is_read():
     gaps = [record(ATTRIBUTES, ZERO, number(delta), NULL, number(1), b"v", ZERO) for delta in (3, 70, 9_000, 2_000_000)]
     offsets = [record.offset for record in parse(b"".join(gaps), 4, base_offset=10, last_offset_delta=2_000_000)]
-    assert [13, 80, 9_010, 2_000_010] == offsets
+    assert offsets == [13, 80, 9_010, 2_000_010]
 
 
 def test_a_varint_longer_than_it_needs_to_be_is_still_a_number():
     padded = record(ATTRIBUTES, b"\x80\x00", b"\x80\x80\x00", NULL, b"\x82\x80\x00", b"v", b"\x80\x00")
-    assert [(0, 0, None, b"v", ())] == parse(padded)
+    assert parse(padded) == [(0, 0, None, b"v", ())]
 
 
 def test_a_base_timestamp_near_the_end_of_64_bits_is_refused():
@@ -111,7 +111,7 @@ def test_noise_is_parsed_or_refused(data, count, last_offset_delta):
         records = parse(data, count, last_offset_delta=last_offset_delta)
     except RefusedError:
         return
-    assert count == len(records)
+    assert len(records) == count
 
 
 def a_batch(chance: random.Random) -> bytearray:
@@ -218,7 +218,7 @@ def test_parsing_in_line_accepts_and_reads_exactly_what_parsing_by_field_does():
             found = parse(bytes(data), count, last_offset_delta=9_999)
         except RefusedError:
             found = None
-        assert expected == found, f"seed {SEED}, round {round_number}"
+        assert found == expected, f"seed {SEED}, round {round_number}"
         accepted += found is not None
     assert 500 < accepted < 1_750
 

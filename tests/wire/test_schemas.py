@@ -112,11 +112,11 @@ def check_kind(described, kind, versions, path):
         assert isinstance(kind, Array), path
         kind, type_name = kind.element, type_name[2:]
     if type_name in TYPES:
-        assert TYPES[type_name] == kind, path
+        assert kind == TYPES[type_name], path
         return
     assert isinstance(kind, Nested), path
     name = kind.message.__name__
-    assert type_name == RENAMED.get(name, name), path
+    assert RENAMED.get(name, name) == type_name, path
     check_fields(described["fields"], kind.message, versions, path)
 
 
@@ -124,17 +124,17 @@ def check_fields(described, cls, versions, path):
     """`versions` are those in which the struct is on the wire."""
     present = [one for one in described if among(versions, *parsed_versions(one["versions"]))]
     fields = [field for field in fields_of(cls) if field.first <= max(versions)]
-    assert [snake_case(one["name"]) for one in present] == [older_name(cls, one.name) for one in fields], path
+    assert [older_name(cls, one.name) for one in fields] == [snake_case(one["name"]) for one in present], path
     for theirs, ours in zip(present, fields, strict=True):
         where = f"{path}.{ours.name}"
         on_wire = among(versions, *parsed_versions(theirs["versions"]))
-        assert on_wire == among(versions, ours.first, ours.last), where
+        assert among(versions, ours.first, ours.last) == on_wire, where
         nullable = among(on_wire, *parsed_versions(theirs.get("nullableVersions", "none")))
-        assert nullable == {version for version in on_wire if ours.is_nullable(version)}, where
-        assert theirs.get("tag") == ours.tag, where
+        assert {version for version in on_wire if ours.is_nullable(version)} == nullable, where
+        assert ours.tag == theirs.get("tag"), where
         if ours.tag is not None:
-            assert on_wire == among(versions, *parsed_versions(theirs["taggedVersions"])), where
-        assert expected_default(theirs, ours.kind) == ours.default, where
+            assert among(versions, *parsed_versions(theirs["taggedVersions"])) == on_wire, where
+        assert ours.default == expected_default(theirs, ours.kind), where
         assert "flexibleVersions" not in theirs, where
         check_kind(theirs, ours.kind, on_wire, where)
 
@@ -142,13 +142,13 @@ def check_fields(described, cls, versions, path):
 @pytest.mark.parametrize(("api", "cls"), MESSAGES, ids=[cls.__name__ for _, cls in MESSAGES])
 def test_a_declaration_is_kafkas_schema(api, cls):
     schema = schema_of(cls)
-    assert schema["apiKey"] == api.key
+    assert api.key == schema["apiKey"]
     first, last = parsed_versions(schema["validVersions"])
     declared = {version for version in api.versions if (api.name, version) not in KAFKA_4_4}
     extra = {0, 1, 2} if api.name == "Produce" else set()  # declared to be answered UNSUPPORTED_VERSION (KAFKA-18659)
-    assert declared - extra == among(range(first, last + 1), first, max(declared))
+    assert among(range(first, last + 1), first, max(declared)) == declared - extra
     flexible_first, flexible_last = parsed_versions(schema["flexibleVersions"])
-    assert among(declared, flexible_first, flexible_last) == {v for v in declared if v >= api.flexible_from}
+    assert {v for v in declared if v >= api.flexible_from} == among(declared, flexible_first, flexible_last)
     check_fields(schema["fields"], cls, declared, cls.__name__)
 
 

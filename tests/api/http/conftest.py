@@ -47,7 +47,7 @@ class Api:
             "configs": [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()],
         }
         answer = await self("POST", "/v3/clusters/-/topics", json=body)
-        assert 201 == answer.status, answer
+        assert answer.status == 201, answer
 
     async def replicated(self, name: str, replicas: list[list[int]], **configs: str) -> None:
         """A topic whose partitions lie where the lists say."""
@@ -57,7 +57,7 @@ class Api:
             "configs": [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()],
         }
         answer = await self("POST", "/v3/clusters/-/topics", json=body)
-        assert 201 == answer.status, answer
+        assert answer.status == 201, answer
 
     async def fetch(self, topic: str = "t", partition: int = 0, query: str = "offset=0", **options: Any) -> Answer:
         return await self("GET", f"/v3/clusters/-/topics/{topic}/partitions/{partition}/records?{query}", **options)

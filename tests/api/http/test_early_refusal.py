@@ -13,7 +13,7 @@ STREAM = b"GET /v3/clusters/-/topics/t/records:stream HTTP/1.1\r\naccept: text/e
 
 def test_an_event_source_gets_a_stream_that_keeps_its_position_or_nothing():
     request = STREAM % b"Origin: https://shop.test\r\nLast-Event-ID: 5,7\r\n"
-    assert {b""} == {encode_refusal(overloaded(), request[:length]) for length in range(len(request))}
+    assert {encode_refusal(overloaded(), request[:length]) for length in range(len(request))} == {b""}
     head, _, body = encode_refusal(overloaded(), request).partition(b"\r\n\r\n")
     expected = {
         b"HTTP/1.1 200 OK",

@@ -50,7 +50,7 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
         await until(lambda: listener._count.total == 2)
         monkeypatch.setattr(GuardedConnection, "check_progress", check_progress)
         await until(lambda: len(set(checked)) == 2)
-        assert (1, [ValueError]) == (listener._count.total, [type(one["exception"]) for one in errors])
+        assert (listener._count.total, [type(one["exception"]) for one in errors]) == (1, [ValueError])
 
 
 class TestKept:
@@ -61,12 +61,12 @@ class TestKept:
     async def test_a_kept_connection_is_not_closed_under_a_request_that_is_on_its_way(self, cluster):
         """S15: a node with old metadata, which still forwards to this one, gets an answer and retries elsewhere."""
         async with RawConnection(cluster.listeners[0].port) as kept:
-            assert 200 == (await kept.ask(b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"))[0]
+            assert (await kept.ask(b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"))[0] == 200
             draining = asyncio.create_task(cluster.listeners[0].drain(60.0))
             await until(lambda: cluster.context(1).is_draining)
             await kept.send_head("GET", "/healthz")
             head = await kept.read_head()
-            assert (200, "close") == (head.status, head.headers["connection"])
+            assert (head.status, head.headers["connection"]) == (200, "close")
             assert await kept.is_closed()
             draining.cancel()
 

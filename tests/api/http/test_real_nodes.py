@@ -26,7 +26,7 @@ async def real(tmp_path):
 async def test_any_node_takes_any_request(real):
     api = real
     created = await api("POST", "/v3/clusters/-/topics", node=2, json={"topic_name": "t", "partitions_count": 6})
-    assert 201 == created.status, created
+    assert created.status == 201, created
     sent = {}
     for node in range(1, SIZE + 1):  # at once: the other nodes may not even know the topic yet
         entries = [
@@ -34,23 +34,23 @@ async def test_any_node_takes_any_request(real):
             for i in range(600)
         ]
         answer = await api("POST", "/v3/clusters/-/topics/t/records:batch", node=node, json={"entries": entries})
-        assert (207, []) == (answer.status, answer.body["failures"])
+        assert (answer.status, answer.body["failures"]) == (207, [])
         sent |= {(s["partition_id"], s["offset"]): s["id"] for s in answer.body["successes"]}
-    assert SIZE * 600 == len(sent)
+    assert len(sent) == SIZE * 600
     for node in range(1, SIZE + 1):
         found = {}
         for partition in range(6):
             answer = await api.fetch("t", partition, node=node)
             found |= {(partition, r["offset"]): r["value"]["data"] for r in answer.body["records"]}
-        assert sent == found
+        assert found == sent
     leaders = {p["leader_id"] for p in (await api("GET", "/v3/clusters/-/topics/t/partitions")).body["data"]}
-    assert {1, 2, 3} == leaders
-    assert 416 == (await api.fetch("t", 0, "offset=99999")).status
+    assert leaders == {1, 2, 3}
+    assert (await api.fetch("t", 0, "offset=99999")).status == 416
     quorum = (await api("GET", "/v3/clusters/-/quorum")).body
-    assert SIZE == len(quorum["voters"])
+    assert len(quorum["voters"]) == SIZE
     assert (await api("GET", "/v3/clusters/-/health", node=3)).body["healthy"]
-    assert 204 == (await api("DELETE", "/v3/clusters/-/topics/t", node=3)).status
-    assert 404 == (await api.fetch("t", 0, node=3)).status
+    assert (await api("DELETE", "/v3/clusters/-/topics/t", node=3)).status == 204
+    assert (await api.fetch("t", 0, node=3)).status == 404
 
 
 async def test_an_acknowledged_record_counts_for_the_next_request(real, monkeypatch):
@@ -76,9 +76,9 @@ async def test_an_acknowledged_record_counts_for_the_next_request(real, monkeypa
     for node in (1, 2):
         for query, end in asks.items():
             sent = await api("POST", path + "/0/records?acks=1", json={"value": {"type": "STRING", "data": "v"}})
-            assert (query, sent.body["offset"] + 1) == (query, end((await api("GET", path + query, node=node)).body))
+            assert (query, end((await api("GET", path + query, node=node)).body)) == (query, sent.body["offset"] + 1)
         sent = await api("POST", path + "/0/records?acks=1", json={"value": {"type": "STRING", "data": "v"}})
-        assert 1 == len((await api.fetch("t", 0, f"offset={sent.body['offset']}", node=node)).body["records"])
+        assert len((await api.fetch("t", 0, f"offset={sent.body['offset']}", node=node)).body["records"]) == 1
 
 
 @pytest.mark.ci
@@ -88,20 +88,20 @@ async def test_any_node_trims_a_topic_in_all_of_its_replicas(real):
     await until(lambda: all(node.image.topic("t") for node in cluster.running_nodes))
     path = "/v3/clusters/-/topics/t/partitions/0/records"
     for _ in range(5):
-        assert 200 == (await api("POST", path, json={"value": {"type": "STRING", "data": "v"}})).status
+        assert (await api("POST", path, json={"value": {"type": "STRING", "data": "v"}})).status == 200
     for node, before, begins_at in ((1, 2, 2), (2, 3, 3), (3, 1, 3), (3, None, 5)):
         answer = await api("POST", path + ":trim", node=node, json={"before_offset": before})
-        assert (200, "t", 0, begins_at, 5) == (
+        assert (
             answer.status,
             *(answer.body[key] for key in ("topic_name", "partition_id", "log_start_offset", "high_watermark")),
-        )
+        ) == (200, "t", 0, begins_at, 5)
         key = (cluster.running_nodes[0].image.topic("t").topic_id, 0)
-        assert [begins_at] * SIZE == [one.replica(*key).log.log_start_offset for one in cluster.running_nodes]
+        assert [one.replica(*key).log.log_start_offset for one in cluster.running_nodes] == [begins_at] * SIZE
     beyond = await api("POST", path + ":trim", node=2, json={"before_offset": 6})
-    assert (416, 5, 5) == (beyond.status, beyond.body["earliest_offset"], beyond.body["latest_offset"])
+    assert (beyond.status, beyond.body["earliest_offset"], beyond.body["latest_offset"]) == (416, 5, 5)
     for wrong in ({}, {"before_offset": -1}, {"before_offset": "1"}, {"before_offset": 1, "more": 1}):
-        assert 400 == (await api("POST", path + ":trim", json=wrong)).status
-    assert 404 == (await api("POST", path.replace("/0/", "/7/") + ":trim", json={"before_offset": 1})).status
+        assert (await api("POST", path + ":trim", json=wrong)).status == 400
+    assert (await api("POST", path.replace("/0/", "/7/") + ":trim", json={"before_offset": 1})).status == 404
 
 
 @pytest.mark.ci
@@ -114,7 +114,7 @@ async def test_a_leader_that_stops_fails_no_request_and_its_successor_knows_what
     producer = (await api("POST", "/v3/clusters/-/producers", node=2)).body
     stamp = {"Producer-Id": str(producer["producer_id"]), "Producer-Epoch": "0", "Producer-Seq": "0"}
     first = await api("POST", path, node=1, json={}, headers=stamp)
-    assert 200 == first.status, first.body
+    assert first.status == 200, first.body
     written: dict[int, str] = {}
     gone = asyncio.Event()
 
@@ -124,7 +124,7 @@ async def test_a_leader_that_stops_fails_no_request_and_its_successor_knows_what
         while left:
             text = f"{node}.{len(written)}"
             answer = await api("POST", path, node=node, json={"value": {"type": "STRING", "data": text}})
-            assert 200 == answer.status, answer.body
+            assert answer.status == 200, answer.body
             assert answer.body["offset"] not in written
             written[answer.body["offset"]] = text
             left -= gone.is_set()
@@ -136,11 +136,11 @@ async def test_a_leader_that_stops_fails_no_request_and_its_successor_knows_what
 
     await asyncio.gather(write(2), write(3), write(2), write(3), leave())
     again = await api("POST", path, node=3, json={}, headers=stamp)
-    assert (200, first.body["offset"], True) == (again.status, again.body["offset"], again.body["duplicate"])
+    assert (again.status, again.body["offset"], again.body["duplicate"]) == (200, first.body["offset"], True)
     assert again.headers["X-Leader-Id"] in ("2", "3")
     fetched = (await api.fetch("t", 0, node=2)).body["records"]
     found = {r["offset"]: r["value"]["data"] for r in fetched if r["value"] is not None}
-    assert written == found, "each once, at the offset of its receipt"
+    assert found == written, "each once, at the offset of its receipt"
     (partition,) = (await api("GET", "/v3/clusters/-/partitions?state=under-replicated&limit=1", node=3)).body["data"]
-    assert [1] == sorted({*partition["replica_ids"]} - {*partition["in_sync_replica_ids"]})
+    assert sorted({*partition["replica_ids"]} - {*partition["in_sync_replica_ids"]}) == [1]
     assert not (await api("GET", "/v3/clusters/-/health", node=2)).body["healthy"]

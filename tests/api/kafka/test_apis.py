@@ -37,14 +37,14 @@ async def test_every_version_of_produce_and_fetch_does_the_same(cluster, client)
     for offset, version in enumerate(range(3, 14)):
         name = topic.topic_id if version >= 13 else "t"
         answer = produced(await client.ask(ApiKey.PRODUCE, produce(name, b"%d" % version, acks=-1), version))
-        assert (0, offset) == (answer.error_code, answer.base_offset)
+        assert (answer.error_code, answer.base_offset) == (0, offset)
     for version in API[ApiKey.FETCH].versions:
         name = topic.topic_id if version >= 13 else "t"
         answer = await client.ask(ApiKey.FETCH, fetch(name, 2, max_bytes=1 << 20), version)
         data = fetched(answer)
-        assert [b"%d" % one for one in range(5, 14)] == values(data)
-        assert (11, 11) == (data.high_watermark, data.last_stable_offset)
-        assert (0 if version >= 5 else -1) == data.log_start_offset
+        assert values(data) == [b"%d" % one for one in range(5, 14)]
+        assert (data.high_watermark, data.last_stable_offset) == (11, 11)
+        assert data.log_start_offset == (0 if version >= 5 else -1)
 
 
 @pytest.mark.sampled(1)
@@ -52,7 +52,7 @@ async def test_every_version_of_produce_and_fetch_does_the_same(cluster, client)
 async def test_the_first_versions_of_produce_are_refused_in_their_own_words(cluster, client, version):
     await cluster.create("t")
     answer = produced(await client.ask(ApiKey.PRODUCE, produce("t", b"v"), version))
-    assert ErrorCode.UNSUPPORTED_VERSION == answer.error_code
+    assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
 
 
 async def test_zstd_needs_a_version_that_knows_it(cluster, client):
@@ -62,7 +62,7 @@ async def test_zstd_needs_a_version_that_knows_it(cluster, client):
         produced(await client.ask(ApiKey.PRODUCE, produce("t", records=records), version)).error_code
         for version in (6, 7)
     ]
-    assert [ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, 0] == codes
+    assert codes == [ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, 0]
 
 
 # -- Produce ---------------------------------------------------------------------------------------------------------
@@ -83,9 +83,9 @@ async def test_zstd_needs_a_version_that_knows_it(cluster, client):
 async def test_what_cannot_be_produced_is_refused_by_kafkas_code(cluster, client, asked, version, code):
     topic = await cluster.create("t")
     answer = produced(await client.ask(ApiKey.PRODUCE, asked, version))
-    assert (code, -1) == (answer.error_code, answer.base_offset)
+    assert (answer.error_code, answer.base_offset) == (code, -1)
     assert answer.error_message
-    assert 0 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 0
 
 
 @pytest.mark.sampled(1)
@@ -97,10 +97,10 @@ async def test_a_batch_is_refused_with_the_records_that_are_at_fault(cluster, cl
     asked = produce("t", records=bytes(build_batch(records, compression=codec)))
     for version in (7, 8, 12):
         answer = produced(await client.ask(ApiKey.PRODUCE, asked, version))
-        assert (ErrorCode.INVALID_RECORD, -1) == (answer.error_code, answer.base_offset)
-        assert ([0, 3] if version >= 8 else []) == [one.batch_index for one in answer.record_errors]
+        assert (answer.error_code, answer.base_offset) == (ErrorCode.INVALID_RECORD, -1)
+        assert [one.batch_index for one in answer.record_errors] == ([0, 3] if version >= 8 else [])
         assert all("key" in one.batch_index_error_message for one in answer.record_errors)
-    assert 0 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 0
 
 
 async def test_the_id_of_a_deleted_topic_is_not_that_of_its_successor(cluster, client):
@@ -112,27 +112,27 @@ async def test_the_id_of_a_deleted_topic_is_not_that_of_its_successor(cluster, c
     await cluster.nodes[0].node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
     new = await cluster.create("t")
     assert (
-        ErrorCode.UNKNOWN_TOPIC_ID == produced(await client.ask(ApiKey.PRODUCE, produce(old.topic_id, b"v"))).error_code
+        produced(await client.ask(ApiKey.PRODUCE, produce(old.topic_id, b"v"))).error_code == ErrorCode.UNKNOWN_TOPIC_ID
     )
-    assert ErrorCode.UNKNOWN_TOPIC_ID == fetched(await client.ask(ApiKey.FETCH, fetch(old.topic_id))).error_code
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce(new.topic_id, b"new"))).base_offset
+    assert fetched(await client.ask(ApiKey.FETCH, fetch(old.topic_id))).error_code == ErrorCode.UNKNOWN_TOPIC_ID
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(new.topic_id, b"new"))).base_offset == 0
 
 
 async def test_a_retry_of_an_idempotent_producer_is_written_once(cluster, client):
     """S13: the first answer again, for each of the last five batches."""
     topic = await cluster.create("t")
     given = await client.ask(ApiKey.INIT_PRODUCER_ID, InitProducerIdRequest(None))
-    assert (0, 0) == (given.error_code, given.producer_epoch)
+    assert (given.error_code, given.producer_epoch) == (0, 0)
 
     async def send(sequence: int):
         records = batch(b"v", producer_id=given.producer_id, producer_epoch=0, base_sequence=sequence)
         return produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, records=records, acks=-1)))
 
-    assert [0, 1, 2] == [(await send(sequence)).base_offset for sequence in (0, 1, 2)]
+    assert [(await send(sequence)).base_offset for sequence in (0, 1, 2)] == [0, 1, 2]
     again = await send(1)
-    assert (0, 1) == (again.error_code, again.base_offset)
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == (await send(7)).error_code
-    assert 3 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert (again.error_code, again.base_offset) == (0, 1)
+    assert (await send(7)).error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 3
 
 
 # -- InitProducerId --------------------------------------------------------------------------------------------------
@@ -142,8 +142,8 @@ async def test_a_retry_of_an_idempotent_producer_is_written_once(cluster, client
 @pytest.mark.parametrize("version", range(6))
 async def test_every_idempotent_producer_has_an_id_of_its_own(client, version):
     given = [await client.ask(ApiKey.INIT_PRODUCER_ID, InitProducerIdRequest(None), version) for _ in range(3)]
-    assert [(0, 0)] * 3 == [(one.error_code, one.producer_epoch) for one in given]
-    assert 3 == len({one.producer_id for one in given})
+    assert [(one.error_code, one.producer_epoch) for one in given] == [(0, 0)] * 3
+    assert len({one.producer_id for one in given}) == 3
 
 
 @pytest.mark.sampled(2)
@@ -158,7 +158,7 @@ async def test_every_idempotent_producer_has_an_id_of_its_own(client, version):
 )
 async def test_unusable_ids_and_half_an_identity_are_refused(client, asked, code):
     answer = await client.ask(ApiKey.INIT_PRODUCER_ID, asked)
-    assert (code, -1, -1) == (answer.error_code, answer.producer_id, answer.producer_epoch)
+    assert (answer.error_code, answer.producer_id, answer.producer_epoch) == (code, -1, -1)
 
 
 # -- Fetch -----------------------------------------------------------------------------------------------------------
@@ -180,21 +180,21 @@ async def test_unusable_ids_and_half_an_identity_are_refused(client, asked, code
 async def test_what_cannot_be_fetched_is_refused_at_once_by_kafkas_code(cluster, client, asked, version, code):
     await cluster.create("t")
     answer = fetched(await client.ask(ApiKey.FETCH, asked, version))
-    assert (code, b"", -1) == (answer.error_code, bytes(answer.records), answer.high_watermark)
+    assert (answer.error_code, bytes(answer.records), answer.high_watermark) == (code, b"", -1)
 
 
 async def test_only_a_read_committed_fetch_gets_a_list_of_aborted_transactions(cluster, client):
     topic = await cluster.create("t")
     for level, expected in ((0, None), (1, [])):
         answer = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, isolation_level=level)))
-        assert expected == answer.aborted_transactions
+        assert answer.aborted_transactions == expected
 
 
 async def test_a_fetch_waits_for_min_bytes_until_its_deadline(cluster, client):
     topic = await cluster.create("t")
     await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v", acks=-1))
     answer = await client.ask(ApiKey.FETCH, fetch(topic.topic_id, min_bytes=1 << 20, max_wait_ms=50))
-    assert [b"v"] == values(fetched(answer))
+    assert values(fetched(answer)) == [b"v"]
 
 
 async def test_a_fetch_session_returns_only_what_is_new(cluster, client):
@@ -210,14 +210,14 @@ async def test_a_fetch_session_returns_only_what_is_new(cluster, client):
         return await client.ask(ApiKey.FETCH, asked if options.pop("all", False) else _without_topics(asked))
 
     nothing = await incremental(1)
-    assert (0, first.session_id, []) == (nothing.error_code, nothing.session_id, nothing.responses)
+    assert (nothing.error_code, nothing.session_id, nothing.responses) == (0, first.session_id, [])
     await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v", acks=-1))
-    assert [b"v"] == values(fetched(await incremental(2, max_wait_ms=30_000)))
+    assert values(fetched(await incremental(2, max_wait_ms=30_000))) == [b"v"]
     wrong = await incremental(7)
-    assert ErrorCode.INVALID_FETCH_SESSION_EPOCH == wrong.error_code
+    assert wrong.error_code == ErrorCode.INVALID_FETCH_SESSION_EPOCH
     ended = await client.ask(ApiKey.FETCH, fetch(topic.topic_id, session_id=first.session_id, session_epoch=-1))
-    assert (0, 0) == (ended.error_code, ended.session_id)
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == (await incremental(3)).error_code
+    assert (ended.error_code, ended.session_id) == (0, 0)
+    assert (await incremental(3)).error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
 def _without_topics(asked):
@@ -249,17 +249,17 @@ async def test_offsets_by_time_and_of_both_ends_in_every_version(cluster, client
         found = listed(await client.ask(ApiKey.LIST_OFFSETS, list_offsets(timestamp), version))
         return found.error_code, found.offset, found.timestamp
 
-    assert (0, 4, -1) == await ask(-1)
-    assert (0, 0, -1) == await ask(-2)
-    assert (0, 0, NOW_MS) == await ask(NOW_MS)
-    assert (0, 0, NOW_MS) == await ask(0)
-    assert (0, -1, -1) == await ask(NOW_MS + 1)
+    assert await ask(-1) == (0, 4, -1)
+    assert await ask(-2) == (0, 0, -1)
+    assert await ask(NOW_MS) == (0, 0, NOW_MS)
+    assert await ask(0) == (0, 0, NOW_MS)
+    assert await ask(NOW_MS + 1) == (0, -1, -1)
     unsupported = (ErrorCode.UNSUPPORTED_VERSION, -1, -1)
-    assert ((0, 0, NOW_MS) if version >= 7 else unsupported) == await ask(-3)
-    assert ((0, 0, -1) if version >= 8 else unsupported) == await ask(-4)
-    assert ((0, -1, -1) if version >= 9 else unsupported) == await ask(-5)
-    assert ((0, -1, -1) if version >= 11 else unsupported) == await ask(-6)
-    assert unsupported == await ask(-7)
+    assert await ask(-3) == ((0, 0, NOW_MS) if version >= 7 else unsupported)
+    assert await ask(-4) == ((0, 0, -1) if version >= 8 else unsupported)
+    assert await ask(-5) == ((0, -1, -1) if version >= 9 else unsupported)
+    assert await ask(-6) == ((0, -1, -1) if version >= 11 else unsupported)
+    assert await ask(-7) == unsupported
 
 
 @pytest.mark.sampled(1)
@@ -273,16 +273,16 @@ async def test_offsets_by_time_and_of_both_ends_in_every_version(cluster, client
 )
 async def test_offsets_of_what_is_not_there(cluster, client, asked, code):
     await cluster.create("t")
-    assert code == listed(await client.ask(ApiKey.LIST_OFFSETS, asked)).error_code
+    assert listed(await client.ask(ApiKey.LIST_OFFSETS, asked)).error_code == code
 
 
 async def test_offsets_of_an_empty_partition_and_of_one_asked_for_twice(cluster, client):
     await cluster.create("t")
     empty = listed(await client.ask(ApiKey.LIST_OFFSETS, list_offsets(-3)))
-    assert (0, -1, -1) == (empty.error_code, empty.offset, empty.timestamp)
+    assert (empty.error_code, empty.offset, empty.timestamp) == (0, -1, -1)
     twice = [ListOffsetsPartition(0, -1, -1), ListOffsetsPartition(0, -1, -1)]
     answer = await client.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(-1, 0, [ListOffsetsTopic("t", twice)]))
-    assert [0, ErrorCode.INVALID_REQUEST] == [one.error_code for one in answer.topics[0].partitions]
+    assert [one.error_code for one in answer.topics[0].partitions] == [0, ErrorCode.INVALID_REQUEST]
 
 
 # -- OffsetForLeaderEpoch --------------------------------------------------------------------------------------------
@@ -301,11 +301,11 @@ async def test_where_an_epoch_ended(cluster, client, version):
         one = answer.topics[0].partitions[0]
         return one.error_code, one.leader_epoch, one.end_offset
 
-    assert (0, epoch, 1) == await ask(epoch)
-    assert (0, epoch, 1) == await ask(epoch, epoch)
-    assert (0, -1, -1) == await ask(epoch + 1)
-    assert (ErrorCode.UNKNOWN_LEADER_EPOCH, -1, -1) == await ask(epoch, epoch + 1)
-    assert (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1, -1) == await ask(epoch, name="none")
+    assert await ask(epoch) == (0, epoch, 1)
+    assert await ask(epoch, epoch) == (0, epoch, 1)
+    assert await ask(epoch + 1) == (0, -1, -1)
+    assert await ask(epoch, epoch + 1) == (ErrorCode.UNKNOWN_LEADER_EPOCH, -1, -1)
+    assert await ask(epoch, name="none") == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1, -1)
 
 
 # -- Metadata --------------------------------------------------------------------------------------------------------
@@ -322,24 +322,24 @@ async def test_metadata_in_every_version(cluster, client, version):
     await cluster.create("other")
     answer = await client.ask(ApiKey.METADATA, about("t", "none", "t"), version)
     (broker,) = answer.brokers
-    assert (1, "127.0.0.1", cluster.nodes[0].listener.port) == (broker.node_id, broker.host, broker.port)
+    assert (broker.node_id, broker.host, broker.port) == (1, "127.0.0.1", cluster.nodes[0].listener.port)
     found, none = answer.topics
-    assert (0, "t", 2) == (found.error_code, found.name, len(found.partitions))
-    assert (topic.topic_id if version >= 10 else NO_UUID) == found.topic_id
-    assert (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "none", []) == (none.error_code, none.name, none.partitions)
+    assert (found.error_code, found.name, len(found.partitions)) == (0, "t", 2)
+    assert found.topic_id == (topic.topic_id if version >= 10 else NO_UUID)
+    assert (none.error_code, none.name, none.partitions) == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "none", [])
     partition = found.partitions[1]
-    assert (0, 1, 1, [1], [1], []) == (
+    assert (
         partition.error_code, partition.partition_index, partition.leader_id, partition.replica_nodes,
-        partition.isr_nodes, partition.offline_replicas,
-    )  # fmt: skip
+        partition.isr_nodes, partition.offline_replicas
+    ) == (0, 1, 1, [1], [1], [])  # fmt: skip
     if version >= 1:
-        assert 1 == answer.controller_id
+        assert answer.controller_id == 1
     if version >= 2:
-        assert cluster.cluster_id == answer.cluster_id
+        assert answer.cluster_id == cluster.cluster_id
     every = await client.ask(ApiKey.METADATA, MetadataRequest(None if version else []), version)
-    assert {"t", "other"} == {one.name for one in every.topics}
+    assert {one.name for one in every.topics} == {"t", "other"}
     if version:
-        assert [] == (await client.ask(ApiKey.METADATA, about(), version)).topics
+        assert (await client.ask(ApiKey.METADATA, about(), version)).topics == []
 
 
 @pytest.mark.parametrize("leader_id", [None, 7])
@@ -350,7 +350,7 @@ async def test_any_broker_is_named_as_the_controller_where_clients_cannot_reach_
     monkeypatch.setattr(ThreadedQuorum, "leader_id", leader_id)
     for key, request in ((ApiKey.METADATA, about()), (ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())):
         answer = await client.ask(key, request)
-        assert 1 == answer.controller_id
+        assert answer.controller_id == 1
 
 
 async def test_a_fenced_broker_that_knows_of_no_other_names_itself(cluster, client, monkeypatch):
@@ -359,13 +359,13 @@ async def test_a_fenced_broker_that_knows_of_no_other_names_itself(cluster, clie
     fenced = structs.replace(image, brokers={1: structs.replace(image.brokers[1], fenced=True)})
     monkeypatch.setattr(Node, "image", fenced)
     metadata = await client.ask(ApiKey.METADATA, about())
-    assert ([1], 1) == ([broker.node_id for broker in metadata.brokers], metadata.controller_id)
+    assert ([broker.node_id for broker in metadata.brokers], metadata.controller_id) == ([1], 1)
     described = await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
-    assert ([1], 1) == ([broker.broker_id for broker in described.brokers], described.controller_id)
+    assert ([broker.broker_id for broker in described.brokers], described.controller_id) == ([1], 1)
     other = structs.replace(image.brokers[1], broker_id=2)
     monkeypatch.setattr(Node, "image", structs.replace(fenced, brokers={**fenced.brokers, 2: other}))
     metadata = await client.ask(ApiKey.METADATA, about())
-    assert ([2], 2) == ([broker.node_id for broker in metadata.brokers], metadata.controller_id)
+    assert ([broker.node_id for broker in metadata.brokers], metadata.controller_id) == ([2], 2)
 
 
 @pytest.mark.parametrize("settings", [KafkaSettings(creates_topics=True)], ids=[""])
@@ -380,25 +380,25 @@ async def test_topics_by_id_and_what_is_wrong_with_a_name(cluster, client):
     topic = await cluster.create("t")
     ids = [MetadataRequestTopic(topic.topic_id, None), MetadataRequestTopic(UNKNOWN_ID, None)]
     found, unknown = (await client.ask(ApiKey.METADATA, MetadataRequest(ids))).topics
-    assert (0, "t") == (found.error_code, found.name)
-    assert (ErrorCode.UNKNOWN_TOPIC_ID, None, UNKNOWN_ID) == (unknown.error_code, unknown.name, unknown.topic_id)
+    assert (found.error_code, found.name) == (0, "t")
+    assert (unknown.error_code, unknown.name, unknown.topic_id) == (ErrorCode.UNKNOWN_TOPIC_ID, None, UNKNOWN_ID)
     answer = await client.ask(ApiKey.METADATA, about("a b", "..", "x" * 250, ""))
-    assert [ErrorCode.INVALID_TOPIC_EXCEPTION] * 4 == [one.error_code for one in answer.topics]
+    assert [one.error_code for one in answer.topics] == [ErrorCode.INVALID_TOPIC_EXCEPTION] * 4
 
 
 async def test_without_an_authorizer_everything_is_authorized(cluster, client):
     await cluster.create("t")
     asked = about("t", include_topic_authorized_operations=True, include_cluster_authorized_operations=True)
     answer = await client.ask(ApiKey.METADATA, asked, 9)
-    assert (8096, 3576) == (answer.cluster_authorized_operations, answer.topics[0].topic_authorized_operations)
+    assert (answer.cluster_authorized_operations, answer.topics[0].topic_authorized_operations) == (8096, 3576)
     answer = await client.ask(ApiKey.METADATA, about("t"), 9)
-    assert OPERATIONS_NOT_REQUESTED == answer.topics[0].topic_authorized_operations
+    assert answer.topics[0].topic_authorized_operations == OPERATIONS_NOT_REQUESTED
 
 
 async def test_each_listener_returns_its_own_endpoints(cluster):
     clients = await RawClient.connect(cluster.nodes[0].clients.port)
     answer = await clients.ask(ApiKey.METADATA, MetadataRequest())
-    assert [cluster.nodes[0].clients.port] == [broker.port for broker in answer.brokers]
+    assert [broker.port for broker in answer.brokers] == [cluster.nodes[0].clients.port]
 
 
 # -- more than one broker --------------------------------------------------------------------------------------------
@@ -416,10 +416,10 @@ async def test_a_broker_that_does_not_lead_says_who_does_and_where(three):
         await _both(client, ApiKey.PRODUCE, produce(topic.topic_id, b"v"), produced),
         await _both(client, ApiKey.FETCH, fetch(topic.topic_id), fetched),
     ):
-        assert ErrorCode.NOT_LEADER_OR_FOLLOWER == one.error_code
-        assert (leader.node.broker_id, epoch) == (one.current_leader.leader_id, one.current_leader.leader_epoch)
+        assert one.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert (one.current_leader.leader_id, one.current_leader.leader_epoch) == (leader.node.broker_id, epoch)
         (endpoint,) = answer.node_endpoints
-        assert (leader.node.broker_id, leader.clients.port) == (endpoint.node_id, endpoint.port)
+        assert (endpoint.node_id, endpoint.port) == (leader.node.broker_id, leader.clients.port)
 
 
 async def _both(client, key, request, only):
@@ -442,13 +442,13 @@ async def test_an_old_epoch_is_fenced_and_offline_replicas_are_listed(three):
     await until(lambda: new.node.replica(topic.topic_id, 0).is_leader)
     client = await RawClient.connect(new.listener.port)
     one = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, current_leader_epoch=epoch)))
-    assert ErrorCode.FENCED_LEADER_EPOCH == one.error_code
-    assert new.node.broker_id == one.current_leader.leader_id
+    assert one.error_code == ErrorCode.FENCED_LEADER_EPOCH
+    assert one.current_leader.leader_id == new.node.broker_id
     asked = list_offsets(-1, epoch=epoch)
-    assert ErrorCode.FENCED_LEADER_EPOCH == listed(await client.ask(ApiKey.LIST_OFFSETS, asked)).error_code
+    assert listed(await client.ask(ApiKey.LIST_OFFSETS, asked)).error_code == ErrorCode.FENCED_LEADER_EPOCH
     partition = (await client.ask(ApiKey.METADATA, about("t"))).topics[0].partitions[0]
-    assert [leader.node.broker_id] == partition.offline_replicas
-    assert new.node.broker_id == partition.leader_id
+    assert partition.offline_replicas == [leader.node.broker_id]
+    assert partition.leader_id == new.node.broker_id
 
 
 def _leader_of(real, topic) -> int:

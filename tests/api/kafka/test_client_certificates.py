@@ -71,7 +71,7 @@ async def principal(listener, tls):
 )
 async def test_a_client_is_who_its_certificate_says(listen, authority, options, name, expected):
     async with listen(*options) as listener:
-        assert expected == await principal(listener, client_tls(authority, name))
+        assert await principal(listener, client_tls(authority, name)) == expected
 
 
 @pytest.mark.ci
@@ -95,9 +95,9 @@ async def test_a_client_that_no_rule_maps_is_closed_before_it_does_anything(list
     async with listen("ssl.client.auth=required", "ssl.principal.mapping.rules=RULE:^CN=bob$/bob/") as listener:
         with pytest.raises(OSError, match=r"closed|reset|lost"):
             await write(listener, client_tls(authority, "alice"), topic)
-        assert 0 == listener.connections
+        assert listener.connections == 0
     reader = await RawClient.connect(cluster.nodes[0].listener.port)
-    assert 0 == fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id))).high_watermark
+    assert fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id))).high_watermark == 0
 
 
 @pytest.mark.ci
@@ -108,4 +108,4 @@ async def test_where_clients_log_in_no_rule_needs_to_map_their_certificate(liste
     protocol = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SASL_SSL"
     async with listen("listener.name.ssl.ssl.client.auth=required", rules, protocol) as listener:
         client = await RawClient.connect(listener.port, ssl=client_tls(authority, "alice"))
-        assert 0 == (await log_in(client, "alice", "secret")).error_code
+        assert (await log_in(client, "alice", "secret")).error_code == 0

@@ -57,7 +57,7 @@ async def test_aiokafka(cluster: RealCluster, codec, acks):
             record = await consumer.getone()
             found[record.partition].append(shown(record))
     await consumer.stop()
-    assert {0: RECORDS, 1: RECORDS, 2: RECORDS} == found
+    assert found == {0: RECORDS, 1: RECORDS, 2: RECORDS}
 
 
 @pytest.mark.sampled(2)
@@ -75,10 +75,10 @@ async def test_librdkafka(cluster: RealCluster, codec):
             producer.produce(
                 "t", value, key, 1, headers=headers, on_delivery=lambda error, message: reports.append((error, message))
             )
-        assert 0 == producer.flush(60)
+        assert producer.flush(60) == 0
         return [(error, message.offset()) for error, message in reports]
 
-    assert [(None, offset) for offset in range(len(RECORDS))] == await in_thread(produce)
+    assert await in_thread(produce) == [(None, offset) for offset in range(len(RECORDS))]
 
     def consume() -> list[Any]:
         consumer = confluent_kafka.Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "none"})
@@ -91,10 +91,10 @@ async def test_librdkafka(cluster: RealCluster, codec):
                 found.append((message.key(), message.value(), message.headers() or []))
         bounds = consumer.get_watermark_offsets(confluent_kafka.TopicPartition("t", 1), timeout=30)
         consumer.close()
-        assert (0, len(RECORDS)) == bounds
+        assert bounds == (0, len(RECORDS))
         return found
 
-    assert RECORDS == await in_thread(consume)
+    assert await in_thread(consume) == RECORDS
 
 
 def _note(reports: list[str | None], error: confluent_kafka.KafkaError | None, _: Any) -> None:
@@ -110,13 +110,13 @@ async def test_librdkafka_says_which_record_was_at_fault_and_which_were_only_sen
         for key, time_ms in records:
             report = partial(_note, reports)
             producer.produce("t", b"v", key, timestamp=time_ms, on_delivery=report)
-        assert 0 == producer.flush(60)
+        assert producer.flush(60) == 0
         return reports
 
     other, tomorrow_ms = "_INVALID_DIFFERENT_RECORD", NOW_MS + 86_400_000
-    assert [other, "INVALID_RECORD", other] == await in_thread(produce, (b"k", NOW_MS), (None, NOW_MS), (b"k", NOW_MS))
-    assert [other, "INVALID_RECORD"] == await in_thread(produce, (b"k", NOW_MS), (b"k", tomorrow_ms))
-    assert ["INVALID_TIMESTAMP"] == await in_thread(produce, (b"k", tomorrow_ms)), "alone it keeps its own code"
+    assert await in_thread(produce, (b"k", NOW_MS), (None, NOW_MS), (b"k", NOW_MS)) == [other, "INVALID_RECORD", other]
+    assert await in_thread(produce, (b"k", NOW_MS), (b"k", tomorrow_ms)) == [other, "INVALID_RECORD"]
+    assert await in_thread(produce, (b"k", tomorrow_ms)) == ["INVALID_TIMESTAMP"], "alone it keeps its own code"
 
 
 async def test_what_librdkafka_compressed_lies_compressed_in_the_log(cluster: RealCluster):
@@ -125,7 +125,7 @@ async def test_what_librdkafka_compressed_lies_compressed_in_the_log(cluster: Re
     def produce() -> None:
         producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap, "compression.type": "zstd"})
         producer.produce("t", b"compressible" * 10_000)
-        assert 0 == producer.flush(60)
+        assert producer.flush(60) == 0
 
     await in_thread(produce)
     assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.size_bytes < 10_000
@@ -139,7 +139,7 @@ async def test_kafka_python(cluster: RealCluster, codec):
     def produce_and_consume() -> list[Any]:
         producer = kafka.KafkaProducer(bootstrap_servers=cluster.bootstrap, compression_type=codec)
         sent = [producer.send("t", value, key, headers, 1, NOW_MS) for key, value, headers in RECORDS]
-        assert list(range(len(RECORDS))) == [one.get(60).offset for one in sent]
+        assert [one.get(60).offset for one in sent] == list(range(len(RECORDS)))
         producer.close()
         consumer = kafka.KafkaConsumer(
             bootstrap_servers=cluster.bootstrap, auto_offset_reset="earliest", consumer_timeout_ms=60_000
@@ -153,7 +153,7 @@ async def test_kafka_python(cluster: RealCluster, codec):
         consumer.close()
         return found
 
-    assert RECORDS == await in_thread(produce_and_consume)
+    assert await in_thread(produce_and_consume) == RECORDS
 
 
 async def test_before_the_upgrade_a_transactional_producer_ends_at_once_with_advice(first_version: RealCluster):
@@ -190,12 +190,12 @@ async def test_offsets_for_times_and_both_ends(cluster: RealCluster):
     def ask() -> None:
         consumer = kafka.KafkaConsumer(bootstrap_servers=cluster.bootstrap)
         first, second = kafka.TopicPartition("t", 0), kafka.TopicPartition("t", 1)
-        assert {first: 0, second: 0} == consumer.beginning_offsets([first, second])
-        assert {first: 5, second: 0} == consumer.end_offsets([first, second])
+        assert consumer.beginning_offsets([first, second]) == {first: 0, second: 0}
+        assert consumer.end_offsets([first, second]) == {first: 5, second: 0}
         found = consumer.offsets_for_times({first: NOW_MS + 1500, second: NOW_MS})
-        assert (2, NOW_MS + 2000) == (found[first].offset, found[first].timestamp)
+        assert (found[first].offset, found[first].timestamp) == (2, NOW_MS + 2000)
         assert found[second] is None
-        assert {first: None} == consumer.offsets_for_times({first: NOW_MS + 5000})
+        assert consumer.offsets_for_times({first: NOW_MS + 5000}) == {first: None}
         consumer.close()
 
     await in_thread(ask)
@@ -207,8 +207,8 @@ async def test_a_topic_is_created_by_asking_for_it_where_that_is_allowed(tmp_pat
     async with RealCluster(tmp_path, 1, ["num.partitions=3"], kafka=KafkaSettings(creates_topics=True)) as made:
         producer = aiokafka.AIOKafkaProducer(bootstrap_servers=made.bootstrap)
         await producer.start()
-        assert 0 == (await producer.send_and_wait("made", b"v")).offset
-        assert {0, 1, 2} == await producer.partitions_for("made")
+        assert (await producer.send_and_wait("made", b"v")).offset == 0
+        assert await producer.partitions_for("made") == {0, 1, 2}
         await producer.stop()
 
 
@@ -218,7 +218,7 @@ async def test_a_topic_is_not_created_by_a_typo(cluster: RealCluster):
         assert client.list_topics("typo", timeout=30).topics["typo"].error.code() == 3
         return set(client.list_topics(timeout=30).topics)
 
-    assert set() == await in_thread(ask)
+    assert await in_thread(ask) == set()
 
 
 async def test_a_producer_and_consumers_at_the_end_of_the_log_keep_up_with_each_other(cluster: RealCluster):
@@ -247,4 +247,4 @@ async def test_a_producer_and_consumers_at_the_end_of_the_log_keep_up_with_each_
         everything = await asyncio.gather(*reading)
     await asyncio.gather(producer.stop(), *(consumer.stop() for consumer in consumers))
     expected = {partition: [b"%d" % number for number in range(partition, count, 4)] for partition in range(4)}
-    assert [expected] * 3 == everything
+    assert everything == [expected] * 3

@@ -26,33 +26,33 @@ async def test_answers_come_in_the_order_of_the_requests_also_behind_a_long_poll
     client.send(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
     client.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
-    assert [b"v"] == values(fetched(await client.answer())), "what came behind it was carried out, and ended the poll"
-    assert [0, 0, cluster.cluster_id] == [
+    assert values(fetched(await client.answer())) == [b"v"], "what came behind it was carried out, and ended the poll"
+    assert [
         (await client.answer()).error_code, produced(await client.answer()).base_offset,
-        (await client.answer()).cluster_id,
-    ]  # fmt: skip
+        (await client.answer()).cluster_id
+    ] == [0, 0, cluster.cluster_id]  # fmt: skip
 
 
 async def test_requests_of_one_read_are_answered_by_one_write(cluster, client):
     topic = await cluster.create("t")
     for number in range(20):
         client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"%d" % number))
-    assert list(range(20)) == [produced(await client.answer()).base_offset for _ in range(20)]
+    assert [produced(await client.answer()).base_offset for _ in range(20)] == list(range(20))
 
 
 async def test_without_acks_there_is_no_answer(cluster, client):
     topic = await cluster.create("t")
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"a", acks=0))
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"b", acks=1))
-    assert 1 == produced(await client.answer()).base_offset
+    assert produced(await client.answer()).base_offset == 1
 
 
 async def test_without_acks_an_error_closes_the_connection_after_what_was_owed(cluster, client):
     topic = await cluster.create("t")
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"a"))
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"b", partition=7, acks=0))
-    assert 0 == produced(await client.answer()).base_offset
-    assert b"" == await client.closed()
+    assert produced(await client.answer()).base_offset == 0
+    assert await client.closed() == b""
 
 
 class TestPipelining:
@@ -67,12 +67,12 @@ class TestPipelining:
             client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"%d" % number))
         (connection,) = cluster.nodes[0].listener._connections
         await until(lambda: connection._is_paused)
-        assert 8 == len(connection._pending)
-        assert 7 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+        assert len(connection._pending) == 8
+        assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 7
         other = await RawClient.connect(cluster.nodes[0].listener.port)
         await other.ask(ApiKey.PRODUCE, produce(idle.topic_id, b"ends the poll"))
-        assert [b"ends the poll"] == values(fetched(await client.answer()))
-        assert list(range(100)) == [produced(await client.answer()).base_offset for _ in range(100)]
+        assert values(fetched(await client.answer())) == [b"ends the poll"]
+        assert [produced(await client.answer()).base_offset for _ in range(100)] == list(range(100))
         assert not connection._is_paused
         other.close()
 
@@ -82,11 +82,11 @@ class TestPipelining:
             client.send(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=30_000))
         (connection,) = cluster.nodes[0].listener._connections
         await until(lambda: connection._pending)
-        await until(lambda: (1, 4) == (len(connection._pending), len(connection._unhandled)))
+        await until(lambda: (len(connection._pending), len(connection._unhandled)) == (1, 4))
         other = await RawClient.connect(cluster.nodes[0].listener.port)
         await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"ends the polls"))
         other.close()
-        assert 5 == len([await client.answer() for _ in range(5)])
+        assert len([await client.answer() for _ in range(5)]) == 5
 
 
 class TestDeadlines:
@@ -105,7 +105,7 @@ class TestDeadlines:
             done, _ = await asyncio.wait({reading}, timeout=0.2)
             if done:
                 break
-        assert b"" == await reading
+        assert await reading == b""
         assert 1.0 < time.monotonic() - began_s < 20
 
     async def test_a_frame_that_keeps_the_least_rate_outlasts_the_deadline_while_there_is_memory(self, cluster, client):
@@ -128,8 +128,8 @@ class TestDeadlines:
         topic = await cluster.create("t")
         waiting = await RawClient.connect(cluster.nodes[0].listener.port)
         answer = await waiting.ask(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=5000))
-        assert b"" == fetched(answer).records
-        assert b"" == await client.closed()
+        assert fetched(answer).records == b""
+        assert await client.closed() == b""
         waiting.close()
 
 
@@ -144,12 +144,12 @@ class TestCaps:
         await until(lambda: cluster.context.connections.total == 3)
         beyond = await RawClient.connect(port)
         beyond.send(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))
-        assert b"" == await beyond.closed()
+        assert await beyond.closed() == b""
         beyond.close()
         kept.pop().close()
         await until(lambda: cluster.context.connections.total == 2)
         kept.append(await RawClient.connect(port))
-        assert 0 == (await kept[-1].ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code
+        assert (await kept[-1].ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code == 0
         for one in kept:
             one.close()
         await until(lambda: not cluster.context.connections.total)
@@ -164,8 +164,8 @@ async def test_a_stopping_listener_answers_waiting_clients_and_closes(cluster, c
     await until(lambda: cluster.nodes[0].listener.connections == 2)
     await cluster.nodes[0].listener.drain(20)
     assert isinstance(await client.answer(), FetchResponse)
-    assert (b"", b"") == (await client.closed(), await idle.closed())
-    assert 0 == cluster.nodes[0].listener.connections
+    assert (await client.closed(), await idle.closed()) == (b"", b"")
+    assert cluster.nodes[0].listener.connections == 0
     idle.close()
 
 
@@ -196,7 +196,7 @@ async def test_before_the_broker_is_registered_a_connection_waits(tmp_path):
         with pytest.raises(TimeoutError):
             await early.answer(timeout_s=0.2)
         real.context.serve()
-        assert made.cluster_id == (await early.answer()).cluster_id
+        assert (await early.answer()).cluster_id == made.cluster_id
         early.close()
 
 
@@ -208,8 +208,8 @@ async def test_one_request_brings_a_batch_for_each_of_many_partitions(cluster, c
     data = [PartitionProduceData(index, records) for index in range(32)]
     request = ProduceRequest(acks=-1, timeout_ms=60_000, topic_data=[TopicProduceData("", topic.topic_id, data)])
     (answer,) = (await client.ask(ApiKey.PRODUCE, request)).responses
-    assert [(index, 0, 0) for index in range(32)] == [
-        (one.index, one.error_code, one.base_offset) for one in answer.partition_responses
+    assert [(one.index, one.error_code, one.base_offset) for one in answer.partition_responses] == [
+        (index, 0, 0) for index in range(32)
     ]
     await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
@@ -220,6 +220,6 @@ async def test_a_large_batch_is_written_as_it_came(cluster, client):
     records = batch(bytes(range(256)) * 16_000, b"x")
     answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, records=records))
     assert isinstance(answer, ProduceResponse)
-    assert ErrorCode.NONE == produced(answer).error_code
+    assert produced(answer).error_code == ErrorCode.NONE
     data = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, max_bytes=1, max_wait_ms=30_000)))
-    assert records[16:] == bytes(data.records)[16:]
+    assert bytes(data.records)[16:] == records[16:]

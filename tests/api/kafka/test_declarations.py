@@ -13,7 +13,7 @@ from wire.messages import ApiKey
 
 def test_only_the_apis_of_a_login_need_no_permission():
     unguarded = {key for key in HANDLERS if load_api(key).needs is nothing}
-    assert {ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE} == unguarded
+    assert unguarded == {ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE}
 
 
 def test_a_handler_without_a_declaration_is_never_served(monkeypatch):
@@ -26,7 +26,7 @@ def test_a_handler_without_a_declaration_is_never_served(monkeypatch):
 
 def test_a_client_gets_no_other_api_than_those_of_its_table():
     assert registry.SERVED[ApiKey.HEARTBEAT.value] is heartbeat.handle
-    assert [ApiKey.FETCH] == [key for key in range(-1, 200) if registry.SERVED_TO_FOLLOWERS[key] is not None]
+    assert [key for key in range(-1, 200) if registry.SERVED_TO_FOLLOWERS[key] is not None] == [ApiKey.FETCH]
 
 
 def test_an_api_uses_its_scope_in_one_way():

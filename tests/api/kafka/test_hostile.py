@@ -56,12 +56,12 @@ NO_REQUESTS = {
 async def test_what_is_no_request_ends_its_connection_and_nothing_else(cluster, client, name):
     other = await RawClient.connect(cluster.nodes[0].listener.port)
     client.writer.write(NO_REQUESTS[name])
-    assert b"" == await client.closed()
-    assert 0 == (await other.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code
+    assert await client.closed() == b""
+    assert (await other.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code == 0
     assert cluster.nodes[0].node.failure is None
     other.close()
     await until(lambda: not cluster.nodes[0].listener.connections)
-    assert 0 == cluster.context.bytes_in_flight.held_bytes
+    assert cluster.context.bytes_in_flight.held_bytes == 0
 
 
 @pytest.mark.sampled(4)
@@ -73,7 +73,7 @@ async def test_requests_in_front_of_what_is_no_request_are_answered(cluster, cli
     wire = ClientConnection("x")
     client.writer.write(b"".join(b"".join(wire.send(key, 13, one)[1]) for key, one in requests) + NO_REQUESTS[name])
     answers = wire.receive(await client.closed())
-    assert list(range(100)) == [produced(answer).base_offset for _, answer in answers]
+    assert [produced(answer).base_offset for _, answer in answers] == list(range(100))
 
 
 async def test_a_client_id_that_is_no_utf8_is_one(client):
@@ -87,12 +87,12 @@ async def test_input_that_is_no_request_is_logged_once(cluster, capsys):
         client.writer.write(framed(header(999, 0)))
         await client.closed()
         client.close()
-    assert 1 == capsys.readouterr().out.count("what came is no request")
+    assert capsys.readouterr().out.count("what came is no request") == 1
 
 
 async def test_a_request_that_is_too_large_is_logged_with_the_setting_that_allows_it(client, capsys):
     client.writer.write(struct.pack(">i", 100 * 2**20 + 1))
-    assert b"" == await client.closed()
+    assert await client.closed() == b""
     logged = capsys.readouterr().out
     assert "104857601 bytes" in logged
     assert "socket.request.max.bytes=104857600" in logged
@@ -102,9 +102,9 @@ async def test_an_unknown_version_of_api_versions_gets_the_known_ones_in_version
     """KIP-511; the connection goes on."""
     client.writer.write(framed(header(ApiKey.API_VERSIONS, 99, flexible=True) + b"\x05any\x051.0\0"))
     size, correlation_id, code, count, key, first, last = struct.unpack(">iihihhh", await client.reader.readexactly(20))
-    assert (16, 1, ErrorCode.UNSUPPORTED_VERSION, 1) == (size, correlation_id, code, count)
-    assert (ApiKey.API_VERSIONS, 0, 5) == (key, first, last)
-    assert 0 == (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code
+    assert (size, correlation_id, code, count) == (16, 1, ErrorCode.UNSUPPORTED_VERSION, 1)
+    assert (key, first, last) == (ApiKey.API_VERSIONS, 0, 5)
+    assert (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code == 0
 
 
 @pytest.mark.sampled(2)
@@ -124,7 +124,7 @@ async def test_trailing_bytes_are_ignored(cluster, client):
     frame = b"".join(bytes(one) for one in buffers)[4:] + b"\0\0\0"
     client.writer.write(framed(frame))
     ((_, answer),) = wire.receive(await client.reader.read(1 << 16))
-    assert cluster.cluster_id == answer.cluster_id
+    assert answer.cluster_id == cluster.cluster_id
 
 
 @pytest.mark.sampled(1)
@@ -134,8 +134,8 @@ async def test_an_incomplete_batch_after_a_whole_one_is_ignored(cluster, client,
     topic = await cluster.create("t")
     for base_offset in (0, 1):
         answer = produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, records=batch(b"v") + rest)))
-        assert (ErrorCode.NONE, base_offset) == (answer.error_code, answer.base_offset)
-    assert [b"v", b"v"] == values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id))))
+        assert (answer.error_code, answer.base_offset) == (ErrorCode.NONE, base_offset)
+    assert values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))) == [b"v", b"v"]
 
 
 @pytest.mark.ci
@@ -171,7 +171,7 @@ async def test_mutated_requests_never_break_the_node(cluster):
         await asyncio.gather(*(attack() for _ in range(10)))
     assert cluster.nodes[0].node.failure is None
     await until(lambda: not cluster.nodes[0].listener.connections)
-    assert 0 == cluster.context.bytes_in_flight.held_bytes
+    assert cluster.context.bytes_in_flight.held_bytes == 0
 
 
 def changed(records: bytes, at: int, layout: str, value: int) -> bytes:
@@ -203,6 +203,6 @@ async def test_a_batch_that_is_none_is_refused_and_nothing_written(cluster, clie
     records, code = BAD_BATCHES[name]
     topic = await cluster.create("t")
     answer = produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, records=records)))
-    assert (code, -1) == (answer.error_code, answer.base_offset), answer
-    assert 0 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
+    assert (answer.error_code, answer.base_offset) == (code, -1), answer
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 0
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset == 0

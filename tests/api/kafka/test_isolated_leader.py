@@ -49,21 +49,21 @@ async def test_s7_writes_are_refused_and_metadata_names_the_broker_that_leads_ne
     topic, alone = await three.create("t", replicas=3), await three.create("alone")
     leader = three.leader(topic)
     client = await RawClient.connect(leader.listener.port)
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"a", acks=-1))).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"a", acks=-1))).error_code == 0
     unanswered(leader)
     monkeypatch.setattr(SILENT_MS, -1)
     _, heir, _ = topic.partitions[0].replicas
     refused = produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"b", acks=1)))
-    assert (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1) == (refused.error_code, refused.current_leader.leader_id)
-    assert [(0, heir), (0, heir)] == await named(client, "t")
-    assert [b"a"] == values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))), "reads go on"
+    assert (refused.error_code, refused.current_leader.leader_id) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
+    assert await named(client, "t") == [(0, heir), (0, heir)]
+    assert values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))) == [b"a"], "reads go on"
     at_end = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, offset=1)))
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == at_end.error_code, "L6: the next leader may have more"
+    assert at_end.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER, "L6: the next leader may have more"
     only = three.leader(alone)
     unanswered(only)
     client = await RawClient.connect(only.listener.port)
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce(alone.topic_id, b"a", acks=-1))).error_code
-    assert [(0, only.node.broker_id)] * 2 == await named(client, "alone")
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(alone.topic_id, b"a", acks=-1))).error_code == 0
+    assert await named(client, "alone") == [(0, only.node.broker_id)] * 2
 
 
 async def test_without_a_controller_leaders_whose_followers_fetch_go_on(three: RealCluster) -> None:
@@ -72,8 +72,8 @@ async def test_without_a_controller_leaders_whose_followers_fetch_go_on(three: R
     leader = three.leader(topic)
     unanswered(leader)
     client = await RawClient.connect(leader.listener.port)
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"a", acks=-1))).error_code
-    assert [(0, leader.node.broker_id)] * 2 == await named(client, "t")
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"a", acks=-1))).error_code == 0
+    assert await named(client, "t") == [(0, leader.node.broker_id)] * 2
 
 
 @pytest.mark.ci
@@ -91,7 +91,7 @@ async def test_groups_look_for_their_next_coordinator(tmp_path: Path, monkeypatc
             await asyncio.sleep(0.01)  # sleeps: as above
         unanswered(coordinator)
         monkeypatch.setattr(SILENT_MS, -1)
-        assert ErrorCode.NOT_COORDINATOR == (await client.ask(ApiKey.OFFSET_FETCH, offsets, 7)).error_code
+        assert (await client.ask(ApiKey.OFFSET_FETCH, offsets, 7)).error_code == ErrorCode.NOT_COORDINATOR
         (heir,) = (await client.ask(ApiKey.FIND_COORDINATOR, asked)).coordinators
-        assert 0 == heir.error_code
-        assert heir.node_id != coordinator.node.broker_id
+        assert heir.error_code == 0
+        assert coordinator.node.broker_id != heir.node_id

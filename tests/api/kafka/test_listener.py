@@ -26,5 +26,5 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
     listener._on_connection_open(failing)
     listener._on_connection_open(healthy)
     await until(lambda: checked.count(healthy) >= 2)
-    assert ([healthy], [ValueError]) == (list(listener._connections), [type(one["exception"]) for one in errors])
+    assert (list(listener._connections), [type(one["exception"]) for one in errors]) == ([healthy], [ValueError])
     healthy.abort()

@@ -18,7 +18,7 @@ async def test_every_name_is_matched_off_the_loop_in_many_slices(monkeypatch):
             yield name
 
     monkeypatch.setattr(patterns, "STEP_CPU_S", 0)
-    assert {"a", "ä", "中"} == await matching_names(".|(a+)+c", names())
+    assert await matching_names(".|(a+)+c", names()) == {"a", "ä", "中"}
 
 
 async def test_a_search_that_takes_too_long_ends(monkeypatch):

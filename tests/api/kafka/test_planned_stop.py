@@ -108,14 +108,14 @@ async def test_clients_are_refused_only_when_every_node_names_the_successor_and_
 
     other.is_behind = False
     codes = [set(error_codes(answer)) for answer in await asyncio.gather(*answers)]
-    assert [{ErrorCode.NOT_COORDINATOR}, {ErrorCode.NOT_COORDINATOR}, {ErrorCode.NOT_LEADER_OR_FOLLOWER}] == codes
+    assert codes == [{ErrorCode.NOT_COORDINATOR}, {ErrorCode.NOT_COORDINATOR}, {ErrorCode.NOT_LEADER_OR_FOLLOWER}]
     for one in three.nodes:
         client = await RawClient.connect(one.clients.port)
         found = await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(key="g"), 3)
         metadata = await client.ask(ApiKey.METADATA, MetadataRequest(topics=None))
         leaders = {found.node_id, *(topic.partitions[0].leader_id for topic in metadata.topics)}
         assert leaders <= {1, 2, 3} - {stopping.node.broker_id}
-        assert {1, 2, 3} == {broker.node_id for broker in metadata.brokers}
+        assert {broker.node_id for broker in metadata.brokers} == {1, 2, 3}
         client.close()
     assert not stop.done()
 
@@ -155,7 +155,7 @@ async def test_a_producer_of_librdkafka_that_stalls_after_its_group_has_moved_is
     waiting, java = await stalled(producer, "librdkafka"), await stalled(Steps(None, "other"), "apache-kafka-java")
     await stays(waiting)
     await lead(three, OFFSETS_TOPIC, next(one for one in three.nodes if one is not coordinator(three)))
-    assert b"" == await waiting.closed()
+    assert await waiting.closed() == b""
     await stays(java)
     await stays(await stalled(producer, "librdkafka"))
 
@@ -169,4 +169,4 @@ async def test_a_stalled_producer_is_disconnected_a_while_after_the_move_unless_
     watch = stalled_producers.StalledProducers(host, lambda: image)
     watch.on_offsets_added("billing", TransactionPartition("t", 0, UUID(int=1)), lambda: closed.append(len(states)))
     await until(lambda: not states)
-    assert [0] * is_closed == closed
+    assert closed == [0] * is_closed

@@ -56,7 +56,7 @@ async def test_a_failed_handshake_leaves_nothing_behind(cluster, authority, mech
     with contextlib.suppress(ConnectionError):
         await reader.read()
     writer.close()
-    assert 0 == listener.connections
+    assert listener.connections == 0
     await asyncio.wait_for(listener.drain(60), 30)  # there is nothing to wait for
     await listener.stop()
 
@@ -81,8 +81,8 @@ async def test_a_certificate_speaks_for_its_own_broker_only(cluster, authority, 
     topic = await cluster.create("t")
     client = await RawClient.connect(listener.port, ssl=showing(authority, name))
     epoch = cluster.nodes[0].node.broker_epoch
-    assert code == (await client.ask(ApiKey.FETCH, fetch(topic.topic_id, follower=(1, epoch)))).error_code
-    assert 0 == (await client.ask(ApiKey.FETCH, fetch(topic.topic_id))).error_code, "it may read as anybody may"
+    assert (await client.ask(ApiKey.FETCH, fetch(topic.topic_id, follower=(1, epoch)))).error_code == code
+    assert (await client.ask(ApiKey.FETCH, fetch(topic.topic_id))).error_code == 0, "it may read as anybody may"
 
 
 @pytest.mark.ci
@@ -92,7 +92,7 @@ async def test_a_broker_that_has_logged_in_needs_no_name_in_its_certificate(clus
     connection = await open_connection(at, client_id="test", leader_id=1, tls=context)
     await connection.log_in(1, node.image.access.secret)
     asked = fetch(topic.topic_id, follower=(1, node.broker_epoch))
-    assert 0 == (await connection.ask(ApiKey.FETCH, 17, asked, timeout_s=10)).error_code
+    assert (await connection.ask(ApiKey.FETCH, 17, asked, timeout_s=10)).error_code == 0
     connection.close()
     await asyncio.sleep(0)
 
@@ -133,5 +133,5 @@ async def test_a_client_that_leaves_as_its_login_ends_leaves_nothing_behind(clus
         with pytest.raises(ConnectionError):
             await log_in(await RawClient.connect(listener.port, trust), "alice", "secret")
         await until(lambda: not listener.connections)
-    assert [] == left_counts
+    assert left_counts == []
     await listener.stop()

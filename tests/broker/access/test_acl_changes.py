@@ -34,8 +34,8 @@ async def test_other_tasks_run_between_the_filters_of_a_deletion():
     busy = asyncio.ensure_future(others())
     found = await remove_acls(ask, lambda: AclSet(ACLS), [AclFilter(name=name) for name in "abcx"])
     busy.cancel()
-    assert [[ACLS[0]], [ACLS[1]], [ACLS[2]], []] == found
-    assert ACLS == removed
+    assert found == [[ACLS[0]], [ACLS[1]], [ACLS[2]], []]
+    assert removed == ACLS
     assert len(pauses) >= 4
 
 
@@ -45,4 +45,4 @@ def test_a_filter_that_names_one_acl_whole_looks_at_no_others():
         whole = AclFilter(
             ResourceType.TOPIC, PatternType.LITERAL, name, "User:alice", "*", Operation.READ, Permission.ALLOW
         )
-        assert expected == list(filter(whole.matches, whole.candidates(acls)))
+        assert list(filter(whole.matches, whole.candidates(acls))) == expected

@@ -59,7 +59,7 @@ class Log:
 
 
 def test_a_refusal_says_who_from_where_and_what():
-    assert [
+    assert Log().refuse() == [
         {
             "event": "access refused",
             "log": "audit",
@@ -70,35 +70,35 @@ def test_a_refusal_says_who_from_where_and_what():
             "resource_type": "TOPIC",
             "name": "orders",
         }
-    ] == Log().refuse()
+    ]
     (event,) = Log().refuse(control=AccessControl.REPORT)
-    assert "access would be refused" == event["event"]
+    assert event["event"] == "access would be refused"
 
 
 def test_a_client_that_tries_again_is_counted():
     log = Log()
     log.refuse()
     for _ in range(99):
-        assert [] == log.refuse()
-    assert 1 == len(log.refuse(BOB))
+        assert log.refuse() == []
+    assert len(log.refuse(BOB)) == 1
     (event,) = log.wait(700)
-    assert ("User:alice", 99) == (event["principal"], event["repeated"])
-    assert [] == log.wait(3600)
-    assert [] == log.timers, "nothing is left to count"
-    assert 1 == len(log.refuse()), "it is news again"
+    assert (event["principal"], event["repeated"]) == ("User:alice", 99)
+    assert log.wait(3600) == []
+    assert log.timers == [], "nothing is left to count"
+    assert len(log.refuse()) == 1, "it is news again"
 
 
 def test_many_refusals_leave_space_for_those_of_others_and_are_counted():
     log = Log()
     logged = sum(len(log.refuse(name=f"guess-{number}")) for number in range(1000))
-    assert LINES_A_CLIENT == logged
-    assert 1 == len(log.refuse(BOB))
+    assert logged == LINES_A_CLIENT
+    assert len(log.refuse(BOB)) == 1
     for number in range(1000):
         logged += len(log.refuse(Identity(f"User:{number}", "10.0.0.3")))
-    assert LINES_A_MINUTE - 1 == logged
+    assert logged == LINES_A_MINUTE - 1
     (event,) = log.wait(60)
-    assert ("refusals left out of the log", 2001 - LINES_A_MINUTE) == (event["event"], event["count"])
-    assert 1 == len(log.refuse(name="guess-999")), "its turn comes"
+    assert (event["event"], event["count"]) == ("refusals left out of the log", 2001 - LINES_A_MINUTE)
+    assert len(log.refuse(name="guess-999")) == 1, "its turn comes"
 
 
 def test_failed_logins_are_counted_too_and_are_no_missing_rights():
@@ -107,9 +107,9 @@ def test_failed_logins_are_counted_too_and_are_no_missing_rights():
     with capture_logs() as events:
         for _ in range(5):
             log.audit.login_failed(failed)
-    assert ["login failed"] == [one["event"] for one in events]
+    assert [one["event"] for one in events] == ["login failed"]
     log.refuse()
-    assert ["User:alice"] == [one.principal for one in log.audit.refusals()]
+    assert [one.principal for one in log.audit.refusals()] == ["User:alice"]
     assert 4 in [one.get("repeated") for one in log.wait(700)]
 
 
@@ -135,28 +135,28 @@ def change(request, error=None, image=EMPTY):
 def test_an_administrative_change_is_logged_with_its_outcome():
     who = {"event": "administrative change", "principal": "User:alice", "host": "10.0.0.1"}
     create = CreateTopicRequest(name="orders")
-    assert [who | {"change": "create topic", "name": "orders", "outcome": "done"}] == change(create)
+    assert change(create) == [who | {"change": "create topic", "name": "orders", "outcome": "done"}]
     (event,) = change(create, RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, ""))
-    assert "TOPIC_ALREADY_EXISTS" == event["outcome"]
+    assert event["outcome"] == "TOPIC_ALREADY_EXISTS"
     (event,) = change(create, KeyboardInterrupt())
-    assert "unknown" == event["outcome"], "the client went away"
+    assert event["outcome"] == "unknown", "the client went away"
     acl = Acl(
         ResourcePattern(ResourceType.TOPIC, PatternType.PREFIXED, "or"),
         AclEntry("User:bob", "10.0.0.9", Operation.READ, Permission.ALLOW),
     )
     (event,) = change(AlterAclsRequest(added=(acl,)))
-    assert ["ALLOW User:bob READ TOPIC or* from 10.0.0.9"] == event["added"]
+    assert event["added"] == ["ALLOW User:bob READ TOPIC or* from 10.0.0.9"]
     (event,) = change(ElectLeadersRequest(partitions=(PartitionName(name="t", partition=1),)))
-    assert (["t-1"], "PREFERRED") == (event["partitions"], event["election"])
+    assert (event["partitions"], event["election"]) == (["t-1"], "PREFERRED")
     (event,) = change(SetAccessControlRequest(control=AccessControl.ON))
-    assert "on" == event["control"]
+    assert event["control"] == "on"
 
 
 @pytest.mark.usefixtures("_by_alice")
 def test_values_of_settings_stay_out_of_the_log():
     secret = AlterConfigsRequest(name="t", changes=(ConfigChange(name="a.password", value="hunter2"),))
     (event,) = change(secret)
-    assert ["a.password"] == event["configs"]
+    assert event["configs"] == ["a.password"]
     assert "hunter2" not in str(event)
 
 
@@ -175,13 +175,13 @@ def test_the_log_has_old_values_within_a_bound_and_without_secrets():
 
     changes = tuple(ConfigChange(name=name, value="9") for name in ("retention.ms", "retention.bytes"))
     named = {"retention.ms": "5", "retention.bytes": None}
-    assert named == old(AlterConfigsRequest(name="t", changes=changes))
-    assert named | {"segment.ms": "6"} == old(AlterConfigsRequest(name="t", changes=changes, replaces=True))
-    assert {"retention.ms": "5", "segment.ms": "6"} == old(requests.DeleteTopicRequest(name="t"))
-    assert {"share.retry.delays.ms": "7"} == old(requests.AlterGroupConfigsRequest(group_id="g", changes=delays))
+    assert old(AlterConfigsRequest(name="t", changes=changes)) == named
+    assert old(AlterConfigsRequest(name="t", changes=changes, replaces=True)) == named | {"segment.ms": "6"}
+    assert old(requests.DeleteTopicRequest(name="t")) == {"retention.ms": "5", "segment.ms": "6"}
+    assert old(requests.AlterGroupConfigsRequest(group_id="g", changes=delays)) == {"share.retry.delays.ms": "7"}
     assert "hunter2" not in str(old(requests.AlterBrokerConfigsRequest(broker_id=1, changes=command)))
     many = old_fields(((f"{'t' * 249}-{number}", 2**62) for number in range(10_000)), 10_000)
-    assert (10_000, True) == (many["old_count"], 15_000 < len(json.dumps(many)) < 16_100)
+    assert (many["old_count"], 15_000 < len(json.dumps(many)) < 16_100) == (10_000, True)
 
 
 @pytest.mark.usefixtures("_by_alice")
@@ -199,20 +199,20 @@ def test_the_log_has_old_quotas_and_switches_and_the_name_of_a_topic_that_is_del
         (SetAccessControlRequest(control=AccessControl.REPORT), {"control": "report"}),
     ):
         world.ask(request)
-        assert old == change(request, image=world.image)[0]["old"]
+        assert change(request, image=world.image)[0]["old"] == old
     by_id = requests.DeleteTopicRequest(topic_id=world.image.topic_ids["t"])
-    assert "t" == change(by_id, image=world.image)[0]["name"]
+    assert change(by_id, image=world.image)[0]["name"] == "t"
 
 
 @pytest.mark.usefixtures("_by_alice")
 def test_what_changes_nothing_is_not_logged():
-    assert [] == change(CreateTopicRequest(name="t", validate_only=True))
-    assert [] == change(CreateTopicRequest(name="__consumer_offsets", internal=True))
-    assert [] == change(BARRIER)
+    assert change(CreateTopicRequest(name="t", validate_only=True)) == []
+    assert change(CreateTopicRequest(name="__consumer_offsets", internal=True)) == []
+    assert change(BARRIER) == []
 
 
 def test_what_the_node_does_by_itself_is_no_administration():
-    assert [] == change(CreateTopicRequest(name="t"))
+    assert change(CreateTopicRequest(name="t")) == []
 
 
 def test_every_administrative_request_has_its_fields():
@@ -226,4 +226,4 @@ def test_every_administrative_request_has_its_fields():
         requests.Heartbeat,
         requests.ChangeRemoteRequest,
     }
-    assert set(get_args(requests.AdminRequest)) == set(_CHANGES) | of_brokers
+    assert set(_CHANGES) | of_brokers == set(get_args(requests.AdminRequest))

@@ -42,14 +42,14 @@ def test_without_access_control_everything_is_allowed():
     cluster = Cluster(AccessControl.OFF)
     assert cluster.may(BOB)
     assert cluster.authorizer.may_on_any(BOB, Operation.WRITE, ResourceType.TOPIC)
-    assert [] == cluster.logged
+    assert cluster.logged == []
 
 
 def test_reports_allow_and_log_what_would_be_refused():
     cluster = Cluster(AccessControl.REPORT)
     assert cluster.may(ALICE)
     assert cluster.may(BOB)
-    assert [(BOB, Operation.WRITE, ResourceType.TOPIC, "orders", AccessControl.REPORT)] == cluster.logged
+    assert cluster.logged == [(BOB, Operation.WRITE, ResourceType.TOPIC, "orders", AccessControl.REPORT)]
 
 
 def test_only_whom_an_acl_allows():
@@ -58,9 +58,9 @@ def test_only_whom_an_acl_allows():
     assert cluster.may(ALICE, Operation.DESCRIBE)
     assert not cluster.may(BOB)
     assert not cluster.may(Identity(ANONYMOUS, "10.0.0.1"))
-    assert 2 == len(cluster.logged)
+    assert len(cluster.logged) == 2
     assert not cluster.may(BOB, logs_refusal=False)
-    assert 2 == len(cluster.logged)
+    assert len(cluster.logged) == 2
 
 
 def test_a_change_of_acls_counts_at_once():
@@ -79,7 +79,7 @@ def test_only_changes_of_acls_and_control_make_clients_ask_again():
     for change in ({"users": {"bob": {}}}, {"acls": AclSet()}, {"control": AccessControl.REPORT}, {"quotas": {}}):
         cluster.state = structs.replace(cluster.state, **change)
         authorizer.on_image_change()
-    assert [0, 1, 2, 2] == counts
+    assert counts == [0, 1, 2, 2]
 
 
 @pytest.mark.parametrize(
@@ -98,13 +98,13 @@ def test_the_users_who_may_have_lost_a_right_are_found(added, removed, options, 
     assert not cluster.authorizer.lost_by
     cluster.state = structs.replace(cluster.state, acls=cluster.state.acls.changed(added=added, removed=removed))
     cluster.authorizer.on_image_change()
-    assert losers == cluster.authorizer.lost_by
+    assert cluster.authorizer.lost_by == losers
     cluster.state = structs.replace(cluster.state, control=AccessControl.REPORT)
     cluster.authorizer.on_image_change()
     assert cluster.authorizer.lost_by is None
     cluster.state = structs.replace(cluster.state, users={})
     cluster.authorizer.on_image_change()
-    assert () == cluster.authorizer.lost_by
+    assert cluster.authorizer.lost_by == ()
 
 
 def test_super_users_and_nodes_may_do_everything():

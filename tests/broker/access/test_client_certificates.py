@@ -48,8 +48,8 @@ DUKE = "CN=duke,OU=ServiceUsers,O=Org,C=US"
 ])
 def test_a_subject_is_written_as_java_writes_it(parts, text):
     name = der_name(*parts)
-    assert text == name_text(name)
-    assert f"User:{text}" == parse_rules("DEFAULT")(certificate(name))
+    assert name_text(name) == text
+    assert parse_rules("DEFAULT")(certificate(name)) == f"User:{text}"
 
 
 @pytest.mark.parametrize(("rules", "subject", "name"), [
@@ -71,7 +71,7 @@ def test_a_subject_is_written_as_java_writes_it(parts, text):
 ])
 def test_rules_map_a_subject_as_in_kafka(rules, subject, name):
     found = (rule.apply(subject) for rule in parse_rules(rules).rules)
-    assert name == next((one for one in found if one is not None), None)
+    assert next((one for one in found if one is not None), None) == name
 
 
 # fmt: on

@@ -21,7 +21,7 @@ def quickly(monkeypatch):
 
 async def test_the_user_is_created_as_soon_as_the_cluster_can(tmp_path):
     write_first_user(tmp_path, "admin", CREDENTIALS)
-    assert 0o600 == stat.S_IMODE((tmp_path / FIRST_USER).stat().st_mode)
+    assert stat.S_IMODE((tmp_path / FIRST_USER).stat().st_mode) == 0o600
     assert b"wonderland" not in (tmp_path / FIRST_USER).read_bytes()
     controller = Controller(
         RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "no controller"),
@@ -29,18 +29,18 @@ async def test_the_user_is_created_as_soon_as_the_cluster_can(tmp_path):
         OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, "lost"),
     )
     await create_first_user(tmp_path, controller)
-    assert ["admin"] * 4 == [request.name for request in controller.requests]
-    assert CREDENTIALS == controller.requests[-1].credentials
+    assert [request.name for request in controller.requests] == ["admin"] * 4
+    assert controller.requests[-1].credentials == CREDENTIALS
     assert not (tmp_path / FIRST_USER).exists()
     await create_first_user(tmp_path, controller)
-    assert 4 == len(controller.requests)
+    assert len(controller.requests) == 4
 
 
 async def test_a_user_who_exists_keeps_the_password(tmp_path):
     write_first_user(tmp_path, "admin", CREDENTIALS)
     controller = Controller(RefusedError(ErrorCode.DUPLICATE_RESOURCE, "user 'admin' already exists"))
     await create_first_user(tmp_path, controller)
-    assert [False] == [request.exists for request in controller.requests]
+    assert [request.exists for request in controller.requests] == [False]
     assert not (tmp_path / FIRST_USER).exists()
 
 
@@ -48,7 +48,7 @@ async def test_a_damaged_file_does_not_stop_the_node(tmp_path):
     (tmp_path / FIRST_USER).write_text("{}")
     controller = Controller()
     await create_first_user(tmp_path, controller)
-    assert [] == controller.requests
+    assert controller.requests == []
 
 
 def test_a_file_is_there_whole_or_not_at_all(tmp_path, monkeypatch):

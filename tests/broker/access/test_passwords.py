@@ -67,7 +67,7 @@ async def test_only_the_right_password_of_the_right_user_is_accepted(passwords):
 async def test_a_right_password_is_computed_once(passwords, checks):
     for _ in range(3):
         assert await passwords.check("alice", "secret", address="10.0.0.1")
-    assert ["secret"] == checks
+    assert checks == ["secret"]
 
 
 async def test_a_remembered_password_needs_no_hmac_and_all_refusals_need_equally_many(passwords, monkeypatch):
@@ -96,13 +96,13 @@ async def test_checks_that_end_at_once_do_not_count_as_waiting(passwords, checks
     guesses = [f"guess {number}" for number in range(CHECKS_PER_ADDRESS_MAX + 1)]
     for guess in guesses:
         assert not await passwords.check("alice", guess, address="10.0.0.1")
-    assert guesses == checks
+    assert checks == guesses
 
 
 async def test_a_wrong_password_and_an_unknown_user_are_computed_each_time(passwords, checks):
     for user in ("alice", "alice", "carol", "carol"):
         assert not await passwords.check(user, "wrong", address="10.0.0.1")
-    assert 4 == len(checks)
+    assert len(checks) == 4
 
 
 async def test_a_remembered_password_ends_with_its_credential(passwords, users):
@@ -121,7 +121,7 @@ async def test_one_address_cannot_keep_out_others(passwords):
     ]
     assert await passwords.check("alice", "secret", address="10.0.0.2")
     outcomes = await asyncio.gather(*guesses, return_exceptions=True)
-    assert [False] * CHECKS_PER_ADDRESS_MAX == outcomes[:-1]
+    assert outcomes[:-1] == [False] * CHECKS_PER_ADDRESS_MAX
     assert isinstance(outcomes[-1], RefusedError)
     assert ErrorCode.THROTTLING_QUOTA_EXCEEDED is outcomes[-1].code
     assert not await passwords.check("alice", "one more", address="10.0.0.1")
@@ -130,7 +130,7 @@ async def test_one_address_cannot_keep_out_others(passwords):
 async def test_clients_with_the_same_password_share_one_check(passwords, checks):
     burst = [passwords.check("alice", "secret", address="10.0.0.1") for _ in range(CHECKS_PER_ADDRESS_MAX + 50)]
     assert all(await asyncio.gather(*burst))
-    assert ["secret"] == checks
+    assert checks == ["secret"]
 
 
 @pytest.mark.sampled(1)
@@ -140,9 +140,9 @@ def test_an_unknown_user_has_a_credential_like_the_others(mechanism):
     state = structs.replace(STATE, users=STATE.users | many)
     real = state.users["user-1"][mechanism]
     unknown = LoginCredentials().for_mechanism(state, "carol", mechanism)
-    assert (len(real.salt), real.iterations) == (len(unknown.salt), unknown.iterations)
-    assert unknown == LoginCredentials().for_mechanism(state, "carol", mechanism), "the same on all nodes"
-    assert unknown.salt != LoginCredentials().for_mechanism(state, "dave", mechanism).salt
+    assert (len(unknown.salt), unknown.iterations) == (len(real.salt), real.iterations)
+    assert LoginCredentials().for_mechanism(state, "carol", mechanism) == unknown, "the same on all nodes"
+    assert LoginCredentials().for_mechanism(state, "dave", mechanism).salt != unknown.salt
 
 
 def test_an_answer_for_a_user_takes_as_long_as_for_others(monkeypatch):
@@ -159,13 +159,13 @@ def test_an_answer_for_a_user_takes_as_long_as_for_others(monkeypatch):
     for user in ("alice", "carol"):
         credentials.for_mechanism(STATE, user, SHA_256)
         credentials.for_password(STATE, user)
-    assert ["alice", "alice", "carol", "carol"] == computed
+    assert computed == ["alice", "alice", "carol", "carol"]
 
 
 def test_a_user_without_a_mechanism_looks_unknown_to_it():
     only = {SHA_512: credential_of("secret", SHA_512, salt=b"salt", iterations=4096)}
     state = structs.replace(STATE, users={"eve": only})
     credentials = LoginCredentials()
-    assert (SHA_512, only[SHA_512]) == credentials.for_password(state, "eve")
-    assert credentials.for_mechanism(state, "eve", SHA_256).stored_key != only[SHA_512].stored_key
+    assert credentials.for_password(state, "eve") == (SHA_512, only[SHA_512])
+    assert only[SHA_512].stored_key != credentials.for_mechanism(state, "eve", SHA_256).stored_key
     assert SHA_512 is credentials.for_password(state, "carol")[0], "as costly as for the user"

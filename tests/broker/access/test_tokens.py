@@ -71,9 +71,9 @@ async def refusal(tokens, text):
 
 async def test_a_signed_token_proves_its_user_until_it_expires(tokens):
     found = await tokens.verify(signed())
-    assert ("User:alice", 630_000) == found, "with the clock skew"
-    assert "User:bob" == (await tokens.verify(signed(EC, "b", "ES256", sub="bob"))).principal
-    assert "User:alice" == (await tokens.verify(signed(algorithm="PS512"))).principal
+    assert found == ("User:alice", 630_000), "with the clock skew"
+    assert (await tokens.verify(signed(EC, "b", "ES256", sub="bob"))).principal == "User:bob"
+    assert (await tokens.verify(signed(algorithm="PS512"))).principal == "User:alice"
 
 
 @pytest.mark.sampled(4)
@@ -114,7 +114,7 @@ async def test_without_an_expected_audience_a_token_may_name_one_only_until_the_
     with capture_logs() as log:
         await older.verify(text)
         await older.verify(text)
-    assert [("token accepted until the upgrade", str(audience))] == [(one["event"], one["audience"]) for one in log]
+    assert [(one["event"], one["audience"]) for one in log] == [("token accepted until the upgrade", str(audience))]
 
 
 async def test_a_star_stands_for_any_audience_in_the_setting_but_not_in_a_token(make_tokens):
@@ -124,7 +124,7 @@ async def test_a_star_stands_for_any_audience_in_the_setting_but_not_in_a_token(
 
 
 async def test_a_clock_that_differs_a_little_does_no_harm(tokens):
-    assert 5000 == (await tokens.verify(signed(exp=NOW_S - 25, nbf=NOW_S + 25))).lifetime_ms
+    assert (await tokens.verify(signed(exp=NOW_S - 25, nbf=NOW_S + 25))).lifetime_ms == 5000
 
 
 @pytest.mark.ci
@@ -154,7 +154,7 @@ async def test_all_who_come_with_a_new_key_wait_for_one_read(tokens, issuer):
     await tokens.verify(signed())
     issuer.keys = key_set(("a", RSA), ("c", EC))
     await asyncio.gather(*(tokens.verify(signed(EC, "c", "ES256")) for _ in range(10)))
-    assert 2 == issuer.reads
+    assert issuer.reads == 2
 
 
 async def test_a_key_that_is_published_during_a_read_is_found_by_the_next(tokens, issuer):
@@ -166,7 +166,7 @@ async def test_a_key_that_is_published_during_a_read_is_found_by_the_next(tokens
     await asyncio.sleep(0)
     issuer.answers.set()
     await asyncio.gather(first, later)
-    assert 2 == issuer.reads
+    assert issuer.reads == 2
 
 
 async def test_unknown_keys_cause_few_reads_and_do_not_keep_a_new_one_out(tokens, issuer, clock):
@@ -178,7 +178,7 @@ async def test_unknown_keys_cause_few_reads_and_do_not_keep_a_new_one_out(tokens
         for key_id in "uvwxyz":
             assert "unknown key" in await refusal(tokens, signed(EC, key_id, "ES256"))
         clock.ms += 10_000
-    assert 3 + 2 == issuer.reads
+    assert issuer.reads == 3 + 2
 
 
 async def test_a_key_is_refused_for_good_only_after_a_look_for_it(tokens, issuer, clock):
@@ -222,15 +222,15 @@ async def test_logins_go_on_while_the_issuer_is_away_and_a_withdrawn_key_ends(ma
 
 
 async def test_many_logins_read_the_keys_once(tokens, issuer):
-    assert 20 == len(await asyncio.gather(*(tokens.verify(signed()) for _ in range(20))))
-    assert 1 == issuer.reads
+    assert len(await asyncio.gather(*(tokens.verify(signed()) for _ in range(20)))) == 20
+    assert issuer.reads == 1
 
 
 def test_only_public_keys_for_signatures_count():
     keys = key_set(("a", RSA))["keys"]
     secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "s"}
     found = parse_key_set(json.dumps({"keys": [*keys, secret, keys[0] | {"use": "enc"}, {"kty": "RSA"}]}).encode())
-    assert ["a"] == [key.key_id for key in found]
+    assert [key.key_id for key in found] == ["a"]
     for content in (b"", b"[]", b'{"keys": 1}', json.dumps({"keys": [secret]}).encode(), b'{"keys": [1]}', b"[" * 9999):
         with pytest.raises(ValueError, match="JSON Web Key Set"):
             parse_key_set(content)
@@ -260,13 +260,13 @@ def server():
 
 
 def test_the_key_set_comes_from_the_named_location_only_and_is_bounded(server, tmp_path):
-    assert b"keys" == read_key_set(f"{server}/keys")
+    assert read_key_set(f"{server}/keys") == b"keys"
     with pytest.raises(OSError, match="302"):
         read_key_set(f"{server}/moved")
     with pytest.raises(OSError, match="larger than"):
         read_key_set(f"{server}/large")
     (tmp_path / "my keys").write_bytes(b"x")
-    assert b"x" == read_key_set((tmp_path / "my keys").as_uri())
+    assert read_key_set((tmp_path / "my keys").as_uri()) == b"x"
     (tmp_path / "large").write_bytes(b"x" * (KEY_SET_BYTES_MAX + 1))
     with pytest.raises(OSError, match="larger than"):
         read_key_set((tmp_path / "large").as_uri())

@@ -46,7 +46,7 @@ async def test_a_call_that_waits_delays_no_other_and_doubt_is_no_refusal(cluster
     calls = cluster.members[1].node.calls
     waiting = asyncio.ensure_future(calls.call(2, Echo(b"wait"), timeout_s=600))
     sent = [b"a", bytes(3 << 20), b"b"]
-    assert sent == await asyncio.gather(*(calls.call(2, Echo(data)) for data in sent))
+    assert await asyncio.gather(*(calls.call(2, Echo(data)) for data in sent)) == sent
     with pytest.raises(RefusedError, match="as asked"):
         await calls.call(2, Echo(b"refuse"))
     with pytest.raises(RefusedError, match="same release"):
@@ -61,7 +61,7 @@ async def test_a_call_that_waits_delays_no_other_and_doubt_is_no_refusal(cluster
 async def test_neither_a_client_nor_a_call_that_was_overtaken_gets_through(cluster):
     with closing(await RawClient.connect(cluster.members[2].listener.port)) as client:
         answer = await client.ask(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(CALLS_MECHANISM))
-    assert ErrorCode.ILLEGAL_SASL_STATE == answer.error_code
+    assert answer.error_code == ErrorCode.ILLEGAL_SASL_STATE
     node = cluster.members[1].node
     for _ in range(2):
         await node.calls.call(2, Echo(b"newer"))
@@ -74,7 +74,7 @@ async def test_neither_a_client_nor_a_call_that_was_overtaken_gets_through(clust
 @pytest.mark.ci
 async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cut(cluster, monkeypatch):
     nodes = cluster.running_nodes
-    await until(lambda: all(3 == sum(one.in_service for one in node.image.brokers.values()) for node in nodes))
+    await until(lambda: all(sum(one.in_service for one in node.image.brokers.values()) == 3 for node in nodes))
     calls, third = cluster.members[1].node.calls, cluster.members[3].node.calls
     blocked, relayed, log_in = {2}, [], calls._log_in
 
@@ -91,10 +91,10 @@ async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cu
     third.incoming.serve(Relay, relay)
     with pytest.raises(RefusedError, match="not reachable"):
         await calls.call(2, Echo(b"a"))
-    assert [b"a", b"b"] == await asyncio.gather(calls.call(2, Echo(b"a")), calls.call(2, Echo(b"b")))
+    assert await asyncio.gather(calls.call(2, Echo(b"a")), calls.call(2, Echo(b"b"))) == [b"a", b"b"]
     assert "overtaken" in (await third._relay(relayed[0])).failure.message
     blocked.clear()
     with pytest.raises(RefusedError, match="as asked"):
         await calls.call(2, Echo(b"refuse"))
     await calls._links[2]._connecting
-    assert (b"c", 3) == (await calls.call(2, Echo(b"c")), len(relayed))
+    assert (await calls.call(2, Echo(b"c")), len(relayed)) == (b"c", 3)

@@ -80,7 +80,7 @@ async def pair():
     await made.links.close()
     await made.callee.close()
     server.close()
-    assert [] == made.bugs
+    assert made.bugs == []
 
 
 async def test_the_calls_of_one_iteration_are_one_write_each_way(pair, monkeypatch):
@@ -89,31 +89,31 @@ async def test_the_calls_of_one_iteration_are_one_write_each_way(pair, monkeypat
     for transport in (*pair.opened, *pair.accepted):
         monkeypatch.setattr(transport, "write", lambda data, write=transport.write: writes.append(write(data)))
     sent = [b"%d" % number for number in range(50)]
-    assert sent == await asyncio.gather(*map(pair.call, sent))
-    assert 2 == len(writes)
+    assert await asyncio.gather(*map(pair.call, sent)) == sent
+    assert len(writes) == 2
 
 
 async def test_a_deadline_a_cancellation_and_a_refusal_end_their_own_call_only(pair):
     waiting, cancelled = pair.call(b"wait"), pair.call(b"wait")
-    await until(lambda: 2 == len(pair.begun))
+    await until(lambda: len(pair.begun) == 2)
     with pytest.raises(OutcomeUnknownError, match="did not respond"):
         await pair.call(b"wait", timeout_s=0.05)
     cancelled.cancel()
     with pytest.raises(RefusedError, match="as asked"):
         await pair.call(b"refuse")
     await until(lambda: len(pair.begun) - 2 == len(pair.cancelled) > 0)
-    assert (b"on", 1) == (await pair.call(b"on"), len(pair.opened))
+    assert (await pair.call(b"on"), len(pair.opened)) == (b"on", 1)
     assert not waiting.done()
     pair.accepted[0].abort()
     with pytest.raises(OutcomeUnknownError, match="was lost"):
         await waiting
-    assert (b"again", 2) == (await pair.call(b"again"), len(pair.opened))
+    assert (await pair.call(b"again"), len(pair.opened)) == (b"again", 2)
 
 
 async def test_a_call_that_cannot_be_encoded_leaves_nothing_on_the_link(pair):
     await pair.call(b"first")
     answers = await asyncio.gather(*map(pair.call, (b"a", "\udcff", b"b")), return_exceptions=True)
-    assert [bytes, NoLinkError, bytes] == list(map(type, answers))
+    assert list(map(type, answers)) == [bytes, NoLinkError, bytes]
 
 
 @pytest.mark.ci
@@ -126,8 +126,8 @@ async def test_a_call_that_a_broker_does_not_read_holds_back_the_next_which_is_n
         await pair.call(b"late", timeout_s=0.05)
     following = pair.call(b"patient")
     pair.accepted[0].resume_reading()
-    assert (len(LARGE), b"patient") == (len(await large), await following)
-    assert [b"first", LARGE[:10], b"patient"] == pair.begun
+    assert (len(await large), await following) == (len(LARGE), b"patient")
+    assert pair.begun == [b"first", LARGE[:10], b"patient"]
 
 
 @pytest.mark.ci
@@ -137,7 +137,7 @@ async def test_replies_that_are_not_read_count_as_held_bytes_until_they_are_gone
     large = pair.call(b"large")
     await until(lambda: pair.backlog_bytes > 0)
     pair.opened[0].resume_reading()
-    assert (len(LARGE), 0) == (len(await large), pair.backlog_bytes)
+    assert (len(await large), pair.backlog_bytes) == (len(LARGE), 0)
 
 
 async def test_a_broker_that_is_away_or_of_an_earlier_release_gets_nothing(pair, monkeypatch):
@@ -153,14 +153,14 @@ async def test_a_broker_that_is_away_or_of_an_earlier_release_gets_nothing(pair,
     with pytest.raises(NoLinkError):
         await pair.call(b"not waiting for the next attempt")
     await pair.links._links[2]._connecting
-    assert (b"b", [b"b"]) == (await pair.call(b"b"), pair.begun)
+    assert (await pair.call(b"b"), pair.begun) == (b"b", [b"b"])
 
 
 async def test_a_broker_that_has_started_again_gets_a_new_connection(pair):
     waiting = pair.call(b"wait")
     await until(lambda: pair.begun)
     pair.broker.epoch += 1
-    assert (b"a", 2) == (await pair.call(b"a"), len(pair.opened))
+    assert (await pair.call(b"a"), len(pair.opened)) == (b"a", 2)
     with pytest.raises(OutcomeUnknownError, match="started again"):
         await waiting
 
@@ -183,7 +183,7 @@ async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_
     accepting = SimpleNamespace(connection_made=pair.links.incoming.accept)
     server = await loop.create_server(lambda: accepting, "127.0.0.1", 0)
     try:
-        assert b"hello" == await links.call(pair.broker, Echo(b"hello"), timeout_s=60)
+        assert await links.call(pair.broker, Echo(b"hello"), timeout_s=60) == b"hello"
         with pytest.raises(RefusedError, match="as asked"):
             await links.call(pair.broker, Echo(b"refuse"), timeout_s=60)
         waiting = asyncio.ensure_future(links.call(pair.broker, Echo(b"wait"), timeout_s=60))
@@ -197,7 +197,7 @@ async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_
         image.cluster_metadata_version, pair.is_reachable = features.PROBES_AND_DETOURS - 1, True
         with pytest.raises(NoLinkError):
             await links.call(pair.broker, Echo(b"early"), timeout_s=60)
-        assert [b"hello", b"refuse", b"wait"] == pair.begun
+        assert pair.begun == [b"hello", b"refuse", b"wait"]
     finally:
         await links.close()
         server.close()

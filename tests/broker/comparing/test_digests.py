@@ -45,7 +45,7 @@ def test_neither_compaction_nor_a_lack_of_memory_changes_a_digest(seed, monkeypa
     monkeypatch.setattr("broker.comparing.digests.KEYS_MAX", 3)
     for now_ms in (0, 10**9, 2 * 10**9):  # the later cleanings remove tombstones and markers
         clean(log, now_ms=now_ms)
-        assert (whole, later) == (digest(log), digest(log, start_offset=100))
+        assert (digest(log), digest(log, start_offset=100)) == (whole, later)
     assert log.size_bytes < size_bytes
 
 
@@ -55,4 +55,4 @@ def test_another_value_or_key_changes_a_digest(other, is_compacted):
     first, same, changed = (log_with([(b"a", b"1")], [last]) for last in ((b"b", b"2"), (b"b", b"2"), other))
     digests = [digest(log, is_compacted=is_compacted) for log in (first, same, changed)]
     assert digests[0] == digests[1] != digests[2]
-    assert ((2, 0) if is_compacted else (0, 2)) == (digests[0].keys_count, digests[0].records_count)
+    assert (digests[0].keys_count, digests[0].records_count) == ((2, 0) if is_compacted else (0, 2))

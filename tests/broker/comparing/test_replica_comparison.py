@@ -37,12 +37,12 @@ async def test_replicas_that_are_written_and_compacted_meanwhile_never_differ(tm
         while not writing.done():
             verdicts.add((await compare(three.nodes[2], topic_id)).verdict)
         await writing
-        assert {"same"} == verdicts - {"unknown"}
+        assert verdicts - {"unknown"} == {"same"}
         found = await compare(three.nodes[3], topic_id)
-        assert ("same", [5, 5, 5]) == (found.verdict, [digest.keys_count for _, digest in found.digests])
+        assert (found.verdict, [digest.keys_count for _, digest in found.digests]) == ("same", [5, 5, 5])
         await three.stop(next(node_id for node_id in (2, 3) if node_id != three.state(topic_id).leader))
         found = await compare(three.nodes[1], topic_id)
-        assert "unknown" == found.verdict
+        assert found.verdict == "unknown"
         assert "is not reachable" in found.problem
 
 
@@ -63,7 +63,7 @@ async def test_s25_a_replica_that_was_truncated_below_its_compaction_differs(tmp
         await until(lambda: len(three.nodes[1].image.partition(topic_id, 0).in_sync_replicas) == 3)
         await until(lambda: all(node.replica(topic_id, 0).high_watermark == 3 for node in three.nodes.values()))
         found = await compare(three.nodes[1], topic_id)
-        assert ("different", [3, 2, 3]) == (found.verdict, [digest.keys_count for _, digest in found.digests])
+        assert (found.verdict, [digest.keys_count for _, digest in found.digests]) == ("different", [3, 2, 3])
 
 
 async def test_long_work_goes_on_between_polls_and_ends_when_it_is_abandoned(monkeypatch) -> None:
@@ -76,10 +76,10 @@ async def test_long_work_goes_on_between_polls_and_ends_when_it_is_abandoned(mon
         await may_end.wait()
         return len(runs)
 
-    assert [None, None] == [await polled.poll("key", work) for _ in range(2)]
+    assert [await polled.poll("key", work) for _ in range(2)] == [None, None]
     may_end.set()
     await until(runs[0].done)
-    assert 1 == await polled.poll("key", work)
+    assert await polled.poll("key", work) == 1
     may_end.clear()
     monkeypatch.setattr("broker.calls.polled_work.ABANDONED_S", 0.01)
     assert await polled.poll("key", work) is None

@@ -21,8 +21,8 @@ def describe(config, configs=None):
 
 def test_every_setting_is_described_and_only_dynamic_ones_are_writable(config):
     found = describe(config)
-    assert {*KEYS, *DYNAMIC_SETTINGS} == found.keys()
-    assert set(DYNAMIC_SETTINGS) == {name for name, entry in found.items() if not entry.is_read_only}
+    assert found.keys() == {*KEYS, *DYNAMIC_SETTINGS}
+    assert {name for name, entry in found.items() if not entry.is_read_only} == set(DYNAMIC_SETTINGS)
 
 
 @pytest.mark.parametrize(
@@ -41,28 +41,28 @@ def test_every_setting_is_described_and_only_dynamic_ones_are_writable(config):
 )
 def test_a_value_is_described_as_in_a_configuration_file(config, name, value, kind):
     entry = describe(config)[name]
-    assert (value, kind) == (entry.value, entry.type)
+    assert (entry.value, entry.type) == (value, kind)
 
 
 def test_a_limit_that_follows_another_one_is_shown_as_it_is(tmp_path):
     config, _ = load_config(None, {}, [f"node.directory={tmp_path}", "queued.max.request.bytes=1048576"])
-    assert ["1048576"] * 2 == [
-        describe(config)[name].value for name in ("socket.request.max.bytes", "http.body.max.bytes")
-    ]
+    assert [describe(config)[name].value for name in ("socket.request.max.bytes", "http.body.max.bytes")] == [
+        "1048576"
+    ] * 2
 
 
 def test_a_dynamic_value_wins_over_the_file_and_the_file_over_the_default(config):
     configs = {CLUSTER_WIDE: {"log.retention.ms": "70"}}
     entry = describe(config, configs)["log.retention.ms"]
-    assert [
+    assert [(one.value, one.source) for one in entry.synonyms] == [
         ("70", ConfigSource.DYNAMIC_DEFAULT_BROKER),
         ("50", ConfigSource.BROKER),
         ("604800000", ConfigSource.DEFAULT),
-    ] == [(one.value, one.source) for one in entry.synonyms]
-    assert ("70", ConfigSource.DYNAMIC_DEFAULT_BROKER) == (entry.value, entry.source)
-    assert ["log.retention.ms"] == [one.name for one in describe_cluster_wide(configs)]
+    ]
+    assert (entry.value, entry.source) == ("70", ConfigSource.DYNAMIC_DEFAULT_BROKER)
+    assert [one.name for one in describe_cluster_wide(configs)] == ["log.retention.ms"]
     rate = "follower.replication.throttled.rate"
     of_this, of_another = ({number: {rate: "1"}} for number in (3, 4))
     entry = describe(config, of_this)[rate]
-    assert ("1", ConfigSource.DYNAMIC_BROKER) == (entry.value, entry.source)
-    assert ConfigSource.DEFAULT == describe(config, of_another)[rate].source
+    assert (entry.value, entry.source) == ("1", ConfigSource.DYNAMIC_BROKER)
+    assert describe(config, of_another)[rate].source == ConfigSource.DEFAULT

@@ -28,13 +28,13 @@ def refusal(*overrides: str, file: Path | None = None, environ: dict[str, str] |
 
 def test_a_node_starts_without_any_configuration():
     config, warnings = load_config(None, {}, [])
-    assert [] == warnings
-    assert 1 == config.node_id
-    assert {1: ("127.0.0.1", 9093)} == config.voters
-    assert frozenset({"broker", "controller"}) == config.roles
-    assert (Listener("http", "127.0.0.1", 8082),) == config.http_listeners
-    assert (Listener("PLAINTEXT", "127.0.0.1", 9092),) == config.kafka_listeners == config.advertised_kafka
-    assert "PLAINTEXT" == config.replication_listener
+    assert warnings == []
+    assert config.node_id == 1
+    assert config.voters == {1: ("127.0.0.1", 9093)}
+    assert config.roles == frozenset({"broker", "controller"})
+    assert config.http_listeners == (Listener("http", "127.0.0.1", 8082),)
+    assert config.kafka_listeners == config.advertised_kafka == (Listener("PLAINTEXT", "127.0.0.1", 9092),)
+    assert config.replication_listener == "PLAINTEXT"
     assert config.is_voter
 
 
@@ -42,10 +42,10 @@ def test_set_wins_over_environment_over_file_over_default(tmp_path):
     file = write(tmp_path, "num.partitions=2\nbroker.rack=file\nlog.level=debug\n")
     environ = {"KAFKA_NUM_PARTITIONS": "3", "KAFKA_BROKER_RACK": "environment"}
     config, _ = load_config(file, environ, ["num.partitions=4"])
-    assert 4 == config.num_partitions
-    assert "environment" == config.rack
-    assert "debug" == config.log_level
-    assert 1 == config.default_replication_factor
+    assert config.num_partitions == 4
+    assert config.rack == "environment"
+    assert config.log_level == "debug"
+    assert config.default_replication_factor == 1
 
 
 def test_toml_and_properties_files_give_the_same_configuration(tmp_path):
@@ -60,28 +60,28 @@ def test_toml_and_properties_files_give_the_same_configuration(tmp_path):
         "node.id=2\ncontroller.quorum.voters=1@127.0.0.1:9093,\\\n  2@127.0.0.1:9103,3@127.0.0.1:9113\n"
         "# a comment\n! another\nauto.create.topics.enable: true\n",
     )
-    assert load_config(properties, {}, [])[0] == load_config(toml, {}, [])[0]
+    assert load_config(toml, {}, [])[0] == load_config(properties, {}, [])[0]
 
 
 def test_relative_paths_in_a_file_are_relative_to_its_folder(tmp_path):
     file = write(tmp_path, "node.directory=.\nlog.dirs=data,/elsewhere\n")
     config, _ = load_config(file, {}, [])
-    assert tmp_path == config.node_directory
-    assert (tmp_path / "data", Path("/elsewhere")) == config.log_directories
-    assert tmp_path / "metadata" == config.metadata_directory
+    assert config.node_directory == tmp_path
+    assert config.log_directories == (tmp_path / "data", Path("/elsewhere"))
+    assert config.metadata_directory == tmp_path / "metadata"
 
 
 def test_with_only_log_dirs_the_node_keeps_everything_there(tmp_path):
     config, _ = load_config(write(tmp_path, f"log.dirs={tmp_path}/logs\n"), {}, [])
     assert tmp_path / "logs" in config.node_directory.parents
-    assert (tmp_path / "logs",) == config.log_directories
+    assert config.log_directories == (tmp_path / "logs",)
 
 
 def test_the_smaller_unit_wins_as_in_kafka():
     config, _ = load_config(None, {}, ["log.retention.ms=5000", "log.retention.hours=2", "log.roll.hours=1"])
-    assert {"retention.ms": "5000", "segment.ms": "3600000"} == config.topic_defaults
+    assert config.topic_defaults == {"retention.ms": "5000", "segment.ms": "3600000"}
     config, _ = load_config(None, {}, ["log.retention.hours=-1"])
-    assert {"retention.ms": "-1"} == config.topic_defaults
+    assert config.topic_defaults == {"retention.ms": "-1"}
 
 
 def test_a_kafka_file_starts_a_node_with_a_warning_for_settings_without_effect(tmp_path):
@@ -93,11 +93,11 @@ def test_a_kafka_file_starts_a_node_with_a_warning_for_settings_without_effect(t
         "offsets.topic.replication.factor=1\nlog.segment.bytes=1073741824\n",
     )
     config, warnings = load_config(file, {}, [])
-    assert ("127.0.0.1", 9093) == config.peer_listener
-    assert (Listener("PLAINTEXT", "127.0.0.1", 9092),) == config.kafka_listeners
-    assert 1 == len(warnings)
+    assert config.peer_listener == ("127.0.0.1", 9093)
+    assert config.kafka_listeners == (Listener("PLAINTEXT", "127.0.0.1", 9092),)
+    assert len(warnings) == 1
     assert "num.network.threads (server.properties, line 7)" in warnings[0]
-    assert 1 == config.groups.topic_replication_factor
+    assert config.groups.topic_replication_factor == 1
 
 
 def test_a_minimum_session_timeout_above_the_maximum_is_refused():
@@ -108,13 +108,13 @@ def test_a_minimum_session_timeout_above_the_maximum_is_refused():
 def test_values_that_match_the_behaviour_give_no_warning():
     peer = ["listeners=CONTROLLER://127.0.0.1:9093", "controller.listener.names=CONTROLLER"]
     config, warnings = load_config(None, {}, ["auto.create.topics.enable=false", *peer])
-    assert ((), None, []) == (config.kafka_listeners, config.replication_listener, warnings)
+    assert (config.kafka_listeners, config.replication_listener, warnings) == ((), None, [])
 
 
 def test_the_broker_setting_for_the_index_size_is_the_topics_default():
     config, warnings = load_config(None, {}, ["log.index.size.max.bytes=1048576"])
-    assert ({"segment.index.bytes": "1048576"}, []) == (config.topic_defaults, warnings)
-    assert 1048576 == LogConfig.from_topic_configs(config.topic_defaults).segment_index_bytes
+    assert (config.topic_defaults, warnings) == ({"segment.index.bytes": "1048576"}, [])
+    assert LogConfig.from_topic_configs(config.topic_defaults).segment_index_bytes == 1048576
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_the_broker_setting_for_the_index_size_is_the_topics_default():
 def test_request_limits_that_are_not_set_follow_those_that_are(overrides, frame_bytes, body_bytes):
     """A file that sets only one of them starts a node."""
     config, _ = load_config(None, {}, overrides)
-    assert (frame_bytes, body_bytes) == (config.socket_request_max_bytes, config.http_body_max_bytes)
+    assert (config.socket_request_max_bytes, config.http_body_max_bytes) == (frame_bytes, body_bytes)
 
 
 def test_every_topic_setting_has_a_key_for_the_broker():
@@ -210,7 +210,7 @@ def test_files_saved_by_windows_editors_are_read(tmp_path, name, text, encoding)
     mark = "\ufeff" if encoding == "utf-16-be" else ""
     (tmp_path / name).write_bytes((mark + text).encode(encoding))
     config, warnings = load_config(tmp_path / name, {}, ["controller.quorum.voters=4@127.0.0.1:9093"])
-    assert (4, "Köln", []) == (config.node_id, config.rack, warnings)
+    assert (config.node_id, config.rack, warnings) == (4, "Köln", [])
 
 
 def test_toml_in_another_encoding_is_refused_with_its_line(tmp_path):
@@ -226,13 +226,13 @@ def test_a_missing_file_and_a_binary_one_are_refused(tmp_path):
 
 def test_kafkas_settings_without_effect_in_the_environment_give_a_warning():
     _, warnings = load_config(None, {"KAFKA_SSL_PROTOCOL": "X", "KAFKA_NUM_IO_THREADS": "8"}, [])
-    assert 2 == len(warnings)
+    assert len(warnings) == 2
     assert all("is a setting of Kafka that has no effect here" in warning for warning in warnings)
 
 
 def test_a_typo_in_the_environment_gives_a_warning_but_variables_of_other_programs_do_not():
     _, warnings = load_config(None, {"KAFKA_NODE_IDD": "3", "KAFKA_HEAP_OPTS": "-Xmx1G", "HOME": "/"}, [])
-    assert 1 == len(warnings)
+    assert len(warnings) == 1
     assert "did you mean KAFKA_NODE_ID?" in warnings[0]
 
 
@@ -243,7 +243,7 @@ def test_a_listener_beyond_this_machine_needs_insecure_listeners(host):
     advertised = "advertised.http.listeners=http://10.0.0.1:8082"
     config, _ = load_config(None, {}, [f"http.listeners=http://{host}:8082", advertised, "insecure.listeners=true"])
     assert config.insecure_listeners
-    assert "10.0.0.1" == config.advertised_http.host
+    assert config.advertised_http.host == "10.0.0.1"
 
 
 def test_the_wildcard_address_cannot_be_advertised():
@@ -267,8 +267,8 @@ def test_a_node_without_a_vote_needs_a_peer_listener():
     assert "peer.listeners=host:port" in refusal("node.id=2", voters)
     config, _ = load_config(None, {}, ["node.id=2", voters, "peer.listeners=127.0.0.1:9103"])
     assert not config.is_voter
-    assert frozenset({"broker"}) == config.roles
-    assert ("127.0.0.1", 9103) == config.advertised_peer
+    assert config.roles == frozenset({"broker"})
+    assert config.advertised_peer == ("127.0.0.1", 9103)
     may_vote = ["node.id=2", voters, "peer.listeners=127.0.0.1:9103", "process.roles=broker,controller"]
     assert "controller" in load_config(None, {}, may_vote)[0].roles
 
@@ -276,16 +276,16 @@ def test_a_node_without_a_vote_needs_a_peer_listener():
 def test_a_file_can_say_what_the_cluster_keeps():
     lines = ["controller.quorum.wanted.voters=5", "auto.replica.moves=balance", "broker.lost.after.ms=60000"]
     config, _ = load_config(None, {}, [*lines, "auto.replica.moves.max.disk.percent=50"])
-    assert (5, "balance", 60_000, 50) == keeping_settings(Image.empty("c"), config.stated)
+    assert keeping_settings(Image.empty("c"), config.stated) == (5, "balance", 60_000, 50)
     assert "expected" in refusal("controller.quorum.wanted.voters=2")
 
 
 def test_ipv6_loopback_is_this_machine():
     config, _ = load_config(None, {}, ["http.listeners=http://[::1]:8082"])
-    assert "::1" == config.http_listeners[0].host
-    assert "http://[::1]:8082" == str(config.http_listeners[0])
+    assert config.http_listeners[0].host == "::1"
+    assert str(config.http_listeners[0]) == "http://[::1]:8082"
 
 
 def test_broker_id_and_node_id_must_agree():
     assert "broker.id=2" in refusal("broker.id=2", "node.id=3")
-    assert 2 == load_config(None, {}, ["broker.id=2"])[0].node_id
+    assert load_config(None, {}, ["broker.id=2"])[0].node_id == 2

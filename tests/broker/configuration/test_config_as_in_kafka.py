@@ -54,26 +54,26 @@ def parsed(text):
     ],
 )
 def test_properties_are_what_java_reads(text, expected):
-    assert expected == parsed(text)
+    assert parsed(text) == expected
 
 
 def test_slips_that_java_would_stumble_over_keep_their_evident_meaning():
-    assert {"a": r"DOMAIN\user"} == parsed(r"a=DOMAIN\user")
-    assert {"a": "b,c"} == parsed("a=b,\\ \n  c")
-    assert {"a": "b", "c": "d"} == parsed("a=b\n\ufeffc=d")
+    assert parsed(r"a=DOMAIN\user") == {"a": r"DOMAIN\user"}
+    assert parsed("a=b,\\ \n  c") == {"a": "b,c"}
+    assert parsed("a=b\n\ufeffc=d") == {"a": "b", "c": "d"}
 
 
 @pytest.mark.parametrize("before", ["", "a=b", "a=b\n", "a=b\\", "a=b\\\n"])
 @pytest.mark.parametrize("value", ["c\\", "c\\n", "c\nd=e", r"\u00e9", "é"])
 def test_what_is_added_to_a_file_is_read_back(before, value):
-    assert parsed(before) | {"key": value} == parsed(with_lines(before, [escaped(f"key={value}")]))
+    assert parsed(with_lines(before, [escaped(f"key={value}")])) == parsed(before) | {"key": value}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "latin-1", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_a_file_is_read_in_its_encoding(tmp_path, encoding, end):
     config, warnings = load(tmp_path, f"# für\x85 Alice{end}broker.rack=Kö\\{end} ln{end}".encode(encoding))
-    assert ("Köln", []) == (config.rack, warnings)
+    assert (config.rack, warnings) == ("Köln", [])
 
 
 @pytest.mark.parametrize("content", ["node.id=1\n".encode("utf-16-le"), b"\xef\xbb\xbfbroker.rack=K\xf6ln"])
@@ -86,21 +86,23 @@ def test_a_path_that_exists_with_its_backslash_keeps_it(tmp_path):
     (tmp_path / r"a\b").mkdir()
     (tmp_path / "ab").mkdir()
     config, _ = load(tmp_path, r"log.dirs=a\b, c\:d,e\\f")
-    assert [r"a\b", "c:d", r"e\f"] == [path.name for path in config.log_directories]
+    assert [path.name for path in config.log_directories] == [r"a\b", "c:d", r"e\f"]
 
 
 def test_quotes_stay_in_a_value_with_a_warning(tmp_path):
     config, (warning,) = load(tmp_path, 'broker.rack="north"')
-    assert '"north"' == config.rack
+    assert config.rack == '"north"'
     assert "quotes are part of the value" in warning
 
 
 def test_units_mean_the_same_in_every_source(tmp_path):
     config, _ = load(tmp_path, "log.retention.ms=7d\nlog.segment.bytes=1.5 GiB", KAFKA_LOG_ROLL_MS="12h")
-    assert {"retention.ms": "604800000", "segment.bytes": "1610612736", "segment.ms": "43200000"} == (
-        config.topic_defaults
-    )
-    assert "604800000" == config.stated["log.retention.ms"], "Kafka's tools get a number"
+    assert config.topic_defaults == {
+        "retention.ms": "604800000",
+        "segment.bytes": "1610612736",
+        "segment.ms": "43200000",
+    }
+    assert config.stated["log.retention.ms"] == "604800000", "Kafka's tools get a number"
     for value in ("log.retention.ms=7 days", "log.retention.bytes=1.000", "log.retention.bytes=1.000B"):
         with pytest.raises(ConfigError, match=r"line 1\): expected .* such as"):
             load(tmp_path, value)
@@ -117,13 +119,13 @@ def test_every_key_of_kafka_is_known_and_its_default_is_taken(tmp_path):
             except ConfigError as error:
                 assert "no such setting" not in str(error)  # noqa: PT017 - some keys take this value
     config, _ = load(tmp_path, "\n".join(f"{name}={value}" for name, value in kafka_settings.DEFAULTS.items()))
-    assert (1, "", 500) == (config.node_id, config.authorizer_class_name, config.broker_heartbeat_interval_ms)
-    assert MAX_INT64 == config.cleaning.bytes_per_second_max
+    assert (config.node_id, config.authorizer_class_name, config.broker_heartbeat_interval_ms) == (1, "", 500)
+    assert config.cleaning.bytes_per_second_max == MAX_INT64
 
 
 def test_kafkas_default_listener_is_open_to_other_machines_only_on_request(tmp_path):
     config, (warning,) = load(tmp_path, "listeners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://:9092")
-    assert (Listener("PLAINTEXT", "127.0.0.1", 9092),) == config.kafka_listeners == config.advertised_kafka
+    assert config.kafka_listeners == config.advertised_kafka == (Listener("PLAINTEXT", "127.0.0.1", 9092),)
     assert "only 127.0.0.1 is served" in warning
     with pytest.raises(ConfigError, match="could do anything"):
         load(tmp_path, "listeners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://kafka1:9092")
@@ -133,8 +135,9 @@ def test_kafkas_default_listener_is_open_to_other_machines_only_on_request(tmp_p
 def test_an_advertised_address_without_a_host_has_the_name_of_the_machine(tmp_path, monkeypatch, advertised):
     monkeypatch.setattr(socket, "getfqdn", lambda: "kafka1.example.com")
     config, _ = load(tmp_path, f"listeners=PLAINTEXT://:9092\n{advertised}", "insecure.listeners=true")
-    assert ["PLAINTEXT://:9092", "PLAINTEXT://kafka1.example.com:9092"] == [
-        str(one) for one in (*config.kafka_listeners, *config.advertised_kafka)
+    assert [str(one) for one in (*config.kafka_listeners, *config.advertised_kafka)] == [
+        "PLAINTEXT://:9092",
+        "PLAINTEXT://kafka1.example.com:9092",
     ]
 
 
@@ -142,7 +145,7 @@ def test_the_name_of_the_machine_is_looked_up_once_for_all_listeners(tmp_path, m
     monkeypatch.setattr(socket, "getfqdn", iter(["kafka1.example.com"]).__next__)
     text = "listeners=PLAINTEXT://:9092,B://:9094\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT"
     config, _ = load(tmp_path, text, "insecure.listeners=true")
-    assert ["kafka1.example.com"] * 2 == [listener.host for listener in config.advertised_kafka]
+    assert [listener.host for listener in config.advertised_kafka] == ["kafka1.example.com"] * 2
 
 
 def test_a_name_server_that_hangs_does_not_hold_the_start_for_ever(tmp_path, monkeypatch):
@@ -166,8 +169,8 @@ def test_all_addresses_of_ipv6_include_those_of_ipv4_unless_another_listener_has
         "http.listeners=http://0.0.0.0:8082,http://[::]:8082,http://[::]:8083\nadvertised.http.listeners=http://a:8082\n"
         "controller.quorum.voters=1@a:9093\ninsecure.listeners=true",
     )
-    assert ("", "") == (config.kafka_listeners[0].host, config.peer_listener[0])
-    assert ["0.0.0.0", "::", ""] == [one.host for one in config.http_listeners]
+    assert (config.kafka_listeners[0].host, config.peer_listener[0]) == ("", "")
+    assert [one.host for one in config.http_listeners] == ["0.0.0.0", "::", ""]
 
 
 def test_variables_get_the_values_of_their_providers(tmp_path):
@@ -180,15 +183,15 @@ def test_variables_get_the_values_of_their_providers(tmp_path):
         "log.level=debug",
         ROW="7",
     )
-    assert (Path("/mnt/a:1"), tmp_path / "b") == config.log_directories
-    assert ("north\n-7", "${other:text}", []) == (config.rack, config.cluster_id, warnings)
-    assert {"retention.ms": "259200000"} == config.topic_defaults
+    assert config.log_directories == (Path("/mnt/a:1"), tmp_path / "b")
+    assert (config.rack, config.cluster_id, warnings) == ("north\n-7", "${other:text}", [])
+    assert config.topic_defaults == {"retention.ms": "259200000"}
 
 
 def test_providers_can_be_declared_in_the_environment():
     environ = {"KAFKA_CONFIG_PROVIDERS": "env", "KAFKA_CONFIG_PROVIDERS_ENV_CLASS": f"{PROVIDER}EnvVarConfigProvider"}
     config, warnings = load_config(None, environ | {"KAFKA_BROKER_RACK": "${env:ZONE}", "ZONE": "b"}, [])
-    assert ("b", []) == (config.rack, warnings)
+    assert (config.rack, warnings) == ("b", [])
 
 
 @pytest.mark.parametrize(
@@ -214,7 +217,7 @@ def test_a_variable_without_a_value_is_never_taken_as_text(tmp_path, variable, l
 
 def test_a_file_for_another_node_keeps_its_escapes(tmp_path):
     (tmp_path / "file").write_text("a = b\\\\c\\: \n")
-    assert [r"b\\c\:"] == [setting.written for setting in read_config_file(tmp_path / "file")]
+    assert [setting.written for setting in read_config_file(tmp_path / "file")] == [r"b\\c\:"]
 
 
 def alter(world, config, broker_id, name, value):
@@ -238,7 +241,7 @@ def test_every_dynamic_setting_of_kafka_can_be_set_and_deleted():
         if name in values:
             alter(world, config, broker_id, name, values[name])
         alter(world, config, broker_id, name, None)
-    assert {} == world.image.broker_configs
+    assert world.image.broker_configs == {}
 
 
 def test_a_setting_that_needs_a_restart_takes_only_the_value_in_force():
@@ -246,7 +249,7 @@ def test_a_setting_that_needs_a_restart_takes_only_the_value_in_force():
     world, (config, _) = upgraded_world(), load_config(None, {}, [f"{own}=/a.pem", "min.insync.replicas=2"])
     for name, value in ((own, "/a.pem"), ("min.insync.replicas", "2"), ("ssl.keystore.password", "secret")):
         alter(world, config, 1, name, value)
-    assert {} == world.image.broker_configs
+    assert world.image.broker_configs == {}
     for name, value in ((own, "/b.pem"), ("listeners", "PLAINTEXT://:1"), ("cordoned.log.dirs", "*"), ("node.id", "1")):
         with pytest.raises(RefusedError, match="can't be changed while brokers run"):
             alter(world, config, 1, name, value)
@@ -257,7 +260,7 @@ def test_a_setting_that_older_nodes_do_not_know_waits_for_the_upgrade():
     with pytest.raises(RefusedError, match="needs metadata version 4"):
         alter(World(brokers=2, releases={2: 3}), config, 1, name, "58000")
     alter(world := upgraded_world(), config, 1, name, "58000")
-    assert {1: {name: "58000"}} == world.image.broker_configs
+    assert world.image.broker_configs == {1: {name: "58000"}}
 
 
 @pytest.mark.parametrize(
@@ -273,4 +276,4 @@ def test_a_setting_that_older_nodes_do_not_know_waits_for_the_upgrade():
 )
 def test_the_replica_selector_turns_follower_reads_on_or_off(tmp_path, selector, other, is_on, warnings_count):
     config, warnings = load(tmp_path, f"replica.selector.class={selector}\n{other}")
-    assert (is_on, warnings_count) == (config.follower_reads_enable, len(warnings))
+    assert (config.follower_reads_enable, len(warnings)) == (is_on, warnings_count)

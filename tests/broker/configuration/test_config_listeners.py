@@ -41,17 +41,17 @@ def test_listeners_of_a_kafka_file_mean_the_same_here():
         "inter.broker.listener.name=brokers",
     )
     clients, brokers = Listener("CLIENTS", "127.0.0.1", 9092), Listener("BROKERS", "127.0.0.1", 9094)
-    assert (clients, brokers) == config.kafka_listeners
-    assert (Listener("CLIENTS", "kafka.example.org", 19092), brokers) == config.advertised_kafka
-    assert "BROKERS" == config.replication_listener
-    assert ("127.0.0.1", 9093) == config.peer_listener
+    assert config.kafka_listeners == (clients, brokers)
+    assert config.advertised_kafka == (Listener("CLIENTS", "kafka.example.org", 19092), brokers)
+    assert config.replication_listener == "BROKERS"
+    assert config.peer_listener == ("127.0.0.1", 9093)
 
 
 def test_brokers_replicate_over_the_plaintext_listener_or_else_the_first():
     two = "listeners=A://127.0.0.1:9092,PLAINTEXT://127.0.0.1:9094"
     named = "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT"
-    assert "PLAINTEXT" == read(two, named).replication_listener
-    assert "B" == read("listeners=B://127.0.0.1:9092,A://127.0.0.1:9094", named).replication_listener
+    assert read(two, named).replication_listener == "PLAINTEXT"
+    assert read("listeners=B://127.0.0.1:9092,A://127.0.0.1:9094", named).replication_listener == "B"
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def test_a_wildcard_listener_needs_an_advertised_address():
     beyond = ["listeners=PLAINTEXT://0.0.0.0:9092", "insecure.listeners=true"]
     assert "advertised.listeners has no PLAINTEXT" in refusal(*beyond)
     config = read(*beyond, "advertised.listeners=PLAINTEXT://10.0.0.1:9092")
-    assert "10.0.0.1" == config.advertised_kafka[0].host
+    assert config.advertised_kafka[0].host == "10.0.0.1"
 
 
 def test_replication_beyond_this_machine_needs_mutual_tls(ssl_files):
@@ -117,7 +117,7 @@ def test_replication_beyond_this_machine_needs_mutual_tls(ssl_files):
 
 def test_certificates_without_an_ssl_listener_give_a_warning(ssl_files):
     _, warnings = load_config(None, {}, ssl_files)
-    assert ["kafka.ssl.certificate has no effect: no entry of listeners is SSL"] == warnings
+    assert warnings == ["kafka.ssl.certificate has no effect: no entry of listeners is SSL"]
 
 
 def test_a_listener_with_sasl_asks_for_a_login_as_its_own_settings_say():
@@ -132,20 +132,20 @@ def test_a_listener_with_sasl_asks_for_a_login_as_its_own_settings_say():
         "listener.name.others.connections.max.reauth.ms=1",
         "listener.name.apps.plain.sasl.jaas.config=secret",
     ])  # fmt: skip
-    assert () == config.listener_security["OPEN"].mechanisms
+    assert config.listener_security["OPEN"].mechanisms == ()
     users, apps = config.listener_security["USERS"], config.listener_security["APPS"]
-    assert ({"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}, 524288) == (set(users.mechanisms), users.login_bytes_max)
-    assert (("SCRAM-SHA-512", "PLAIN"), 2048) == (apps.mechanisms, apps.login_bytes_max)
-    assert 60_000 == users.session_ms_max(SaslMechanism.PLAIN)
-    assert [50_000, 1000] == [apps.session_ms_max(mechanism) for mechanism in apps.mechanisms]
-    assert [
+    assert (set(users.mechanisms), users.login_bytes_max) == ({"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}, 524288)
+    assert (apps.mechanisms, apps.login_bytes_max) == (("SCRAM-SHA-512", "PLAIN"), 2048)
+    assert users.session_ms_max(SaslMechanism.PLAIN) == 60_000
+    assert [apps.session_ms_max(mechanism) for mechanism in apps.mechanisms] == [50_000, 1000]
+    assert warnings == [
         "listener.name.apps.plain.sasl.jaas.config (--set) is a setting of Kafka that has no effect here",
         "listener.name.others.connections.max.reauth.ms (--set) has no effect: listeners has no OTHERS",
-    ] == warnings
+    ]
 
 
 def test_mechanisms_of_kafka_that_no_listener_needs_do_not_stop_a_node():
-    assert () == read("sasl.enabled.mechanisms=GSSAPI").listener_security["PLAINTEXT"].mechanisms
+    assert read("sasl.enabled.mechanisms=GSSAPI").listener_security["PLAINTEXT"].mechanisms == ()
 
 
 # -- certificates ----------------------------------------------------------------------------------------------------
@@ -164,9 +164,9 @@ def test_kafkas_pem_stores_serve_an_ssl_listener(tmp_path):
     )
     config, warnings = load_config(tmp_path / "server.properties", {}, [])
     tls, own = config.kafka_tls["SSL"], config.kafka_tls["OWN"]
-    assert (store, store, trusted, []) == (tls.certificate.path, tls.key.path, tls.authorities.path, warnings)
-    assert ("C", "K", None) == (own.certificate.text, own.key.text, own.authorities)
-    assert (ClientAuth.REQUIRED, ClientAuth.NONE) == (tls.client_auth, own.client_auth), "a login is enough"
+    assert (tls.certificate.path, tls.key.path, tls.authorities.path, warnings) == (store, store, trusted, [])
+    assert (own.certificate.text, own.key.text, own.authorities) == ("C", "K", None)
+    assert (tls.client_auth, own.client_auth) == (ClientAuth.REQUIRED, ClientAuth.NONE), "a login is enough"
     assert "opensesame" not in repr(config)
     assert "text=" not in repr(config)
 
@@ -182,8 +182,8 @@ def test_the_nodes_own_settings_precede_kafkas_for_all_listeners(tmp_path, ssl_f
     (tmp_path / "other.pem").write_text("-----BEGIN CERTIFICATE-----\n")
     listeners = ["listeners=PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9094", f"ssl.keystore.location={tmp_path}/no"]
     own = f"listener.name.ssl.ssl.keystore.location={tmp_path}/other.pem"
-    assert "certificate" == read(*listeners, *ssl_files).kafka_tls["SSL"].certificate.path.name
-    assert "other.pem" == read(*listeners, *ssl_files, own).kafka_tls["SSL"].certificate.path.name
+    assert read(*listeners, *ssl_files).kafka_tls["SSL"].certificate.path.name == "certificate"
+    assert read(*listeners, *ssl_files, own).kafka_tls["SSL"].certificate.path.name == "other.pem"
 
 
 @pytest.mark.parametrize(("content", "kind"), [(b"\xfe\xed\xfe\xed\0\0\0\2", "JKS"), (b"-----BEGIN X", "PKCS12")])
@@ -193,7 +193,7 @@ def test_a_store_of_java_is_refused_with_the_commands_that_convert_it(tmp_path, 
     message = refusal("listeners=SSL://127.0.0.1:9092", *store)
     assert "keytool -importkeystore -srckeystore server.jks" in message
     assert "-out server.pem" in message
-    assert 2 == len(load_config(None, {}, store)[1]), "without a listener that needs it, it gives a warning"
+    assert len(load_config(None, {}, store)[1]) == 2, "without a listener that needs it, it gives a warning"
 
 
 @pytest.mark.parametrize(
@@ -221,7 +221,7 @@ def test_a_listener_that_lets_in_only_whom_it_knows_needs_no_insecure_listeners(
     assert "ssl.client.auth=required" in refusal(*apart, "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OUT:SSL")
     for protocol, others in (("SASL_SSL", []), ("SSL", ["ssl.client.auth=required"])):
         names = f"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OUT:{protocol}"
-        assert [] == load_config(None, {}, [*apart, names, *others])[1]
+        assert load_config(None, {}, [*apart, names, *others])[1] == []
 
 
 @pytest.mark.parametrize(("host", "more", "trusts"), [
@@ -236,7 +236,7 @@ def test_passwords_in_plain_text_give_a_warning():
     beyond = "listeners=SASL_PLAINTEXT://10.0.0.1:9092"
     (warning,) = load_config(None, {}, [beyond])[1]
     assert "passwords cross the network in plain text" in warning
-    assert [] == load_config(None, {}, [beyond, "sasl.enabled.mechanisms=SCRAM-SHA-512"])[1]
+    assert load_config(None, {}, [beyond, "sasl.enabled.mechanisms=SCRAM-SHA-512"])[1] == []
 
 
 def test_http_beyond_this_machine_needs_encryption(tmp_path):
@@ -246,9 +246,9 @@ def test_http_beyond_this_machine_needs_encryption(tmp_path):
     assert "make it https://, make a safe cluster with `kraft up --secure`" in refusal(
         "http.listeners=http://10.0.0.1:1"
     )
-    assert [] == load_config(None, {}, [secure, *files])[1]
+    assert load_config(None, {}, [secure, *files])[1] == []
     config = read(secure, *files, "http.ssl.client.auth=required", "ssl.principal.mapping.rules=RULE:CN=(.*)/$1/")
-    assert "User:alice" == config.http_principal_of_certificate(certificate(der_name([("CN", 12, "alice")])))
+    assert config.http_principal_of_certificate(certificate(der_name([("CN", 12, "alice")]))) == "User:alice"
 
 
 def test_tokens_are_a_way_to_log_in_once_there_are_keys_for_them():
@@ -257,7 +257,7 @@ def test_tokens_are_a_way_to_log_in_once_there_are_keys_for_them():
     assert SaslMechanism.OAUTHBEARER not in read(listener).listener_security["SASL_PLAINTEXT"].mechanisms
     config = read(listener, *keys)
     assert SaslMechanism.OAUTHBEARER in config.listener_security["SASL_PLAINTEXT"].mechanisms
-    assert ("http://localhost/keys", ("kafka", "x")) == (config.tokens.keys_url, config.tokens.audiences)
+    assert (config.tokens.keys_url, config.tokens.audiences) == ("http://localhost/keys", ("kafka", "x"))
 
 
 # -- where settings come from ----------------------------------------------------------------------------------------
@@ -271,10 +271,10 @@ def test_a_backslash_means_the_same_in_a_properties_file_as_in_kafka(tmp_path):
         r"http.ssl.client.auth=requested" + "\n" + r"ssl.principal.mapping.rules=RULE:^CN=(\\w+)\\\\.*$/$1/" + "\n"
     )
     config, _ = load_config(file, {}, [])
-    assert (r"User:CN=Smith\, John", "User:Zoë") == config.super_users
-    assert ["a\\b"] == [path.name for path in config.log_directories]
+    assert config.super_users == (r"User:CN=Smith\, John", "User:Zoë")
+    assert [path.name for path in config.log_directories] == ["a\\b"]
     john = certificate(der_name([("CN", 12, "Smith, John")]))
-    assert "User:Smith" == config.http_principal_of_certificate(john)
+    assert config.http_principal_of_certificate(john) == "User:Smith"
 
 
 def test_a_listener_has_settings_of_its_own_in_the_environment_too():
@@ -286,8 +286,8 @@ def test_a_listener_has_settings_of_its_own_in_the_environment_too():
     }
     config, warnings = load_config(None, variables, [])
     security = config.listener_security["MY_APPS"]
-    assert ((SaslMechanism.SCRAM_SHA_512,), []) == (security.mechanisms, warnings)
-    assert 5 == security.session_ms_max(SaslMechanism.SCRAM_SHA_512)
+    assert (security.mechanisms, warnings) == ((SaslMechanism.SCRAM_SHA_512,), [])
+    assert security.session_ms_max(SaslMechanism.SCRAM_SHA_512) == 5
 
 
 def test_secrets_are_never_shown(tmp_path):
@@ -307,5 +307,5 @@ def test_secrets_are_never_shown(tmp_path):
 def test_keys_of_tokens_may_come_unencrypted_if_listeners_may_be_insecure():
     keys = "sasl.oauthbearer.jwks.endpoint.url=http://keycloak:8080/certs"
     config, warnings = load_config(None, {}, [keys, "insecure.listeners=true"])
-    assert "http://keycloak:8080/certs" == config.tokens.keys_url
-    assert ["sasl.oauthbearer.expected.audience is not set"] == [warning.partition(",")[0] for warning in warnings]
+    assert config.tokens.keys_url == "http://keycloak:8080/certs"
+    assert [warning.partition(",")[0] for warning in warnings] == ["sasl.oauthbearer.expected.audience is not set"]

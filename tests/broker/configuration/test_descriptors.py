@@ -15,7 +15,7 @@ def test_caps_that_fit_stay_as_they_are():
     warnings: list[str] = []
     wanted = DEFAULTS.max_connections + DEFAULTS.log_max_open_files + OTHERS
     assert DEFAULTS is fit_to_limit(DEFAULTS, wanted, warnings)
-    assert [] == warnings
+    assert warnings == []
 
 
 @pytest.mark.parametrize("limit", [OTHERS + 32, 512, 1024, 4096, 11_349])
@@ -33,7 +33,7 @@ def test_a_low_limit_lowers_the_caps_with_a_warning_of_one_line(limit):
 def test_descriptors_that_connections_do_not_need_are_left_for_files():
     config = load_config(None, {}, ["max.connections=100", "log.max.open.files=5000"])[0]
     config = fit_to_limit(config, 1100 + OTHERS, [])
-    assert (100, 1000) == (config.max_connections, config.log_max_open_files)
+    assert (config.max_connections, config.log_max_open_files) == (100, 1000)
 
 
 @pytest.mark.ci
@@ -45,10 +45,10 @@ def test_the_soft_limit_is_raised_to_the_hard_one():
         "print(raise_limit(), resource.getrlimit(resource.RLIMIT_NOFILE))"
     )
     found = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert "512 (512, 512)\n" == found.stdout
+    assert found.stdout == "512 (512, 512)\n"
 
 
 @pytest.mark.parametrize(("limit", "has_room"), [(100_000, True), (8_000, False)])
 def test_a_higher_limit_on_connections_helps_only_if_descriptors_are_left(limit, has_room):
     for config in DEFAULTS, fit_to_limit(DEFAULTS, limit, []):
-        assert has_room == has_room_for_connections(config, limit)
+        assert has_room_for_connections(config, limit) == has_room

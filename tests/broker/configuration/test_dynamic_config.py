@@ -21,5 +21,5 @@ def test_a_value_for_one_broker_wins_over_the_cluster_wide_one_and_that_over_the
     change({CLUSTER_WIDE: {"max.connections": "8"}, 1: {"max.connections": "10", "num.io.threads": "4"}})
     change({1: {"max.connections": "10"}})
     change({})
-    assert [(8, 5000), (10, 86_400_000), (7, 86_400_000)] == seen
-    assert 7 == dynamic.current.max_connections
+    assert seen == [(8, 5000), (10, 86_400_000), (7, 86_400_000)]
+    assert dynamic.current.max_connections == 7

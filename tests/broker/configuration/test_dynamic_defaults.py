@@ -25,8 +25,8 @@ async def test_s2_leaders_health_and_restarted_nodes_apply_the_defaults_of_all_b
         await three.stop(away)
         replica = await three.leading(topic_id)
         await until(lambda: not replica.has_enough_in_sync)
-        assert ([("pay", 0)], 1000) == (leader.health().under_min_in_sync, replica.log.config.flush_messages)
+        assert (leader.health().under_min_in_sync, replica.log.config.flush_messages) == ([("pay", 0)], 1000)
         await set_defaults({"min.insync.replicas": None})
-        assert 0 == await three.send(topic_id, b"a")
+        assert await three.send(topic_id, b"a") == 0
         await three.start(away)
-        assert 1000 == (await three.replica(away, topic_id)).log.config.flush_messages
+        assert (await three.replica(away, topic_id)).log.config.flush_messages == 1000

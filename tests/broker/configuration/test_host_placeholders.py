@@ -26,9 +26,9 @@ def on_host(monkeypatch, name: str, *settings: str):
 @pytest.mark.parametrize(("name", "node_id"), [("log2-0", 0), ("log2-13", 13), ("log007.zone9", 7)])
 def test_the_host_name_gives_the_id_and_the_addresses(monkeypatch, name, node_id):
     config, host = on_host(monkeypatch, name), f"{name.partition('.')[0]}.nodes"
-    assert (node_id, (host, 9093), host) == (config.node_id, config.advertised_peer, config.advertised_http.host)
-    assert [f"b{node_id}.example.com"] == [at.host for at in config.advertised_kafka]
-    assert "{hostname}" == config.rack, "other settings stay as they are written"
+    assert (config.node_id, config.advertised_peer, config.advertised_http.host) == (node_id, (host, 9093), host)
+    assert [at.host for at in config.advertised_kafka] == [f"b{node_id}.example.com"]
+    assert config.rack == "{hostname}", "other settings stay as they are written"
 
 
 def test_a_host_name_without_a_number_is_refused(monkeypatch):
@@ -37,4 +37,4 @@ def test_a_host_name_without_a_number_is_refused(monkeypatch):
 
 
 def test_the_own_setting_of_the_peer_link_precedes_the_controller_listener(monkeypatch):
-    assert ("other", 1) == on_host(monkeypatch, "log2-4", "advertised.peer.listeners=other:1").advertised_peer
+    assert on_host(monkeypatch, "log2-4", "advertised.peer.listeners=other:1").advertised_peer == ("other", 1)

@@ -28,7 +28,7 @@ def test_memory_is_the_lowest_limit_of_the_cgroup_and_its_parents(own, files, tm
     for name, text in (files | {"own": own}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{text}\n")
-    assert 4096 == usable_memory_bytes(tmp_path, tmp_path / "own")
+    assert usable_memory_bytes(tmp_path, tmp_path / "own") == 4096
 
 
 def test_memory_without_cgroups_is_that_of_the_machine(tmp_path):
@@ -56,9 +56,9 @@ def test_default_budgets_shrink_but_stated_ones_and_request_limits_stay(usable_m
         "log.cleaner.dedupe.buffer.size": config.cleaning.buffer_bytes,
         "socket.request.max.bytes": config.socket_request_max_bytes,
     }
-    assert expected_mib == [size_bytes / MIB for size_bytes in in_force.values()]
-    assert expected_mib == [int(describe_setting(name, config, {}).value) / MIB for name in in_force]
-    assert 128 * MIB == config.log_dir_producer_memory_bytes, "S13"
+    assert [size_bytes / MIB for size_bytes in in_force.values()] == expected_mib
+    assert [int(describe_setting(name, config, {}).value) / MIB for name in in_force] == expected_mib
+    assert config.log_dir_producer_memory_bytes == 128 * MIB, "S13"
 
 
 @pytest.mark.parametrize(
@@ -74,13 +74,13 @@ def test_a_share_of_memory_shrinks_buffers_but_no_limit_on_state(usable_mib, sha
     stated, _ = load_config(None, {}, [f"node.directory={tmp_path}", *settings])
     config = fit_to_memory(stated, usable_mib * MIB, share_mib * MIB)
     sizes = own_bytes(config), config.queued_max_request_bytes, config.memory_bytes
-    assert expected == (*(size_bytes / MIB for size_bytes in sizes), shrunk_limit(1000, config))
+    assert (*(size_bytes / MIB for size_bytes in sizes), shrunk_limit(1000, config)) == expected
 
 
 def test_memory_high_bounds_only_the_unthrottled_memory(tmp_path):
     for name, text in {"own": "0::/a", "memory.max": 8192, "memory.high": 4096}.items():
         (tmp_path / name).write_text(f"{text}\n")
-    assert [8192, 4096] == [usable_memory_bytes(tmp_path, tmp_path / "own", unthrottled=one) for one in (False, True)]
+    assert [usable_memory_bytes(tmp_path, tmp_path / "own", unthrottled=one) for one in (False, True)] == [8192, 4096]
 
 
 def test_memory_setting_without_its_unit_is_refused(tmp_path):

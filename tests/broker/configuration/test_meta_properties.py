@@ -27,7 +27,7 @@ IDENTITY = MetaProperties(CLUSTER, 1, uuid.UUID(int=7))
 def test_an_identity_is_stored_in_the_format_of_kafkas_file(tmp_path):
     assert read_meta_properties(tmp_path) is None
     write_meta_properties(tmp_path, IDENTITY)
-    assert IDENTITY == read_meta_properties(tmp_path)
+    assert read_meta_properties(tmp_path) == IDENTITY
     text = (tmp_path / "meta.properties").read_text(encoding="utf-8")
     assert f"version=1\ncluster.id={CLUSTER}\nnode.id=1\ndirectory.id={id_to_text(IDENTITY.directory_id)}\n" in text
 
@@ -52,8 +52,8 @@ def test_a_formation_lists_the_voters_directories_until_it_is_deleted(tmp_path):
     voters = {1: uuid.uuid4(), 2: uuid.uuid4(), 3: uuid.uuid4()}
     assert read_formation(tmp_path) is None
     identity = format_directory(tmp_path / "node", cluster_id=CLUSTER, node_id=2, voter_directories=voters)
-    assert MetaProperties(CLUSTER, 2, voters[2]) == identity
-    assert Formation(CLUSTER, voters) == read_formation(tmp_path / "node")
+    assert identity == MetaProperties(CLUSTER, 2, voters[2])
+    assert read_formation(tmp_path / "node") == Formation(CLUSTER, voters)
     forget_formation(tmp_path / "node")
     assert read_formation(tmp_path / "node") is None
     forget_formation(tmp_path / "node")
@@ -92,7 +92,7 @@ def test_s1_the_name_of_a_new_log_directory_is_synced(tmp_path, monkeypatch):
     synced = []
     monkeypatch.setattr("runtime.system.durable_files.sync_folder", synced.append)
     meta_properties.identify_directory(tmp_path / "disk" / "data", cluster_id=new_cluster_id(), node_id=1)
-    assert {tmp_path, tmp_path / "disk", tmp_path / "disk" / "data"} == set(synced)
+    assert set(synced) == {tmp_path, tmp_path / "disk", tmp_path / "disk" / "data"}
 
 
 def test_a_crash_before_the_rename_leaves_the_old_identity(tmp_path, monkeypatch):
@@ -104,11 +104,11 @@ def test_a_crash_before_the_rename_leaves_the_old_identity(tmp_path, monkeypatch
     monkeypatch.setattr("os.fsync", crash)
     with pytest.raises(OSError, match="power failure"):
         write_formation(tmp_path, Formation(CLUSTER, {1: IDENTITY.directory_id}))
-    assert IDENTITY == read_meta_properties(tmp_path)
+    assert read_meta_properties(tmp_path) == IDENTITY
     assert read_formation(tmp_path) is None
 
 
 def test_a_cluster_id_has_22_characters_as_in_kafka_and_does_not_look_like_an_option():
     for _ in range(200):
-        assert 22 == len(cluster_id := new_cluster_id())
+        assert len(cluster_id := new_cluster_id()) == 22
         assert not cluster_id.startswith("-")

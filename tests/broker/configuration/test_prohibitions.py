@@ -44,7 +44,7 @@ def test_what_cannot_hold_is_reported_from_every_source(tmp_path, setting):
     for config, warnings in (load_config(None, {variable: value}, [TWO]), load_config(file, {}, [TWO])):
         (unmet,) = config.unmet_prohibitions
         assert unmet.startswith(f"{setting} (")
-        assert ("PLAINTEXT", []) == (config.replication_listener, warnings)
+        assert (config.replication_listener, warnings) == ("PLAINTEXT", [])
     assert unmet in [one.text for one in file_findings(file, config, starts_from_here=False)]
 
 
@@ -58,7 +58,7 @@ def test_values_that_ask_for_what_a_node_does_are_no_error():
         "group.consumer.migration.policy=BIDIRECTIONAL", "group.consumer.max.size=2147483647",
         "group.share.max.size=200",
     ]  # fmt: skip
-    assert () == load_config(None, {}, settings)[0].unmet_prohibitions
+    assert load_config(None, {}, settings)[0].unmet_prohibitions == ()
 
 
 @pytest.mark.parametrize("key", ["rsm.config.storage.aws.secret.access.key", "rlmm.config.security.protocol"])
@@ -72,7 +72,7 @@ def test_single_hosts_have_their_own_limit_of_connections():
     config, _ = load_config(None, {}, ["max.connections.per.ip.overrides=10.0.0.1:0, bad, localhost:2,[0::1]:3"])
     count = ConnectionCount(connections_max=99, per_address_max=1, overrides=config.max_connections_per_ip_overrides)
     addresses = ("10.0.0.1", "10.0.0.2", "127.0.0.1", "::1")
-    assert [0, 1, 2, 3] == [sum(count.add(address, list).refusal is None for _ in range(5)) for address in addresses]
+    assert [sum(count.add(address, list).refusal is None for _ in range(5)) for address in addresses] == [0, 1, 2, 3]
 
 
 @pytest.mark.sampled(1)
@@ -81,14 +81,14 @@ async def test_topics_stay_if_their_deletion_is_forbidden(tmp_path, value):
     async with group_cluster(tmp_path, size=1, settings=[f"delete.topic.enable={value}"]) as api:
         await api.ready("t", 1)
         answer = await api("DELETE", f"{C}/topics/t")
-        assert 400 == answer.status
+        assert answer.status == 400
         assert "delete.topic.enable=false" in answer.body["message"]
         with closing(await RawClient.connect(api.cluster.nodes[0].clients.port)) as client:
             deleted = await client.ask(
                 ApiKey.DELETE_TOPICS, DeleteTopicsRequest([DeleteTopicState("t")], timeout_ms=9000), 6
             )
-        assert ErrorCode.TOPIC_DELETION_DISABLED == deleted.responses[0].error_code
-        assert 200 == (await api("GET", f"{C}/topics/t")).status
+        assert deleted.responses[0].error_code == ErrorCode.TOPIC_DELETION_DISABLED
+        assert (await api("GET", f"{C}/topics/t")).status == 200
 
 
 @pytest.fixture
@@ -122,8 +122,8 @@ def offered(listener, files) -> set[str]:
 ])  # fmt: skip
 def test_listeners_offer_only_what_is_allowed_and_nodes_still_reach_each_other(files, setting, expected):
     tls, _ = node_tls(files, setting)
-    assert expected == offered(tls.kafka["SSL"], files) == offered(tls.listener, files)
-    assert [None, None] == [refusal(tls.kafka["SSL"], tls.fetcher), refusal(tls.listener, tls.proxy)]
+    assert offered(tls.kafka["SSL"], files) == offered(tls.listener, files) == expected
+    assert [refusal(tls.kafka["SSL"], tls.fetcher), refusal(tls.listener, tls.proxy)] == [None, None]
     assert bool(tls.unmet) is ("ECDHE_RSA" in setting)
 
 
@@ -145,7 +145,7 @@ def test_every_suite_of_a_node_can_be_named(files):
     kinds = ("AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256", "AES_128_CBC_SHA256")
     names = [f"TLS_ECDHE_{key}_WITH_{kind}" for key in ("RSA", "ECDSA") for kind in (*kinds, "AES_256_CBC_SHA384")]
     listener = node_tls(files, f"ssl.cipher.suites={','.join(names)}")[0].listener.current
-    assert {one["name"] for one in server_context().get_ciphers()} == {one["name"] for one in listener.get_ciphers()}
+    assert {one["name"] for one in listener.get_ciphers()} == {one["name"] for one in server_context().get_ciphers()}
 
 
 @pytest.mark.ci
@@ -155,5 +155,5 @@ def test_older_brokers_can_replicate_until_the_upgrade(files):
     admit_older_brokers(SimpleNamespace(replication_listener="SSL"), tls, lambda: image)
     assert "1.3" in offered(tls.kafka["SSL"], files)
     image.cluster_metadata_version = 4
-    assert {"256", "128"} == offered(tls.kafka["SSL"], files)
+    assert offered(tls.kafka["SSL"], files) == {"256", "128"}
     assert "1.3" in offered(tls.listener, files), "the setting is of one listener"

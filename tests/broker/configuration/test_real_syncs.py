@@ -26,7 +26,7 @@ def test_a_directory_that_has_its_identity_after_a_power_failure_is_complete(syn
 
 def test_s16_a_forgotten_formation_does_not_return(tmp_path, syncs):
     forget_formation(tmp_path / "new/node")
-    assert {"new", "new/node", "new/node/meta.properties"} == set(syncs.durable())
+    assert set(syncs.durable()) == {"new", "new/node", "new/node/meta.properties"}
 
 
 def test_a_new_log_directory_keeps_its_identity(tmp_path, syncs):

@@ -27,13 +27,13 @@ def test_every_node_setting_is_classed():
         "CAUTIOUS or REPORTED, and to metadata/file_defaults.py. If it can let a client in, add it to ACCESS, and to "
         "broker/configuration/stated_access.py. Otherwise give the reason why it MAY_DIFFER."
     )
-    assert set(CAUTIOUS) == {default.key for default in FILE_DEFAULTS.values() if default.choose}
-    assert set(REPORTED) == {default.key for default in FILE_DEFAULTS.values() if not default.choose}
+    assert {default.key for default in FILE_DEFAULTS.values() if default.choose} == set(CAUTIOUS)
+    assert {default.key for default in FILE_DEFAULTS.values() if not default.choose} == set(REPORTED)
 
 
 def test_an_empty_file_states_the_built_in_defaults():
     own = stated_defaults(config_of())
-    assert [one.built_in for one in FILE_DEFAULTS.values()] == [value_in(own, name) for name in FILE_DEFAULTS]
+    assert [value_in(own, name) for name in FILE_DEFAULTS] == [one.built_in for one in FILE_DEFAULTS.values()]
 
 
 @pytest.mark.parametrize(("key", "value"), (CAUTIOUS | REPORTED).items())
@@ -41,7 +41,7 @@ def test_a_difference_in_any_stated_default_is_named(key, value):
     (notice,) = notices((), (), (f"{key}={value}",))
     assert f"differ in {key} (" in notice
     assert f" on nodes 1 and 2; {value} on node 3)" in notice
-    assert (key in REPORTED) == ("each node uses its own value" in notice)
+    assert ("each node uses its own value" in notice) == (key in REPORTED)
 
 
 def test_a_notice_names_the_value_in_force():
@@ -49,12 +49,12 @@ def test_a_notice_names_the_value_in_force():
         "the nodes' files differ in log.retention.bytes (1000 on node 1; -1 on node 2), and log.retention.bytes=-1 "
         "(no limit) is in force on all nodes: make the files equal, and restart the changed nodes"
     )
-    assert [expected] == notices(("log.retention.bytes=1000",), ())
+    assert notices(("log.retention.bytes=1000",), ()) == [expected]
 
 
 def test_other_spellings_and_overridden_values_are_no_difference():
     one = "log.retention.hours=168", "log.cleanup.policy=delete,compact", "min.insync.replicas=2"
-    assert [] == notices(one, ("log.cleanup.policy=compact,delete",), dynamic={"min.insync.replicas": "3"})
+    assert notices(one, ("log.cleanup.policy=compact,delete",), dynamic={"min.insync.replicas": "3"}) == []
 
 
 def test_a_node_that_is_down_and_has_never_stated_its_file_is_named():
@@ -66,7 +66,7 @@ def test_settings_of_brokers_and_groups_are_described_with_the_value_in_force():
     own = "log.retention.ms=5", "group.share.delivery.count.limit=2", "message.max.bytes=7"
     config, image = config_of(*own), image_of(own, ("log.retention.hours=1",))
     entries = {one.name: one for one in describe_broker(config, {}, overruled=overruled_defaults(config, image))}
-    assert ["3600000", "5", "604800000"] == [one.value for one in entries["log.retention.ms"].synonyms]
-    assert ("3600000", "7") == (entries["log.retention.ms"].value, entries["message.max.bytes"].value)
+    assert [one.value for one in entries["log.retention.ms"].synonyms] == ["3600000", "5", "604800000"]
+    assert (entries["log.retention.ms"].value, entries["message.max.bytes"].value) == ("3600000", "7")
     of_group = {one.config.name: one.value for one in describe_group("g", {}, config, image)}
-    assert "5" == of_group["share.delivery.count.limit"]
+    assert of_group["share.delivery.count.limit"] == "5"

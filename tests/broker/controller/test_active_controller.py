@@ -87,18 +87,18 @@ async def test_the_silence_of_a_dead_leader_counts_from_its_last_message(world):
     quorum.elect(None, silent_ms=600)
     clock.now_ms += 250
     quorum.elect(ME, silent_ms=850)
-    assert {2: 9_400} == await recorder.activations.get()
+    assert await recorder.activations.get() == {2: 9_400}
 
 
 async def test_a_controller_elected_twice_in_a_row_reports_no_silent_leader(world):
     quorum, recorder, clock = world
     quorum.elect(2)
     quorum.elect(ME, silent_ms=500)
-    assert {2: 9_500} == await recorder.activations.get()
+    assert await recorder.activations.get() == {2: 9_500}
     clock.now_ms += 60_000
     quorum.elect(None, silent_ms=60_500)
     quorum.elect(ME, silent_ms=60_500)
-    assert {} == await recorder.activations.get()
+    assert await recorder.activations.get() == {}
 
 
 async def test_after_its_own_stall_a_controller_leaves_time_for_heartbeats_before_it_fences(world):

@@ -80,29 +80,29 @@ def link(
 
 async def test_a_request_goes_to_the_leader_over_the_peer_link() -> None:
     quorum = Leaders([DONE])
-    assert DONE == await link(quorum).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID)
-    assert [(1, Envelope(request=REQUEST, command_id=COMMAND_ID))] == quorum.asked
+    assert await link(quorum).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID) == DONE
+    assert quorum.asked == [(1, Envelope(request=REQUEST, command_id=COMMAND_ID))]
 
 
 async def test_the_leader_handles_its_own_requests() -> None:
     async def here(envelope: Envelope, timeout_s: float) -> AdminAnswer:
-        assert REQUEST == envelope.request
+        assert envelope.request == REQUEST
         assert timeout_s > 0
         return DONE
 
-    assert DONE == await link(Leaders([], leader_id=2), here).ask(REQUEST, timeout_s=5)
+    assert await link(Leaders([], leader_id=2), here).ask(REQUEST, timeout_s=5) == DONE
 
 
 async def test_a_request_that_did_not_arrive_is_sent_again() -> None:
     quorum = Leaders([PeerUnavailable("no connection"), NotControllerAnswer(index=0, leader_id=3), DONE])
-    assert DONE == await link(quorum).ask(REQUEST, timeout_s=5)
-    assert 3 == len(quorum.asked)
+    assert await link(quorum).ask(REQUEST, timeout_s=5) == DONE
+    assert len(quorum.asked) == 3
 
 
 async def test_a_request_that_may_have_arrived_is_sent_again_with_the_same_command_id() -> None:
     quorum = Leaders([OutcomeUnknown("connection lost"), DONE])
-    assert DONE == await link(quorum).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID)
-    assert {COMMAND_ID} == {envelope.command_id for _, envelope in quorum.asked}
+    assert await link(quorum).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID) == DONE
+    assert {envelope.command_id for _, envelope in quorum.asked} == {COMMAND_ID}
 
 
 async def test_an_unknown_outcome_is_never_reported_as_a_refusal() -> None:
@@ -127,7 +127,7 @@ async def test_s2_the_refusal_of_a_repeated_request_leaves_the_outcome_unknown(r
     quorum = Leaders([OutcomeUnknown("connection lost"), refusal, DONE])
     with pytest.raises(OutcomeUnknownError, match="may or may not have taken effect: 3 is fenced"):
         await link(quorum).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID)
-    assert [DONE] == quorum.script, "the caller decides whether to repeat the request"
+    assert quorum.script == [DONE], "the caller decides whether to repeat the request"
 
 
 async def test_l1_a_new_leader_gets_the_request_that_a_silent_one_did_not_answer() -> None:
@@ -143,14 +143,14 @@ async def test_l1_a_new_leader_gets_the_request_that_a_silent_one_did_not_answer
     asking = asyncio.create_task(link(quorum).ask(REQUEST, timeout_s=60, command_id=COMMAND_ID))
     await asyncio.sleep(0.01)  # sleeps: until node 1 has the request
     quorum.elect(3)
-    assert DONE == await asyncio.wait_for(asking, 30)
-    assert [3] == [node_id for node_id, _ in quorum.asked]
+    assert await asyncio.wait_for(asking, 30) == DONE
+    assert [node_id for node_id, _ in quorum.asked] == [3]
 
 
 async def test_without_a_leader_the_refusal_says_that_nothing_was_changed() -> None:
     with pytest.raises(RefusedError, match="nothing was changed: the metadata quorum has no leader") as refused:
         await link(Leaders([], leader_id=None)).ask(REQUEST, timeout_s=0.05)
-    assert ErrorCode.BROKER_NOT_AVAILABLE == refused.value.code
+    assert refused.value.code == ErrorCode.BROKER_NOT_AVAILABLE
 
 
 async def test_a_request_waits_for_the_election_of_a_leader() -> None:
@@ -158,15 +158,15 @@ async def test_a_request_waits_for_the_election_of_a_leader() -> None:
     asking = asyncio.create_task(link(quorum).ask(REQUEST, timeout_s=5))
     await asyncio.sleep(0)
     quorum.elect(3)
-    assert DONE == await asking
-    assert 3 == quorum.asked[0][0]
+    assert await asking == DONE
+    assert quorum.asked[0][0] == 3
 
 
 async def test_a_refusal_of_the_controller_is_raised_for_the_caller() -> None:
     refusal = Refused(index=4, code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message="no topic pay")
     with pytest.raises(RefusedError, match="no topic pay") as refused:
         await link(Leaders([refusal])).ask(REQUEST, timeout_s=5)
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == refused.value.code
+    assert refused.value.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 async def test_an_outcome_that_the_controller_no_longer_has_is_unknown() -> None:
@@ -176,11 +176,11 @@ async def test_an_outcome_that_the_controller_no_longer_has_is_unknown() -> None
 
 async def test_a_request_is_repeated_while_the_controller_has_no_broker_in_service() -> None:
     refused = Refused(index=4, code=ErrorCode.BROKER_NOT_AVAILABLE, message="no broker is in service")
-    assert DONE == await link(Leaders([refused, refused, DONE])).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID)
+    assert await link(Leaders([refused, refused, DONE])).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID) == DONE
     with pytest.raises(RefusedError, match="nothing was changed: no broker is in service"):
         await link(Leaders(100 * [refused])).ask(REQUEST, timeout_s=0.2, command_id=COMMAND_ID)
     unknown = OutcomeUnknown("connection lost")
-    assert DONE == await link(Leaders([unknown, refused, DONE])).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID)
+    assert await link(Leaders([unknown, refused, DONE])).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID) == DONE
 
 
 async def test_a_controller_of_an_older_release_gets_no_request_that_it_cannot_read() -> None:
@@ -190,8 +190,8 @@ async def test_a_controller_of_an_older_release_gets_no_request_that_it_cannot_r
         await asking.ask(AlterUserRequest(name="alice", credentials={}), timeout_s=5)
     with pytest.raises(RefusedError, match="broker 1 cannot read metadata version 2: install this release there"):
         await asking.ask(SetMetadataVersionRequest(version=2), timeout_s=5)
-    assert DONE == await asking.ask(REQUEST, timeout_s=5)
-    assert DONE == await asking.ask(SetMetadataVersionRequest(version=1), timeout_s=5)
+    assert await asking.ask(REQUEST, timeout_s=5) == DONE
+    assert await asking.ask(SetMetadataVersionRequest(version=1), timeout_s=5) == DONE
 
 
 @pytest.mark.parametrize(
@@ -205,4 +205,4 @@ async def test_l6_only_a_request_in_doubt_waits_for_a_slow_election(monkeypatch,
     config = SimpleNamespace(quorum_election_timeout_ms=election_timeout_ms)
     node = stand_in_node(broker_id=2, quorum=quorum, config=config, is_controller_unreachable=True)
     with pytest.raises(error) if error else contextlib.nullcontext():
-        assert DONE == await ControllerLink(node, None).ask(REQUEST, timeout_s=5, fail_fast=True)
+        assert await ControllerLink(node, None).ask(REQUEST, timeout_s=5, fail_fast=True) == DONE

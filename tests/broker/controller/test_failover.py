@@ -74,9 +74,9 @@ async def test_clients_that_ask_at_the_death_of_the_controller_get_its_successor
     first.writer.close()
     second.writer.close()
     living_ids = {1, 2, 3} - {dead_id}
-    assert living_ids == {partition.leader_id for partition in metadata.topics[0].partitions}
-    assert living_ids == {coordinator.node_id for coordinator in coordinators.coordinators}
-    assert {1, 2, 3} == {broker.node_id for broker in metadata.brokers}
+    assert {partition.leader_id for partition in metadata.topics[0].partitions} == living_ids
+    assert {coordinator.node_id for coordinator in coordinators.coordinators} == living_ids
+    assert {broker.node_id for broker in metadata.brokers} == {1, 2, 3}
 
 
 @pytest.mark.ci
@@ -120,9 +120,9 @@ async def test_the_early_fences_in_the_old_log_of_a_starting_node_are_no_news(ow
         watch.on_image_change(image, Delta(changed_brokers=frozenset({2})))
 
     show(is_fenced_early=True)
-    assert noted_ids == watch.lately_fenced_ids()
+    assert watch.lately_fenced_ids() == noted_ids
     show(is_fenced_early=False)
-    assert (noted_ids, []) == (doubted_ids, watch.lately_fenced_ids())
+    assert (doubted_ids, watch.lately_fenced_ids()) == (noted_ids, [])
 
 
 async def test_the_question_for_a_coordinator_does_not_wait_behind_a_long_poll(tmp_path):
@@ -133,8 +133,8 @@ async def test_the_question_for_a_coordinator_does_not_wait_behind_a_long_poll(t
         client.send(ApiKey.FETCH, FetchRequest(max_wait_ms=600_000, min_bytes=1, topics=[wanted]))
         await until(lambda: cluster.context.fetches.waiting_count)
         client.send(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(coordinator_keys=["a"]))
-        assert 0 == (await client.answer(timeout_s=15)).error_code
-        assert ["a"] == [coordinator.key for coordinator in (await client.answer()).coordinators]
+        assert (await client.answer(timeout_s=15)).error_code == 0
+        assert [coordinator.key for coordinator in (await client.answer()).coordinators] == ["a"]
         client.writer.close()
 
 

@@ -92,7 +92,7 @@ async def test_s3_a_lost_replica_is_reported_again_if_another_change_came_first(
     beating = heartbeats(link)
     beating.report_lost("DAMAGED", [(TOPIC, 0), (TOPIC, 1)])
     await beating._report_losses(3)
-    assert [((TOPIC, 0), (TOPIC, 1)), ((TOPIC, 1),), ((TOPIC, 1),)] == link.reported
+    assert link.reported == [((TOPIC, 0), (TOPIC, 1)), ((TOPIC, 1),), ((TOPIC, 1),)]
 
 
 async def test_a_recorded_loss_is_reported_once() -> None:
@@ -101,7 +101,7 @@ async def test_a_recorded_loss_is_reported_once() -> None:
     beating.report_lost("MISSING", [(TOPIC, 0)])
     await beating._report_losses(3)
     await beating._report_losses(3)
-    assert 1 == len(link.reported)
+    assert len(link.reported) == 1
 
 
 async def test_s15_a_session_starts_when_the_answered_heartbeat_was_sent() -> None:

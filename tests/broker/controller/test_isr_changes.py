@@ -67,7 +67,7 @@ class Controller:
     async def __call__(self, request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
         assert isinstance(request, AlterPartitionRequest)
         self.under_way += 1
-        assert 1 == self.under_way, "one request in flight"
+        assert self.under_way == 1, "one request in flight"
         self.asked.append(request)
         await asyncio.sleep(0)
         self.under_way -= 1
@@ -101,8 +101,8 @@ async def test_all_pending_changes_go_in_one_request() -> None:
         for leader in leaders:
             found.consider(leader)
         await until(lambda: not any(leader.wants for leader in leaders))
-    assert [50] == [len(request.changes) for request in controller.asked]
-    assert (1, 10) == (controller.asked[0].broker_id, controller.asked[0].broker_epoch)
+    assert [len(request.changes) for request in controller.asked] == [50]
+    assert (controller.asked[0].broker_id, controller.asked[0].broker_epoch) == (1, 10)
 
 
 async def test_leaders_are_checked_at_each_interval() -> None:
@@ -124,9 +124,9 @@ async def test_one_refusal_does_not_hold_up_the_others() -> None:
         for leader in leaders:
             found.consider(leader)
         await until(lambda: not leaders[0].wants)
-    assert [ErrorCode.INELIGIBLE_REPLICA] == leaders[0].refused
-    assert [] == leaders[1].refused
-    assert [2, 1] == [len(request.changes) for request in controller.asked]
+    assert leaders[0].refused == [ErrorCode.INELIGIBLE_REPLICA]
+    assert leaders[1].refused == []
+    assert [len(request.changes) for request in controller.asked] == [2, 1]
 
 
 async def test_s2_a_change_without_an_answer_is_unknown_and_sent_again() -> None:
@@ -138,8 +138,8 @@ async def test_s2_a_change_without_an_answer_is_unknown_and_sent_again() -> None
     async with changes(controller, leader) as found:
         found.consider(leader)
         await until(lambda: not leader.wants)
-    assert 1 == leader.doubts
-    assert [] == leader.refused
+    assert leader.doubts == 1
+    assert leader.refused == []
 
 
 async def test_a_request_that_was_refused_as_a_whole_is_sent_again() -> None:
@@ -151,7 +151,7 @@ async def test_a_request_that_was_refused_as_a_whole_is_sent_again() -> None:
     async with changes(controller, leader) as found:
         found.consider(leader)
         await until(lambda: not leader.wants)
-    assert [ErrorCode.BROKER_NOT_AVAILABLE] == leader.refused
+    assert leader.refused == [ErrorCode.BROKER_NOT_AVAILABLE]
 
 
 async def test_replicas_that_no_longer_lead_send_no_change() -> None:
@@ -160,4 +160,4 @@ async def test_replicas_that_no_longer_lead_send_no_change() -> None:
         found.consider(leader)
         found.consider(other)
         await until(lambda: not other.wants)
-    assert [[1]] == [[change.partition for change in request.changes] for request in controller.asked]
+    assert [[change.partition for change in request.changes] for request in controller.asked] == [[1]]

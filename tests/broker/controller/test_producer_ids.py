@@ -32,7 +32,7 @@ class Quorum:
         await self.gate.wait()
         if self.failures:
             raise self.failures.pop(0)
-        assert (1, 77) == (request.broker_id, request.broker_epoch)
+        assert (request.broker_id, request.broker_epoch) == (1, 77)
         first, self.next_producer_id = self.next_producer_id, self.next_producer_id + self.count
         return ProducerIdsAllocated(index=1, first_producer_id=first, count=self.count)
 
@@ -50,15 +50,15 @@ async def test_concurrent_callers_share_one_request_and_get_an_id_each():
     await asyncio.sleep(0)
     quorum.gate.set()
     producers = await asyncio.gather(*calls)
-    assert {(producer_id, 0) for producer_id in range(len(calls))} == set(producers)
-    assert 1 == quorum.asked
+    assert set(producers) == {(producer_id, 0) for producer_id in range(len(calls))}
+    assert quorum.asked == 1
 
 
 async def test_more_callers_than_a_block_has_ids_get_an_id_each():
     quorum = Quorum(count=3)
     ids = quorum.ids()
     producers = await asyncio.gather(*(ids.allocate() for _ in range(20)))
-    assert 20 == len({producer.producer_id for producer in producers})
+    assert len({producer.producer_id for producer in producers}) == 20
     await ids._node.tasks.close()
 
 
@@ -68,16 +68,16 @@ async def test_the_next_block_is_requested_before_the_last_is_empty():
     for _ in range(1000 - PREFETCH_AT + 1):
         await ids.allocate()
     quorum.gate.clear()
-    assert [Producer(901 + index, 0) for index in range(99)] == [await ids.allocate() for _ in range(99)]
+    assert [await ids.allocate() for _ in range(99)] == [Producer(901 + index, 0) for index in range(99)]
     quorum.gate.set()
-    assert Producer(1000, 0) == await ids.allocate()
+    assert await ids.allocate() == Producer(1000, 0)
     await ids._node.tasks.close()
 
 
 async def test_the_rest_of_a_block_is_not_used_after_a_restart():
     quorum = Quorum()
-    assert Producer(0, 0) == await quorum.ids().allocate()
-    assert Producer(1000, 0) == await quorum.ids().allocate()
+    assert await quorum.ids().allocate() == Producer(0, 0)
+    assert await quorum.ids().allocate() == Producer(1000, 0)
 
 
 @pytest.mark.parametrize(
@@ -97,9 +97,9 @@ async def test_all_waiting_callers_get_a_retriable_error_and_the_next_call_succe
     await asyncio.sleep(0)
     quorum.gate.set()
     for outcome in await asyncio.gather(*calls, return_exceptions=True):
-        assert ErrorCode.COORDINATOR_LOAD_IN_PROGRESS == outcome.code
+        assert outcome.code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         assert failure.message in outcome.message
-    assert Producer(0, 0) == await ids.allocate()
+    assert await ids.allocate() == Producer(0, 0)
 
 
 async def test_a_failed_prefetch_fails_no_caller():
@@ -107,7 +107,7 @@ async def test_a_failed_prefetch_fails_no_caller():
     ids = quorum.ids()
     await ids.allocate()
     quorum.failures.append(RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "no leader"))
-    assert Producer(1, 0) == await ids.allocate()
+    assert await ids.allocate() == Producer(1, 0)
     await ids._node.tasks.close()
 
 
@@ -122,15 +122,15 @@ async def test_a_caller_that_times_out_or_is_cancelled_does_not_affect_others():
     await asyncio.sleep(0)
     cancelled.cancel()
     quorum.gate.set()
-    assert Producer(0, 0) == await remaining
-    assert 1 == quorum.asked
+    assert await remaining == Producer(0, 0)
+    assert quorum.asked == 1
 
 
 async def test_a_node_without_a_broker_epoch_allocates_no_id():
     quorum = Quorum()
     with pytest.raises(RefusedError, match="node 1 is starting"):
         await quorum.ids(broker_epoch=None).allocate()
-    assert 0 == quorum.asked
+    assert quorum.asked == 0
 
 
 async def test_a_node_that_stops_cancels_its_request():
@@ -151,8 +151,8 @@ async def test_a_known_producer_gets_its_next_epoch_without_a_request():
     producer = await ids.allocate()
     for epoch in range(1, 4):
         producer = await ids.renew(*producer)
-        assert Producer(0, epoch) == producer
-    assert 1 == quorum.asked
+        assert producer == Producer(0, epoch)
+    assert quorum.asked == 1
 
 
 @pytest.mark.parametrize("producer", [(0, EPOCH_MAX - 1), (0, EPOCH_MAX), (-1, -1), (1000, 0), (2**62, 7)])
@@ -160,14 +160,14 @@ async def test_a_producer_without_a_next_epoch_gets_a_new_id(producer):
     """Its epochs are used up, it has none, or its id was never allocated."""
     ids = Quorum().ids()
     await ids.allocate()
-    assert Producer(1, 0) == await ids.renew(*producer)
+    assert await ids.renew(*producer) == Producer(1, 0)
 
 
 @pytest.mark.parametrize("producer", [(-1, 0), (0, -1), (-2, -2), (5, -2)])
 async def test_an_id_without_an_epoch_is_refused(producer):
     with pytest.raises(RefusedError, match="belong together") as refusal:
         await Quorum().ids().renew(*producer)
-    assert ErrorCode.INVALID_REQUEST == refusal.value.code
+    assert refusal.value.code == ErrorCode.INVALID_REQUEST
 
 
 @pytest.mark.ci
@@ -182,6 +182,6 @@ async def test_a_real_node_gives_no_id_twice_and_knows_its_producers_after_a_res
             given += [(await node.producer_ids.allocate()).producer_id for _ in range(3)]
             replica = await leader_on(node, topic_id)
             sent = build_batch([(None, b"a", (), 1)], producer_id=given[0], producer_epoch=0, base_sequence=0)
-            assert 0 == (await replica.append(sent, acks=ACKS_ALL, timeout_ms=10_000)).base_offset
-            assert [b"a"] == await values(replica)
-    assert 6 == len(set(given))
+            assert (await replica.append(sent, acks=ACKS_ALL, timeout_ms=10_000)).base_offset == 0
+            assert await values(replica) == [b"a"]
+    assert len(set(given)) == 6

@@ -42,7 +42,7 @@ def test_requests_of_broker_2_are_refused_from_node_3(request_of_2):
     check_sender(2, request_of_2)
     with pytest.raises(RefusedError) as caught:
         check_sender(3, request_of_2)
-    assert ErrorCode.INVALID_REQUEST == caught.value.code
+    assert caught.value.code == ErrorCode.INVALID_REQUEST
 
 
 def test_any_node_may_forward_a_clients_request():

@@ -37,16 +37,16 @@ def log_end(end_offset: int, *, last_epoch: int = 1, is_intact: bool = True, siz
 def test_an_intact_log_is_best_and_then_the_later_epoch_and_then_the_longer_log():
     logs = [None, log_end(99, last_epoch=9, is_intact=False), log_end(50), log_end(6, last_epoch=2)]
     logs.append(log_end(25, last_epoch=2))
-    assert logs == sorted(logs[2:] + logs[:2], key=log_rank)
+    assert sorted(logs[2:] + logs[:2], key=log_rank) == logs
 
 
 def test_the_loss_names_a_longer_log_that_the_operator_passes_over():
     choice = Choice(leader=2, logs={1: log_end(25), 2: log_end(6), 3: None}, silent_ids=(), absent_ids=(4,))
-    assert (
+    assert choice.describe_loss() == (
         "Any records from offset 6 on are lost. Broker 2's log ends at 6. Broker 1's log ends at 25, and it sets "
         "the rest aside. Broker 3 has no records. Broker 4 does not respond. If it returns with more records, it sets "
         "them aside."
-    ) == choice.describe_loss()
+    )
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ async def test_l2_an_election_prefers_a_damaged_log_to_an_unfinished_copy(monkey
     listed = {1: {key: intact}, 2: {key: log_end(40, is_intact=False)}}
     monkeypatch.setattr(unclean_elections, "list_logs", AsyncMock(return_value=listed))
     choice = (await unclean_elections.choose_leaders(world, [name]))[name]
-    assert (leader, leader == 2) == (choice.leader, "refuses writes" in choice.describe_loss())
+    assert (choice.leader, "refuses writes" in choice.describe_loss()) == (leader, leader == 2)
 
 
 async def leave_two_incomplete_logs(three: Three, *configs: ConfigChange) -> uuid.UUID:
@@ -103,8 +103,8 @@ async def test_l2_an_operator_gets_the_best_log_and_learns_what_is_given_up(tmp_
                 return await answer.json()
 
         (planned,) = (await elect(dry_run=True))["successes"]
-        assert (2, False, -1) == (planned["leader_id"], planned["changed"], three.state(topic_id).leader)
-        assert [1, 3, 0] == [log["end_offset"] for log in planned["logs"]]
+        assert (planned["leader_id"], planned["changed"], three.state(topic_id).leader) == (2, False, -1)
+        assert [log["end_offset"] for log in planned["logs"]] == [1, 3, 0]
 
         with monkeypatch.context() as patched:
             ask = unclean_elections.ask
@@ -119,9 +119,9 @@ async def test_l2_an_operator_gets_the_best_log_and_learns_what_is_given_up(tmp_
             assert "broker 2 is online but does not say how long its log is" in failure["message"]
 
         (elected,) = (await elect(accept_data_loss=True))["successes"]
-        assert (2, True) == (elected["leader_id"], elected["changed"])
+        assert (elected["leader_id"], elected["changed"]) == (2, True)
         assert elected["loss"].startswith("Any records from offset 3 on are lost.")
-        assert VALUES == await values(await three.leading(topic_id))
+        assert await values(await three.leading(topic_id)) == VALUES
 
 
 @pytest.mark.long
@@ -133,8 +133,8 @@ async def test_l2_elect_leaders_of_kafka_gets_the_best_log(tmp_path: Path, parti
         await until(lambda: all(broker.in_service for broker in three.nodes[1].image.brokers.values()))
         with closing(await RawClient.connect(three.cluster.members[1].listener.port)) as client:
             answer = await client.ask(ApiKey.ELECT_LEADERS, ElectLeadersRequest(UNCLEAN, partitions))
-        assert [0] == [result.error_code for result in answer.replica_election_results[0].partition_result]
-        assert VALUES == await values(await three.leading(topic_id))
+        assert [result.error_code for result in answer.replica_election_results[0].partition_result] == [0]
+        assert await values(await three.leading(topic_id)) == VALUES
 
 
 @pytest.mark.long
@@ -162,7 +162,7 @@ async def test_l2_an_automatic_election_waits_for_the_best_log(tmp_path: Path, m
             assert not attempts
             await three.nodes[1].admin(AlterConfigsRequest(name="t", changes=(ALLOWED,)), timeout_s=30)
         await until(lambda: three.state(topic_id).leader in (1, 2))
-        assert VALUES == await values(await three.leading(topic_id))
+        assert await values(await three.leading(topic_id)) == VALUES
 
 
 @pytest.mark.ci
@@ -173,5 +173,5 @@ async def test_l2_an_empty_log_is_served_rather_than_none_if_all_topics_allow_th
         await send(replica := await leader_on(node, topic_id), b"lost")
     shutil.rmtree(replica.log.folder)
     async with cluster.running(1, "unclean.leader.election.enable=true") as node:
-        assert [] == await values(await leader_on(await ready(node), topic_id))
-        assert ["unclean election"] == [loss.cause for loss in node.image.losses]
+        assert await values(await leader_on(await ready(node), topic_id)) == []
+        assert [loss.cause for loss in node.image.losses] == ["unclean election"]

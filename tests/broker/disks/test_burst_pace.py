@@ -23,7 +23,7 @@ def test_l1_steps_keep_their_order_and_none_waits_for_long(gaps_s, steps_count):
 def test_a_burst_is_spread_evenly(steps_count, last_wait_s):
     pace = BurstPace(spread_s=1, has_writers=lambda _: True)
     waits_s = [pace.wait_s(0, "new", steps_count=steps_count) for _ in range(steps_count)]
-    assert (0, pytest.approx(last_wait_s)) == (waits_s[0], waits_s[-1])
+    assert (waits_s[0], waits_s[-1]) == (0, pytest.approx(last_wait_s))
 
 
 def test_l1_a_burst_that_never_ends_is_paced_only_at_its_start():
@@ -31,4 +31,4 @@ def test_l1_a_burst_that_never_ends_is_paced_only_at_its_start():
     waits_s = [pace.wait_s(step / 100, "new", steps_count=10) for step in range(1000)]
     assert any(waits_s[:150])
     assert not any(waits_s[150:])
-    assert [0, GAP_S_MAX] == pytest.approx([pace.wait_s(10 + 2 * RESTED_S, "new", steps_count=10) for _ in range(2)])
+    assert pytest.approx([pace.wait_s(10 + 2 * RESTED_S, "new", steps_count=10) for _ in range(2)]) == [0, GAP_S_MAX]

@@ -42,26 +42,26 @@ class Disk:
 
 def test_a_topic_takes_half_of_the_last_space_and_the_largest_topic_is_not_blamed():
     disk = Disk(0, history=800, runaway=52)
-    assert [] == disk.grow(runaway=49)
-    assert ["runaway"] == disk.grow(runaway=1)
-    assert ["runaway"] == disk.grow(history=20)
-    assert ["history", "runaway"] == disk.grow(history=5)
-    assert [] == disk.grow(runaway=-60)
+    assert disk.grow(runaway=49) == []
+    assert disk.grow(runaway=1) == ["runaway"]
+    assert disk.grow(history=20) == ["runaway"]
+    assert disk.grow(history=5) == ["history", "runaway"]
+    assert disk.grow(runaway=-60) == []
 
 
 def test_three_runaway_topics_leave_a_quarter():
     disk = Disk(0, history=851, a=0, b=0, c=0)
-    assert [] == disk.grow(a=24, b=24, c=24)
-    assert ["a", "b", "c"] == disk.grow(a=1, b=1, c=1)
+    assert disk.grow(a=24, b=24, c=24) == []
+    assert disk.grow(a=1, b=1, c=1) == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize("step", [5, 20, 90])
 def test_no_topic_is_blamed_when_another_program_fills_the_disk(step):
     disk = Disk(851, steady=0, idle=0)
-    assert [] == disk.grow(idle=30 * (step == 5))
+    assert disk.grow(idle=30 * (step == 5)) == []
     while disk.growth.room_bytes:
-        assert [] == disk.grow(others=step, steady=step // 20)
-    assert step == 5 or [] == disk.conditions()
+        assert disk.grow(others=step, steady=step // 20) == []
+    assert step == 5 or disk.conditions() == []
 
 
 def test_a_runaway_topic_is_refused_on_a_disk_that_three_nodes_share():
@@ -76,25 +76,25 @@ def test_exempt_topics_may_take_all_the_space_and_are_named_in_the_notice(case):
     others = {"__transaction_state": 0} if case == "only topic" else {"a": 0, "b": 0}
     disk = Disk(851, 0 if case == "off" else 10, **{name: 0}, **others)
     disk.mirrored = [name] if case == "mirrored" else []
-    assert [] == disk.grow(**{name: 90})
+    assert disk.grow(**{name: 90}) == []
     (notice,) = disk.growth.findings("disk", is_full=False)
-    assert (Condition.DISK_FILLING, True) == (notice.condition, f"are {name} " in notice.text)
+    assert (notice.condition, f"are {name} " in notice.text) == (Condition.DISK_FILLING, True)
 
 
 def test_health_names_the_three_largest_topics_only_while_the_disk_is_nearly_full():
     disk = Disk(0, a=100, b=400, c=300, d=40)
-    assert ([], True) == (disk.conditions(), disk.growth.is_short)
+    assert (disk.conditions(), disk.growth.is_short) == ([], True)
     disk.grow(d=20)
     for is_full, condition in ((False, Condition.DISK_FILLING), (True, Condition.DISK_FULL)):
         (finding,) = disk.growth.findings("disk", is_full=is_full)
-        assert (condition, True) == (finding.condition, "b (0.0 MiB), c (0.0 MiB), a (0.0 MiB)" in finding.text)
+        assert (finding.condition, "b (0.0 MiB), c (0.0 MiB), a (0.0 MiB)" in finding.text) == (condition, True)
         assert " d " not in finding.text
 
 
 def test_a_disk_that_other_programs_have_nearly_filled_is_not_reported():
     disk = Disk(900, a=2, b=2)
     disk.grow(a=2)
-    assert ([], False) == (disk.conditions(), disk.growth.is_short)
+    assert (disk.conditions(), disk.growth.is_short) == ([], False)
 
 
 @pytest.mark.parametrize(
@@ -113,12 +113,12 @@ def test_s19_a_topic_is_refused_only_if_too_few_replicas_have_space_for_it(short
     disks = ShortDisks()
     reports = tuple(ShortSpace(broker_id=one, outgrown=(an_id(1),)) for one in short)
     disks.on_summary(ClusterTroubles(short_spaces=reports))
-    assert refusing == disks.refusing_ids(an_id(1), in_sync, replicas_count)
-    assert [] == disks.refusing_ids(an_id(1), in_sync, replicas_count, is_for_workers=True)
-    assert [] == disks.refusing_ids(an_id(2), in_sync, replicas_count)
+    assert disks.refusing_ids(an_id(1), in_sync, replicas_count) == refusing
+    assert disks.refusing_ids(an_id(1), in_sync, replicas_count, is_for_workers=True) == []
+    assert disks.refusing_ids(an_id(2), in_sync, replicas_count) == []
 
 
 def test_a_directory_with_many_logs_is_measured_less_often(monkeypatch):
     disk = Disk(0, history=852, runaway=0, other=0)
     monkeypatch.setattr("broker.disks.growth.LOGS_PER_CALL", 1)
-    assert [[], [], ["runaway"]] == [disk.grow(runaway=60), disk.grow(), disk.grow()]
+    assert [disk.grow(runaway=60), disk.grow(), disk.grow()] == [[], [], ["runaway"]]

@@ -41,8 +41,8 @@ async def test_a_hole_moves_commits_back_and_its_end_is_set_aside_and_reported(t
     async with cluster.running() as node:
         replica = await leader_on(await ready(node), topic_id)
         await send(replica, b"new")
-        assert (3, 2) == (replica.log.log_end_offset, await starting_offset(node, "readers"))
-        assert [end] == [path.read_bytes() for path in tmp_path.rglob("set-aside/*-hole/t-0.*/*.log")]  # noqa: ASYNC240 - few files
+        assert (replica.log.log_end_offset, await starting_offset(node, "readers")) == (3, 2)
+        assert [path.read_bytes() for path in tmp_path.rglob("set-aside/*-hole/t-0.*/*.log")] == [end]  # noqa: ASYNC240 - few files
         await until(lambda: "has set aside 3 records" in " ".join(node.health().notices))
         assert "records of t-0 may be lost" in " ".join(node.health().notices)
         assert {"records_lost", "hole_truncated"} <= {one.condition.label for one in node.health().findings}
@@ -57,11 +57,11 @@ async def test_a_hole_stays_damage_until_a_start_has_space_for_the_end(tmp_path:
         full.setattr(PosixStorage, "free_bytes", lambda *_: 1 << 20)
         async with cluster.running() as node:
             await until(lambda: node.broker_epoch)
-            assert 6 == (await leader_on(node, topic_id)).log.log_end_offset
+            assert (await leader_on(node, topic_id)).log.log_end_offset == 6
             await until(lambda: "t-0 on broker 1 is damaged from offset 2" in " ".join(node.health().reasons))
     async with cluster.running() as node:
         await send(await leader_on(await ready(node), topic_id), b"new")
-        assert 2 == await starting_offset(node, "readers")
+        assert await starting_offset(node, "readers") == 2
 
 
 @pytest.mark.ci
@@ -75,10 +75,10 @@ async def test_c1_the_ids_of_schemas_after_a_hole_are_not_given_again(tmp_path: 
         await register(await ready(node), 1)
         [shard] = node.coordinators.schema_host.shards()
         position = shard.replica.log.size_bytes
-        assert [2, 3] == [await register(node, number) for number in (2, 3)]
+        assert [await register(node, number) for number in (2, 3)] == [2, 3]
     leave_hole(shard.replica.log, position)
     async with cluster.running() as node:
         await ready(node)  # truncates, and writes no schema
     for number, schema_id in ((4, 100_002), (5, 100_003)):
         async with cluster.running() as node:
-            assert (1, schema_id) == (await register(await ready(node), 1), await register(node, number))
+            assert (await register(await ready(node), 1), await register(node, number)) == (1, schema_id)

@@ -16,7 +16,7 @@ async def queue(tmp_path):
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made, (tmp_path / "trial").open("wb") as file:
         if not made.begin([file.fileno()]):
             pytest.skip(f"this {sys.platform} runs no syncs itself")
-        assert [(file.fileno(), 0)] == made.take_results(waits=True)
+        assert made.take_results(waits=True) == [(file.fileno(), 0)]
         yield made
 
 
@@ -27,24 +27,24 @@ async def test_the_loop_gets_the_result_of_each_file(queue, tmp_path):
         handles = [stack.enter_context((tmp_path / str(at)).open("wb")).fileno() for at in range(RUNNING_MAX)]
         for handle in handles:
             os.write(handle, b"x")
-        assert RUNNING_MAX == queue.begin(handles)
-        assert 0 == queue.free_slots()
+        assert queue.begin(handles) == RUNNING_MAX
+        assert queue.free_slots() == 0
         await until(lambda: len(results) == RUNNING_MAX)
-    assert [(handle, 0) for handle in sorted(handles)] == sorted(results)
-    assert RUNNING_MAX == queue.free_slots()
+    assert sorted(results) == [(handle, 0) for handle in sorted(handles)]
+    assert queue.free_slots() == RUNNING_MAX
 
 
 async def test_the_syncs_from_a_refused_one_on_are_not_counted(queue, tmp_path):
     with (tmp_path / "file").open("wb") as file, open(os.devnull, "wb") as device:  # noqa: ASYNC230, PTH123 - no wait
-        assert 1 == queue.begin([file.fileno(), device.fileno(), file.fileno()])
-        assert RUNNING_MAX - 1 == queue.free_slots()
-        assert [(file.fileno(), 0)] == queue.take_results(waits=True)
+        assert queue.begin([file.fileno(), device.fileno(), file.fileno()]) == 1
+        assert queue.free_slots() == RUNNING_MAX - 1
+        assert queue.take_results(waits=True) == [(file.fileno(), 0)]
 
 
 async def test_an_unknown_processor_leaves_all_syncs_to_threads(monkeypatch):
     monkeypatch.setattr("broker.disks.kernel_syncs.CALL_NUMBERS", {})
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made:
-        assert (0, []) == (made.begin([1]), made.take_results(waits=True))
+        assert (made.begin([1]), made.take_results(waits=True)) == (0, [])
 
 
 @pytest.mark.usefixtures("queue")
@@ -54,4 +54,4 @@ async def test_a_system_that_lacks_any_of_the_calls_leaves_all_syncs_to_threads(
     numbers[position] = -1  # no system call has this number
     monkeypatch.setitem(CALL_NUMBERS, os.uname().machine, tuple(numbers))
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made, (tmp_path / "file").open("wb") as file:
-        assert (0, RUNNING_MAX) == (made.begin([file.fileno()]), made.free_slots())
+        assert (made.begin([file.fileno()]), made.free_slots()) == (0, RUNNING_MAX)

@@ -47,15 +47,15 @@ async def test_a_node_compacts_a_log_and_reads_it_after_a_restart(tmp_path: Path
             await put(replica, b"k%d" % (number % 3), b"v%d" % number)
         await until(lambda: replica.log.compaction.clean_end_offset > 40)
         found = await records(replica)
-        assert {b"k0": b"v57", b"k1": b"v58", b"k2": b"v59"} == {key: value for _, key, value in found}
+        assert {key: value for _, key, value in found} == {b"k0": b"v57", b"k1": b"v58", b"k2": b"v59"}
         assert len(found) < 25
         assert all(b"v%d" % offset == value for offset, _, value in found)
         stored = replica.log.read(0, max_bytes=1, upper_offset=60)
         fetched = await replica.fetch(0, max_bytes=1)
-        assert [0, 1] == [next(iterate_batches(one.data)).record_count for one in (stored, fetched.slice)]
+        assert [next(iterate_batches(one.data)).record_count for one in (stored, fetched.slice)] == [0, 1]
     async with cluster.running(1, "log.cleaner.enable=false") as node:
         replica = await leader_on(await ready(node), topic_id)
-        assert 60 == replica.high_watermark
+        assert replica.high_watermark == 60
         assert {b"v57", b"v58", b"v59"} <= {value for _, _, value in await records(replica)}
 
 
@@ -91,8 +91,8 @@ async def test_a_record_without_a_key_is_refused_and_nothing_is_written(tmp_path
         replica = await leader_on(node, await create(await ready(node), "latest", cleanup_policy="compact,delete"))
         with pytest.raises(RefusedError, match="give every record a key") as caught:
             await put(replica, None, b"v")
-        assert ErrorCode.INVALID_RECORD == caught.value.code
-        assert 0 == await put(replica, b"", b"an empty key is one")
+        assert caught.value.code == ErrorCode.INVALID_RECORD
+        assert await put(replica, b"", b"an empty key is one") == 0
 
 
 @pytest.mark.ci
@@ -113,9 +113,9 @@ async def test_a_log_that_cannot_be_parsed_does_not_stop_the_cleaning_of_others(
         for number in range(40):
             await put(good, b"k", b"v%d" % number)
         await until(lambda: good.log.compaction.clean_end_offset > 0)
-        assert 21 == bad.high_watermark
+        assert bad.high_watermark == 21
         assert bad.log.damaged_from is None
-        assert 0 == bad.log.compaction.clean_end_offset
+        assert bad.log.compaction.clean_end_offset == 0
 
 
 def _mend_crc(batch):
@@ -138,7 +138,7 @@ async def test_a_stop_during_a_cleaning_loses_no_record(tmp_path: Path):
     async with cluster.running(1, "log.cleaner.enable=false") as node:
         replica = await leader_on(await ready(node), topic_id)
         last = {key: value for _, key, value in await records(replica)}
-        assert {b"k%d" % (number % 50): bytes(5000) + b"%d" % number for number in range(100, 150)} == last
+        assert last == {b"k%d" % (number % 50): bytes(5000) + b"%d" % number for number in range(100, 150)}
         await until(lambda: not list(Path(replica.log.folder).glob("*.cleaned")))
 
 
@@ -168,7 +168,7 @@ async def test_a_node_removes_the_due_tombstones_of_a_quiet_log(tmp_path: Path):
         await put(replica, b"kept", b"1")
         replica.log.roll()
         await until(lambda: replica.log.compaction.clean_end_offset and not replica.log.compaction.tombstones_due_ms)
-        assert [(1, b"kept", b"1")] == await records(replica)
+        assert await records(replica) == [(1, b"kept", b"1")]
 
 
 @pytest.mark.ci
@@ -181,10 +181,10 @@ async def test_a_cleaning_at_a_very_low_rate_continues_when_the_rate_is_raised(t
     )
     async with group_cluster(tmp_path, size=1, settings=SOON) as api:
         setting = f"{C}/broker-configs/log.cleaner.io.max.bytes.per.second"
-        assert 204 == (await api("PUT", setting, json={"value": "1"})).status
+        assert (await api("PUT", setting, json={"value": "1"})).status == 204
         node = api.cluster.running_nodes[0]
         replica = await leader_on(node, await create(node, "latest", **configs))
         await asyncio.gather(*(put(replica, b"k", bytes(20_000)) for _ in range(60)))
         await until(lambda: sum(throttled_sizes) > 10_000)  # at this rate, it now waits for hours
-        assert 204 == (await api("DELETE", setting)).status
+        assert (await api("DELETE", setting)).status == 204
         await until(lambda: replica.log.compaction.clean_end_offset > 50)

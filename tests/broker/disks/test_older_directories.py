@@ -49,14 +49,14 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
     topic_id = await with_older(alone, "metadata")
     async with alone.running() as node:
         await until(lambda: "kraft quorum recover" in " ".join(node.readiness()))
-        assert node.readiness() == node.health().reasons
+        assert node.health().reasons == node.readiness()
         report = await node.recovery.recover(lost=None, dry_run=True, timeout_s=30)
-        assert (["late"], None) == ([topic.topic_name for topic in report.unknown_topics], node.broker_epoch)
+        assert ([topic.topic_name for topic in report.unknown_topics], node.broker_epoch) == (["late"], None)
         await node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
         replica = await leader_on(await ready(node), topic_id)
         await send(replica, b"wednesday")
-        assert [b"monday", b"tuesday", b"wednesday"] == await values(replica)
-        assert [b"late"] == set_aside(alone.directories[1] / "data")
+        assert await values(replica) == [b"monday", b"tuesday", b"wednesday"]
+        assert set_aside(alone.directories[1] / "data") == [b"late"]
         await until(lambda: "has set aside 1 record (" in " ".join(node.health().notices))
         assert node.health().healthy
         assert node.directory_states()[0].set_aside_bytes > 0
@@ -69,7 +69,7 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
 async def test_s21_no_retention_applies_to_a_topic_that_the_metadata_does_not_have_yet(tmp_path: Path) -> None:
     async with RealCluster(tmp_path, 1).running() as node:
         config = (await ready(node))._reconciler.config_of(UUID(int=5), "later")
-        assert (-1, -1) == (config.retention_ms, config.retention_bytes)
+        assert (config.retention_ms, config.retention_bytes) == (-1, -1)
 
 
 @pytest.mark.ci
@@ -78,11 +78,11 @@ async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(t
     topic_id = await with_older(alone, "data")
     async with alone.running() as node:
         await ready(node)
-        assert [("late", 0), ("pay", 0)] == node.health().leaderless
+        assert node.health().leaderless == [("late", 0), ("pay", 0)]
         await node.admin(ElectLeadersRequest(election="UNCLEAN"), timeout_s=30)
-        assert [b"monday"] == await values(await leader_on(node, topic_id))
+        assert await values(await leader_on(node, topic_id)) == [b"monday"]
     async with alone.running() as node:
-        assert [b"monday"] == await values(await leader_on(await ready(node), topic_id))
+        assert await values(await leader_on(await ready(node), topic_id)) == [b"monday"]
 
 
 @pytest.mark.sampled(1)
@@ -107,11 +107,11 @@ async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
                 replica.log.mark_end_missing()
             mark_damaged(replica.log, 10 if has_lost_redo_log else 3)
             await until(lambda: replica.log.damaged_from is None)
-            assert (written if has_space else []) == set_aside(Path(disk.path))
+            assert set_aside(Path(disk.path)) == (written if has_space else [])
         three.nodes[damaged]._reconciler.reconcile_soon([replica.key])
         await three.all_in_sync(topic_id)
         await until(lambda: not list(Path(disk.path).glob("cut-tails/*/*")))
-        assert written == values_of(replica)
+        assert values_of(replica) == written
 
 
 @pytest.mark.ci
@@ -137,7 +137,7 @@ async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lack
         await three.all_in_sync(topic_id)
         await until(lambda: damaged in three.nodes[damaged].image.partition(topic_id, 0).in_sync_replicas)
         await three.nodes[damaged]._reconciler.wait_until_idle()
-        assert ([b"a", b"c"], [b"a", b"b"]) == (values_of(replica), set_aside(Path(replica.log.disk.path)))
+        assert (values_of(replica), set_aside(Path(replica.log.disk.path))) == ([b"a", b"c"], [b"a", b"b"])
 
 
 def forge_last_batch(segment: Path, value: bytes) -> None:
@@ -175,11 +175,11 @@ async def test_s6_s22_followers_compare_by_content_with_an_uncleanly_elected_log
         await three.start(state.leader)
         await until(lambda: len(three.state(topic_id).in_sync_replicas) == 2)
         follower = await three.replica(state.leader, topic_id)
-        assert ([b"common", b"else"], [b"ours"]) == (values_of(follower), set_aside(Path(follower.log.disk.path)))
+        assert (values_of(follower), set_aside(Path(follower.log.disk.path))) == ([b"common", b"else"], [b"ours"])
 
 
 async def elect_uncleanly(three: Three, leader: int) -> None:
     request = ElectLeadersRequest(
         election="UNCLEAN", partitions=(PartitionName(name="pay", partition=0),), leader=leader
     )
-    assert () == (await three.nodes[leader].admin(request, timeout_s=30)).refusals
+    assert (await three.nodes[leader].admin(request, timeout_s=30)).refusals == ()

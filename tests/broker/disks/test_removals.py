@@ -79,20 +79,20 @@ def remove(path, disk, *, on_pause=lambda _: None, reserved_bytes=0):
 
 
 def test_a_large_file_gets_shorter_only_when_its_name_is_durably_gone(segment):
-    assert ["unlink", "sync", 2, "pause", 1, "pause", 0, "pause"] == remove(segment, Disk())
+    assert remove(segment, Disk()) == ["unlink", "sync", 2, "pause", 1, "pause", 0, "pause"]
 
 
 @pytest.mark.parametrize("link", [os.link, os.symlink])
 def test_a_file_with_another_name_stays_whole(segment, link):
     link(segment, other := segment.with_name("link"))
-    assert ["unlink"] == remove(other, Disk())
-    assert SIZE_BYTES == segment.stat().st_size
+    assert remove(other, Disk()) == ["unlink"]
+    assert segment.stat().st_size == SIZE_BYTES
 
 
 def test_a_reader_keeps_the_whole_file_and_delays_no_removal(segment):
     with segment.open("rb") as reader:
-        assert ["unlink"] == remove(segment, Disk())
-        assert SIZE_BYTES == len(reader.read())
+        assert remove(segment, Disk()) == ["unlink"]
+        assert len(reader.read()) == SIZE_BYTES
 
 
 @pytest.mark.ci
@@ -105,19 +105,19 @@ def test_the_pauses_get_shorter_while_a_large_deletion_lasts(monkeypatch):
         assert freed_bytes > 2 << 30 or now_s >= freed_bytes / STEP_BYTES * removals.PAUSE_S
     assert now_s < 15 * 60
     now_s += removals.RESTED_S + 1
-    assert removals.PAUSE_S == remover._pause_s()
+    assert remover._pause_s() == removals.PAUSE_S
 
 
 def test_a_disk_that_is_nearly_full_gets_all_space_at_once(segment):
-    assert ["unlink"] == remove(segment, Disk(free_bytes=TOTAL_BYTES // 4), reserved_bytes=TOTAL_BYTES // 5)
+    assert remove(segment, Disk(free_bytes=TOTAL_BYTES // 4), reserved_bytes=TOTAL_BYTES // 5) == ["unlink"]
 
 
 def test_removals_do_not_pause_while_writers_use_the_space_up(segment):
-    assert ["unlink", "sync", 2, 1, 0] == remove(segment, Disk(gain_bytes=STEP_BYTES // 2))
+    assert remove(segment, Disk(gain_bytes=STEP_BYTES // 2)) == ["unlink", "sync", 2, 1, 0]
 
 
 def test_a_stop_ends_the_steps(segment):
-    assert ["unlink", "sync", 2, "pause"] == remove(segment, Disk(), on_pause=Removals.hurry)
+    assert remove(segment, Disk(), on_pause=Removals.hurry) == ["unlink", "sync", 2, "pause"]
 
 
 async def test_s19_a_failed_fsync_of_the_folder_takes_the_disk_offline(segment, tmp_path, monkeypatch):

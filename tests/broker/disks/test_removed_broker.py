@@ -25,7 +25,7 @@ async def test_a_removed_broker_joins_again_and_sets_its_records_aside(tmp_path)
         await first.admin(DeleteTopicRequest(topic_id=topic.topic_id), timeout_s=30)
         await first.admin(UnregisterBrokerRequest(broker_id=3), timeout_s=30)
         await ready((await cluster.start_node(3)).node)
-        assert [b"kept"] == set_aside(cluster.directories[3] / "data")
+        assert set_aside(cluster.directories[3] / "data") == [b"kept"]
 
 
 @pytest.mark.parametrize(
@@ -46,4 +46,4 @@ def test_only_metadata_that_descends_from_the_directories_proves_a_removal(posit
     proofs = [
         DirectoryProof(position=Position(index=at, timeline_id=line and UUID(int=line))) for line, at in positions
     ]
-    assert is_removed == is_of_removed_broker(image, proofs)
+    assert is_of_removed_broker(image, proofs) == is_removed

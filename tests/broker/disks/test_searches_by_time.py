@@ -38,9 +38,9 @@ async def test_a_miss_of_the_page_cache_does_not_restart_the_search(tmp_path, mo
     async with restarted(tmp_path) as replica:
         files, calls, real = ColdFiles(monkeypatch, "history"), [], Segment.find_max_timestamp_ms
         monkeypatch.setattr(Segment, "find_max_timestamp_ms", lambda one, **how: calls.append(one) or real(one, **how))
-        assert 30 == (await replica.find_timestamp(29_001)).offset
+        assert (await replica.find_timestamp(29_001)).offset == 30
         assert not replica.log.segments[31].is_loaded
-        assert 1000 * (SEGMENTS - 1) == await replica.newest_timestamp_ms()
+        assert await replica.newest_timestamp_ms() == 1000 * (SEGMENTS - 1)
         assert await replica.find_timestamp(1000 * SEGMENTS) is None
         files.check_and_drop()
         assert calls.count(replica.log.segments[0]) < SEGMENTS // 2
@@ -55,5 +55,5 @@ async def test_a_search_through_cached_files_pauses_too(tmp_path, monkeypatch):
         while not search.done():
             loaded_counts.add(sum(segment.is_loaded for segment in replica.log.segments))
             await asyncio.sleep(0)
-        assert 30 == search.result().offset
+        assert search.result().offset == 30
         assert len(loaded_counts) > 20

@@ -86,7 +86,7 @@ async def test_a_trim_into_the_hole_at_the_end_of_a_segment_is_left_to_one_clean
     clean(log)
     assert b"secret" not in await check(1)
     assert not find_cleanable(log, 0, drops_tombstones=True).is_due
-    assert [2, 3, 4] == [offset for offset, _, _ in read_keyed(log)]
+    assert [offset for offset, _, _ in read_keyed(log)] == [2, 3, 4]
 
 
 async def test_a_failed_read_in_the_search_for_the_start_stops_only_the_log(log, check):
@@ -113,7 +113,7 @@ async def test_a_segment_that_retention_deletes_soon_is_not_copied(owner, log, c
     log.roll()
     commit(owner, log)
     log.delete_records_before(2)
-    assert is_copied == (b"first" not in await check(log.config.retention_ms + 2000))
+    assert (b"first" not in await check(log.config.retention_ms + 2000)) == is_copied
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ async def test_a_tiered_log_is_not_copied_for_expired_records(owner, log, check,
         append(log, [b"newer"], timestamp_ms=5 * DAY_MS, now_ms=5 * DAY_MS)
     commit(owner, log)
     log.delete_records_before(start_offset)
-    assert is_copied == (b"first" not in await check(day * DAY_MS))
+    assert (b"first" not in await check(day * DAY_MS)) == is_copied
 
 
 async def test_a_swap_does_not_block_the_loop_for_a_running_checkpoint(owner, log, check, monkeypatch):
@@ -137,7 +137,7 @@ async def test_a_swap_does_not_block_the_loop_for_a_running_checkpoint(owner, lo
     write, polls_left = log.disk.checkpoint, []
     monkeypatch.setattr(log.disk, "checkpoint", lambda: polls_left.append(len(busy)) or write())
     assert b"first" not in await check(0)
-    assert [0] == polls_left
+    assert polls_left == [0]
 
 
 async def test_e1_a_follower_does_not_wait_for_its_leaders_next_segment_to_expire(owner, log, check):

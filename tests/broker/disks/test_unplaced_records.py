@@ -53,8 +53,8 @@ async def test_a_folder_that_is_taken_away_after_a_power_failure_is_not_complete
         async with site.cluster.running() as node:
             await until(lambda: reason in " ".join(node.health().reasons))
             await until(lambda: "has set aside 1 record" in " ".join(node.health().notices))
-    assert [b"in the ring"] == set_aside(site.first)
-    assert [site.folder.name] == [path.name for path in site.first.glob("set-aside/*-redo/*")]
+    assert set_aside(site.first) == [b"in the ring"]
+    assert [path.name for path in site.first.glob("set-aside/*-redo/*")] == [site.folder.name]
 
 
 @pytest.mark.ci
@@ -65,7 +65,7 @@ async def test_a_moved_folder_that_has_all_records_is_no_loss(tmp_path):
     async with site.cluster.running() as node:
         replica = await leader_on(await ready(node), site.topic_id)
         await send(replica, b"later")
-        assert ([b"synced", b"in the ring", b"later"], []) == (await values(replica), set_aside(site.first))
+        assert (await values(replica), set_aside(site.first)) == ([b"synced", b"in the ring", b"later"], [])
 
 
 async def test_the_records_of_a_deleted_topic_go_away_without_a_notice(tmp_path):
@@ -86,5 +86,5 @@ async def test_a_moved_folder_brings_no_trimmed_record_back(tmp_path, loses_powe
         site.folder = shutil.move(site.folder, target)
         async with site.cluster.running() as node:
             (log,) = (await ready(node))._directories.logs()
-            assert (2, 2 if loses_power else 3) == (log.log_start_offset, log.log_end_offset)
-            assert {log.key: (2,)} == read_offsets(log.disk.storage, str(target / LOG_START_FILE))
+            assert (log.log_start_offset, log.log_end_offset) == (2, 2 if loses_power else 3)
+            assert read_offsets(log.disk.storage, str(target / LOG_START_FILE)) == {log.key: (2,)}

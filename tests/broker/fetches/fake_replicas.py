@@ -79,7 +79,7 @@ class FakeReplica:
         return self._read(offset, self.high_watermark, max_bytes, at_least_one)
 
     def fetch_as_follower(self, *, broker_id, broker_epoch, fetch_offset, max_bytes, at_least_one, is_read_again, **_):
-        assert FOLLOWER == (broker_id, broker_epoch)
+        assert (broker_id, broker_epoch) == FOLLOWER
         (self.read_again if is_read_again else self.acknowledged).append(fetch_offset)
         return self._read(fetch_offset, self.log_end_offset, max_bytes, at_least_one)
 

@@ -24,13 +24,13 @@ def copy(catch_up, *, fixed_s, bytes_per_s, rounds=20, in_sync_share=0.0):
 
 @pytest.mark.parametrize("fixed_s", [0.001, 0.15, 0.6])
 def test_fast_link_gets_full_answers_at_any_distance(fixed_s):
-    assert PARTITIONS * PARTITION_BYTES == copy(CatchUp(), fixed_s=fixed_s, bytes_per_s=125e6)[1]
+    assert copy(CatchUp(), fixed_s=fixed_s, bytes_per_s=125e6)[1] == PARTITIONS * PARTITION_BYTES
 
 
 @pytest.mark.parametrize("fixed_s", [0.1, 0.14, 0.16, 0.4])
 def test_budget_recovers_when_the_follower_becomes_slow_for_every_answer(fixed_s):
     copy(catch_up := CatchUp(), fixed_s=0.001, bytes_per_s=125e6)
-    assert PARTITIONS * PARTITION_BYTES == copy(catch_up, fixed_s=fixed_s, bytes_per_s=125e6, rounds=50)[1]
+    assert copy(catch_up, fixed_s=fixed_s, bytes_per_s=125e6, rounds=50)[1] == PARTITIONS * PARTITION_BYTES
 
 
 def test_link_that_becomes_thin_costs_one_long_round():
@@ -48,5 +48,5 @@ def test_second_read_of_a_partition_replaces_the_first():
     catch_up = CatchUp()
     allowed = catch_up.allow(0, bytes_in=0, max_bytes=PARTITION_BYTES)
     catch_up.on_read(0, allowed, is_limited=True)
-    assert 0 == catch_up.allow(1, bytes_in=0, max_bytes=PARTITION_BYTES)
-    assert allowed == catch_up.allow(0, bytes_in=0, max_bytes=PARTITION_BYTES)
+    assert catch_up.allow(1, bytes_in=0, max_bytes=PARTITION_BYTES) == 0
+    assert catch_up.allow(0, bytes_in=0, max_bytes=PARTITION_BYTES) == allowed

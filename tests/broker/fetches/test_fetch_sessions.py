@@ -50,8 +50,8 @@ def test_each_request_has_the_next_epoch():
     session = sessions.begin()
     assert session is sessions.use(session, 1)
     assert session is sessions.use(session, 2)
-    assert ErrorCode.INVALID_FETCH_SESSION_EPOCH == sessions.refusal(session.session_id, 2)
-    assert ErrorCode.INVALID_FETCH_SESSION_EPOCH == sessions.refusal(session.session_id, 4)
+    assert sessions.refusal(session.session_id, 2) == ErrorCode.INVALID_FETCH_SESSION_EPOCH
+    assert sessions.refusal(session.session_id, 4) == ErrorCode.INVALID_FETCH_SESSION_EPOCH
     assert session is sessions.use(session, 3)
 
 
@@ -68,23 +68,23 @@ def test_a_session_can_only_be_used_by_the_follower_that_opened_it():
     sessions = Sessions()
     session = sessions.begin(follower=BROKER)
     for other in (None, Follower(3, 30), Follower(2, 19)):
-        assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(session.session_id, 1, follower=other)
+        assert sessions.refusal(session.session_id, 1, follower=other) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         sessions.close(session.session_id, follower=other)
     assert session is sessions.use(session, 1)
 
 
 def test_an_unknown_session_and_a_switch_to_topic_ids_are_refused():
     sessions = Sessions()
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(77, 1)
+    assert sessions.refusal(77, 1) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     session = sessions.begin()
-    assert ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR == sessions.refusal(session.session_id, 1, uses_topic_ids=True)
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(session.session_id, 1)
+    assert sessions.refusal(session.session_id, 1, uses_topic_ids=True) == ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
+    assert sessions.refusal(session.session_id, 1) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
 def test_without_a_free_slot_a_client_gets_no_session():
     sessions = Sessions(slots=2)
-    assert [True, True, False] == [sessions.begin() is not None for _ in range(3)]
-    assert 2 == len(sessions)
+    assert [sessions.begin() is not None for _ in range(3)] == [True, True, False]
+    assert len(sessions) == 2
     assert Sessions(slots=0).begin() is None
 
 
@@ -94,7 +94,7 @@ def test_a_stale_session_gives_up_its_slot():
     sessions.time_s += STALE_AFTER_S
     sessions.use(used, 1)
     assert sessions.begin() is not None
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(stale.session_id, 1)
+    assert sessions.refusal(stale.session_id, 1) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert used is sessions.use(used, 2)
 
 
@@ -102,9 +102,9 @@ def test_a_broker_evicts_the_smallest_session_of_a_client_and_never_that_of_a_br
     sessions = Sessions()
     large, small = sessions.begin(9), sessions.begin(2)
     assert sessions.begin(follower=BROKER) is not None
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(small.session_id, 1)
+    assert sessions.refusal(small.session_id, 1) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert sessions.begin(follower=Follower(3, 30)) is not None
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(large.session_id, 1)
+    assert sessions.refusal(large.session_id, 1) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert sessions.begin(follower=Follower(4, 40)) is None
     sessions.time_s += STALE_AFTER_S
     assert sessions.begin(1000) is None
@@ -119,18 +119,18 @@ def test_a_larger_session_evicts_a_smaller_one_that_is_old_enough():
     sessions.use(other, 1)
     assert sessions.begin(1) is None
     assert sessions.begin(3) is not None
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(small.session_id, 2)
+    assert sessions.refusal(small.session_id, 2) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
 def test_a_connection_has_one_session_and_a_broker_has_one_over_all_connections():
     sessions = Sessions(slots=9)
     consumer, other = sessions.begin(), sessions.begin()
     again = sessions.begin(connection=consumer.connection)
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(consumer.session_id, 1)
+    assert sessions.refusal(consumer.session_id, 1) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     before = sessions.begin(follower=BROKER)
     restarted = sessions.begin(follower=BROKER._replace(broker_epoch=21))
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(before.session_id, 1, follower=BROKER)
-    assert 3 == len(sessions)
+    assert sessions.refusal(before.session_id, 1, follower=BROKER) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
+    assert len(sessions) == 3
     for session in (other, again, restarted):
         assert session is sessions.use(session, 1)
 
@@ -145,8 +145,8 @@ def test_a_session_ends_with_the_connection_that_used_it_last(follower):
     assert session is sessions.use(session, 2)
     sessions.on_connection_lost(second)
     sessions.on_connection_lost(second)
-    assert 0 == len(sessions)
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == sessions.refusal(session.session_id, 3, follower=follower)
+    assert len(sessions) == 0
+    assert sessions.refusal(session.session_id, 3, follower=follower) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert not sessions._by_client
 
 
@@ -154,7 +154,7 @@ def test_a_session_that_moves_to_another_sessions_connection_replaces_it():
     sessions = Sessions()
     session, other = sessions.begin(), sessions.begin()
     sessions.use(session, 1, connection=other.connection)
-    assert 1 == len(sessions)
+    assert len(sessions) == 1
     assert session is sessions.use(session, 2)
 
 

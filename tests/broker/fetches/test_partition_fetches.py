@@ -26,10 +26,10 @@ async def test_partitions_share_max_bytes_and_the_first_batch_is_always_sent():
     for replica in world.replicas:
         replica.append(5)
     answers = world.fetch(world.set(), max_bytes=7 * BATCH_BYTES)
-    assert {0: 5, 1: 2} == counts(answers)
-    assert 3 == len(answers), "each partition has an answer"
-    assert {0: 1} == counts(world.fetch(world.set(), max_bytes=0))
-    assert {0: 1, 1: 1, 2: 1} == counts(world.fetch(world.set(max_bytes=BATCH_BYTES)))
+    assert counts(answers) == {0: 5, 1: 2}
+    assert len(answers) == 3, "each partition has an answer"
+    assert counts(world.fetch(world.set(), max_bytes=0)) == {0: 1}
+    assert counts(world.fetch(world.set(max_bytes=BATCH_BYTES))) == {0: 1, 1: 1, 2: 1}
 
 
 async def test_a_session_serves_its_partitions_in_turns():
@@ -42,17 +42,17 @@ async def test_a_session_serves_its_partitions_in_turns():
         for index, count in counts(world.fetch(fetched, max_bytes=2 * BATCH_BYTES)).items():
             offsets[index] += count
             fetched.add(TOPIC, [(index, ReadPosition(offsets[index], 1 << 20))])
-    assert [4, 4, 4, 4] == offsets
+    assert offsets == [4, 4, 4, 4]
 
 
 async def test_records_are_sent_again_until_the_client_advances_its_offset():
     world = World(1)
     world.replicas[0].append()
     fetched = world.set()
-    assert {0: 1} == counts(world.fetch(fetched))
-    assert {0: 1} == counts(world.fetch(fetched))
+    assert counts(world.fetch(fetched)) == {0: 1}
+    assert counts(world.fetch(fetched)) == {0: 1}
     fetched.add(TOPIC, [(0, ReadPosition(1, 1 << 20))])
-    assert {} == counts(world.fetch(fetched))
+    assert counts(world.fetch(fetched)) == {}
 
 
 async def test_a_waiting_fetch_is_answered_with_the_first_record():
@@ -61,7 +61,7 @@ async def test_a_waiting_fetch_is_answered_with_the_first_record():
     await asyncio.sleep(0)
     assert not waiting.done()
     world.replicas[1].append()
-    assert {1: 1} == counts(await waiting)
+    assert counts(await waiting) == {1: 1}
 
 
 async def test_a_fetch_waits_for_min_bytes_over_all_partitions():
@@ -72,7 +72,7 @@ async def test_a_fetch_waits_for_min_bytes_over_all_partitions():
         await asyncio.sleep(0.02)  # sleeps: the fetch reads again after a few ms, and must not be done
         assert not waiting.done()
     world.replicas[2].append()
-    assert {0: 1, 1: 1, 2: 1} == counts(await waiting)
+    assert counts(await waiting) == {0: 1, 1: 1, 2: 1}
 
 
 async def test_a_short_wait_ends_as_soon_as_min_bytes_are_there(monkeypatch):
@@ -82,8 +82,8 @@ async def test_a_short_wait_ends_as_soon_as_min_bytes_are_there(monkeypatch):
     for is_enough in (False, True):
         world.replicas[0].append()
         await asyncio.sleep(0)
-        assert is_enough == waiting.done()
-    assert {0: 2} == counts(await waiting)
+        assert waiting.done() == is_enough
+    assert counts(await waiting) == {0: 2}
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ async def test_a_fetch_of_a_backlog_does_not_wait_for_min_bytes(max_bytes, parti
     world.replicas[0].append(5)
     world.replicas[1].append(1)
     fetched = world.set(max_bytes=partition_max_bytes)
-    assert found == counts(world.fetch(fetched, max_bytes=max_bytes, min_bytes=1 << 20, max_wait_ms=60_000))
+    assert counts(world.fetch(fetched, max_bytes=max_bytes, min_bytes=1 << 20, max_wait_ms=60_000)) == found
 
 
 async def test_a_follower_that_asks_for_no_bytes_waits_for_its_deadline():
@@ -106,7 +106,7 @@ async def test_a_follower_that_asks_for_no_bytes_waits_for_its_deadline():
     world.replicas[0]._read = lambda offset, *_: Fetched(LogSlice(b"", offset, offset), 5, 0, 5)
     waiting = world.fetch(world.set(follower=FOLLOWER, max_bytes=0), max_wait_ms=20)
     assert isinstance(waiting, asyncio.Future)
-    assert {} == counts(await waiting)
+    assert counts(await waiting) == {}
 
 
 @pytest.mark.parametrize("max_wait_ms", [0, 5])
@@ -119,25 +119,25 @@ async def test_an_empty_fetch_waits_for_the_leaders_sync(max_wait_ms):
     await asyncio.sleep(0.02)  # sleeps: beyond the deadline
     assert not waiting.done()
     replica.append()
-    assert {1: 1} == counts(await asyncio.wait_for(waiting, 20))
+    assert counts(await asyncio.wait_for(waiting, 20)) == {1: 1}
 
 
 async def test_a_fetch_is_answered_with_fewer_bytes_at_its_deadline():
     world = World(2)
     world.replicas[0].append()
     answers = await world.fetch(world.set(), min_bytes=1 << 20, max_wait_ms=20)
-    assert {0: 1} == counts(answers)
-    assert 2 == len(answers)
+    assert counts(answers) == {0: 1}
+    assert len(answers) == 2
 
 
 async def test_an_error_or_a_divergence_is_answered_at_once():
     world = World(2)
     world.replicas[0].refusal = RefusedError(ErrorCode.OFFSET_OUT_OF_RANGE, "no")
     answers = world.fetch(world.set(), max_wait_ms=60_000)
-    assert [ErrorCode.OFFSET_OUT_OF_RANGE, None] == [one.refused and one.refused.code for one in answers.values()]
+    assert [one.refused and one.refused.code for one in answers.values()] == [ErrorCode.OFFSET_OUT_OF_RANGE, None]
     world.replicas[0].refusal, world.replicas[1].diverging = None, EpochEnd(1, 0)
     answers = world.fetch(world.set(), max_wait_ms=60_000)
-    assert [None, EpochEnd(1, 0)] == [one.fetched.diverging for one in answers.values()]
+    assert [one.fetched.diverging for one in answers.values()] == [None, EpochEnd(1, 0)]
 
 
 async def test_a_lost_leadership_ends_the_wait_and_the_next_fetch_reads_the_new_replica():
@@ -148,9 +148,9 @@ async def test_a_lost_leadership_ends_the_wait_and_the_next_fetch_reads_the_new_
     world.replicas[0] = FakeReplica(world.purgatory)
     world.replicas[0].append(3)
     old.resign()
-    assert {0: 3} == counts(await waiting)
+    assert counts(await waiting) == {0: 3}
     world.replicas[0].append(1)
-    assert {0: 4} == counts(world.fetch(fetched))
+    assert counts(world.fetch(fetched)) == {0: 4}
 
 
 async def test_each_unknown_topic_has_its_own_error():
@@ -159,7 +159,7 @@ async def test_each_unknown_topic_has_its_own_error():
     fetched.add(UUID(int=8), [(0, ReadPosition(0, 1))])
     fetched.add("name", [(0, ReadPosition(0, 1))])
     codes = [one.refused and one.refused.code for one in world.fetch(fetched).values()]
-    assert [None, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == codes
+    assert codes == [None, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
 
 
 async def test_a_follower_reads_to_the_log_end_and_acknowledges_its_fetch_offset():
@@ -167,14 +167,14 @@ async def test_a_follower_reads_to_the_log_end_and_acknowledges_its_fetch_offset
     world = World(1)
     replica = world.replicas[0]
     replica.append(3, committed=False)
-    assert {} == counts(world.fetch(world.set()))
+    assert counts(world.fetch(world.set())) == {}
     fetched = world.set(follower=FOLLOWER)
-    assert {0: 3} == counts(world.fetch(fetched))
+    assert counts(world.fetch(fetched)) == {0: 3}
     fetched.add(TOPIC, [(0, ReadPosition(3, 1 << 20))])
     waiting = world.fetch(fetched, max_wait_ms=60_000)
-    assert [0, 3] == replica.acknowledged
+    assert replica.acknowledged == [0, 3]
     replica.append(committed=False)
-    assert {0: 1} == counts(await waiting)
+    assert counts(await waiting) == {0: 1}
 
 
 async def test_a_new_high_watermark_waits_for_the_next_answer_to_a_follower():
@@ -191,8 +191,8 @@ async def test_a_new_high_watermark_waits_for_the_next_answer_to_a_follower():
     world.purgatory.advance(replica.high_watermark_key, 1)
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    assert reads == replica.reads
-    assert 1 == only(await waiting).fetched.high_watermark
+    assert replica.reads == reads
+    assert only(await waiting).fetched.high_watermark == 1
 
 
 async def test_a_session_reads_only_partitions_that_have_changed():
@@ -203,9 +203,9 @@ async def test_a_session_reads_only_partitions_that_have_changed():
     for replica in world.replicas:
         replica.reads = 0
     world.replicas[17].append()
-    assert {17: 1} == counts(world.fetch(fetched))
-    assert [17] == [index for index, replica in enumerate(world.replicas) if replica.reads]
-    assert 50 == world.lookups
+    assert counts(world.fetch(fetched)) == {17: 1}
+    assert [index for index, replica in enumerate(world.replicas) if replica.reads] == [17]
+    assert world.lookups == 50
 
 
 async def test_a_session_reads_all_partitions_at_intervals():
@@ -213,8 +213,8 @@ async def test_a_session_reads_all_partitions_at_intervals():
     world = World(3)
     world.fetches._read_all_s = 0.0
     fetched = world.set()
-    assert 3 == len(world.fetch(fetched))
-    assert 3 == len(world.fetch(fetched))
+    assert len(world.fetch(fetched)) == 3
+    assert len(world.fetch(fetched)) == 3
 
 
 async def test_a_second_fetch_of_a_session_ends_the_first_one():
@@ -222,9 +222,9 @@ async def test_a_second_fetch_of_a_session_ends_the_first_one():
     fetched = world.set()
     first = world.fetch(fetched, max_wait_ms=60_000)
     second = world.fetch(fetched, max_wait_ms=60_000)
-    assert {} == counts(await first)
+    assert counts(await first) == {}
     world.replicas[0].append()
-    assert {0: 1} == counts(await second)
+    assert counts(await second) == {0: 1}
 
 
 async def test_answered_and_cancelled_fetches_are_forgotten():
@@ -260,20 +260,20 @@ async def test_a_leader_learns_which_partitions_a_follower_no_longer_fetches():
         fetched.drop(TOPIC, [0])
         fetched.end(is_disconnected=True)
     broker_id, _ = FOLLOWER
-    assert [[(broker_id, False)], [(broker_id, True)]] == [replica.left for replica in world.replicas]
+    assert [replica.left for replica in world.replicas] == [[(broker_id, False)], [(broker_id, True)]]
 
 
 async def test_waiting_fetches_are_answered_when_the_node_stops():
     world = World(1)
     waiting = world.fetch(world.set(), max_wait_ms=60_000)
     world.fetches.answer_all_now()
-    assert {} == counts(await waiting)
+    assert counts(await waiting) == {}
 
 
 @pytest.mark.parametrize("max_wait_ms", [0, -5])
 async def test_a_fetch_without_max_wait_is_answered_at_once(max_wait_ms):
     world = World(1)
-    assert {} == counts(world.fetch(world.set(), max_wait_ms=max_wait_ms))
+    assert counts(world.fetch(world.set(), max_wait_ms=max_wait_ms)) == {}
 
 
 async def acknowledging_follower(world: World, sent: range) -> FetchSet:
@@ -282,7 +282,7 @@ async def acknowledging_follower(world: World, sent: range) -> FetchSet:
     fetched.watch()
     for index in sent:
         world.replicas[index].append(committed=False)
-    assert dict.fromkeys(sent, 1) == counts(world.fetch(fetched, max_wait_ms=500))
+    assert counts(world.fetch(fetched, max_wait_ms=500)) == dict.fromkeys(sent, 1)
     fetched.add(TOPIC, [(index, ReadPosition(1, 1 << 20)) for index in sent])
     return fetched
 
@@ -298,11 +298,12 @@ async def test_a_follower_that_is_in_sync_gets_a_high_watermark_without_a_read(i
     replica.high_watermark = 1
     world.purgatory.advance(replica.high_watermark_key, 1)
     world.replicas[1].append(committed=False)
-    assert {0: 1, 1: 0} == {
-        partition.index: answered.fetched.high_watermark for partition, answered in (await waiting).items()
+    assert {partition.index: answered.fetched.high_watermark for partition, answered in (await waiting).items()} == {
+        0: 1,
+        1: 0,
     }
     world.fetch(fetched)
-    assert (0 if is_in_sync else 2) == replica.reads - reads, "S8: a replica joins only by a fetch that counts"
+    assert replica.reads - reads == (0 if is_in_sync else 2), "S8: a replica joins only by a fetch that counts"
 
 
 async def test_the_requests_of_a_full_window_go_to_a_follower_in_one_round(monkeypatch):
@@ -314,7 +315,7 @@ async def test_the_requests_of_a_full_window_go_to_a_follower_in_one_round(monke
         replica.append(committed=False)
     world.fetches.full_windows += 1
     waiting = world.fetch(fetched, max_wait_ms=4_000)
-    assert [1] == world.replicas[0].acknowledged[-1:], "the acknowledgement does not wait"
+    assert world.replicas[0].acknowledged[-1:] == [1], "the acknowledgement does not wait"
     for replica in world.replicas[5:7]:
         for _ in range(3):
             await asyncio.sleep(0)
@@ -322,7 +323,7 @@ async def test_the_requests_of_a_full_window_go_to_a_follower_in_one_round(monke
         replica.append(committed=False)
     for _ in range(3):
         await asyncio.sleep(0)
-    assert dict.fromkeys(range(2, 7), 1) == counts(waiting.result())
+    assert counts(waiting.result()) == dict.fromkeys(range(2, 7), 1)
 
 
 @pytest.mark.parametrize("is_window_full", [True, False])
@@ -332,11 +333,11 @@ async def test_records_wait_for_refills_only_briefly_and_only_behind_a_full_wind
     world.replicas[2].append(committed=False)
     world.fetches.full_windows += is_window_full
     answers = world.fetch(fetched, max_wait_ms=4_000)
-    assert is_window_full == isinstance(answers, asyncio.Future)
+    assert isinstance(answers, asyncio.Future) == is_window_full
     if is_window_full:
         await asyncio.sleep(2 * WAIT_S_MAX)  # timers run in their order, however late
         answers = answers.result()
-    assert {2: 1} == counts(answers)
+    assert counts(answers) == {2: 1}
 
 
 async def test_l6_an_isolated_leader_serves_what_it_has_and_refuses_only_the_partitions_that_are_at_their_end():
@@ -345,8 +346,8 @@ async def test_l6_an_isolated_leader_serves_what_it_has_and_refuses_only_the_par
     for replica in world.replicas:
         replica.is_isolated = True
     answers = world.fetch(world.set(), max_wait_ms=60_000)
-    assert {0: 3} == counts(answers)
-    assert [None, ErrorCode.NOT_LEADER_OR_FOLLOWER] == [one.refused and one.refused.code for one in answers.values()]
+    assert counts(answers) == {0: 3}
+    assert [one.refused and one.refused.code for one in answers.values()] == [None, ErrorCode.NOT_LEADER_OR_FOLLOWER]
 
 
 @pytest.mark.parametrize("was_waiting", [False, True])
@@ -375,7 +376,7 @@ async def test_a_fetch_that_has_ended_leaves_no_deadline(end):
     else:
         waiting.cancel()
     await asyncio.wait([waiting])
-    assert (None, 0) == (world.purgatory._purgatory.next_deadline_ms, world.fetches.waiting_count)
+    assert (world.purgatory._purgatory.next_deadline_ms, world.fetches.waiting_count) == (None, 0)
 
 
 @pytest.mark.parametrize("max_wait_ms", [1, 60_000], ids=["at the deadline", "woken"])
@@ -387,7 +388,7 @@ async def test_a_fetch_that_fails_gets_the_error_and_delays_no_other(max_wait_ms
         world.replicas[0].append()
     await asyncio.wait_for(other, 10)
     assert isinstance(failing.exception(), ZeroDivisionError)
-    assert 0 == world.fetches.waiting_count
+    assert world.fetches.waiting_count == 0
 
 
 @pytest.mark.parametrize("end", ["the leader's sync is late", "the node stops"])
@@ -401,7 +402,7 @@ async def test_a_fetch_that_fails_in_its_last_read_gets_the_error_and_delays_no_
         world.fetches.answer_all_now()
     await asyncio.wait([failing, other], timeout=10)
     assert isinstance(failing.exception(), ZeroDivisionError)
-    assert ({}, 0) == (counts(other.result()), world.fetches.waiting_count)
+    assert (counts(other.result()), world.fetches.waiting_count) == ({}, 0)
 
 
 async def test_answered_fetches_do_not_pile_up_behind_an_earlier_deadline(monkeypatch):

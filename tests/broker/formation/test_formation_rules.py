@@ -135,7 +135,7 @@ def next_states(state):
             yield state._replace(links=(*state.links[:at], hellos, *state.links[at + 1 :]))
     for present, leader in elections(state):
         longest = max(voter.length for voter in state.voters)
-        assert state.voters[leader - 1].length == longest, f"node {leader} leads without committed entries: {state}"
+        assert longest == state.voters[leader - 1].length, f"node {leader} leads without committed entries: {state}"
         yield written(state, present, leader)
 
 
@@ -156,12 +156,13 @@ def test_a_voter_with_records_but_without_metadata_takes_part_in_no_new_cluster(
     fresh_hellos = {number: unformatted(one) for number, one in own.items()}
     assert next_step(1, VOTERS, {1: own[1]}, {2: LOST_METADATA, 3: fresh_hellos[3]}) is None
     assert next_step(1, VOTERS, {}, {2: fresh_hellos[2], 3: fresh_hellos[3]}) is None
-    assert Join() == next_step(1, VOTERS, {}, {2: own[2], 3: own[3]})
+    assert next_step(1, VOTERS, {}, {2: own[2], 3: own[3]}) == Join()
 
 
 def test_an_operator_learns_what_a_voter_waits_for():
     known = {1: directory(1, 0)}
-    assert ["voter 3 is not connected", "voter 2 has data of a cluster"] == reasons_to_wait(
-        frozenset({2, 3}), known, {2: directory(2, 0)}
-    )
+    assert reasons_to_wait(frozenset({2, 3}), known, {2: directory(2, 0)}) == [
+        "voter 3 is not connected",
+        "voter 2 has data of a cluster",
+    ]
     assert "this node has records, but no metadata" in reasons_to_wait(frozenset({2}), {}, {2: LOST_METADATA})[0]

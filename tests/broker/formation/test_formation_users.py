@@ -36,7 +36,7 @@ def users_of(environ):
     ],
 )
 def test_users_are_read_from_a_setting(options, users):
-    assert users == users_of({VARIABLE: f"{MODULE} {options};"})
+    assert users_of({VARIABLE: f"{MODULE} {options};"}) == users
 
 
 def test_only_the_sections_of_the_server_count_in_a_file(tmp_path):
@@ -44,7 +44,7 @@ def test_only_the_sections_of_the_server_count_in_a_file(tmp_path):
     text = "".join(f'{section} {{\n  {MODULE}\n  user_{name}="secret";\n}};\n' for section, name in sections.items())
     (tmp_path / "jaas.conf").write_text(text)
     environ = {"KAFKA_OPTS": f"-Xss1m -Djava.security.auth.login.config={tmp_path}/jaas.conf -Dx=y"}
-    assert ["a", "c"] == list(users_of(environ))
+    assert list(users_of(environ)) == ["a", "c"]
 
 
 @pytest.mark.parametrize("options", ['user_a="secret', "user_a=", 'user_a="secret" user_a="x"', 'user_a=""'])
@@ -63,7 +63,7 @@ async def test_an_interrupted_start_revives_no_user(tmp_path, is_forming, known,
     assert b"secret" not in (tmp_path / FORMATION_USERS).read_bytes()
     controller = Controller()
     await create_users(tmp_path, controller, lambda: known, is_forming=is_forming)
-    assert [(name, False) for name in created] == [(one.name, one.exists) for one in controller.requests]
+    assert [(one.name, one.exists) for one in controller.requests] == [(name, False) for name in created]
     assert not (tmp_path / FORMATION_USERS).exists()
 
 
@@ -103,6 +103,6 @@ def test_a_faulty_credential_is_refused_without_its_password(tmp_path, parts):
 def test_a_folder_of_secrets_has_a_password_for_each_file_that_is_not_hidden(tmp_path):
     (tmp_path / "..data").mkdir()
     (tmp_path / "admin").write_bytes(b'a "b\\c" \r\nthe second line')
-    assert ({"admin": 'a "b\\c" '}, {}) == (passwords_in(str(tmp_path)), passwords_in(""))
+    assert (passwords_in(str(tmp_path)), passwords_in("")) == ({"admin": 'a "b\\c" '}, {})
     with pytest.raises(ConfigError, match=r"first\.users\.directory=.*missing: can't be read"):
         passwords_in(str(tmp_path / "missing"))

@@ -49,7 +49,7 @@ def test_v14_only_an_older_quorum_stops_a_voter_that_formed_its_own(claim, own, 
     alone = QuorumStatus(1, 1, 1, 9, 9, 1, 9, 1, voters(1), directory_id=OWN_DIRECTORY, origin=OWN)
     image = structs.replace(Image.empty("c"), first_voters_count=first_voters_count)
     obeyed = second_quorum.claim_to_obey(replace(alone, member_claims=(claim,), **own), image)
-    assert (claim if gives_up else None) == obeyed
+    assert obeyed == (claim if gives_up else None)
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_a_node_that_looks_for_another_node_at_this_address_claims_nothing(claim
 
     listed = VoterSet({1: VoterRecord(LOST_DIRECTORY.bytes, ("host", listed_port))}, Lineage(2, EARLIER + UNDATED), 5)
     expected = MemberClaim(2, EARLIER, LOST_DIRECTORY) if is_claimed else None
-    assert expected == member_claim(hello(2, listed), own=hello(1, None))
+    assert member_claim(hello(2, listed), own=hello(1, None)) == expected
 
 
 @pytest.mark.ci
@@ -93,10 +93,10 @@ async def test_v14_a_second_quorum_stops_serving_and_its_records_are_set_aside(t
 
         async with cluster.running(1, alone) as stopped:
             await until(lambda: "Restart the node" in stopped.readiness()[0])
-            assert [b"of the second quorum"] == set_aside(folder / "data")
+            assert set_aside(folder / "data") == [b"of the second quorum"]
             assert stopped.broker_epoch is None
 
         three.nodes[1] = await ready((await cluster.start_node(1, alone)).node)
         await three.all_in_sync(pay)
-        assert [b"of the cluster"] == await values(await three.leading(pay))
+        assert await values(await three.leading(pay)) == [b"of the cluster"]
         assert not any(node.failed.is_set() for node in three.nodes.values())

@@ -70,15 +70,15 @@ async def form(*configs):
 def directory_ids(config):
     """The list that the voter stored, which has its own id."""
     stored, identity = read_formation(config.node_directory), read_meta_properties(config.node_directory)
-    assert stored.voter_directories[config.node_id] == identity.directory_id
+    assert identity.directory_id == stored.voter_directories[config.node_id]
     return stored.voter_directories
 
 
 async def test_the_voters_of_a_new_cluster_store_one_list(configs):
     await form(*configs.values())
     first, *others = (directory_ids(config) for config in configs.values())
-    assert [first, first] == others
-    assert {1, 2, 3} == set(first)
+    assert others == [first, first]
+    assert set(first) == {1, 2, 3}
 
 
 @pytest.mark.parametrize("lost", [1, 3])
@@ -88,7 +88,7 @@ async def test_a_voter_that_lost_its_data_joins_the_others(configs, lost):
             await stack.enter_async_context(running(configs[node_id], uuid.uuid4()))
         await form(configs[lost])
     directory = configs[lost].node_directory
-    assert CLUSTER_ID == read_meta_properties(directory).cluster_id
+    assert read_meta_properties(directory).cluster_id == CLUSTER_ID
     assert read_formation(directory) is None, "it must not vote before the others let it in"
 
 
@@ -99,7 +99,7 @@ async def test_an_interrupted_start_goes_on_with_the_stored_list(configs):
         write_formation(configs[node_id].node_directory, Formation(CLUSTER_ID, known))
     async with running(configs[2], listed[2]):
         await form(configs[1], configs[3])
-    assert [listed, listed] == [directory_ids(configs[node_id]) for node_id in (1, 3)]
+    assert [directory_ids(configs[node_id]) for node_id in (1, 3)] == [listed, listed]
 
 
 async def test_a_voter_that_lost_its_disk_does_not_vote_under_its_old_id(configs):
@@ -109,8 +109,8 @@ async def test_a_voter_that_lost_its_disk_does_not_vote_under_its_old_id(configs
     write_formation(configs[1].node_directory, Formation(CLUSTER_ID, listed))
     async with running(configs[3], listed[3]):
         await form(configs[1], configs[2])
-    assert listed == directory_ids(configs[1])
-    assert listed[2] != read_meta_properties(configs[2].node_directory).directory_id
+    assert directory_ids(configs[1]) == listed
+    assert read_meta_properties(configs[2].node_directory).directory_id != listed[2]
     assert read_formation(configs[2].node_directory) is None
 
 
@@ -126,7 +126,7 @@ async def test_voters_with_records_do_not_form_a_cluster_that_would_delete_them(
         for start in starts:
             start.cancel()
         await asyncio.gather(*starts, return_exceptions=True)
-    assert [None] * 3 == [read_meta_properties(config.node_directory) for config in configs.values()]
+    assert [read_meta_properties(config.node_directory) for config in configs.values()] == [None] * 3
 
 
 async def test_two_empty_voters_do_not_replace_the_cluster_of_the_third(configs, monkeypatch):
@@ -140,4 +140,4 @@ async def test_two_empty_voters_do_not_replace_the_cluster_of_the_third(configs,
             for start in starts:
                 start.cancel()
             await asyncio.gather(*starts, return_exceptions=True)
-    assert [None, None] == [read_meta_properties(config.node_directory) for config in empty]
+    assert [read_meta_properties(config.node_directory) for config in empty] == [None, None]

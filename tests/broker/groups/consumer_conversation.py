@@ -60,7 +60,7 @@ class Consumer:
 
     def step(self, owned: str | None = None, **fields) -> str:
         """A heartbeat that succeeds; returns the assignment."""
-        assert ErrorCode.NONE == self.beat(owned, **fields), self.answer
+        assert self.beat(owned, **fields) == ErrorCode.NONE, self.answer
         return self.assigned
 
     def commit(self, partition: str, epoch: int | None = None) -> ErrorCode:
@@ -100,7 +100,7 @@ class Classic:
             else {self.joined.member_id: consumer_protocol.encode_assignment(named(assignment))}
         )
         answer = self.group.synced(self.group.sync(self.joined, own))
-        assert ErrorCode.NONE == answer.error_code
+        assert answer.error_code == ErrorCode.NONE
         return " ".join(f"{topic}{index}" for topic, index in consumer_protocol.decode_assignment(answer.assignment))
 
     def step(self, owned: str = "") -> str:

@@ -198,7 +198,7 @@ class Conversation:
                 self.answers[call] = answer
                 if isinstance(answer, JoinGroupResponse) and answer.members and not answer.skip_assignment:
                     generation = (self.core.groups.get("g"), answer.generation_id)
-                    assert answer.leader == self._leaders.setdefault(generation, answer.leader), "two leaders"
+                    assert self._leaders.setdefault(generation, answer.leader) == answer.leader, "two leaders"
             if self.is_prompt and self.in_doubt:
                 self.commit_log()
 

@@ -176,8 +176,8 @@ class Walk:
         if group is None:
             return
         members = list(group.members)
-        assert group.members.joining_count == sum(one.joining is not None for one in members)
-        assert group.members.metadata_bytes == sum(one.metadata_bytes for one in members)
+        assert sum(one.joining is not None for one in members) == group.members.joining_count
+        assert sum(one.metadata_bytes for one in members) == group.members.metadata_bytes
         assert len(members) <= 2 * 5
         if members and group.state != "PreparingRebalance":
             assert group.leader_id in {one.member_id for one in members}
@@ -199,14 +199,14 @@ class Walk:
                     assert committed is not None
                     member_id, generation_id = committed.metadata.split(" ")
                     assert last is not None
-                    assert int(generation_id) == last.generation, "a commit of another generation"
+                    assert last.generation == int(generation_id), "a commit of another generation"
                     assert member_id in {member.member_id for member in last.members}, "a commit of an unknown member"
 
     def check_end(self) -> None:
         """Check the log, that the coordinator's offsets are those in the log, and that each call gets its answer."""
         self.group.commit_log()
         self.check_log()
-        assert dict(self.group.core.offsets.committed("g")) == dict(self.group.successor().core.offsets.committed("g"))
+        assert dict(self.group.successor().core.offsets.committed("g")) == dict(self.group.core.offsets.committed("g"))
         for _ in range(20):
             self.group.wait(30_000)
             self.group.commit_log()

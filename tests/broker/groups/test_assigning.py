@@ -34,9 +34,9 @@ def test_each_partition_goes_to_one_subscriber_whatever_was_before(name):
         wanted = [
             (t.topic_id, i) for n, t in topics.items() if n in set().union(*members.values()) for i in range(t[1])
         ]
-        assert sorted(wanted) == sorted(partition for own in assignments.values() for partition in own)
+        assert sorted(partition for own in assignments.values() for partition in own) == sorted(wanted)
         assert all(chr(topic_id.int) in members[owner] for (topic_id, _), owner in owners.items())
-        assert owners == owners_of(ASSIGNORS[name](members, topics, owners)), "nothing moves without a change"
+        assert owners_of(ASSIGNORS[name](members, topics, owners)) == owners, "nothing moves without a change"
         if name == "uniform":
             for (topic_id, _), owner in owners.items():
                 fewest = min(len(assignments[one]) for one, names in members.items() if chr(topic_id.int) in names)
@@ -59,12 +59,12 @@ def test_uniform_gives_a_new_member_a_part_of_every_topic():
     topics, names = topics_of(a=4, b=4), frozenset("ab")
     owners = owners_of(assign_uniform({"old": names}, topics, {}))
     new = assign_uniform({"old": names, "new": names}, topics, owners)["new"]
-    assert "aabb" == "".join(sorted(chr(topic_id.int) for topic_id, _ in new))
+    assert "".join(sorted(chr(topic_id.int) for topic_id, _ in new)) == "aabb"
 
 
 def test_range_keeps_partitions_of_one_number_together():
     assignments = assign_ranges(dict.fromkeys("xyz", frozenset("ab")), topics_of(a=4, b=4), {})
-    assert [[0, 1, 0, 1], [2, 2], [3, 3]] == [[index for _, index in own] for own in assignments.values()]
+    assert [[index for _, index in own] for own in assignments.values()] == [[0, 1, 0, 1], [2, 2], [3, 3]]
 
 
 def test_equal_subscriptions_are_kept_once():
@@ -73,6 +73,6 @@ def test_equal_subscriptions_are_kept_once():
     assert first is subscriptions.add(frozenset(["two", "one"]))
     subscriptions.add(frozenset(["two"]))
     subscriptions.remove(first)
-    assert ({"one", "two"}, 9) == (set(subscriptions.topic_names), subscriptions.names_bytes)
+    assert (set(subscriptions.topic_names), subscriptions.names_bytes) == ({"one", "two"}, 9)
     subscriptions.remove(first)
-    assert ({"two"}, 3) == (set(subscriptions.topic_names), subscriptions.names_bytes)
+    assert (set(subscriptions.topic_names), subscriptions.names_bytes) == ({"two"}, 3)

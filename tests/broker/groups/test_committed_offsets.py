@@ -27,7 +27,7 @@ def test_a_commit_is_answered_and_visible_once_the_log_has_committed_it():
     assert group.offset() is None
     assert call not in group.answers
     group.commit_log()
-    assert (5, NONE) == (group.offset(), group.code(call))
+    assert (group.offset(), group.code(call)) == (5, NONE)
 
 
 def test_a_commit_that_the_log_refuses_changes_nothing():
@@ -36,7 +36,7 @@ def test_a_commit_that_the_log_refuses_changes_nothing():
     group.commit_log()
     call = group.commit(6)
     group.refuse_writes(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-    assert (5, ErrorCode.COORDINATOR_NOT_AVAILABLE) == (group.offset(), group.code(call))
+    assert (group.offset(), group.code(call)) == (5, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 def test_a_commit_in_doubt_takes_effect_when_the_log_commits_it():
@@ -46,7 +46,7 @@ def test_a_commit_in_doubt_takes_effect_when_the_log_commits_it():
     group.carry_out()
     assert None is group.offset()
     group.commit_log()
-    assert 5 == group.offset() == group.successor().offset()
+    assert group.offset() == group.successor().offset() == 5
     assert ErrorCode.COORDINATOR_NOT_AVAILABLE is group.code(call), "the answer was sent before"
 
 
@@ -55,22 +55,22 @@ def test_commits_take_effect_in_the_order_of_the_log():
     for offset in (5, 7, 6):
         group.commit(offset)
     group.commit_log(2)
-    assert 7 == group.offset()
+    assert group.offset() == 7
     group.commit_log()
-    assert 6 == group.offset() == group.successor().offset()
+    assert group.offset() == group.successor().offset() == 6
 
 
 def test_a_commit_with_too_much_metadata_is_refused():
     group = Conversation(offset_metadata_bytes_max=4)
     assert ErrorCode.OFFSET_METADATA_TOO_LARGE is group.code(group.commit(5, metadata="five!"))
-    assert {} == group.core.groups
+    assert group.core.groups == {}
     assert NONE is group.code(group.commit(5, metadata="four"))
 
 
 def test_a_commit_for_a_generation_of_an_unknown_group_is_refused():
     group = Conversation()
     assert ErrorCode.GROUP_ID_NOT_FOUND is group.code(group.commit(1, "m", 3))
-    assert {} == group.core.groups
+    assert group.core.groups == {}
 
 
 # ---- retention
@@ -82,14 +82,14 @@ def test_the_retention_of_offsets_starts_when_the_last_member_leaves():
     group.commit(3, a.member_id, 1)
     group.now_ms += 30 * DAY_MS  # the member has nothing new to commit
     expire_offsets(group)
-    assert 3 == group.offset()
+    assert group.offset() == 3
     group.leave(a.member_id)
     group.now_ms += 7 * DAY_MS - 1
     expire_offsets(group)
-    assert 3 == group.offset() == group.successor().offset()
+    assert group.offset() == group.successor().offset() == 3
     group.now_ms += 1
     expire_offsets(group)
-    assert ({}, {}) == (group.core.groups, group.successor().core.groups)
+    assert (group.core.groups, group.successor().core.groups) == ({}, {})
 
 
 def test_offsets_expire_by_the_longest_retention_of_all_files_once_those_are_known():
@@ -106,7 +106,7 @@ def test_offsets_expire_by_the_longest_retention_of_all_files_once_those_are_kno
     ):
         group.image = structs.replace(group.image, file_defaults=files)
         expire_offsets(group)
-        assert expected == len(group.core.groups)
+        assert len(group.core.groups) == expected
 
 
 def test_without_members_the_retention_of_each_offset_starts_at_its_commit():
@@ -116,8 +116,8 @@ def test_without_members_the_retention_of_each_offset_starts_at_its_commit():
     group.commit(4, topic="u")
     group.now_ms += 1
     expire_offsets(group)
-    assert (None, 4) == (group.offset(), group.offset("u"))
-    assert (None, 4) == (group.successor().offset(), group.successor().offset("u"))
+    assert (group.offset(), group.offset("u")) == (None, 4)
+    assert (group.successor().offset(), group.successor().offset("u")) == (None, 4)
 
 
 def test_offsets_of_topics_that_members_no_longer_subscribe_to_expire():
@@ -127,7 +127,7 @@ def test_offsets_of_topics_that_members_no_longer_subscribe_to_expire():
     group.commit(4, a.member_id, 1, topic="u")
     group.now_ms += DAY_MS
     expire_offsets(group)
-    assert (3, None) == (group.offset(), group.offset("u"))
+    assert (group.offset(), group.offset("u")) == (3, None)
 
 
 def test_a_commit_with_the_longest_retention_is_stored_and_never_expires():
@@ -136,7 +136,7 @@ def test_a_commit_with_the_longest_retention_is_stored_and_never_expires():
     group = group.successor()
     group.now_ms += 100_000 * DAY_MS
     expire_offsets(group)
-    assert 3 == group.offset()
+    assert group.offset() == 3
 
 
 def test_a_commit_may_set_its_own_retention():
@@ -145,7 +145,7 @@ def test_a_commit_may_set_its_own_retention():
     group = group.successor()
     group.now_ms += 999
     expire_offsets(group)
-    assert 3 == group.offset()
+    assert group.offset() == 3
     group.now_ms += 1
     expire_offsets(group)
     assert None is group.offset()
@@ -157,7 +157,7 @@ def test_a_topics_offsets_are_deleted_with_it():
     group.commit(4, topic="u")
     group.delete_topic("t")
     for coordinator in (group, group.successor()):
-        assert (None, 4) == (coordinator.offset(), coordinator.offset("u"))
+        assert (coordinator.offset(), coordinator.offset("u")) == (None, 4)
 
 
 def test_an_expired_offset_is_not_deleted_while_a_new_commit_is_in_doubt():
@@ -169,7 +169,7 @@ def test_an_expired_offset_is_not_deleted_while_a_new_commit_is_in_doubt():
     call = group.commit(7)
     expire_offsets(group)
     group.commit_log()
-    assert (NONE, 7, 7) == (group.code(call), group.offset(), group.successor().offset())
+    assert (group.code(call), group.offset(), group.successor().offset()) == (NONE, 7, 7)
     group.now_ms += 2 * DAY_MS
     expire_offsets(group)
     group.commit_log()
@@ -186,7 +186,7 @@ def test_s17_a_commit_in_doubt_is_deleted_with_its_topic(is_late):
     group.delete_topic("t")
     group.commit_log()
     for coordinator in (group, group.successor()):
-        assert (None, 4) == (coordinator.offset(), coordinator.offset("u"))
+        assert (coordinator.offset(), coordinator.offset("u")) == (None, 4)
 
 
 def test_s17_a_commit_for_a_new_topic_of_the_same_name_stays_when_the_old_offsets_are_deleted():
@@ -197,7 +197,7 @@ def test_s17_a_commit_for_a_new_topic_of_the_same_name_stays_when_the_old_offset
     group.core.offsets.forget_topics(["t"])
     call = group.commit(1)
     group.forget_deleted()
-    assert (NONE, 1, 1) == (group.code(call), group.offset(), group.successor().offset())
+    assert (group.code(call), group.offset(), group.successor().offset()) == (NONE, 1, 1)
 
 
 def test_s17_a_consumer_of_a_new_topic_of_the_same_name_does_not_get_the_old_offset():
@@ -207,11 +207,11 @@ def test_s17_a_consumer_of_a_new_topic_of_the_same_name_does_not_get_the_old_off
     group.commit(4, topic="u")
     group.commit_log()
     group.core.offsets.forget_topics(["t"])
-    assert (None, 4) == (group.offset(), group.offset("u"))
+    assert (group.offset(), group.offset("u")) == (None, 4)
     group.carry_out()
-    assert (None, 4) == (group.offset(), group.offset("u"))
+    assert (group.offset(), group.offset("u")) == (None, 4)
     group.commit_log()
-    assert (None, 4) == (group.successor().offset(), group.successor().offset("u"))
+    assert (group.successor().offset(), group.successor().offset("u")) == (None, 4)
 
 
 @pytest.mark.parametrize("is_in_doubt", [False, True])
@@ -234,7 +234,7 @@ def test_s17_the_refused_tombstones_of_a_deleted_topic_are_written_again(is_in_d
     group.commit_log()
     assert not group.core.offsets.owed_tombstones
     for coordinator in (group, group.successor()):
-        assert (new_offset, 4) == (coordinator.offset(), coordinator.offset("u"))
+        assert (coordinator.offset(), coordinator.offset("u")) == (new_offset, 4)
 
 
 def test_a_deleted_topic_changes_only_groups_with_offsets_of_it():
@@ -264,7 +264,7 @@ def test_deleting_many_offsets_while_many_are_committed_takes_linear_time():
     began_s = time.process_time()
     group.commit_log()
     assert time.process_time() - began_s < 1.0
-    assert (None, 1) == (group.offset(), group.offset("u"))
+    assert (group.offset(), group.offset("u")) == (None, 1)
 
 
 def test_the_next_coordinator_deletes_offsets_of_a_topic_that_was_deleted_meanwhile():
@@ -272,7 +272,7 @@ def test_the_next_coordinator_deletes_offsets_of_a_topic_that_was_deleted_meanwh
     group.commit(3)
     group.commit(4, topic="gone")
     group = group.successor()
-    assert (3, None) == (group.offset(), group.offset("gone"))
+    assert (group.offset(), group.offset("gone")) == (3, None)
 
 
 # ---- deletion
@@ -285,7 +285,7 @@ def test_a_group_without_members_can_be_deleted_for_good():
     assert ErrorCode.NON_EMPTY_GROUP is group.code(group.delete_group())
     group.leave(a.member_id)
     assert NONE is group.code(group.delete_group())
-    assert ({}, {}) == (group.core.groups, group.successor().core.groups)
+    assert (group.core.groups, group.successor().core.groups) == ({}, {})
     assert ErrorCode.GROUP_ID_NOT_FOUND is group.code(group.delete_group())
 
 
@@ -297,7 +297,7 @@ def test_a_group_refuses_commits_and_members_while_it_is_deleted():
     for call in (group.commit(4), group.join(name="a")):
         assert ErrorCode.COORDINATOR_NOT_AVAILABLE is group.code(call)
     group.commit_log()
-    assert (NONE, {}) == (group.code(deleting), group.core.groups)
+    assert (group.code(deleting), group.core.groups) == (NONE, {})
 
 
 def test_a_deletion_that_the_log_refuses_changes_nothing():
@@ -309,7 +309,7 @@ def test_a_deletion_that_the_log_refuses_changes_nothing():
     assert ErrorCode.COORDINATOR_NOT_AVAILABLE is group.code(deleting)
     group.commit(4)
     group.commit_log()
-    assert 4 == group.offset()
+    assert group.offset() == 4
 
 
 def test_a_commit_after_a_deletion_in_doubt_is_kept():
@@ -321,7 +321,7 @@ def test_a_commit_after_a_deletion_in_doubt_is_kept():
     group.carry_out()
     group.commit(4)
     group.commit_log()
-    assert 4 == group.offset() == group.successor().offset()
+    assert group.offset() == group.successor().offset() == 4
 
 
 @pytest.mark.parametrize(("topic", "code"), [("t", ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC), ("u", NONE)])
@@ -330,7 +330,7 @@ def test_offsets_of_subscribed_topics_are_not_deleted(topic, code):
     a = group.stable("a")["a"]
     group.commit(3, a.member_id, 1, topic=topic)
     assert code is group.code(group.delete_offsets(TopicPartition(topic, 0)))
-    assert (None if code is NONE else 3) == group.offset(topic) == group.successor().offset(topic)
+    assert group.offset(topic) == group.successor().offset(topic) == (None if code is NONE else 3)
 
 
 def test_offsets_of_a_group_with_members_of_another_protocol_type_are_not_deleted():
@@ -355,4 +355,4 @@ def test_s17_an_open_transaction_commits_only_an_offset_of_the_present_topic(pen
     store.repeat_tombstones(["g"], group.now)
     group.carry_out()
     store.end_transaction(9, commits=True)
-    assert offset == group.offset()
+    assert group.offset() == offset

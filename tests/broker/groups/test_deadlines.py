@@ -10,8 +10,8 @@ def test_the_earliest_deadline_is_due_first_and_each_once():
     for key, at_ms in (("b", 20), ("a", 10), ("c", 30)):
         deadlines.set(key, at_ms)
     assert None is deadlines.pop_due(9)
-    assert ["a", "b", None] == [deadlines.pop_due(25) for _ in range(3)]
-    assert ["c", None] == [deadlines.pop_due(100) for _ in range(2)]
+    assert [deadlines.pop_due(25) for _ in range(3)] == ["a", "b", None]
+    assert [deadlines.pop_due(100) for _ in range(2)] == ["c", None]
 
 
 def test_a_deadline_can_be_moved_and_cleared():
@@ -21,16 +21,16 @@ def test_a_deadline_can_be_moved_and_cleared():
     deadlines.set("a", 50)
     deadlines.set("b", 5)
     deadlines.clear("c")
-    assert 5 == deadlines.next_ms
-    assert ["b", None] == [deadlines.pop_due(49) for _ in range(2)]
-    assert ["a", None] == [deadlines.pop_due(50) for _ in range(2)]
+    assert deadlines.next_ms == 5
+    assert [deadlines.pop_due(49) for _ in range(2)] == ["b", None]
+    assert [deadlines.pop_due(50) for _ in range(2)] == ["a", None]
 
 
 def test_moving_a_deadline_a_thousand_times_leaves_one_entry():
     deadlines: Deadlines[str] = Deadlines()
     for now_ms in range(1000):
         deadlines.set("a", now_ms + 10)
-    assert 1 == len(deadlines._heap)
+    assert len(deadlines._heap) == 1
 
 
 def test_random_changes_match_a_dict():
@@ -55,7 +55,7 @@ def test_random_changes_match_a_dict():
                 found = []
                 while (popped := deadlines.pop_due(now_ms)) is not None:
                     found.append(model.pop(popped))
-                assert due == found
+                assert found == due
         if model:
             assert deadlines.next_ms is not None
             assert deadlines.next_ms <= min(model.values())

@@ -30,12 +30,12 @@ def test_the_successor_rebalances_without_the_member(gone, how):
         group.heartbeat(stays)
         group.wait(6_000)
     group = group.successor().successor()
-    assert [name.encode()] == [member.assignment for member in group.current.members]
-    assert ErrorCode.REBALANCE_IN_PROGRESS == group.heartbeat(stays)
-    assert ErrorCode.NONE == group.code(group.commit(5, stays.member_id, stays.generation_id))
-    assert ErrorCode.UNKNOWN_MEMBER_ID == group.code(group.commit(4, left.member_id, left.generation_id))
+    assert [member.assignment for member in group.current.members] == [name.encode()]
+    assert group.heartbeat(stays) == ErrorCode.REBALANCE_IN_PROGRESS
+    assert group.code(group.commit(5, stays.member_id, stays.generation_id)) == ErrorCode.NONE
+    assert group.code(group.commit(4, left.member_id, left.generation_id)) == ErrorCode.UNKNOWN_MEMBER_ID
     group.sync_all({name: group.joined(group.join(stays.member_id))})
-    assert ("Stable", 0) == (group.successor().current.state, departures_count(group))
+    assert (group.successor().current.state, departures_count(group)) == ("Stable", 0)
 
 
 def test_a_group_whose_stored_members_have_all_left_is_empty():
@@ -44,7 +44,7 @@ def test_a_group_whose_stored_members_have_all_left_is_empty():
     group.join(name="new")
     group.leave(joined.member_id)
     group = group.successor()
-    assert ("Empty", 0) == (group.current.state, departures_count(group))
+    assert (group.current.state, departures_count(group)) == ("Empty", 0)
 
 
 def test_a_static_member_leaves_under_the_id_that_is_stored():
@@ -53,7 +53,7 @@ def test_a_static_member_leaves_under_the_id_that_is_stored():
     group.join(name="new")
     restarted = group.joined(group.join(name="static", instance_id="i"))
     group.leave(restarted.member_id, "i")
-    assert [] == names(group.successor())
+    assert names(group.successor()) == []
 
 
 def test_a_repeated_leave_writes_the_departure_that_the_log_has_refused():
@@ -62,8 +62,8 @@ def test_a_repeated_leave_writes_the_departure_that_the_log_has_refused():
     group.is_full = True
     group.leave(member_id)
     group.is_full = False
-    assert ErrorCode.NONE == group.leave(member_id)
-    assert ["a"] == names(group.successor())
+    assert group.leave(member_id) == ErrorCode.NONE
+    assert names(group.successor()) == ["a"]
 
 
 @pytest.mark.ci
@@ -73,8 +73,8 @@ def test_each_of_a_thousand_leaves_writes_a_few_bytes():
     group.log.clear()
     for one in joined.values():
         group.leave(one.member_id)
-    assert 1000 * 50 > sum(len(key) + len(value or b"") for key, value in group.log)
-    assert 0 == departures_count(group)
+    assert sum(len(key) + len(value or b"") for key, value in group.log) < 1000 * 50
+    assert departures_count(group) == 0
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])
@@ -87,16 +87,16 @@ def test_a_conversion_leaves_no_departure_behind(is_interrupted):
     Consumer(group, "new").step()
     if is_interrupted:
         group.log = [one for one in group.log if one.value is not None or not read_departure(one.key)]
-        assert 1 == departures_count(group)
+        assert departures_count(group) == 1
         group = group.successor()
-    assert 0 == departures_count(group)
+    assert departures_count(group) == 0
 
 
 def test_no_departure_is_written_while_an_older_node_could_be_the_next_coordinator():
     group = Conversation()
     group.image = Image.of("c", 6, applied_index=1, topics=(), brokers=(), answers={})
     group.leave(group.stable("a", "b")["b"].member_id)
-    assert 0 == departures_count(group)
+    assert departures_count(group) == 0
 
 
 def test_a_late_leave_spares_a_consumer_that_has_joined_again_with_its_id():
@@ -105,4 +105,4 @@ def test_a_late_leave_spares_a_consumer_that_has_joined_again_with_its_id():
     group = group.successor()
     Consumer(group, "a").step()
     assert group.core.consumers.leave_late("g", ("a", None), group.now, keeps_place=False)
-    assert ["a"] == names(group)
+    assert names(group) == ["a"]

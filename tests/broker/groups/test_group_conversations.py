@@ -12,13 +12,13 @@ NONE = ErrorCode.NONE
 def test_a_single_member_leads_the_group_and_gets_its_own_assignment():
     group = Conversation()
     joined = group.joined(group.join(name="a", version=9))
-    assert (ErrorCode.MEMBER_ID_REQUIRED, "a-1") == (joined.error_code, joined.member_id)
+    assert (joined.error_code, joined.member_id) == (ErrorCode.MEMBER_ID_REQUIRED, "a-1")
     joined = group.joined(group.join("a-1", version=9))
-    assert (NONE, 1, "a-1", "range") == (joined.error_code, joined.generation_id, joined.leader, joined.protocol_name)
-    assert ["a-1"] == [member.member_id for member in joined.members]
-    assert b"all" == group.synced(group.sync(joined, {"a-1": b"all"})).assignment
+    assert (joined.error_code, joined.generation_id, joined.leader, joined.protocol_name) == (NONE, 1, "a-1", "range")
+    assert [member.member_id for member in joined.members] == ["a-1"]
+    assert group.synced(group.sync(joined, {"a-1": b"all"})).assignment == b"all"
     assert NONE is group.heartbeat(joined)
-    assert "Stable" == group.current.state
+    assert group.current.state == "Stable"
 
 
 def test_a_second_member_starts_a_rebalance_and_shares_the_work():
@@ -29,13 +29,13 @@ def test_a_second_member_starts_a_rebalance_and_shares_the_work():
     assert ErrorCode.REBALANCE_IN_PROGRESS is group.heartbeat(a)
     again = group.joined(group.join(a.member_id))
     b = group.joined(waiting)
-    assert (2, 2) == (again.generation_id, b.generation_id)
+    assert (again.generation_id, b.generation_id) == (2, 2)
     assert again.leader == b.leader == a.member_id
-    assert ([a.member_id, b.member_id], []) == ([one.member_id for one in again.members], list(b.members))
+    assert ([one.member_id for one in again.members], list(b.members)) == ([a.member_id, b.member_id], [])
     first = group.sync(b)
     assert first not in group.answers, "a follower waits for its leader"
     second = group.sync(again, {a.member_id: b"left", b.member_id: b"right"})
-    assert (b"right", b"left") == (group.synced(first).assignment, group.synced(second).assignment)
+    assert (group.synced(first).assignment, group.synced(second).assignment) == (b"right", b"left")
 
 
 def test_members_that_start_together_join_one_generation():
@@ -47,7 +47,7 @@ def test_members_that_start_together_join_one_generation():
     assert a not in group.answers, "each new member extends the delay"
     c = group.join(name="c")
     group.wait(400)
-    assert [1, 1, 1] == [group.joined(call).generation_id for call in (a, b, c)]
+    assert [group.joined(call).generation_id for call in (a, b, c)] == [1, 1, 1]
 
 
 def test_the_initial_rebalance_delay_ends_with_the_rebalance_timeout():
@@ -58,7 +58,7 @@ def test_the_initial_rebalance_delay_ends_with_the_rebalance_timeout():
         group.join(name=f"b{number}", rebalance_timeout_ms=1_000)
     assert first not in group.answers
     group.wait(15)
-    assert 1 == group.joined(first).generation_id
+    assert group.joined(first).generation_id == 1
 
 
 def test_the_group_chooses_the_common_protocol_that_most_members_prefer():
@@ -70,8 +70,8 @@ def test_the_group_chooses_the_common_protocol_that_most_members_prefer():
     ]
     group.wait(100)
     leader = group.joined(calls[0])
-    assert "sticky" == leader.protocol_name
-    assert [b"3", b"4", b"6"] == [member.metadata for member in leader.members]
+    assert leader.protocol_name == "sticky"
+    assert [member.metadata for member in leader.members] == [b"3", b"4", b"6"]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_a_member_without_heartbeats_is_removed_and_the_others_rebalance():
     assert ErrorCode.REBALANCE_IN_PROGRESS is group.heartbeat(members["a"])
     assert ErrorCode.UNKNOWN_MEMBER_ID is group.heartbeat(members["b"])
     alone = group.joined(group.join(members["a"].member_id))
-    assert (3, [members["a"].member_id]) == (alone.generation_id, [one.member_id for one in alone.members])
+    assert (alone.generation_id, [one.member_id for one in alone.members]) == (3, [members["a"].member_id])
 
 
 def test_the_others_rebalance_at_once_when_a_member_leaves():
@@ -109,7 +109,7 @@ def test_another_member_leads_when_the_leader_leaves():
     members = group.stable("a", "b")
     group.leave(members["a"].member_id)
     joined = group.joined(group.join(members["b"].member_id))
-    assert members["b"].member_id == joined.leader
+    assert joined.leader == members["b"].member_id
 
 
 def test_a_member_that_does_not_rejoin_within_the_rebalance_timeout_is_removed():
@@ -120,7 +120,7 @@ def test_a_member_that_does_not_rejoin_within_the_rebalance_timeout_is_removed()
     for _ in range(8):
         group.wait(4_000)
         group.heartbeat(members["b"])  # alive, but it never joins
-    assert 3 == group.joined(waiting).generation_id
+    assert group.joined(waiting).generation_id == 3
     assert ErrorCode.UNKNOWN_MEMBER_ID is group.heartbeat(members["b"])
 
 
@@ -144,7 +144,7 @@ def test_a_repeated_request_replaces_the_waiting_one():
     first, second = group.join("b-2"), group.join("b-2")
     assert ErrorCode.REBALANCE_IN_PROGRESS is group.code(first)
     again = group.joined(group.join(a.member_id))
-    assert (2, 3) == (group.joined(second).generation_id, len(again.members))
+    assert (group.joined(second).generation_id, len(again.members)) == (2, 3)
     first, second = group.sync(again, {}), group.sync(again, {})
     assert ErrorCode.REBALANCE_IN_PROGRESS is group.code(first)
     group.commit_log()
@@ -155,15 +155,15 @@ def test_a_follower_that_joins_again_gets_the_same_generation():
     group = Conversation()
     members = group.stable("a", "b")
     again = group.joined(group.join(members["b"].member_id))
-    assert (NONE, 2) == (again.error_code, again.generation_id)
-    assert b"b" == group.synced(group.sync(again)).assignment
-    assert "Stable" == group.current.state
+    assert (again.error_code, again.generation_id) == (NONE, 2)
+    assert group.synced(group.sync(again)).assignment == b"b"
+    assert group.current.state == "Stable"
 
 
 def test_a_leader_that_joins_again_starts_a_rebalance():
     group = Conversation()
     a = group.stable("a")["a"]
-    assert 2 == group.joined(group.join(a.member_id)).generation_id
+    assert group.joined(group.join(a.member_id)).generation_id == 2
 
 
 def test_old_generations_and_unknown_members_are_fenced():
@@ -189,7 +189,7 @@ def test_a_member_may_commit_while_the_others_rebalance():
     a = group.stable("a")["a"]
     group.join(name="b")
     assert NONE is group.code(group.commit(5, a.member_id, a.generation_id))
-    assert 5 == group.offset()
+    assert group.offset() == 5
 
 
 def test_a_member_gets_its_assignment_only_after_the_log_has_committed_it():
@@ -198,7 +198,7 @@ def test_a_member_gets_its_assignment_only_after_the_log_has_committed_it():
     syncing = group.sync(joined, {joined.member_id: b"all"})
     assert syncing not in group.answers
     group.commit_log()
-    assert b"all" == group.synced(syncing).assignment
+    assert group.synced(syncing).assignment == b"all"
 
 
 def test_an_assignment_that_the_log_refuses_starts_another_rebalance():
@@ -208,7 +208,7 @@ def test_an_assignment_that_the_log_refuses_starts_another_rebalance():
     group.refuse_writes(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     assert ErrorCode.COORDINATOR_NOT_AVAILABLE is group.code(syncing)
     assert ErrorCode.REBALANCE_IN_PROGRESS is group.heartbeat(joined)
-    assert 2 == group.joined(group.join(joined.member_id)).generation_id
+    assert group.joined(group.join(joined.member_id)).generation_id == 2
 
 
 def test_an_assignment_in_doubt_does_not_replace_a_later_one():
@@ -220,10 +220,10 @@ def test_an_assignment_in_doubt_does_not_replace_a_later_one():
     group.carry_out()
     again = group.joined(group.join(joined.member_id))
     group.commit_log()
-    assert "CompletingRebalance" == group.current.state
+    assert group.current.state == "CompletingRebalance"
     syncing = group.sync(again, {joined.member_id: b"new"})
     group.commit_log()
-    assert b"new" == group.synced(syncing).assignment
+    assert group.synced(syncing).assignment == b"new"
 
 
 def test_a_member_that_disconnects_while_it_joins_delays_the_others_for_a_session_timeout_at_most():
@@ -231,14 +231,14 @@ def test_a_member_that_disconnects_while_it_joins_delays_the_others_for_a_sessio
     a = group.stable("a")["a"]
     b = group.join(name="b")
     group.hang_up(b)
-    assert 1 == len(group.current.members), "the member never got its id"
-    assert 2 == group.joined(group.join(a.member_id)).generation_id
+    assert len(group.current.members) == 1, "the member never got its id"
+    assert group.joined(group.join(a.member_id)).generation_id == 2
     c = group.joined(group.join(name="c", version=4))
     group.hang_up(group.join(c.member_id, version=4))
     group.join(a.member_id)
     group.wait(10_001)
-    assert 3 == group.current.generation_id, "after the session timeout, not the rebalance timeout"
-    assert [a.member_id] == [member.member_id for member in group.current.members]
+    assert group.current.generation_id == 3, "after the session timeout, not the rebalance timeout"
+    assert [member.member_id for member in group.current.members] == [a.member_id]
 
 
 def test_a_new_member_id_delays_a_rebalance_until_it_joins_or_expires():
@@ -248,7 +248,7 @@ def test_a_new_member_id_delays_a_rebalance_until_it_joins_or_expires():
     again = group.join(a.member_id)
     assert again not in group.answers, "the member that got its id has yet to join"
     group.wait(10_001)
-    assert 2 == group.joined(again).generation_id
+    assert group.joined(again).generation_id == 2
     assert ErrorCode.UNKNOWN_MEMBER_ID is group.code(group.join(b.member_id, version=4))
 
 
@@ -273,16 +273,16 @@ def test_a_group_refuses_members_above_members_max():
 def test_an_invalid_join_creates_no_group(request_, code):
     group = Conversation()
     assert code is group.code(group.join(**request_))
-    assert {} == group.core.groups
+    assert group.core.groups == {}
     assert group.core.effects.deadlines.next_ms is None
 
 
 def test_a_group_without_members_and_offsets_is_removed():
     group = Conversation()
     group.join(name="a", version=4)
-    assert ["g"] == list(group.core.groups)
+    assert list(group.core.groups) == ["g"]
     group.wait(10_001)
-    assert [] == list(group.core.groups)
+    assert list(group.core.groups) == []
 
 
 # ---- static members (KIP-345)
@@ -297,9 +297,9 @@ def test_a_static_member_that_restarts_keeps_its_assignment_without_a_rebalance(
     group.sync(a, {a.member_id: b"A", b.member_id: b"B"}, instance_id="ia")
     group.sync(b, instance_id="ib")
     again = group.joined(group.join(name="b", instance_id="ib", version=9))
-    assert (NONE, b.generation_id) == (again.error_code, again.generation_id)
-    assert again.member_id != b.member_id
-    assert b"B" == group.synced(group.sync(again, instance_id="ib")).assignment
+    assert (again.error_code, again.generation_id) == (NONE, b.generation_id)
+    assert b.member_id != again.member_id
+    assert group.synced(group.sync(again, instance_id="ib")).assignment == b"B"
     assert NONE is group.heartbeat(a, instance_id="ia")
     assert ErrorCode.FENCED_INSTANCE_ID is group.heartbeat(b, instance_id="ib")
     assert ErrorCode.FENCED_INSTANCE_ID is group.code(group.commit(1, b.member_id, b.generation_id, instance_id="ib"))
@@ -312,10 +312,10 @@ def test_a_static_leader_that_restarts_assigns_nothing(version, skips):
     a = group.joined(group.join(name="a", instance_id="ia"))
     group.sync(a, {a.member_id: b"A"}, instance_id="ia")
     again = group.joined(group.join(name="a", instance_id="ia", version=version))
-    assert (1, skips) == (again.generation_id, again.skip_assignment)
+    assert (again.generation_id, again.skip_assignment) == (1, skips)
     assert (again.leader == again.member_id) is skips, "before version 9 the member must not take itself for the leader"
     assert skips is bool(again.members)
-    assert b"A" == group.synced(group.sync(again, instance_id="ia")).assignment
+    assert group.synced(group.sync(again, instance_id="ia")).assignment == b"A"
 
 
 def test_a_static_member_keeps_its_membership_until_its_session_expires():
@@ -340,7 +340,7 @@ def test_a_static_leader_that_restarts_before_it_syncs_starts_a_rebalance():
     again = group.join(name="a", instance_id="i")
     assert again not in group.answers, "the leader would assign partitions to the old id"
     group.join(b.member_id)
-    assert 3 == group.joined(again).generation_id
+    assert group.joined(again).generation_id == 3
 
 
 def test_a_static_member_can_be_removed_by_its_instance_id():
@@ -349,7 +349,7 @@ def test_a_static_member_can_be_removed_by_its_instance_id():
     group.sync(a, {a.member_id: b"A"}, instance_id="ia")
     assert ErrorCode.UNKNOWN_MEMBER_ID is group.leave("", "other")
     assert NONE is group.leave("", "ia")
-    assert "Empty" == group.current.state
+    assert group.current.state == "Empty"
 
 
 def test_a_static_member_is_fenced_even_if_writing_its_replacement_failed():
@@ -364,7 +364,7 @@ def test_a_static_member_is_fenced_even_if_writing_its_replacement_failed():
     assert ErrorCode.FENCED_INSTANCE_ID is group.heartbeat(a, instance_id="ia")
     again = group.join(name="a", instance_id="ia", version=9)
     group.commit_log()
-    assert b"A" == group.synced(group.sync(group.joined(again), instance_id="ia")).assignment
+    assert group.synced(group.sync(group.joined(again), instance_id="ia")).assignment == b"A"
 
 
 # ---- the next coordinator
@@ -375,10 +375,10 @@ def test_the_next_coordinator_continues_the_group():
     members = group.stable("a", "b")
     group.commit(7, members["a"].member_id, 2, metadata="note")
     group = group.successor()
-    assert ("Stable", 2, 7) == (group.current.state, group.current.generation_id, group.offset())
+    assert (group.current.state, group.current.generation_id, group.offset()) == ("Stable", 2, 7)
     assert NONE is group.heartbeat(members["a"])
     again = group.joined(group.join(members["b"].member_id))
-    assert b"b" == group.synced(group.sync(again)).assignment
+    assert group.synced(group.sync(again)).assignment == b"b"
     group.wait(6_000)
     group.heartbeat(members["a"])
     group.wait(6_000)
@@ -392,7 +392,7 @@ def test_the_next_coordinator_repeats_an_unfinished_rebalance():
     again = group.joined(group.join(a.member_id))
     group = group.successor()
     assert ErrorCode.ILLEGAL_GENERATION is group.heartbeat(again)
-    assert 2 == group.joined(group.join(a.member_id)).generation_id
+    assert group.joined(group.join(a.member_id)).generation_id == 2
 
 
 def test_the_next_coordinator_knows_static_members():
@@ -412,9 +412,9 @@ def test_the_next_coordinator_knows_an_empty_groups_generation_and_when_it_becam
     group.wait(5_000)
     group.leave(a.member_id)
     current = group.successor().current
-    assert ("Empty", 2, "consumer", START_MS + 5_000) == (
+    assert (
         current.state, current.generation_id, current.protocol_type, current.state_since_ms,
-    )  # fmt: skip
+    ) == ("Empty", 2, "consumer", START_MS + 5_000)  # fmt: skip
 
 
 def test_a_record_with_a_duplicate_member_loads_without_it():
@@ -423,4 +423,4 @@ def test_a_record_with_a_duplicate_member_loads_without_it():
     for value in (twice, same):
         group = Conversation()
         group.log.append(group_record("g", value))
-        assert ["m"] == [member.member_id for member in group.successor().current.members]
+        assert [member.member_id for member in group.successor().current.members] == ["m"]

@@ -22,7 +22,7 @@ def old(group):
     member = Classic(group)
     member.join()
     member.sync(ALL)
-    assert ErrorCode.NONE == group.code(group.commit(7, member.joined.member_id, member.joined.generation_id))
+    assert group.code(group.commit(7, member.joined.member_id, member.joined.generation_id)) == ErrorCode.NONE
     return member
 
 
@@ -33,23 +33,23 @@ def test_a_group_converts_to_the_consumer_protocol_and_back(group, old, fails_ov
     def check():
         nonlocal group
         group = fail_over(group, old, new) if fails_over else group
-        assert 7 == group.offset()
+        assert group.offset() == 7
         return group.current.type, group.current.is_mixed
 
-    assert ("", (GroupType.CONSUMER, True)) == (new.step(), check())
-    assert (REJOIN, "t0 t1", "") == (old.beat(), old.step(ALL), new.step())
+    assert (new.step(), check()) == ("", (GroupType.CONSUMER, True))
+    assert (old.beat(), old.step(ALL), new.step()) == (REJOIN, "t0 t1", "")
     check()
-    assert (REJOIN, "t0 t1", "t2 t3", ErrorCode.NONE) == (old.beat(), old.step("t0 t1"), new.step(), old.beat())
+    assert (old.beat(), old.step("t0 t1"), new.step(), old.beat()) == (REJOIN, "t0 t1", "t2 t3", ErrorCode.NONE)
     late, present = (
         group.commit(9 - n, old.joined.member_id, old.joined.generation_id - n, partition=3) for n in (1, 0)
     )
-    assert (ErrorCode.ILLEGAL_GENERATION, ErrorCode.NONE) == (group.code(late), group.code(present))
-    assert 9 == group.offset("t", 3)
+    assert (group.code(late), group.code(present)) == (ErrorCode.ILLEGAL_GENERATION, ErrorCode.NONE)
+    assert group.offset("t", 3) == 9
     new.step(member_epoch=-1)
-    assert ((GroupType.CLASSIC, False), REJOIN) == (check(), old.beat())
+    assert (check(), old.beat()) == ((GroupType.CLASSIC, False), REJOIN)
     old.join("t0 t1")
-    assert (old.joined.member_id, ALL) == (old.joined.leader, old.sync(ALL))
-    assert {1, 2} == {key[1] for key, value in dict(group.log).items() if value}, "only offsets and the classic record"
+    assert (old.joined.leader, old.sync(ALL)) == (old.joined.member_id, ALL)
+    assert {key[1] for key, value in dict(group.log).items() if value} == {1, 2}, "only offsets and the classic record"
 
 
 def test_a_group_in_a_rebalance_keeps_what_its_members_may_still_own(group, old):
@@ -58,9 +58,9 @@ def test_a_group_in_a_rebalance_keeps_what_its_members_may_still_own(group, old)
     waiting = Classic(group, version=4)
     waiting.join()
     call = waiting.join()
-    assert ("", REJOIN) == (Consumer(group, "new").step(), group.code(call))
-    assert 4 == len(group.current.assignment_of(old.joined.member_id))
-    assert "" == waiting.step()
+    assert (Consumer(group, "new").step(), group.code(call)) == ("", REJOIN)
+    assert len(group.current.assignment_of(old.joined.member_id)) == 4
+    assert waiting.step() == ""
 
 
 def test_classic_members_with_different_epochs_catch_up_before_the_group_is_classic_again(group, old):
@@ -68,18 +68,18 @@ def test_classic_members_with_different_epochs_catch_up_before_the_group_is_clas
     new.step()
     other.step()
     new.step(member_epoch=-1)
-    assert (GroupType.CONSUMER, REJOIN, REJOIN) == (group.current.type, old.beat(), other.beat())
+    assert (group.current.type, old.beat(), other.beat()) == (GroupType.CONSUMER, REJOIN, REJOIN)
     other.step()
     old.step()
-    assert (GroupType.CLASSIC, REJOIN, REJOIN) == (group.current.type, old.beat(), other.beat())
+    assert (group.current.type, old.beat(), other.beat()) == (GroupType.CLASSIC, REJOIN, REJOIN)
 
 
 def test_a_classic_member_that_does_not_join_again_is_removed(group, old):
     new = Consumer(group, "new")
     for _ in range(6):
-        assert ("", REJOIN) == (new.step(), old.beat())
+        assert (new.step(), old.beat()) == ("", REJOIN)
         group.wait(5_000)
-    assert (ALL, ErrorCode.UNKNOWN_MEMBER_ID) == (new.step(), old.beat())
+    assert (new.step(), old.beat()) == (ALL, ErrorCode.UNKNOWN_MEMBER_ID)
 
 
 def test_a_static_member_changes_its_protocol_and_keeps_its_partitions(group):
@@ -87,21 +87,21 @@ def test_a_static_member_changes_its_protocol_and_keeps_its_partitions(group):
     old.join()
     old.sync(ALL)
     new = Consumer(group, "new", instance_id="i")
-    assert (ALL, ErrorCode.FENCED_INSTANCE_ID) == (new.step(), group.heartbeat(old.joined, instance_id="i"))
+    assert (new.step(), group.heartbeat(old.joined, instance_id="i")) == (ALL, ErrorCode.FENCED_INSTANCE_ID)
     new.step(member_epoch=-2)
-    assert (ALL, GroupType.CLASSIC) == (Classic(group, instance_id="i").step(), group.current.type)
+    assert (Classic(group, instance_id="i").step(), group.current.type) == (ALL, GroupType.CLASSIC)
 
 
 def test_an_empty_group_takes_the_kind_of_its_next_member(group, old):
     group.leave(old.joined.member_id)
     new = Consumer(group, "new")
-    assert (ALL, 7) == (new.step(), group.offset())
+    assert (new.step(), group.offset()) == (ALL, 7)
     new.step(member_epoch=-1)
-    assert ErrorCode.UNKNOWN_MEMBER_ID == group.code(old.join())
-    assert (GroupType.CONSUMER, GroupState.EMPTY) == (group.current.type, group.current.state)
-    assert ErrorCode.NONE == group.code(group.join(protocol_type="connect"))
-    assert (GroupType.CLASSIC, 7) == (group.current.type, group.offset())
-    assert ErrorCode.GROUP_ID_NOT_FOUND == new.beat(member_epoch=0)
+    assert group.code(old.join()) == ErrorCode.UNKNOWN_MEMBER_ID
+    assert (group.current.type, group.current.state) == (GroupType.CONSUMER, GroupState.EMPTY)
+    assert group.code(group.join(protocol_type="connect")) == ErrorCode.NONE
+    assert (group.current.type, group.offset()) == (GroupType.CLASSIC, 7)
+    assert new.beat(member_epoch=0) == ErrorCode.GROUP_ID_NOT_FOUND
     assert "'connect'" in new.answer.error_message
 
 
@@ -116,23 +116,23 @@ def test_an_empty_group_takes_the_kind_of_its_next_member(group, old):
 def test_only_assignments_that_the_coordinator_could_not_make_keep_a_group_classic(group, assignor, assignment, codes):
     joined = group.joined(group.join(protocols={assignor: consumer_protocol.encode_subscription("t")}))
     group.sync(joined, {joined.member_id: assignment})
-    assert codes == (Consumer(group, "new").beat(), group.heartbeat(joined))
+    assert (Consumer(group, "new").beat(), group.heartbeat(joined)) == codes
 
 
 def test_only_consumers_with_a_common_protocol_join_as_classic_members(group, old):
     Consumer(group, "new").step()
     requests = [{"protocols": {"range": b"\0\0\0\0\0\0\0\0\0\0"}}, {"protocols": {"cooperative-sticky": b""}}]
     calls = [group.join(**one) for one in (*requests, {"protocol_type": "connect", "protocols": protocols()})]
-    assert [ErrorCode.INCONSISTENT_GROUP_PROTOCOL] * 3 == [group.code(call) for call in calls]
+    assert [group.code(call) for call in calls] == [ErrorCode.INCONSISTENT_GROUP_PROTOCOL] * 3
 
 
 def test_a_conversion_that_is_refused_changes_nothing(group, old):
     new, classic, group.is_full = Consumer(group, "new"), group.current, True
-    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, classic, ErrorCode.NONE) == (new.beat(), group.current, old.beat())
+    assert (new.beat(), group.current, old.beat()) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, classic, ErrorCode.NONE)
     group.is_full = False
     new.step()
     mixed, group.is_full = group.current, True
-    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, mixed) == (new.beat(member_epoch=-1), group.current)
+    assert (new.beat(member_epoch=-1), group.current) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, mixed)
     group.is_full = False
     group.wait(45_000)
     assert GroupState.EMPTY is group.current.state
@@ -146,8 +146,8 @@ def test_a_conversion_that_is_interrupted_leaves_the_classic_member_its_partitio
     for end in range(began, len(whole) + 1):
         group.log = whole[:end]
         successor = group.successor()
-        assert "" == Consumer(successor, "next").step()
-        assert 4 == len(successor.successor().current.assignment_of(old.joined.member_id))
+        assert Consumer(successor, "next").step() == ""
+        assert len(successor.successor().current.assignment_of(old.joined.member_id)) == 4
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
@@ -160,8 +160,8 @@ def test_the_rest_of_an_interrupted_conversion_stays_away_though_its_deletion_is
         successor = group.successor(refuses_repairs=True)
         successor.leave(old.joined.member_id)
         if is_deleted:
-            assert ErrorCode.NONE == successor.code(successor.delete_group())
-            assert {} == successor.successor().core.groups
+            assert successor.code(successor.delete_group()) == ErrorCode.NONE
+            assert successor.successor().core.groups == {}
         else:
-            assert ALL == Consumer(successor, "next").step()
-            assert ["next"] == [one.member_id for one in successor.successor().current.members]
+            assert Consumer(successor, "next").step() == ALL
+            assert [one.member_id for one in successor.successor().current.members] == ["next"]

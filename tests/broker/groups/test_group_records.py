@@ -32,46 +32,46 @@ GROUP = GroupMetadataValue(
 
 
 def test_offsets_are_written_in_version_3():
-    assert (OFFSET_KEY, OFFSET_VALUE_3) == offset_record("g", T3, COMMITTED)
-    assert OffsetRecord("g", T3, COMMITTED) == read_record(OFFSET_KEY, OFFSET_VALUE_3)
+    assert offset_record("g", T3, COMMITTED) == (OFFSET_KEY, OFFSET_VALUE_3)
+    assert read_record(OFFSET_KEY, OFFSET_VALUE_3) == OffsetRecord("g", T3, COMMITTED)
 
 
 def test_the_id_of_the_topic_is_in_the_tagged_field_that_kafka_has_for_it():
     value = bytes.fromhex("0004 000000000000002a 00000007 05 6e6f7465 00000000000003e8 01 00 10" + "00" * 15 + "09")
     committed = COMMITTED._replace(topic_id=UUID(int=9))
-    assert (OFFSET_KEY, value) == offset_record("g", T3, committed)
+    assert offset_record("g", T3, committed) == (OFFSET_KEY, value)
     for change in ({}, {"metadata": "x" * 126}, {"metadata": "x" * 127}, {"expire_timestamp_ms": 2000}):
         other = committed._replace(**change)
-        assert OffsetRecord("g", T3, other) == read_record(*offset_record("g", T3, other))
+        assert read_record(*offset_record("g", T3, other)) == OffsetRecord("g", T3, other)
 
 
 def test_lengths_of_names_and_metadata_are_in_bytes():
     partition, committed = TopicPartition("thème", 2**31 - 1), CommittedOffset(2**63 - 1, -1, "grüße", -1)
-    assert OffsetRecord("群", partition, committed) == read_record(*offset_record("群", partition, committed))
+    assert read_record(*offset_record("群", partition, committed)) == OffsetRecord("群", partition, committed)
 
 
 def test_offsets_with_their_own_retention_are_written_in_version_1():
     expiring = CommittedOffset(42, -1, "note", 1000, 2000)
-    assert (OFFSET_KEY, OFFSET_VALUE_1) == offset_record("g", T3, expiring)
-    assert OffsetRecord("g", T3, expiring) == read_record(OFFSET_KEY, OFFSET_VALUE_1)
+    assert offset_record("g", T3, expiring) == (OFFSET_KEY, OFFSET_VALUE_1)
+    assert read_record(OFFSET_KEY, OFFSET_VALUE_1) == OffsetRecord("g", T3, expiring)
 
 
 def test_groups_are_written_in_version_3():
-    assert (GROUP_KEY, GROUP_VALUE) == group_record("g", GROUP)
-    assert GroupRecord("g", GROUP) == read_record(GROUP_KEY, GROUP_VALUE)
+    assert group_record("g", GROUP) == (GROUP_KEY, GROUP_VALUE)
+    assert read_record(GROUP_KEY, GROUP_VALUE) == GroupRecord("g", GROUP)
 
 
 def test_an_empty_group_has_neither_protocol_nor_leader():
     key, value = group_record("g", GroupMetadataValue("consumer", 6, None, None, 1000))
-    assert bytes.fromhex("0003 0008 636f6e73756d6572 00000006 ffff ffff 00000000000003e8 00000000") == value
-    assert GroupRecord("g", GroupMetadataValue("consumer", 6, None, None, 1000)) == read_record(key, value)
+    assert value == bytes.fromhex("0003 0008 636f6e73756d6572 00000006 ffff ffff 00000000000003e8 00000000")
+    assert read_record(key, value) == GroupRecord("g", GroupMetadataValue("consumer", 6, None, None, 1000))
 
 
 def test_tombstones():
-    assert (OFFSET_KEY, None) == offset_record("g", T3, None)
-    assert OffsetRecord("g", T3, None) == read_record(OFFSET_KEY, None)
-    assert (GROUP_KEY, None) == group_record("g", None)
-    assert GroupRecord("g", None) == read_record(GROUP_KEY, None)
+    assert offset_record("g", T3, None) == (OFFSET_KEY, None)
+    assert read_record(OFFSET_KEY, None) == OffsetRecord("g", T3, None)
+    assert group_record("g", None) == (GROUP_KEY, None)
+    assert read_record(GROUP_KEY, None) == GroupRecord("g", None)
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_tombstones():
     ],
 )
 def test_other_versions_of_kafka_are_read(value, found):
-    assert OffsetRecord("g", T3, found) == read_record(OFFSET_KEY, bytes.fromhex(value))
+    assert read_record(OFFSET_KEY, bytes.fromhex(value)) == OffsetRecord("g", T3, found)
 
 
 def test_unknown_types_of_records_are_skipped():

@@ -30,5 +30,5 @@ def test_many_random_walks_keep_the_rules():
 def test_walks_commit_offsets_and_generations():
     walks = [walk(seed) for seed in range(10)]
     logs = [read_record(*record) for made in walks for record in made.group.log]
-    assert 50 < sum(isinstance(record, OffsetRecord) for record in logs)
-    assert 50 < sum(isinstance(record, GroupRecord) for record in logs)
+    assert sum(isinstance(record, OffsetRecord) for record in logs) > 50
+    assert sum(isinstance(record, GroupRecord) for record in logs) > 50

@@ -16,7 +16,7 @@ def journal_with_write(events):
     journal.when_appended(lambda code: events.append(f"append {code.name}"))
     journal.when_committed(events.append)
     (write,) = effects.take_writes()
-    assert [b"a", b"b"] == [record.key for record in write.records]
+    assert [record.key for record in write.records] == [b"a", b"b"]
     return journal, write
 
 
@@ -25,7 +25,7 @@ def test_a_refused_write_is_undone_backwards_and_holds_up_no_later_answer():
     journal, write = journal_with_write(events)
     write.failed(FULL, NOW)
     journal.when_committed(events.append)
-    assert ["undo b", "undo a", f"append {FULL.name}", FULL, ErrorCode.NONE] == events
+    assert events == ["undo b", "undo a", f"append {FULL.name}", FULL, ErrorCode.NONE]
 
 
 def test_an_overdue_write_stays_and_nothing_is_revealed_until_it_is_committed():
@@ -33,9 +33,9 @@ def test_an_overdue_write_stays_and_nothing_is_revealed_until_it_is_committed():
     journal, write = journal_with_write(events)
     write.appended()
     journal.when_committed(events.append)
-    assert ["append NONE"] == events
+    assert events == ["append NONE"]
     write.failed(FULL, NOW)
     journal.when_committed(events.append)
     write.committed(NOW)
     journal.when_committed(events.append)
-    assert ["append NONE", FULL, FULL, FULL, ErrorCode.NONE] == events
+    assert events == ["append NONE", FULL, FULL, FULL, ErrorCode.NONE]

@@ -45,15 +45,15 @@ def test_g4_a_commit_beyond_the_loss_offset_moves_back_once(committed, expected,
     group.commit(committed, metadata="mine")
     lose_records(group, 3)
     group = group.successor() if has_new_coordinator else group
-    assert {} == group.core.offsets.stable_offsets("g", [T0])
-    assert [Move("g", T0, committed, 20)] * (committed > 20) == answer(group, {3: 20})
+    assert group.core.offsets.stable_offsets("g", [T0]) == {}
+    assert answer(group, {3: 20}) == [Move("g", T0, committed, 20)] * (committed > 20)
     kept = group.successor().core.offsets.stable_offsets("g", [T0])[T0]
-    assert (expected, "mine") == (kept.offset, kept.metadata)
+    assert (kept.offset, kept.metadata) == (expected, "mine")
 
     group.commit(1000)  # beyond the loss offset and the log's end, but made after the loss
     group = group.successor()
-    assert [] == answer(group, {3: 20})
-    assert 1000 == group.offset()
+    assert answer(group, {3: 20}) == []
+    assert group.offset() == 1000
 
 
 def test_g4_of_several_log_losses_those_after_the_commit_count():
@@ -64,7 +64,7 @@ def test_g4_of_several_log_losses_those_after_the_commit_count():
     for group in (early, late):
         lose_records(group, 3, 5)
         answer(group, {3: 20, 5: 50})
-    assert [20, 50] == [early.offset(), late.offset()]
+    assert [early.offset(), late.offset()] == [20, 50]
 
 
 @pytest.mark.parametrize("protocol", ["classic", "static", "consumer"])
@@ -79,11 +79,11 @@ def test_g4_a_running_member_cannot_commit_its_position_from_before_the_log_loss
         sender = (joined.member_id, joined.generation_id)
     group.commit(10, *sender)
     lose_records(group, 3)
-    assert ErrorCode.NONE == group.code(group.commit(50, *sender))  # while the leader is asked
+    assert group.code(group.commit(50, *sender)) == ErrorCode.NONE  # while the leader is asked
     answer(group, {3: 20})
     for coordinator in (group, group.successor()):
-        assert ErrorCode.UNKNOWN_MEMBER_ID == coordinator.code(coordinator.commit(60, *sender))
-        assert 20 == coordinator.offset()
+        assert coordinator.code(coordinator.commit(60, *sender)) == ErrorCode.UNKNOWN_MEMBER_ID
+        assert coordinator.offset() == 20
 
 
 def test_g4_a_consumer_without_membership_is_known_by_the_epoch_of_its_last_record():
@@ -95,10 +95,10 @@ def test_g4_a_consumer_without_membership_is_known_by_the_epoch_of_its_last_reco
     for offset in (CommittedOffset(60, 2), CommittedOffset(15, 2), CommittedOffset(60, 3), CommittedOffset(70)):
         commit(group, offset)
         stored.append(group.offset())
-    assert [20, 15, 60, 70] == stored
+    assert stored == [20, 15, 60, 70]
     group.wait(STALE_POSITIONS_MS)
     commit(group, CommittedOffset(80, 0))  # a client that never changes the epoch
-    assert 80 == group.offset()
+    assert group.offset() == 80
 
 
 @pytest.mark.parametrize("cut_epochs", [(5,), (3, 5)], ids=["take-over", "recovery and take-over"])
@@ -107,9 +107,9 @@ def test_g4_a_reader_of_the_records_that_a_take_over_has_brought_is_not_moved_ag
     commit(group, CommittedOffset(60, leader_epoch=2))
     lose_records(group, *cut_epochs, forks={0: ((5, 20),)})
     answer(group, dict.fromkeys(cut_epochs, 20))
-    assert 20 == group.offset()
+    assert group.offset() == 20
     commit(group, CommittedOffset(50, leader_epoch=2))  # the store's records keep their leader epochs
-    assert 50 == group.offset()
+    assert group.offset() == 50
 
 
 @pytest.mark.parametrize(("commits", "expected"), [(True, 20), (False, 10)])
@@ -119,11 +119,11 @@ def test_g4_the_pending_offset_of_a_transaction_moves_when_it_takes_effect(commi
     commit(group, CommittedOffset(60), PRODUCER)
     lose_records(group, 3)
     answer(group, {3: 20})
-    assert [T0] == list(group.core.offsets.unstable_partitions("g")), "the check must not end the transaction's claim"
+    assert list(group.core.offsets.unstable_partitions("g")) == [T0], "the check must not end the transaction's claim"
     group.core.offsets.end_transaction(PRODUCER.producer_id, commits=commits)
-    assert ["t"] * commits == list(group.core.offsets.log_losses.due_topics)
+    assert list(group.core.offsets.log_losses.due_topics) == ["t"] * commits
     answer(group, {3: 20})
-    assert expected == group.core.offsets.stable_offsets("g", [T0])[T0].offset
+    assert group.core.offsets.stable_offsets("g", [T0])[T0].offset == expected
 
 
 @pytest.mark.parametrize("change", ["commit", "deletion"])
@@ -136,7 +136,7 @@ def test_g4_a_move_does_not_undo_a_change_that_is_under_way(change):
     _ = group.commit(5) if change == "commit" else group.delete_offsets(T0)
     answer(group, {3: 20})
     group.commit_log()
-    assert [5 if change == "commit" else None] * 2 == [group.offset(), group.successor().offset()]
+    assert [group.offset(), group.successor().offset()] == [5 if change == "commit" else None] * 2
 
 
 def test_g4_a_move_holds_on_a_full_disk():
@@ -147,7 +147,7 @@ def test_g4_a_move_holds_on_a_full_disk():
     answer(group, {3: 20})
     successor = group.successor()
     answer(successor, {3: 20})
-    assert [20, 20] == [group.offset(), successor.offset()]
+    assert [group.offset(), successor.offset()] == [20, 20]
 
 
 @pytest.mark.parametrize("expires_at_ms", [None, 99])
@@ -155,5 +155,5 @@ def test_g4_a_move_holds_on_a_full_disk():
 def test_only_an_offset_after_a_log_loss_has_the_newer_format(expires_at_ms, cut_epoch):
     committed = CommittedOffset(60, -1, "mine", 9, expires_at_ms, cut_epoch)
     key, value = offset_record("g", T0, committed)
-    assert committed == read_record(key, value).committed
-    assert (cut_epoch >= 0) == value.startswith(b"\0\4")
+    assert read_record(key, value).committed == committed
+    assert value.startswith(b"\0\4") == (cut_epoch >= 0)

@@ -40,7 +40,7 @@ async def test_g4_a_restored_folder_moves_commits_and_a_restart_does_not(tmp_pat
     async with cluster.running() as node:
         await ready(node)
         offsets = [await starting_offset(node, group_id) for group_id in ("slow", "fast", "ahead")]
-        assert ([1, 2, 2] if event == "restored folder" else [1, 6, 1000]) == offsets
+        assert offsets == ([1, 2, 2] if event == "restored folder" else [1, 6, 1000])
         if event == "restored folder":
             await until(lambda: " ".join(node.health().notices).count("was moved back") == 2)
             assert any(
@@ -69,7 +69,7 @@ async def test_g4_a_lost_redo_log_moves_commits(tmp_path: Path):
         await until(lambda: node.broker_epoch)
     (folder.parent / RECOVERY_POINT_FILE).unlink()  # as the manual says
     async with cluster.running() as node:
-        assert 2 == await starting_offset(await ready(node), "fast")
+        assert await starting_offset(await ready(node), "fast") == 2
 
 
 class KafkaReader:
@@ -133,17 +133,17 @@ async def test_g4_running_consumers_get_every_record_after_an_unclean_election(t
         readers = [KafkaReader(cluster, protocol) for protocol in ("classic", "consumer")]
         try:
             await asyncio.gather(*(reader.read(lost, end_offset=6) for reader in readers))
-            assert list(range(6)) == await read_over_http(cluster, "before", 6)
+            assert await read_over_http(cluster, "before", 6) == list(range(6))
             await cluster.members[2].stop()
             await ready((await cluster.start_node(3)).node)
             await until(lambda: node.image.brokers[2].fenced and node.image.topic("t").partitions[0].leader == -1)
             await node.admin(ElectLeadersRequest(election="UNCLEAN"), timeout_s=30)
             new = await write(3, "new", 8)
 
-            assert 2 == await starting_offset(node, "http")
+            assert await starting_offset(node, "http") == 2
             stale = await cluster.client.post(cluster.url("/consumers/http/instances/before/offsets"))
-            assert 404 == stale.status
-            assert list(range(2, 10)) == await read_over_http(cluster, "after", 8)
+            assert stale.status == 404
+            assert await read_over_http(cluster, "after", 8) == list(range(2, 10))
             await asyncio.gather(*(reader.read(new, end_offset=10) for reader in readers))
         finally:
             await asyncio.gather(*(asyncio.to_thread(reader.consumer.close) for reader in readers))

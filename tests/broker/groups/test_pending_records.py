@@ -24,5 +24,5 @@ def test_a_key_has_its_last_record_that_is_neither_aborted_nor_pending(steps):
         else:
             log = [(name, at, kind if owner == producer_id else owner) for name, at, owner in log]
             values |= pending.end(producer_id, commits=kind == "commit")
-        assert {name: at for name, at, owner in log if owner == "commit"} == values
-        assert {name for name, at, owner in log if isinstance(owner, int) and at > values.get(name, -1)} == pending.keys
+        assert values == {name: at for name, at, owner in log if owner == "commit"}
+        assert pending.keys == {name for name, at, owner in log if isinstance(owner, int) and at > values.get(name, -1)}

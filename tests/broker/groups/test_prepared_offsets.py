@@ -40,8 +40,8 @@ def written(commit, prepared_from):
 def test_a_commit_writes_the_same_whatever_was_prepared(prepared_from):
     commit = commit_of({T0: CommittedOffset(5), T1: CommittedOffset(6, 2, "note")})
     records, offsets = written(commit, None)
-    assert (2, 2) == (len(records), len(offsets))
-    assert (records, offsets) == written(commit, prepared_from)
+    assert (len(records), len(offsets)) == (2, 2)
+    assert written(commit, prepared_from) == (records, offsets)
 
 
 def test_an_offset_that_was_prepared_for_an_earlier_topic_of_the_name_is_encoded_again():
@@ -52,7 +52,7 @@ def test_an_offset_that_was_prepared_for_an_earlier_topic_of_the_name_is_encoded
     ready = ready._replace(stamp=ready.stamp._replace(**former), stored=ready.stored._replace(**former))
     group.core.offsets.commit(100, commit, group.now, prepared={T0: ready})
     group.carry_out()
-    assert written(commit, None)[1] == dict(group.core.offsets.committed("g"))
+    assert dict(group.core.offsets.committed("g")) == written(commit, None)[1]
 
 
 @pytest.mark.ci
@@ -70,4 +70,4 @@ async def test_a_large_commit_is_encoded_before_it_is_applied_and_appears_at_onc
             counts.add(len(groups.shard("g").offsets.committed("g")))
             await asyncio.sleep(0)
         await committing
-        assert ({1, 8}, []) == (counts, encoded_late)
+        assert (counts, encoded_late) == ({1, 8}, [])

@@ -17,11 +17,11 @@ CLUSTER = "/v3/clusters/-"
 
 async def trim(api, offset):
     answer = await api("POST", f"{CLUSTER}/topics/t/partitions/0/records:trim", json={"before_offset": offset})
-    assert 200 == answer.status
+    assert answer.status == 200
 
 
 async def commit(api, group, offset):
-    assert 200 == (await api.commit(group, {("t", 0): offset})).status
+    assert (await api.commit(group, {("t", 0): offset})).status == 200
 
 
 def counts(node):
@@ -46,14 +46,14 @@ async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp
         text = f"group '{group}' has lost up to 5 records of topic t"
         await until(lambda: all(node.health().healthy and text in "".join(node.health().notices) for node in nodes))
         name = "kraft_consumer_group_expired_records_total"
-        assert 5 == (await Scraped.all(api)).sum(name, consumergroup=group, topic="t")
+        assert (await Scraped.all(api)).sum(name, consumergroup=group, topic="t") == 5
 
         await coordinator.leave()
         others = [node for node in nodes if node.broker_id != coordinator.node.broker_id]
         await until(lambda: {group: 2} in map(counts, others))  # the successor finds what the group still lacks
 
         monkeypatch.setattr("metadata.features.LOG_START_ANNOUNCEMENTS", LATEST_METADATA_VERSION + 1)
-        assert [leader.broker_id] == leader.coordinators.start_announcer._coordinator_ids(), "older nodes get no call"
+        assert leader.coordinators.start_announcer._coordinator_ids() == [leader.broker_id], "older nodes get no call"
 
 
 async def test_retention_counts_once_and_its_notice_ends(tmp_path, monkeypatch):
@@ -63,16 +63,16 @@ async def test_retention_counts_once_and_its_notice_ends(tmp_path, monkeypatch):
         await api.produce("t", 0, *"abc")
         for group, offset in {"deleted": 0, "stopped": 2, "done": 3}.items():
             await commit(api, group, offset)
-        assert 300 > (await api("PUT", f"{CLUSTER}/topics/t/configs/retention.ms", json={"value": "1"})).status
+        assert (await api("PUT", f"{CLUSTER}/topics/t/configs/retention.ms", json={"value": "1"})).status < 300
         await until(lambda: node.apply_retention() or counts(node) == {"deleted": 3, "stopped": 1})
         await commit(api, "at a marker", 2)
         again = [LogStart(node.image.topic_ids["t"], 0, 3, has_transactions=True)]
         await node.calls.call(1, NoteLogStarts(again, 0))
         with pytest.raises(RefusedError):
             await node.calls.call(1, NoteLogStarts(again, node.image.applied_index + 1000))
-        assert {"deleted": 3, "stopped": 1} == counts(node)
-        assert 300 > (await api("DELETE", f"{CLUSTER}/consumer-groups/deleted")).status
+        assert counts(node) == {"deleted": 3, "stopped": 1}
+        assert (await api("DELETE", f"{CLUSTER}/consumer-groups/deleted")).status < 300
         (notice,) = node.health().notices
         assert "'stopped' has lost up to 1 record of" in notice
         monkeypatch.setattr(retention_watch, "NOTICE_MS", 0)
-        assert ([], {"stopped": 1}) == (node.health().notices, counts(node))
+        assert (node.health().notices, counts(node)) == ([], {"stopped": 1})

@@ -125,7 +125,7 @@ async def test_a_commit_is_answered_when_it_is_below_the_high_watermark(driven):
     assert not answer.done()
     assert driven.offset is None
     driven.log.commit()
-    assert ({T0: ErrorCode.NONE}, 5) == (await answer, driven.offset)
+    assert (await answer, driven.offset) == ({T0: ErrorCode.NONE}, 5)
 
 
 @pytest.mark.parametrize(
@@ -139,17 +139,17 @@ async def test_a_commit_is_answered_when_it_is_below_the_high_watermark(driven):
 )
 async def test_a_commit_that_the_log_refuses_is_answered_with_a_code_of_the_group_protocol(driven, refused, code):
     driven.log.refuses = refused
-    assert {T0: code} == driven.commit(5)
+    assert driven.commit(5) == {T0: code}
     assert None is driven.offset
 
 
 async def test_a_commit_that_times_out_takes_effect_when_the_log_commits_it():
     driven = await Driven(offsets_commit_timeout_ms=20).load()
     answer = driven.commit(5)
-    assert {T0: ErrorCode.COORDINATOR_NOT_AVAILABLE} == await asyncio.wait_for(answer, 30)
+    assert await asyncio.wait_for(answer, 30) == {T0: ErrorCode.COORDINATOR_NOT_AVAILABLE}
     assert None is driven.offset
     driven.log.commit()
-    assert 5 == driven.offset
+    assert driven.offset == 5
     driven.shard.resign()
     driven.purgatory.close()
 
@@ -157,15 +157,15 @@ async def test_a_commit_that_times_out_takes_effect_when_the_log_commits_it():
 async def test_a_shard_that_resigns_refuses_all_waiting_calls(driven):
     committed = driven.commit(5)
     driven.log.commit()
-    assert {T0: ErrorCode.NONE} == await committed
+    assert await committed == {T0: ErrorCode.NONE}
     waiting = [driven.commit(6)]
     driven.join()
     waiting.append(driven.join())
     driven.shard.resign()
-    assert [ErrorCode.NOT_COORDINATOR] * 2 == await asyncio.gather(*waiting)
+    assert await asyncio.gather(*waiting) == [ErrorCode.NOT_COORDINATOR] * 2
     assert not driven.shard.leads
     driven.log.commit()
-    assert 5 == driven.offset, "a shard that resigned changes nothing"
+    assert driven.offset == 5, "a shard that resigned changes nothing"
 
 
 async def test_l1_waiting_calls_are_refused_when_the_log_has_failed():
@@ -180,10 +180,10 @@ async def test_l1_waiting_calls_are_refused_when_the_log_has_failed():
 async def test_a_member_that_disconnects_while_it_joins_is_removed(driven):
     driven.join()
     waiting = driven.join()
-    assert 2 == len(driven.shard.core.groups["g"].members)
+    assert len(driven.shard.core.groups["g"].members) == 2
     waiting.cancel()
     await asyncio.sleep(0)
-    assert 1 == len(driven.shard.core.groups["g"].members)
+    assert len(driven.shard.core.groups["g"].members) == 1
 
 
 async def test_a_new_leader_loads_the_whole_log_before_it_answers():
@@ -194,7 +194,7 @@ async def test_a_new_leader_loads_the_whole_log_before_it_answers():
     assert not driven.shard.is_loaded
     driven.log.commit()
     await asyncio.wait_for(loading, 30)
-    assert (True, 5) == (driven.shard.is_loaded, driven.offset)
+    assert (driven.shard.is_loaded, driven.offset) == (True, 5)
     driven.shard.resign()
     driven.purgatory.close()
 
@@ -214,8 +214,8 @@ async def test_t5_loading_parses_only_the_markers_that_end_a_transaction(commits
     driven.log.commit()
     with patch("broker.groups.shard.read_marker", wraps=read_marker) as parse:
         await driven.load()
-    assert (6 if commits else 5) == driven.offset
-    assert 1 == sum(call.args[0].is_control for call in parse.call_args_list)
+    assert driven.offset == (6 if commits else 5)
+    assert sum(call.args[0].is_control for call in parse.call_args_list) == 1
     driven.shard.resign()
     driven.purgatory.close()
 
@@ -227,7 +227,7 @@ async def test_records_of_other_types_are_skipped():
         driven.log.append_now(build_batch(records), acks=-1)
     driven.log.commit()
     await driven.load()
-    assert 5 == driven.offset
+    assert driven.offset == 5
     driven.shard.resign()
     driven.purgatory.close()
 
@@ -237,12 +237,12 @@ async def test_a_commit_that_is_too_large_for_one_batch_is_written_as_several_ba
     asked = OffsetsToCommit("g", "", None, -1, offsets)
     answer = driven.shard.ask("g", call := Call(), lambda core, now: core.offsets.commit(call, asked, now))
     (buffer,) = driven.log.batches
-    assert 4 == len(list(iterate_batches(buffer)))
+    assert len(list(iterate_batches(buffer))) == 4
     driven.log.commit()
-    assert {ErrorCode.NONE} == set((await answer).values())
+    assert set((await answer).values()) == {ErrorCode.NONE}
     again = driven.new_shard()
     await again.load(driven.load_lock)
-    assert 400 == len(again.core.offsets.committed("g"))
+    assert len(again.core.offsets.committed("g")) == 400
     again.resign()
 
 
@@ -259,7 +259,7 @@ async def test_the_timer_expires_sessions():
 async def test_s17_a_topic_that_is_deleted_and_created_while_groups_load_has_no_offsets(driven):
     answer = driven.commit(5)
     driven.log.commit()
-    assert {T0: ErrorCode.NONE} == await answer
+    assert await answer == {T0: ErrorCode.NONE}
     driven.shard = driven.new_shard()
     loading = asyncio.ensure_future(driven.load())
     await asyncio.sleep(0)
@@ -297,11 +297,11 @@ async def test_offsets_of_a_deleted_topic_are_deleted_a_few_groups_at_a_time(dri
     forgetting = asyncio.ensure_future(driven.shard.forget_deleted())
     for _ in range(10):
         await asyncio.sleep(0)
-    assert commits + 1 == len(driven.log.batches)
+    assert len(driven.log.batches) == commits + 1
     while not forgetting.done():
         driven.log.commit()
         await asyncio.sleep(0)
-    assert (commits + 2, {}) == (len(driven.log.batches), driven.shard.core.groups)
+    assert (len(driven.log.batches), driven.shard.core.groups) == (commits + 2, {})
 
 
 async def test_shards_read_their_logs_in_turns(driven):
@@ -320,7 +320,7 @@ async def test_shards_read_their_logs_in_turns(driven):
         assert shard.is_loaded
 
     await asyncio.gather(load("a"), load("b"))
-    assert [*"aaabbb"] == readers
+    assert readers == [*"aaabbb"]
 
 
 def with_topic_ids(image):
@@ -340,7 +340,7 @@ async def test_s17_the_next_coordinator_drops_the_offsets_of_a_topic_that_was_cr
         driven.shard.execute(lambda core, now: core.offsets.expire(["g"], now))
         driven.log.commit()
     driven.shard = driven.new_shard()
-    assert 5 == (await driven.load()).offset
+    assert (await driven.load()).offset == 5
 
     old_image, driven.context.image = driven.context.image, with_topic_ids(image_with(T=1))
     driven.shard = driven.new_shard()

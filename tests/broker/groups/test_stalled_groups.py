@@ -24,19 +24,19 @@ def test_a_classic_group():
     group = Conversation()
     joined = group.stable("a", "b", "c")
     notes = notes_of(group)
-    assert {} == awaited(group)
+    assert awaited(group) == {}
     group.leave(joined["c"].member_id)
     call = group.join(joined["a"].member_id)
-    assert {"b": "JOIN"} == awaited(group)
+    assert awaited(group) == {"b": "JOIN"}
     group.wait(10_000)
-    assert {"a": "ASSIGN"} == awaited(group)
+    assert awaited(group) == {"a": "ASSIGN"}
     group.sync_all({"a": group.joined(call)})
     group.join(name="d")
-    assert [(Cause.LEFT, "c"), (Event.SESSION, "b"), (Cause.JOINED, "d")] == notes
+    assert notes == [(Cause.LEFT, "c"), (Event.SESSION, "b"), (Cause.JOINED, "d")]
     for _ in range(6):
         group.heartbeat(group.joined(call))
         group.wait(5_000)
-    assert [(Event.REBALANCE, "a")] == notes[3:]
+    assert notes[3:] == [(Event.REBALANCE, "a")]
 
 
 def test_an_unused_member_id_delays_a_rebalance_only_briefly_and_stays_valid():
@@ -46,9 +46,9 @@ def test_an_unused_member_id_delays_a_rebalance_only_briefly_and_stays_valid():
     call = group.join(leader_id)
     assert call not in group.answers
     group.wait(3_000)
-    assert 1 == len(group.joined(call).members)
+    assert len(group.joined(call).members) == 1
     group.join(unused_id, version=4)
-    assert 2 == len(group.current.members)
+    assert len(group.current.members) == 2
 
 
 def test_a_group_of_kip_848():
@@ -60,17 +60,17 @@ def test_a_group_of_kip_848():
     assert second.beat(), "a change that is undone is not logged"
     group.is_full = False
     second.step()
-    assert {"a": "REVOKE"} == awaited(group)
+    assert awaited(group) == {"a": "REVOKE"}
     first.step()
-    assert {"a": "REVOKE"} == awaited(group)
+    assert awaited(group) == {"a": "REVOKE"}
     group.wait(30_000)
-    assert {"b": "HEARTBEAT"} == awaited(group)
+    assert awaited(group) == {"b": "HEARTBEAT"}
     settle(second)
     group.image = image_with(2, t=5)
     settle(second)
-    assert {} == awaited(group)
+    assert awaited(group) == {}
     expiry = [(Event.REVOCATION, "a"), (Cause.EXPIRED, "a")]
-    assert [(Cause.JOINED, "a"), (Cause.JOINED, "b"), *expiry, (Cause.TOPICS, None)] == notes
+    assert notes == [(Cause.JOINED, "a"), (Cause.JOINED, "b"), *expiry, (Cause.TOPICS, None)]
 
 
 async def test_no_group_floods_the_log_or_hides_another():
@@ -80,7 +80,7 @@ async def test_no_group_floods_the_log_or_hides_another():
             log.write(GroupNote(name, Cause.JOINED, client_reason="x" * 30_000))
         log.end_period()
         log.write(GroupNote("loud", Event.SESSION))
-    assert [*["loud"] * 10, "0"] == [line["group"] for line in lines[:11]]
-    assert 255 == len(lines[0]["client_reason"])
-    assert ["group events left out", "member expired"] == [line["event"] for line in lines[300:]]
-    assert (1700, 990) == (lines[300]["count"], lines[300]["groups"]["loud"])
+    assert [line["group"] for line in lines[:11]] == [*["loud"] * 10, "0"]
+    assert len(lines[0]["client_reason"]) == 255
+    assert [line["event"] for line in lines[300:]] == ["group events left out", "member expired"]
+    assert (lines[300]["count"], lines[300]["groups"]["loud"]) == (1700, 990)

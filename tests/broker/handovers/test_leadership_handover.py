@@ -30,11 +30,11 @@ async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_l
         replica.append_now(one(b"b"), acks=1)
         three.nodes[waits].reporter.requests_wait_ms = lambda: CLIENTS_WAIT_MS
         await until(lambda: waits not in {three.state(shared, partition).leader for partition in range(3)})
-        assert 2 == await three.send(shared, b"c")
-        assert [b"a", b"b", b"c"] == await values(await three.leading(shared)), "the record with acks=1 is kept"
-        assert waits == three.state(alone, led_alone).leader
+        assert await three.send(shared, b"c") == 2
+        assert await values(await three.leading(shared)) == [b"a", b"b", b"c"], "the record with acks=1 is kept"
+        assert three.state(alone, led_alone).leader == waits
         await until(lambda: three.nodes[waits].replica(alone, led_alone).is_leader)
-        assert 0 == await three.send(alone, b"a", led_alone)
+        assert await three.send(alone, b"a", led_alone) == 0
         for node in three.nodes.values():
             await until(lambda node=node: any(f"requests wait at node {waits}" in one for one in node.health().reasons))
         three.nodes[waits].reporter.requests_wait_ms = lambda: 0
@@ -54,8 +54,8 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
         handover = three.nodes[leader].handover
         handover._node = SimpleNamespace(image=handover._node.image, admin=refuse)
         await handover.relieve()
-        assert 1 == await three.send(topic_id, b"b")
-        assert leader == three.state(topic_id).leader
+        assert await three.send(topic_id, b"b") == 1
+        assert three.state(topic_id).leader == leader
 
 
 @pytest.mark.ci
@@ -81,7 +81,7 @@ async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resi
                 replica.append_now(one(b"b"), acks=1)
         resigning.set()
         await relief
-        assert 1 == await three.send(topic_id, b"b"), "without a new leader the old one continues"
+        assert await three.send(topic_id, b"b") == 1, "without a new leader the old one continues"
 
 
 async def test_a_handover_that_ends_leaves_the_hold_of_another_in_place(tmp_path: Path) -> None:
@@ -97,9 +97,9 @@ async def test_a_handover_that_ends_leaves_the_hold_of_another_in_place(tmp_path
         handover._node = SimpleNamespace(admin=elect)
         relief = asyncio.create_task(handover.relieve())
         await until(lambda: replica._holders)
-        assert 0 == await handover.transfer({state.replicas[1]: [replica]})
+        assert await handover.transfer({state.replicas[1]: [replica]}) == 0
         with pytest.raises(RefusedError, match="hands pay-0 over"):
             replica.append_now(one(b"a"), acks=1)
         elected.set()
         await relief
-        assert 0 == await three.send(topic_id, b"a")
+        assert await three.send(topic_id, b"a") == 0

@@ -39,7 +39,7 @@ async def test_writes_are_answered_or_refused_while_the_leader_leaves(tmp_path):
         for writer in writers:
             writer.cancel()
         outcomes = await asyncio.gather(*writers, return_exceptions=True)
-        assert [] == [outcome for outcome in outcomes if not isinstance(outcome, asyncio.CancelledError)]
+        assert [outcome for outcome in outcomes if not isinstance(outcome, asyncio.CancelledError)] == []
         assert offsets
 
 
@@ -59,4 +59,4 @@ async def test_a_leader_whose_move_does_not_end_takes_writes_again(tmp_path, mon
         monkeypatch.setattr(leaving_leaders, "wait_until_replicated", lambda held: asyncio.sleep(0, holds.append(held)))
         await move_off_the_leader(three, topic_id)
         await until(lambda: len(reports) >= 3)
-        assert ([[replica]], 0) == (holds, await send(replica, b"a"))
+        assert (holds, await send(replica, b"a")) == ([[replica]], 0)

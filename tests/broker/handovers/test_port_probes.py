@@ -77,7 +77,7 @@ def play(story, fault: str | None) -> None:
         follower.node.tasks.start(follower.probes.run(), "probes")
         await story(follower)
         await follower.node.tasks.close()
-        assert 0 == follower.open_count
+        assert follower.open_count == 0
 
     with virtual_loop() as loop, pytest.MonkeyPatch.context() as patch:
         loop.run_until_complete(run())
@@ -86,13 +86,13 @@ def play(story, fault: str | None) -> None:
 @pytest.mark.parametrize("fault", ["connection refused", "no answer", "large packets vanish"])
 def test_a_port_is_reported_and_probed_until_it_works_also_when_its_broker_leads_nothing(fault):
     async def story(one: Follower) -> None:
-        assert [fault] == await one.errors_after()
+        assert await one.errors_after() == [fault]
         (port,) = one.probes.unreached_ports()
-        assert ("leader.test:9092", "large" in fault or UNSET) == (port.address, port.loses_large_packets)
+        assert (port.address, port.loses_large_packets) == ("leader.test:9092", "large" in fault or UNSET)
         one.is_following = one.is_overdue = False
-        assert [fault] == await one.errors_after()
+        assert await one.errors_after() == [fault]
         one.fault = None
-        assert ([], [], 3) == (await one.errors_after(), await one.errors_after(), one.probes_count)
+        assert (await one.errors_after(), await one.errors_after(), one.probes_count) == ([], [], 3)
 
     play(story, fault)
 
@@ -101,10 +101,10 @@ def test_a_port_is_reported_and_probed_until_it_works_also_when_its_broker_leads
 @pytest.mark.parametrize("state", [{"epoch": 6}, {"fenced": True}, {"in_controlled_shutdown": True}])
 def test_a_failed_probe_does_not_outlive_the_restart_or_the_stop_of_its_broker(state, has_ended):
     async def story(one: Follower) -> None:
-        assert ["no answer"] * has_ended == await one.errors_after(5 if has_ended else 1)
+        assert await one.errors_after(5 if has_ended else 1) == ["no answer"] * has_ended
         one.see(**state)
         await asyncio.sleep(5)  # sleeps: in virtual time
-        assert () == one.probes.unreached_ports()
+        assert one.probes.unreached_ports() == ()
 
     play(story, "no answer")
 
@@ -114,9 +114,9 @@ def test_a_fetch_withdraws_the_report_only_if_it_gets_what_the_probe_did_not(fau
     async def story(one: Follower) -> None:
         assert await one.errors_after()
         one.answers_count, one.is_overdue = 1, False
-        assert ("large" in fault) == bool(await one.errors_after())
+        assert bool(await one.errors_after()) == ("large" in fault)
         one.packets_count = 1
-        assert [] == await one.errors_after()
+        assert await one.errors_after() == []
 
     play(story, fault)
 
@@ -124,7 +124,7 @@ def test_a_fetch_withdraws_the_report_only_if_it_gets_what_the_probe_did_not(fau
 def test_a_large_answer_that_has_begun_to_arrive_is_no_failure():
     async def story(one: Follower) -> None:
         one.answer_bytes = 1448
-        assert ([], 1) == (await one.errors_after(), one.probes_count)
+        assert (await one.errors_after(), one.probes_count) == ([], 1)
 
     play(story, "large packets vanish")
 
@@ -132,7 +132,7 @@ def test_a_large_answer_that_has_begun_to_arrive_is_no_failure():
 def test_a_broken_record_link_is_probed_although_no_fetch_is_stuck():
     async def story(one: Follower) -> None:
         one.is_overdue = False
-        assert [] == await one.errors_after()
+        assert await one.errors_after() == []
         one.broken_ids.add(2)
         assert await one.errors_after()
 
@@ -142,7 +142,7 @@ def test_a_broken_record_link_is_probed_although_no_fetch_is_stuck():
 def test_large_answers_are_asked_for_only_when_all_nodes_know_that_request():
     async def story(one: Follower) -> None:
         one.see(6)
-        assert ([], 1) == (await one.errors_after(), one.probes_count)
+        assert (await one.errors_after(), one.probes_count) == ([], 1)
 
     play(story, "large packets vanish")
 
@@ -153,9 +153,9 @@ def test_lost_large_packets_stay_reported_while_the_broker_is_fenced_until_a_pro
         assert await one.errors_after()
         one.see(fenced=True)
         one.is_following = one.is_overdue = False
-        assert ["large packets vanish"] == await one.errors_after()
+        assert await one.errors_after() == ["large packets vanish"]
         one.fault = later_fault
-        assert ([], [], 3) == (await one.errors_after(), await one.errors_after(), one.probes_count)
+        assert (await one.errors_after(), await one.errors_after(), one.probes_count) == ([], [], 3)
 
     play(story, "large packets vanish")
 
@@ -165,7 +165,7 @@ def test_a_broker_that_was_fenced_before_any_probe_is_probed_if_it_seems_to_hang
     async def story(one: Follower) -> None:
         one.see(fenced=True)
         one.is_following = one.is_overdue = False
-        assert ([], 0) == (await one.errors_after(), one.probes_count)
-        assert [fault] * is_reported == await one.errors_after(troubles=ClusterTroubles(hanging=(2,)))
+        assert (await one.errors_after(), one.probes_count) == ([], 0)
+        assert await one.errors_after(troubles=ClusterTroubles(hanging=(2,))) == [fault] * is_reported
 
     play(story, fault)

@@ -29,7 +29,7 @@ class Cluster:
         return self.state
 
     async def transfer(self, by_successor):
-        assert {2: [self.replicas[KEY]]} == by_successor
+        assert by_successor == {2: [self.replicas[KEY]]}
         self.elections_count += 1
         if self.elections_count > self._refusals_count:
             self.state = structs.replace(self.state, leader=2)
@@ -48,4 +48,4 @@ async def test_a_refused_election_is_repeated_a_few_times(monkeypatch, refusals_
     running = asyncio.create_task(handover.run())
     await until(lambda: not handover._attempts_left)
     running.cancel()
-    assert (elections_count, leader) == (cluster.elections_count, cluster.state.leader)
+    assert (cluster.elections_count, cluster.state.leader) == (elections_count, leader)

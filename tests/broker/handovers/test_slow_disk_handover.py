@@ -87,7 +87,7 @@ STORIES = {
 @pytest.mark.parametrize("story", STORIES)
 def test_a_slow_follower_is_in_sync_only_where_it_is_needed(story):
     disks, in_sync, options, wanted = STORIES[story]
-    assert wanted == wanted_in_sync(disks, in_sync, **options)
+    assert wanted_in_sync(disks, in_sync, **options) == wanted
 
 
 BALANCED_MS = 310_000
@@ -119,21 +119,21 @@ def test_no_election_gives_a_partition_to_a_slow_disk_until_it_is_well():
     world = SlowDisks()
     world.disks = disks_of(1500, 2, 2)
     world.leader_after(500)
-    assert ErrorCode.NONE == world.elect("DESIGNATED", 2)
-    assert ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE == world.elect("PREFERRED")
-    assert ErrorCode.INELIGIBLE_REPLICA == world.elect("DESIGNATED", 1)
-    assert 2 == world.leader_after(BALANCED_MS)
+    assert world.elect("DESIGNATED", 2) == ErrorCode.NONE
+    assert world.elect("PREFERRED") == ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
+    assert world.elect("DESIGNATED", 1) == ErrorCode.INELIGIBLE_REPLICA
+    assert world.leader_after(BALANCED_MS) == 2
     world.ask(CreateTopicRequest(name="new", partitions_count=3, replication_factor=3))
     assert 1 not in {state.leader for state in world.image.topic("new").partitions}
     world.disks = ()
-    assert 1 == world.leader_after(BALANCED_MS)
+    assert world.leader_after(BALANCED_MS) == 1
 
 
 def test_the_successor_of_a_dead_leader_is_a_fast_replica():
     world = SlowDisks()
     world.disks = disks_of(2, 1500, 2)
     world.die(1)
-    assert 3 == world.image.topic("t").partitions[0].leader
+    assert world.image.topic("t").partitions[0].leader == 3
 
 
 @pytest.mark.parametrize(
@@ -224,7 +224,7 @@ async def test_a_controller_with_one_hanging_directory_gives_up_everything_and_r
             slow._directories._directories[1].probe()
             await until(lambda: not in_sync_count() and not slow.quorum.is_leader, "everything given up")
             await until(lambda: f"{storage.hanging} takes" in other.health().reasons[0], "the disk named")
-            assert [False, True] == [state.is_slow for state in slow.directory_states()]
+            assert [state.is_slow for state in slow.directory_states()] == [False, True]
             await set_handover("false")
             await until(lambda: in_sync_count() == 3, "back in sync by the setting")
             await set_handover("true")

@@ -29,4 +29,4 @@ async def test_reports_count_after_a_second_of_punctual_heartbeats(pauses_ms, is
     for pause_ms in (0, *pauses_ms):
         times_ms.append(times_ms[-1] + pause_ms)
         handover.on_troubles(ClusterTroubles(unreached_ports=PORTS))
-    assert is_believed == (Impairment.UNREACHED not in handover._unconfirmed())
+    assert (Impairment.UNREACHED not in handover._unconfirmed()) == is_believed

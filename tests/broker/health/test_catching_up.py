@@ -31,9 +31,9 @@ def image(*partitions: Partition, fenced: int = 0) -> Image:
 
 def test_each_replica_must_have_been_in_sync_once_but_not_all_at_once():
     broker = CatchingUp(1)
-    assert ["not in sync yet: pay-0 and 1 more"] == broker.reasons(image(BEHIND, BEHIND))
-    assert ["not in sync yet: pay-1"] == broker.reasons(image(IN_SYNC, BEHIND))
-    assert [] == broker.reasons(image(BEHIND, IN_SYNC))
+    assert broker.reasons(image(BEHIND, BEHIND)) == ["not in sync yet: pay-0 and 1 more"]
+    assert broker.reasons(image(IN_SYNC, BEHIND)) == ["not in sync yet: pay-1"]
+    assert broker.reasons(image(BEHIND, IN_SYNC)) == []
 
 
 @pytest.mark.parametrize(
@@ -51,21 +51,21 @@ def test_each_replica_must_have_been_in_sync_once_but_not_all_at_once():
 def test_a_broker_waits_only_for_what_it_can_copy_and_is_needed_for(later):
     broker = CatchingUp(1)
     assert broker.reasons(image(BEHIND))
-    assert [] == broker.reasons(later)
+    assert broker.reasons(later) == []
 
 
 def test_a_partition_counts_when_it_gets_its_leader():
     broker = CatchingUp(1)
-    assert [] == broker.reasons(image(LEADERLESS))
+    assert broker.reasons(image(LEADERLESS)) == []
     assert broker.reasons(image(BEHIND))
 
 
 @pytest.mark.parametrize("fenced", [1, 3])
 def test_only_its_own_fence_makes_a_broker_catch_up_again(fenced):
     broker = CatchingUp(1)
-    assert [] == broker.reasons(image(IN_SYNC))
+    assert broker.reasons(image(IN_SYNC)) == []
     broker.on_image_change(image(BEHIND, fenced=fenced), Delta(changed_brokers=frozenset((fenced,))))
-    assert (fenced == 1) == bool(broker.reasons(image(BEHIND)))
+    assert bool(broker.reasons(image(BEHIND))) == (fenced == 1)
 
 
 @pytest.mark.ci
@@ -80,7 +80,7 @@ async def test_a_restarted_node_is_ready_before_it_has_caught_up(tmp_path, monke
         with monkeypatch.context() as patch:
             patch.setattr(Fetchers, "follow", lambda *_: None)
             node = await ready((await cluster.start_node(3)).node)
-            assert (200, 503) == (await status("/readyz"), await status("/caughtupz"))
+            assert (await status("/readyz"), await status("/caughtupz")) == (200, 503)
         node._reconciler.reconcile_soon([(topic.topic_id, 0)])
         await until(lambda: 3 in node.image.partition(topic.topic_id, 0).in_sync_replicas)
-        assert 200 == await status("/caughtupz")
+        assert await status("/caughtupz") == 200

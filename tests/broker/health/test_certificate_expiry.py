@@ -35,13 +35,13 @@ def findings(lifetimes):
     ],
 )
 def test_a_warning_needs_both_the_last_week_and_the_last_tenth(days, left_days, severities):
-    assert severities == [one.condition.severity for one in findings({"peer link": [lifetime(days, left_days)]})]
+    assert [one.condition.severity for one in findings({"peer link": [lifetime(days, left_days)]})] == severities
 
 
 def test_a_short_lived_certificate_does_not_hide_the_end_of_its_authority():
     path = [lifetime(1, 0.5), lifetime(3650, 6), lifetime(7300, 4000)]
     own, authority = findings({"peer link": path, "listener SSL": path})
-    assert ("notice", "warning") == (own.condition.severity, authority.condition.severity)
+    assert (own.condition.severity, authority.condition.severity) == ("notice", "warning")
     assert own.text.startswith("the certificate of node 2 (peer link, listener SSL) expires on 2026-01-01 12:00 UTC: ")
     assert authority.text.startswith("the CA certificate of node 2 (peer link, listener SSL) expires on 2026-01-07 ")
 
@@ -61,5 +61,5 @@ async def test_the_log_has_a_line_a_day_until_the_renewal(monkeypatch):
     clock = SimpleNamespace(wall_ms=lambda: 1000 * (NOW_S + 3600 * hours[0]))
     with capture_logs() as log, pytest.raises(asyncio.CancelledError):
         await CertificateExpiry(lifetimes, 1, clock).run()
-    assert [25, 49, 73] == log_hours
-    assert {("certificate expires", "warning")} == {(entry["event"], entry["log_level"]) for entry in log}
+    assert log_hours == [25, 49, 73]
+    assert {(entry["event"], entry["log_level"]) for entry in log} == {("certificate expires", "warning")}

@@ -50,7 +50,7 @@ def test_partitions_of_users_are_named_before_internal_ones():
     world.create("pay", (1, 2, 3))
     world.die(2, 3)
     first, second, *_ = health(world).reasons
-    assert "nodes 2 and 3 do not answer: start them if they have stopped, or else check their network" == first
+    assert first == "nodes 2 and 3 do not answer: start them if they have stopped, or else check their network"
     assert "(pay-0, __consumer_offsets-0)" in second
 
 
@@ -65,17 +65,17 @@ def test_a_dead_broker_is_named_with_its_partitions():
     world = cluster()
     stop_brokers(world, 3)
     found = health(world)
-    assert [SILENT_3, "2 partitions (pay-0, pay-1) are under-replicated"] == found.reasons
-    assert [("pay", 0, 3), ("pay", 1, 3)] == found.offline_replicas
-    assert found.under_replicated == found.at_min_in_sync
-    assert [] == found.leaderless == found.under_min_in_sync
+    assert found.reasons == [SILENT_3, "2 partitions (pay-0, pay-1) are under-replicated"]
+    assert found.offline_replicas == [("pay", 0, 3), ("pay", 1, 3)]
+    assert found.at_min_in_sync == found.under_replicated
+    assert found.leaderless == found.under_min_in_sync == []
 
 
 def test_brokers_that_catch_up_are_named():
     world = cluster()
     stop_brokers(world, 3)
     world.start(3, incarnation=2)
-    assert ["2 partitions (pay-0, pay-1) are under-replicated: brokers [3] are catching up"] == health(world).reasons
+    assert health(world).reasons == ["2 partitions (pay-0, pay-1) are under-replicated: brokers [3] are catching up"]
 
 
 def test_partitions_that_refuse_acks_all_are_named():
@@ -83,7 +83,7 @@ def test_partitions_that_refuse_acks_all_are_named():
     stop_brokers(world, 3)
     stop_brokers(world, 2, 3)
     found = health(world)
-    assert [("pay", 0), ("pay", 1)] == found.under_min_in_sync
+    assert found.under_min_in_sync == [("pay", 0), ("pay", 1)]
     assert (
         "2 partitions (pay-0, pay-1) have fewer in-sync replicas than min.insync.replicas: writes with acks=all are "
         "refused there until more have caught up"
@@ -94,8 +94,8 @@ def test_the_brokers_min_insync_replicas_counts_for_topics_without_one():
     world = World(brokers=3)
     world.ask(CreateTopicRequest(name="pay", replicas_assignments=((1, 2, 3),)))
     stop_brokers(world, 2, 3)
-    assert [] == health(world).under_min_in_sync
-    assert [("pay", 0)] == health(world, broker_defaults={"min.insync.replicas": "2"}).under_min_in_sync
+    assert health(world).under_min_in_sync == []
+    assert health(world, broker_defaults={"min.insync.replicas": "2"}).under_min_in_sync == [("pay", 0)]
 
 
 def test_a_partition_without_a_leader_names_the_brokers_that_could_lead_it():
@@ -108,7 +108,7 @@ def test_a_partition_without_a_leader_names_the_brokers_that_could_lead_it():
     assert (
         "2 partitions (pay-0, pay-1) have no leader: waiting for any of the brokers [2, 3], start or reconnect them"
     ) in found.reasons
-    assert [("pay", 0), ("pay", 1)] == found.leaderless
+    assert found.leaderless == [("pay", 0), ("pay", 1)]
 
 
 def test_a_partition_that_lost_its_last_replica_needs_an_unclean_election():
@@ -117,7 +117,7 @@ def test_a_partition_that_lost_its_last_replica_needs_an_unclean_election():
     world.pass_time(SESSION_MS + 1000, alive=())
     world.start(1, incarnation=2, directory=900)
     reasons = health(world).reasons
-    assert "1 partition (pay-0) has no leader" == reasons[0]
+    assert reasons[0] == "1 partition (pay-0) has no leader"
     assert "kraft partition transfer-leader pay-0 --unclean" in reasons[1]
     assert "the running replica with the most complete log" in reasons[1]
 
@@ -144,7 +144,7 @@ def test_a_dead_broker_without_replicas_may_be_unregistered():
     world.ask(CreateTopicRequest(name="pay", replicas_assignments=((1,),)))
     world.pass_time(SESSION_MS + 1000, alive=(1,))
     advice = SILENT_3.replace("3", "2") + "; it has no replicas, so you can also remove it from the cluster"
-    assert [advice] == health(world).reasons
+    assert health(world).reasons == [advice]
 
 
 @pytest.mark.parametrize("leader_id", [None, 3])
@@ -156,14 +156,14 @@ def test_a_quorum_without_a_leader_and_an_offline_disk_are_named(leader_id):
         disk_reasons=[Finding(Condition.DISK_OFFLINE, "/data is offline")],
         view=unreached,
     )
-    assert [
+    assert found.reasons == [
         "the metadata quorum has no leader: start the other voters, or fix the network; node 1 can't reach [2, 3]",
         (
             "only if a majority of the voters is permanently lost: `kraft quorum recover --dry-run` shows what can be "
             "saved"
         ),
         "/data is offline",
-    ] == found.reasons
+    ]
     assert not found.healthy
 
 
@@ -173,12 +173,12 @@ def test_a_cluster_that_has_grown_or_was_recovered_names_what_is_still_on_one_no
     assert "`kraft quorum keep 3`" in health(world, view=view(voters=(1,))).keeping[0]
     assert "`kraft partition move pay -r 3 --to 1,2,3`" in health(world, wanted_voters=3).keeping[0]
     world.image = structs.replace(world.image, first_voters_count=3)
-    assert [0, 1] == [len(health(world, wanted_voters=3, view=view(generation=n)).keeping) for n in (0, 1)]
+    assert [len(health(world, wanted_voters=3, view=view(generation=n)).keeping) for n in (0, 1)] == [0, 1]
 
 
 def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():
     waiting, last_resort = health(cluster(), leader_id=None, view=view(is_election_overdue=True)).reasons
-    assert [waiting] == health(cluster(), leader_id=None).reasons
+    assert health(cluster(), leader_id=None).reasons == [waiting]
     assert waiting.startswith("the metadata quorum has no leader yet: its voters elect one")
     assert last_resort.startswith("only if")
     assert "has lost its disks: `kraft quorum recover --dry-run`" in last_resort
@@ -189,7 +189,7 @@ def test_a_node_without_a_controller_session_names_the_broken_link(leader_id):
     """If the others had no leader, this node would get their vote requests; an observer learns the leader from them."""
     isolated = view(unreached=(3,), has_controller_session=False)
     expected = ["nodes 1 and 3 can't reach each other: fix the network between them"]
-    assert expected == health(cluster(), leader_id=leader_id, view=isolated).reasons
+    assert health(cluster(), leader_id=leader_id, view=isolated).reasons == expected
 
 
 @pytest.mark.parametrize("is_in_kubernetes", [False, True])
@@ -197,9 +197,9 @@ def test_notices_about_old_volumes_name_kubectl_only_in_a_pod(is_in_kubernetes):
     aside = SetAsideRecords(broker_id=1, path="/data/logs/set-aside", size_bytes=10)
     facts = view(refused_links=("node 3 is of another quorum",), set_aside=(aside,), is_in_kubernetes=is_in_kubernetes)
     about_records, about_link = health(cluster(), view=facts).notices
-    assert is_in_kubernetes == ("`kubectl exec POD -- kraft log dirs --log-dir /data/logs`" in about_records)
-    assert is_in_kubernetes == ("`kubectl delete pvc/data-POD pod/POD`" in about_link)
-    assert is_in_kubernetes != ("--format" in about_link)
+    assert ("`kubectl exec POD -- kraft log dirs --log-dir /data/logs`" in about_records) == is_in_kubernetes
+    assert ("`kubectl delete pvc/data-POD pod/POD`" in about_link) == is_in_kubernetes
+    assert ("--format" in about_link) != is_in_kubernetes
 
 
 def test_a_fenced_broker_that_others_reach_is_not_reported_as_stopped():
@@ -220,9 +220,9 @@ def test_a_fenced_broker_that_others_reach_is_not_reported_as_stopped():
             "node 3 has no log directory left: repair or replace its disk, then restart it",
         ),
     ):
-        assert [reason, partitions] == health(world, view=view(troubles=troubles)).reasons
+        assert health(world, view=view(troubles=troubles)).reasons == [reason, partitions]
     outdated = view(troubles=ClusterTroubles(hanging=(3,)), has_controller_session=False)
-    assert [SILENT_3, partitions] == health(world, view=outdated).reasons
+    assert health(world, view=outdated).reasons == [SILENT_3, partitions]
 
 
 def test_a_node_with_long_waiting_requests_is_named():
@@ -237,9 +237,9 @@ def test_replicas_that_share_one_of_several_machines_are_no_reason_but_listed():
     world.ask(CreateTopicRequest(name="pay", replicas_assignments=((1, 2), (2, 3))))
     world.ask(CreateTopicRequest(name="single", replicas_assignments=((1,),)))
     found = health(world)
-    assert (True, [("pay", 0)]) == (found.healthy, found.on_one_machine)
+    assert (found.healthy, found.on_one_machine) == (True, [("pay", 0)])
     stop_brokers(world, 3)
-    assert [] == health(world).on_one_machine, "there is no other machine to move them to"
+    assert health(world).on_one_machine == [], "there is no other machine to move them to"
 
 
 @pytest.mark.parametrize(("dead", "has_condition"), [((3,), False), ((2, 3), True)])
@@ -249,9 +249,9 @@ def test_h3_a_take_over_that_the_registry_could_not_serve_is_advised_with_its_co
     world.ask(CreateTopicRequest(name="__schemas", replicas_assignments=((1, 2, 3),), internal=True, configs=minimum))
     stop_brokers(world, *dead)
     store = StoreReport(broker_id=1, troubles=("run `kraft restore /mnt/store --take-over`",))
-    assert has_condition == (
+    assert (
         "only when enough replicas are in sync" in health(world, view=view(store=store)).reasons[-1]
-    )
+    ) == has_condition
 
 
 @pytest.mark.parametrize(("linked_to_1", "linked_to_2"), [((2, 3), (1, 3)), ((2,), (1, 3)), ((2,), (1,))])
@@ -265,7 +265,7 @@ def test_a_fenced_node_that_loses_large_packets_is_not_said_to_hang_or_to_be_dow
     }
     troubles = troubles_of(reports, controller_id=1, silent=[3], without_disk=[])
     conditions = {finding.condition for finding in health(world, view=view(troubles=troubles)).findings}
-    assert {Condition.LARGE_PACKETS_LOST, Condition.UNDER_REPLICATED} == conditions - {Condition.LINK_CUT}
+    assert conditions - {Condition.LINK_CUT} == {Condition.LARGE_PACKETS_LOST, Condition.UNDER_REPLICATED}
 
 
 @pytest.mark.parametrize(
@@ -285,6 +285,6 @@ def test_running_nodes_that_advertise_one_address_are_reported(hosts, peers, is_
     def reasons():
         return [one.text for one in health(world).findings if one.condition is Condition.ADDRESS_SHARED]
 
-    assert [True] * is_reported == [text.startswith("nodes 1 and 2 advertise") for text in reasons()]
+    assert [text.startswith("nodes 1 and 2 advertise") for text in reasons()] == [True] * is_reported
     world.die(2)
-    assert [] == reasons()
+    assert reasons() == []

@@ -25,19 +25,19 @@ class Seconds:
 
 
 def test_a_short_burst_is_not_reported():
-    assert [] == Seconds().pass_(2, wait_s=1.5, refusals=3)
+    assert Seconds().pass_(2, wait_s=1.5, refusals=3) == []
 
 
 def test_refusals_at_an_idle_core_are_no_overload():
-    assert [] == Seconds().pass_(100, refusals=3, busy_share=0.1)
+    assert Seconds().pass_(100, refusals=3, busy_share=0.1) == []
 
 
 def test_a_bulk_load_with_short_waits_stays_a_notice():
     (finding,) = Seconds().pass_(3600, wait_s=0.5)
-    assert ("node_overloaded", "notice", False) == (
-        finding.condition.label,
-        finding.condition.severity,
-        finding.is_reason,
+    assert (finding.condition.label, finding.condition.severity, finding.is_reason) == (
+        "node_overloaded",
+        "notice",
+        False,
     )
 
 
@@ -47,8 +47,8 @@ def test_a_minute_of_refusals_or_long_waits_is_a_warning_that_ends_with_the_load
     assert not seconds.pass_(58, **suffering)[0].is_reason
     seconds.pass_(1)  # refused clients return in waves
     (finding,) = seconds.pass_(1, **suffering)
-    assert ("node_overloaded", "warning") == (finding.condition.label, finding.condition.severity)
-    assert [] == seconds.pass_(3)
+    assert (finding.condition.label, finding.condition.severity) == ("node_overloaded", "warning")
+    assert seconds.pass_(3) == []
     assert not seconds.pass_(5, **suffering)[0].is_reason
 
 

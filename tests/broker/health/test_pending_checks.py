@@ -35,16 +35,17 @@ async def test_h4_every_broker_in_service_must_be_in_the_summary(tmp_path):
         return " | ".join(pending_reasons(image, troubles, node_id=9, own=own))
 
     everyone = dict.fromkeys(epochs, NO_REPORT)
-    assert "" == reasons(everyone)
+    assert reasons(everyone) == ""
     assert "the state of nodes 2, 3, of which" in reasons({1: NO_REPORT}), "as after a change of the controller"
     newest_id = max(epochs, key=epochs.get)
     assert f"the state of node {newest_id}," in reasons(everyone, epochs | {newest_id: 0}), "it has restarted since"
     waiting = everyone | {2: replace(NO_REPORT, pending_checks=("store",))}
-    assert "not known yet: whether the remote storage belongs to this cluster, on nodes 2, 9" == reasons(
-        waiting, own=[Check.STORE]
+    assert (
+        reasons(waiting, own=[Check.STORE])
+        == "not known yet: whether the remote storage belongs to this cluster, on nodes 2, 9"
     )
-    assert ["not known yet: what the controller reports to node 1"] == [
-        *pending_reasons(image, None, node_id=1, own=())
+    assert [*pending_reasons(image, None, node_id=1, own=())] == [
+        "not known yet: what the controller reports to node 1"
     ]
 
 

@@ -22,12 +22,12 @@ def test_a_link_is_reported_once_its_state_has_lasted():
         clock.now_ms += ms
         return links.observe([2, 3], connected, clock.now_ms)
 
-    assert ((), ()) == after(0, 2) == after(LASTING_MS - 1, 2)
-    assert ((2,), (3,)) == after(1, 2)
-    assert ((2,), ()) == after(500, 2, 3) == after(LASTING_MS - 1, 2, 3), "node 3 starts"
-    assert ((2, 3), ()) == after(1, 2, 3)
-    assert ((3,), ()) == after(500, 3) == after(LASTING_MS - 1, 3), "node 2 may return"
-    assert ((3,), (2,)) == after(1, 3)
+    assert after(0, 2) == after(LASTING_MS - 1, 2) == ((), ())
+    assert after(1, 2) == ((2,), (3,))
+    assert after(500, 2, 3) == after(LASTING_MS - 1, 2, 3) == ((2,), ()), "node 3 starts"
+    assert after(1, 2, 3) == ((2, 3), ())
+    assert after(500, 3) == after(LASTING_MS - 1, 3) == ((3,), ()), "node 2 may return"
+    assert after(1, 3) == ((3,), (2,))
 
 
 async def test_a_report_has_only_what_the_metadata_version_allows_and_the_own_view_has_all(tmp_path):
@@ -42,8 +42,8 @@ async def test_a_report_has_only_what_the_metadata_version_allows_and_the_own_vi
                 patch.setattr(type(node), "image", property(lambda _, image=image: image), raising=False)
                 patch.setattr(type(node._directories.space), "full_disks", lambda _: disks)
                 report, view = node.reporter.report(), node.reporter.view()
-            assert expected == (report.full_disks, report.findings)
-            assert (disks, [finding]) == (view.full_disks, view.findings)
+            assert (report.full_disks, report.findings) == expected
+            assert (view.full_disks, view.findings) == (disks, [finding])
 
 
 @pytest.mark.ci
@@ -54,18 +54,18 @@ async def test_a_finding_of_one_node_reaches_the_answer_and_the_metric_of_all_an
         nodes = api.cluster.running_nodes
         nodes[0].reporter.add_source(lambda: findings)
         await until(lambda: all(node.health().reasons == ["full"] for node in nodes))
-        assert FINDINGS_OF_A_KIND_MAX == len(nodes[1].health().notices)
+        assert len(nodes[1].health().notices) == FINDINGS_OF_A_KIND_MAX
         answer = (await api("GET", "/v3/clusters/-/health", node=2)).body
         recipe = "docs/operate/disk-failures.md#disk-full"
         assert {"name": "disk_full", "severity": "critical", "message": "full", "recipe": recipe} in answer[
             "conditions"
         ]
-        assert 3 == (await Scraped.all(api)).sum("kraft_health_condition", condition="disk_full", severity="critical")
+        assert (await Scraped.all(api)).sum("kraft_health_condition", condition="disk_full", severity="critical") == 3
         findings.pop()
         await until(lambda: all(node.health().healthy and node.health().notices for node in nodes))
-        assert 0 == (await Scraped.all(api)).sum("kraft_health_condition", condition="disk_full", severity="critical")
+        assert (await Scraped.all(api)).sum("kraft_health_condition", condition="disk_full", severity="critical") == 0
 
 
 def test_a_condition_of_a_newer_release_does_not_break_health():
     troubles = ClusterTroubles(findings=(ReportedFinding(2, "newer", "a"), ReportedFinding(2, "disk_full", "b")))
-    assert [Finding(Condition.DISK_FULL, "b")] == worded_findings(troubles, NodeView(node_id=1, voters=()))
+    assert worded_findings(troubles, NodeView(node_id=1, voters=())) == [Finding(Condition.DISK_FULL, "b")]

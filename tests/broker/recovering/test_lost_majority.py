@@ -52,10 +52,10 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         for lost, reason in (([2], "--lost 2,3"), ([1, 2, 3], "node 1 is not lost")):
             with pytest.raises(RefusedError, match=reason):
                 await survivor.recovery.recover(lost=lost, dry_run=False, timeout_s=30)
-        assert 1 == (await survivor.recovery.recover(lost=[3, 2], dry_run=False, timeout_s=30)).generation
+        assert (await survivor.recovery.recover(lost=[3, 2], dry_run=False, timeout_s=30)).generation == 1
         await start_again(three, 1)
         assert (await three.nodes[1].recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)).was_done
-        assert origin == three.nodes[1].quorum.status().origin, "V14: a recovery keeps the origin"
+        assert three.nodes[1].quorum.status().origin == origin, "V14: a recovery keeps the origin"
         await three.send(pay, b"after")
 
         for node_id in (2, 3):
@@ -65,9 +65,9 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         await three.all_in_sync(pay)
         await until(lambda: three.nodes[2].quorum.status().voter_ids == [1, 2, 3])
         await until(lambda: not three.nodes[1].quorum.status().refused_links, timeout_s=5)
-        assert [b"on all", b"after"] == await values(await three.leading(pay))
+        assert await values(await three.leading(pay)) == [b"on all", b"after"]
         kept = set(set_aside(three.cluster.directories[2] / "data"))
-        assert has_bug != (kept == {b"without the first", b"late"})
+        assert (kept == {b"without the first", b"late"}) != has_bug
 
 
 @pytest.mark.long
@@ -94,7 +94,7 @@ async def test_groups_commit_right_after_a_recovery_and_get_their_minimum_back(t
         groups = three.nodes[1].groups
         if had_groups:
             await until(lambda: groups.loaded_shards() and groups.stable_offsets("g", [t0]))
-            assert 1 == groups.stable_offsets("g", [t0])[t0].offset, "G4"
+            assert groups.stable_offsets("g", [t0])[t0].offset == 1, "G4"
         else:
             await groups.make_topic()
         await commit(0)

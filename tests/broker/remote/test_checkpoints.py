@@ -53,14 +53,14 @@ async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the
             no_wait.setattr(completeness, "WAIT_MAX_S", 0.0)
             ended = await kraft(site, "backup", code=1)
         assert "t-0 lacks up to 4 records: transaction 'slow' was still open" in ended.err
-        assert (2, 1) == await end_and_offset(folder)
+        assert await end_and_offset(folder) == (2, 1)
         polls, poll = [], completeness.oldest_open_producer
         monkeypatch.setattr(completeness, "oldest_open_producer", lambda log: (polls.append(log), poll(log))[1])
         writing = asyncio.create_task(site.checkpoint())
         await until(lambda: len(polls) > 1)
         await asyncio.to_thread(producer.commit_transaction, 60)
-        assert [] == (await writing)["lacks"]
-    assert (7, 2) == await end_and_offset(folder)
+        assert (await writing)["lacks"] == []
+    assert await end_and_offset(folder) == (7, 2)
 
 
 @pytest.mark.ci
@@ -81,8 +81,8 @@ async def test_r3_a_writer_that_was_overtaken_leaves_its_successors_token_alone(
     complete_tails = checkpoints.Checkpoints._complete_tails
     monkeypatch.setattr(checkpoints.Checkpoints, "_complete_tails", be_overtaken)
     assert "another node writes a checkpoint" in (await kraft(site, "backup", code=5)).err
-    assert announced == [site.node.image.remote.announced]
-    assert announced[0].number == (await site.checkpoint())["number"]
+    assert [site.node.image.remote.announced] == announced
+    assert (await site.checkpoint())["number"] == announced[0].number
 
 
 async def end_and_offset(folder):
@@ -98,15 +98,15 @@ async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_be
     await site.fill(2)
     await site.checkpoint()
     await site.configure(remote_log_copy_disable="true")
-    assert [] == (await site.checkpoint())["lacks"]
+    assert (await site.checkpoint())["lacks"] == []
     await site.fill(3)
     await site.commit("g", 2)
     await site.create("half", mirror_source="store:x")
-    assert [
+    assert (await site.checkpoint())["lacks"] == [
         "t-0 lacks up to 3 records: its topic has remote.log.copy.disable",
         "half was being restored, so any part of it may be missing",
-    ] == (await site.checkpoint())["lacks"]
-    assert (2, 2) == await end_and_offset(folder)
+    ]
+    assert await end_and_offset(folder) == (2, 2)
     assert "t-0 lacks up to 3" in (await kraft(site, "restore", folder, "--topics", "t", "--prefix", "x")).err
 
 
@@ -127,7 +127,7 @@ async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_req
         )
         number = site.node.image.remote.checkpoint.number
         await until(lambda: site.node.image.remote.checkpoint.number > number + 2)
-        assert [] == [key for verb, key in keys if verb != "list" and key.startswith("topics/")]
+        assert [key for verb, key in keys if verb != "list" and key.startswith("topics/")] == []
 
 
 @pytest.mark.ci
@@ -143,14 +143,14 @@ async def test_r3_the_sweep_deletes_what_the_last_two_checkpoints_do_not_name(si
     await kraft(None, "restore", folder, "--dry-run", "--checkpoint", earlier)
     await site.checkpoint()
     assert sum(map(len, files_in(folder / "topics").values())) < size_bytes / 3
-    assert 2 == kinds_in(folder).count("checkpoint")
-    assert list(range(90, 100)) == [record["offset"] for record in (await site.read())[2]]
+    assert kinds_in(folder).count("checkpoint") == 2
+    assert [record["offset"] for record in (await site.read())[2]] == list(range(90, 100))
     await site.create("other")
     await site.http("DELETE", "/topics/t")
     await site.checkpoint()
     assert "batches" in kinds_in(folder)
     await site.checkpoint()
-    assert ["checkpoint"] * 2 == kinds_in(folder)
+    assert kinds_in(folder) == ["checkpoint"] * 2
 
 
 @pytest.mark.ci
@@ -164,9 +164,9 @@ async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_dam
     await site.http("DELETE", "/topics/t")
     await site.create("other")
     await site.checkpoint()
-    assert before == files_in(folder / "topics")
+    assert files_in(folder / "topics") == before
     await site.checkpoint()
-    assert {} == files_in(folder / "topics")  # no checkpoint has the deleted topic any more
+    assert files_in(folder / "topics") == {}  # no checkpoint has the deleted topic any more
 
 
 @pytest.mark.ci
@@ -178,13 +178,13 @@ async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_check
         assert "compacted" in (await site.configure(cleanup_policy="compact", status=400))["message"]
         await site.configure(remote_storage_enable="false", status=400)
         await site.configure(remote_storage_enable="false", remote_log_delete_on_disable="true")
-        assert (30, 30, []) == await site.read()
+        assert await site.read() == (30, 30, [])
         await until(lambda: not site.node.remote.is_used)
-        assert ["checkpoint"] * 2 == kinds_in(folder)
+        assert kinds_in(folder) == ["checkpoint"] * 2
         await site.configure(remote_storage_enable="true")
         await site.fill(5)
         await site.free()
-        assert list(range(30, 35)) == [record["offset"] for record in (await site.read())[2]]
+        assert [record["offset"] for record in (await site.read())[2]] == list(range(30, 35))
 
 
 @pytest.mark.ci
@@ -197,14 +197,14 @@ async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tm
             await site.write(records(b"%0100d" % number, key=b"%d" % (number % 4)))
         await site.checkpoint()
         log, size_bytes = site.replica().log, site.uploaded().size_bytes
-        assert (0, size_bytes) == (log.log_start_offset, log.size_bytes)
+        assert (log.log_start_offset, log.size_bytes) == (0, size_bytes)
         await site.configure(min_cleanable_dirty_ratio="0.01")
         await until(lambda: 2 * log.size_bytes < size_bytes)
         await site.checkpoint()
         assert 2 * site.uploaded().size_bytes < size_bytes
         async with running_site(tmp_path / "other") as other:
             await kraft(other, "restore", folder)
-            assert (await site.read())[2][-4:] == (await other.read())[2][-4:]
+            assert (await other.read())[2][-4:] == (await site.read())[2][-4:]
 
 
 @pytest.mark.ci
@@ -234,7 +234,7 @@ async def test_r5_a_fresh_copy_has_the_records_for_which_the_cleaner_removed_oth
     monkeypatch.setattr(Uploads, "_build", replace_and_build)
     monkeypatch.setattr(Uploads, "_add_objects", add_and_note)
     await until(lambda: end_offsets)
-    assert [4] == end_offsets
+    assert end_offsets == [4]
 
 
 PROGRAM = """
@@ -259,9 +259,9 @@ async def test_a_cluster_without_a_tiered_topic_imports_nothing_for_it(tmp_path,
     command = [sys.executable, "-c", PROGRAM, str(tmp_path)]
     ran = await asyncio.to_thread(subprocess.run, command, cwd=request.config.rootpath, capture_output=True, text=True)
     light = ["archive", "archive.group_offsets", "broker.remote.context", "broker.remote.remote_storage"]
-    assert str(light) == ran.stdout.splitlines()[-1], ran.stderr
+    assert ran.stdout.splitlines()[-1] == str(light), ran.stderr
 
 
 def test_the_settings_of_kraft_up_may_rely_on_its_own_store():
-    assert [] == check_local_settings(["log.remote.storage.enable=true"], {})
-    assert [] == check_local_settings(["remote.storage.url=/another"], {})
+    assert check_local_settings(["log.remote.storage.enable=true"], {}) == []
+    assert check_local_settings(["remote.storage.url=/another"], {}) == []

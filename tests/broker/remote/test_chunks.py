@@ -28,12 +28,12 @@ async def download_all(downloads):
         chunk = chunk_of(base_offset, base_offset + count)
         await cache.budget.take(chunk.size_bytes)
         cache.add(chunk)
-        assert [] == [offset for offset in range(base_offset, chunk.end_offset) if not cache.find(SOURCE, offset)]
+        assert [offset for offset in range(base_offset, chunk.end_offset) if not cache.find(SOURCE, offset)] == []
         if is_read:
             cache.on_read(cache.find(SOURCE, base_offset), is_finished=bool(count % 2))
     for chunk in filter(None, (cache.find(SOURCE, offset) for offset in range(20))):
         cache.on_read(chunk)
-    assert 0 == cache.budget.taken_bytes, "a replaced chunk still holds memory that downloads wait for"
+    assert cache.budget.taken_bytes == 0, "a replaced chunk still holds memory that downloads wait for"
 
 
 @given(DOWNLOADS)

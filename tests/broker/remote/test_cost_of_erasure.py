@@ -95,15 +95,15 @@ async def test_a_week_copies_only_what_it_must_erase(tmp_path, folder, kraft, mo
         await check_all(kraft, backup)
 
     for name in ("quiet", "growing", "expiring"):
-        assert week.received[name] == week.uploaded[name], name
+        assert week.uploaded[name] == week.received[name], name
     for name in ("quiet", "growing"):
-        assert week.received[name] == week.backed_up[name], name
-    assert 0 == week.rewritten["expiring"]
+        assert week.backed_up[name] == week.received[name], name
+    assert week.rewritten["expiring"] == 0
     # Each day, a backup rewrites its first object without the records that have expired.
     assert week.backed_up["expiring"] <= week.received["expiring"] + sum(range(7)) * table_bytes // 7
     # A changing table is copied once a day, and not once in each lag.
-    assert 7 * table_bytes == week.uploaded["changing"] - week.received["changing"] == week.backed_up["changing"]
+    assert week.uploaded["changing"] - week.received["changing"] == week.backed_up["changing"] == 7 * table_bytes
     # The cleaner makes one pass for each lag in which a table gets writes.
-    assert table_bytes == week.rewritten["quiet"]
+    assert week.rewritten["quiet"] == table_bytes
     assert week.rewritten["changing"] <= STEPS * table_bytes
     assert week.rewritten["growing"] <= STEPS * week.received["growing"]

@@ -159,7 +159,7 @@ async def test_no_file_has_deleted_data_after_two_days(tmp_path, folder, backup,
         await kraft(site, "backup", backup)
         assert marks <= marks_in(tmp_path / "site").keys()
         for copy in (folder, backup):
-            assert {"gone-tail", "gone-queue", "gone-queue-topic"} == marks - marks_in(copy).keys()
+            assert marks - marks_in(copy).keys() == {"gone-tail", "gone-queue", "gone-queue-topic"}
 
         await trim(site, site.replica("trimmed").high_watermark - 1, "trimmed")
         await site.http("DELETE", "/topics/deleted")
@@ -171,7 +171,7 @@ async def test_no_file_has_deleted_data_after_two_days(tmp_path, folder, backup,
         move_time(2 * HOUR_MS)
         merged = site.replica("merged").log
         await until(lambda: merged.compaction.clean_end_offset == merged.log_end_offset)
-        assert 2 == len((await site.read("merged"))[2]), "nothing expires early"
+        assert len((await site.read("merged"))[2]) == 2, "nothing expires early"
         move_time(26 * HOUR_MS)
 
         await until_gone(tmp_path / "site")
@@ -181,17 +181,17 @@ async def test_no_file_has_deleted_data_after_two_days(tmp_path, folder, backup,
         await kraft(site, "backup", backup, "--keep", 1)
         staying = ("tombstoned", "replaced", "trimmed", "merged")
         kept = {f"kept-{name}" for name in staying}
-        assert kept == marks_in(backup).keys() == marks_in(folder).keys()
+        assert marks_in(backup).keys() == marks_in(folder).keys() == kept
         for node_id in (1, 2, 3):
             assert kept <= marks_in(site.cluster.directories[node_id]).keys()
         assert "kept-tail" in marks_in(tmp_path / "site")
         await kraft(site, "restore", backup, "--topics", "replaced|trimmed", "--prefix", "back-")
         for name in ("replaced", "trimmed"):
-            assert await site.read(name) == await site.read(f"back-{name}")
+            assert await site.read(f"back-{name}") == await site.read(name)
         await kraft(site, "log", "verify", "--replicas")
         logs = [replica.log for node in site.cluster.running_nodes for replica in node.replicas()]
         last_batches = {((log.key, log.log_end_offset), batch_at(log, log.log_end_offset - 1)) for log in logs}
-        assert len(dict(last_batches)) == len(last_batches), "replicas are compared by their last batch (S6)"
+        assert len(last_batches) == len(dict(last_batches)), "replicas are compared by their last batch (S6)"
 
 
 @pytest.mark.parametrize("later_count", [1, pytest.param(60, marks=pytest.mark.long)], ids=["object", "page"])
@@ -208,13 +208,13 @@ async def test_a_backup_rewrites_only_its_first_object_and_once_a_day(site, back
     await check_all(kraft, backup)
     await trim(site, 2)
     await kraft(site, "backup", backup, "--keep", 1)
-    assert {"gone-second"} == marks_in(backup).keys()
+    assert marks_in(backup).keys() == {"gone-second"}
     move_time(DAY_MS)
     await kraft(site, "backup", backup, "--keep", 1)
-    assert {} == marks_in(backup)
-    assert 1 == len(set(backup.rglob("*.batches")) - objects)
+    assert marks_in(backup) == {}
+    assert len(set(backup.rglob("*.batches")) - objects) == 1
     await kraft(site, "restore", backup, "--prefix", "back-")
-    assert (await site.read())[2] == (await site.read("back-t"))[2]
+    assert (await site.read("back-t"))[2] == (await site.read())[2]
 
 
 @pytest.mark.ci
@@ -230,7 +230,7 @@ async def test_a_damaged_first_object_stops_neither_backups_nor_uploads(site, fo
     await check_all(kraft, backup)
     await site.fill(1)
     await site.checkpoint()
-    assert 4 == site.uploaded().end_offset
+    assert site.uploaded().end_offset == 4
 
 
 @pytest.mark.ci
@@ -246,7 +246,7 @@ async def test_records_that_only_the_store_has_are_rewritten_once_a_day(tmp_path
         (led,), manifest = site.node.remote.service.leaders.partitions.values(), site.uploaded().manifest
         led.is_retention_due = True
         await until(lambda: not led.is_retention_due and led.upload is None)
-        assert manifest == site.uploaded().manifest
+        assert site.uploaded().manifest == manifest
         before = await site.read()
         # Another owner rewrites the only object, and this cluster must still know it as its own.
         await site.checkpoint()
@@ -256,10 +256,10 @@ async def test_records_that_only_the_store_has_are_rewritten_once_a_day(tmp_path
             await until(lambda: manifest != rehearsal.uploaded().manifest)
             for _ in range(3):
                 await rehearsal.checkpoint()
-        assert {"kept-last"} == marks_in(folder).keys()
+        assert marks_in(folder).keys() == {"kept-last"}
         await site.start_again()
         await kraft(site, "restore", folder, "--take-over", "--after-rehearsal", "-y")
-        assert before == await site.read()
+        assert await site.read() == before
 
 
 @pytest.mark.ci
@@ -280,27 +280,27 @@ async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder,
         first = await objects()
         move_time(8 * DAY_MS)
         await until_gone(tmp_path / "site")
-        assert first == await objects(), "without a maximum lag"
+        assert await objects() == first, "without a maximum lag"
         with monkeypatch.context() as patch:
             patch.setattr(Uploads, "_build", fail)
             await site.http("PUT", "/broker-configs/log.cleaner.max.compaction.lag.ms", json={"value": str(HOUR_MS)})
-            assert [] == (await site.checkpoint())["stale_partitions"]
-            assert first[0] == site.uploaded().manifest, "the old copy stays in use"
+            assert (await site.checkpoint())["stale_partitions"] == []
+            assert site.uploaded().manifest == first[0], "the old copy stays in use"
         await until_gone(folder, site.checkpoint)
         second, manifests = await objects(), set(backup.rglob("*.manifest"))
-        assert {} == marks_in(backup)
+        assert marks_in(backup) == {}
         site.replica().log.compaction.removals_count += 1
-        assert second == await objects(), "within the lag"
-        assert manifests == set(backup.rglob("*.manifest")), "a renewal would reuse the objects, but not the manifest"
+        assert await objects() == second, "within the lag"
+        assert set(backup.rglob("*.manifest")) == manifests, "a renewal would reuse the objects, but not the manifest"
         site.replica().log.compaction.removals_count -= 1
         move_time(DAY_MS)
         third = await objects()
-        assert second == third, "without a cleaning"
+        assert third == second, "without a cleaning"
         move_time(DAY_MS)
         last = await read_checkpoint(FolderStore(str(backup)), numbers_in(backup)[-1])
         (backup / UNFINISHED).write_bytes(encode_checkpoint(replace(last, number=last.number + 1)))
         manifests = set(backup.rglob("*.manifest"))
-        assert third == await objects()
+        assert await objects() == third
         assert set() < manifests == set(backup.rglob("*.manifest")), "no renewal after an interruption"
 
 
@@ -314,7 +314,7 @@ async def test_a_last_tombstone_with_a_new_delete_horizon_is_no_other_history(tm
         move_time(2 * HOUR_MS)
         await until(lambda: site.replica().log.compaction.clean_end_offset)
         await kraft(site, "backup", backup, "--keep", 1)
-        assert [2] == numbers_in(backup)
+        assert numbers_in(backup) == [2]
 
 
 @pytest.mark.ci
@@ -327,7 +327,7 @@ async def test_internal_topics_follow_a_shorter_default_and_load_when_wholly_com
         await site.http("DELETE", "/consumer-groups/group")
         await trim(site, site.replica().high_watermark)
         logs = [replica.log for replica in site.node.replicas() if replica.log.config.compacts]
-        assert {HOUR_MS} == {log.config.max_compaction_lag_ms for log in logs}
+        assert {log.config.max_compaction_lag_ms for log in logs} == {HOUR_MS}
 
         async def let_an_hour_pass():
             move_time(HOUR_MS)
@@ -356,12 +356,12 @@ async def test_the_guides_recipe_erases_a_key_in_all_its_partitions(tmp_path, fo
             await site.write(records(b"<gone-address>", key=b"customer-17"), "customers", partition)
         await site.write(records(b"<kept-address>", key=b"customer-170"), "customers", 1)
         await run(recipe)
-        assert [2, 1, 0, 2] == [site.replica("customers", partition).high_watermark for partition in range(4)]
-        assert "values left: 2\n" == await run(check)
+        assert [site.replica("customers", partition).high_watermark for partition in range(4)] == [2, 1, 0, 2]
+        assert await run(check) == "values left: 2\n"
         move_time(2 * HOUR_MS)
         await until_gone(tmp_path / "site")
-        assert "values left: 0\n" == await run(check)
-        assert {"kept-address"} == marks_in(tmp_path / "site").keys()
+        assert await run(check) == "values left: 0\n"
+        assert marks_in(tmp_path / "site").keys() == {"kept-address"}
 
 
 @pytest.mark.ci
@@ -399,16 +399,16 @@ async def test_a_renewed_backup_reuses_only_intact_and_equal_objects(tmp_path, f
         for day in range(5):  # the objects' borders differ from those of a copy that is made at once
             for key in "ab":
                 await put(site, f"{key}{day}", ("<gone-value>" if (key, day) == ("a", 3) else "") + "x" * 300)
-            assert set() == await renew()
+            assert await renew() == set()
         first = min(backup.rglob("*.batches"))
         await put(site, "a3", None)
         assert first not in await renew()
-        assert {} == marks_in(backup)
-        assert set() == await renew()
+        assert marks_in(backup) == {}
+        assert await renew() == set()
         first.write_bytes(first.read_bytes()[:-1] + b"?")
         assert first in await renew()
         await kraft(site, "restore", backup, "--prefix", "back-")
-        assert await site.read() == await site.read("back-t")
+        assert await site.read("back-t") == await site.read()
 
 
 @pytest.mark.ci
@@ -430,13 +430,13 @@ async def test_restored_records_expire_on_time(tmp_path, folder, backup, kraft, 
             await site.write(records(b"<gone-day>" if day < 7 else b"value", age_ms=(35 - day) * (DAY_MS + 1000)))
         await kraft(site, "backup", backup)
         await kraft(site, "restore", backup, "--prefix", "back-")
-        assert await site.read() == await site.read("back-t")
+        assert await site.read("back-t") == await site.read()
         for node in site.cluster.running_nodes:
             log = node.replica(node.image.topic_ids["back-t"], 0).log
-            assert [0, 7, 14, 21, 28] == [segment.base_offset for segment in log.segments]
+            assert [segment.base_offset for segment in log.segments] == [0, 7, 14, 21, 28]
         move_time(12 * DAY_MS)
         await until_gone(tmp_path / "site")
-        assert 7 == (await site.read("back-t"))[0]
+        assert (await site.read("back-t"))[0] == 7
 
 
 @pytest.mark.ci
@@ -445,13 +445,13 @@ async def test_schedules_leave_remote_storage_after_the_last_tiered_topic(site, 
     await site.create("plain", remote_storage_enable="false")
     await site.http("POST", "/topics/plain/schedules", json={"delay_s": 10**6, **body("person", "<gone-pending>")})
     await site.checkpoint()
-    assert {"gone-pending"} == marks_in(folder).keys()
+    assert marks_in(folder).keys() == {"gone-pending"}
     await site.http("DELETE", "/topics/t")
     checkpoints = site.node.remote.service.checkpoints
     for _ in range(2):  # as the next two intervals would
         await checkpoints.write_now()
     await until(lambda: site.node.image.remote.is_swept)
-    assert {} == marks_in(folder)
+    assert marks_in(folder) == {}
 
 
 @pytest.mark.ci
@@ -462,7 +462,7 @@ async def test_consume_warns_only_if_the_offset_that_it_was_given_is_deleted(sit
     warning = "kraft: t partition 0: offset 1 does not exist, continuing at 4\n"
     for span, offsets in {"1:3": "", "1:5": "4", "1": "45", "4": "45", "start": "45", "-9": "45", "@-1h": "45"}.items():
         ended = await kraft(site, "consume", "t", "-o", span, "-f", "%o")
-        assert (offsets, warning if span.startswith("1") else "") == (ended.out, ended.err), span
+        assert (ended.out, ended.err) == (offsets, warning if span.startswith("1") else ""), span
 
 
 async def test_health_reports_a_vanished_log_directory_until_it_is_back(site):

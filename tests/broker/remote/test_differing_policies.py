@@ -27,5 +27,5 @@ async def test_the_store_keeps_the_keys_and_the_topic_can_still_be_compacted(
         await site.free("chosen")
         await until(lambda: site.uploaded("chosen").start_offset)
         await site.checkpoint()
-        assert (0, False) == (site.uploaded().start_offset, site.uploaded().is_freed)
+        assert (site.uploaded().start_offset, site.uploaded().is_freed) == (0, False)
         assert "t-0 grow beyond retention.bytes" in str(site.node.health().notices)

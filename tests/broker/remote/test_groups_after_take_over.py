@@ -29,15 +29,15 @@ async def test_g4_readers_go_on_where_the_two_histories_part(site, tmp_path, kra
     await site.commit("fast", shared_count + later_count)
     await site.commit("slow", shared_count // 2)
     jobs = await acquire(site, timeout=60_000, max_records=100)
-    assert shared_count + later_count == len(jobs)
+    assert len(jobs) == shared_count + later_count
     await acknowledge(site, accept=list(jobs.values()))
     await run_advice(kraft, site, "--take-over")
     await write_each(site, b"next", 9)
-    assert [shared_count, shared_count // 2] == [await starting_offset(site, group) for group in ("fast", "slow")]
+    assert [await starting_offset(site, group) for group in ("fast", "slow")] == [shared_count, shared_count // 2]
     again = []
     while shared_count + 11 not in again:
         again += [offset for offset, _ in await acquire(site, timeout=60_000, max_records=100)]
-    assert [*range(shared_count, shared_count + 12)] == again
+    assert again == [*range(shared_count, shared_count + 12)]
 
 
 @pytest.mark.sampled(1)
@@ -66,9 +66,9 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
         await acknowledge(site, accept=list((await acquire(site, timeout=60_000, max_records=100)).values()))
     await site.commit("g", 7)
     await run_advice(kraft, site, "--take-over")
-    assert expected == await starting_offset(site, "g")
-    assert (expected, 1) == min(await acquire(site, timeout=60_000))
-    assert ([2, 3, 4] if in_store == "commit" else [3, 4]) == [record["offset"] for record in (await site.read())[2]]
+    assert await starting_offset(site, "g") == expected
+    assert min(await acquire(site, timeout=60_000)) == (expected, 1)
+    assert [record["offset"] for record in (await site.read())[2]] == ([2, 3, 4] if in_store == "commit" else [3, 4])
 
 
 @pytest.mark.ci
@@ -103,13 +103,13 @@ async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
     await run_advice(kraft, site, "--take-over")
     uploaded = [0, 3] if in_store == "commit" else [3]
     is_log_kept = in_store == on_disks
-    assert ([*uploaded, 4] if is_log_kept else uploaded) == [record["offset"] for record in (await site.read())[2]]
-    assert (5 if is_log_kept else 0 if in_store == "commit" else 4) == await starting_offset(site, "g")
+    assert [record["offset"] for record in (await site.read())[2]] == ([*uploaded, 4] if is_log_kept else uploaded)
+    assert await starting_offset(site, "g") == (5 if is_log_kept else 0 if in_store == "commit" else 4)
     await write_each(site, b"next", 1)
     before = await site.read()
     await site.configure(local_retention_bytes="0")
     await site.free()
-    assert before == await site.read()
+    assert await site.read() == before
 
 
 async def test_g4_no_group_goes_back_if_the_disks_have_the_history_of_the_store(site, kraft):
@@ -122,4 +122,4 @@ async def test_g4_no_group_goes_back_if_the_disks_have_the_history_of_the_store(
     await site.commit("g", 4)
     await recover_from(site, backup)
     await run_advice(kraft, site, "--take-over")
-    assert 4 == await starting_offset(site, "g")
+    assert await starting_offset(site, "g") == 4

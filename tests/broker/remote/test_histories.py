@@ -47,14 +47,14 @@ async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site,
     await put_back(site, copy)
     await write_each(site, b"later", later_count)
     await run_advice(kraft, site, "--take-over")
-    assert uploaded == await site.read()
+    assert await site.read() == uploaded
     await until(lambda: "set aside" in " ".join(site.node.health().notices))
     await write_each(site, b"next", 2)
     served = await site.read()
     await site.configure(local_retention_bytes="0")
     await site.free()
-    assert served == await site.read()
-    assert (age == "metadata without CRCs") == (site.node.image.remote.last_crcs is UNSET)
+    assert await site.read() == served
+    assert (site.node.image.remote.last_crcs is UNSET) == (age == "metadata without CRCs")
 
 
 @pytest.mark.long
@@ -98,10 +98,10 @@ async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft, mo
         await write_each(site, b"later", 8)
         await run_advice(kraft, site, "--take-over")
         await until(
-            lambda: [(7, 7)] * 3 == [(each.log.log_start_offset, each.log.log_end_offset) for each in replicas()]
+            lambda: [(each.log.log_start_offset, each.log.log_end_offset) for each in replicas()] == [(7, 7)] * 3
         )
-        assert [[]] * 3 == [each.log.open_transactions() for each in replicas()]
-        assert uploaded == await site.read()
+        assert [each.log.open_transactions() for each in replicas()] == [[]] * 3
+        assert await site.read() == uploaded
 
 
 @pytest.mark.long
@@ -116,7 +116,7 @@ async def test_r2_a_log_that_goes_on_from_the_store_keeps_its_later_records(site
     served = await site.read()
     await recover_from(site, copy.rename(site.cluster.directories[1] / "backup"))
     await run_advice(kraft, site, "--take-over")
-    assert served == await site.read()
+    assert await site.read() == served
 
 
 @pytest.mark.ci
@@ -134,7 +134,7 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
     uploaded = await site.read()
     await put_back(site, longer)
     await run_advice(kraft, site, "--take-over")
-    assert uploaded == await site.read()
+    assert await site.read() == uploaded
 
 
 @pytest.mark.sampled(1)
@@ -153,7 +153,7 @@ async def test_r2_of_a_compacted_topic_the_store_gets_the_history_of_the_disks(t
         served = await site.read()
     async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
-        assert served == await site.read()
+        assert await site.read() == served
 
 
 async def test_the_crcs_are_in_snapshots_and_end_with_their_topic(site):
@@ -161,8 +161,8 @@ async def test_the_crcs_are_in_snapshots_and_end_with_their_topic(site):
     await site.fill(1)
     await site.checkpoint()
     image = site.node.image
-    assert UNKNOWN_CRC != image.remote.last_crc(image.topic_ids["t"], 0)
-    assert image.remote == codec.decode_snapshot(codec.encode_snapshot(image)).remote
+    assert image.remote.last_crc(image.topic_ids["t"], 0) != UNKNOWN_CRC
+    assert codec.decode_snapshot(codec.encode_snapshot(image)).remote == image.remote
     await site.http("DELETE", "/topics/t")
     assert site.node.image.remote.last_crcs is UNSET
 
@@ -187,12 +187,12 @@ async def test_r4_readers_wait_for_records_that_older_metadata_has_forgotten(sit
     await until(lambda: site.replica().log.log_start_offset > 5)
     served = await site.read()
     await recover_from(site, backup)
-    assert ErrorCode.KAFKA_STORAGE_ERROR == (await site.fetch(5)).error_code
-    assert (0, ErrorCode.KAFKA_STORAGE_ERROR) == ((await site.offset(-2)).offset, (await site.offset(1)).error_code)
+    assert (await site.fetch(5)).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    assert ((await site.offset(-2)).offset, (await site.offset(1)).error_code) == (0, ErrorCode.KAFKA_STORAGE_ERROR)
     await site.http("GET", "/topics/t/partitions/0/records?offset=earliest", status=503)
     await run_advice(kraft, site, advice)
     await until(lambda: site.uploaded().has_records and not site.reasons())
-    assert served == await site.read()
+    assert await site.read() == served
 
 
 @pytest.mark.ci
@@ -234,7 +234,7 @@ async def test_health_names_the_take_over_for_a_forgotten_topic(site, kraft):
     served = await site.read("late")
     await recover_from(site, backup)
     await run_advice(kraft, site, "--take-over")
-    assert served == await site.read("late")
+    assert await site.read("late") == served
 
 
 @pytest.mark.sampled(1)
@@ -261,6 +261,6 @@ async def test_a_take_over_names_a_deleted_topic_whose_records_the_store_has_swe
     await kraft(site, *command.split(), "-y")
     if way_out == "trim":
         await write_each(site, b"next", 1)
-        assert [3] == [record["offset"] for record in (await site.read())[2]]
+        assert [record["offset"] for record in (await site.read())[2]] == [3]
     await site.checkpoint()
     await until(lambda: not site.reasons())

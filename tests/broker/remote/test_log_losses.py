@@ -24,7 +24,7 @@ async def test_q2_g4_a_log_loss_is_found_in_the_store(site):
         jobs = await acquire(site, timeout=60_000, max_records=9)
         await acknowledge(site, accept=list(jobs.values()))
         done += len(jobs)
-    assert 5 == site.uploaded().end_offset
+    assert site.uploaded().end_offset == 5
     await site.cluster.members[1].stop()
     shutil.rmtree(folder)
     shutil.move(backup, folder)
@@ -35,5 +35,5 @@ async def test_q2_g4_a_log_loss_is_found_in_the_store(site):
     await site.free()
 
     (cut_epoch,) = site.node.image.topic("t").loss_epochs_of(0)
-    assert [5] == await site.node.calls.call(1, FindCuts([LogLoss(topic.topic_id, 0, cut_epoch)]))
-    assert [5] == [offset for offset, _ in await acquire(site, timeout=60_000, max_records=1)]
+    assert await site.node.calls.call(1, FindCuts([LogLoss(topic.topic_id, 0, cut_epoch)])) == [5]
+    assert [offset for offset, _ in await acquire(site, timeout=60_000, max_records=1)] == [5]

@@ -80,8 +80,8 @@ async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_uploaded_again(s
     lose(objects_in(folder)[0], how)
     await site.configure(local_retention_bytes="0")
     await until(lambda: site.replica().log.log_start_offset == COUNT)
-    assert before == files_in(folder / "topics")
-    assert written == await site.read()
+    assert files_in(folder / "topics") == before
+    assert await site.read() == written
 
 
 @pytest.mark.ci
@@ -102,7 +102,7 @@ async def test_r1_a_large_object_with_a_bad_sector_is_uploaded_again_and_the_dis
     monkeypatch.setattr(Path, "open", open_file)
     await site.configure(local_retention_bytes="0")
     await until(lambda: site.replica().log.log_start_offset == COUNT)
-    assert written == await site.read()
+    assert await site.read() == written
 
 
 @pytest.mark.ci
@@ -121,7 +121,7 @@ async def test_r1_the_rest_of_a_damaged_object_stays_on_the_disk_until_the_file_
     assert start_offset == log.log_start_offset < COUNT
     path.write_bytes(intact)
     await until(lambda: not site.reasons() and log.log_start_offset == COUNT)
-    assert written == await site.read()
+    assert await site.read() == written
 
 
 @pytest.mark.ci
@@ -152,7 +152,7 @@ async def test_health_names_the_remedy_for_a_damaged_newest_checkpoint(site, fol
     for _ in range(3):
         await site.checkpoint()
     forget_caches(site)
-    assert written == ([await site.read(name) for name in site.topic_names], await site.offsets())
+    assert ([await site.read(name) for name in site.topic_names], await site.offsets()) == written
     await kraft(None, "restore", folder, "--dry-run")
 
 
@@ -171,10 +171,10 @@ async def test_a_sweep_has_lost_files_uploaded_again_from_the_disk(site, target,
             path.unlink()
     forget_caches(site)
     await site.checkpoint()
-    assert [] == (await site.checkpoint())["lacks"]
+    assert (await site.checkpoint())["lacks"] == []
     assert "is intact" in (await kraft(None, "restore", folder, "--dry-run")).out
     await kraft(target, "restore", folder)
-    assert written[2] == (await target.read())[2]
+    assert (await target.read())[2] == written[2]
 
 
 @pytest.mark.ci
@@ -188,7 +188,7 @@ async def test_the_controller_has_other_leaders_store_their_files_again(tmp_path
         for path in list(folder.rglob("*.batches")):
             path.unlink()
         await site.checkpoint()
-        assert before == files_in(folder / "topics")
+        assert files_in(folder / "topics") == before
 
 
 @pytest.mark.ci
@@ -201,11 +201,11 @@ async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, 
     await site.checkpoint()
     await until(lambda: f"{path.name} is missing" in site.reasons())
     assert "offsets 0 to 9 of t-0 are on no disk" in site.reasons()
-    assert ["t-0"] == (await site.checkpoint())["stale_partitions"]
+    assert (await site.checkpoint())["stale_partitions"] == ["t-0"]
     path.write_bytes(intact)
     await until(lambda: not site.reasons())
-    assert [] == (await site.checkpoint())["lacks"]
-    assert written == await site.read()
+    assert (await site.checkpoint())["lacks"] == []
+    assert await site.read() == written
 
 
 @pytest.mark.ci
@@ -219,8 +219,8 @@ async def test_an_object_that_a_reader_finds_truncated_is_in_health_and_checkpoi
     (lack,) = (await site.checkpoint())["lacks"]
     assert "missing or cut short" in lack
     await run_advice(site, kraft)
-    assert [] == (await site.checkpoint())["lacks"]
-    assert written[2][8:] == (await site.read())[2]
+    assert (await site.checkpoint())["lacks"] == []
+    assert (await site.read())[2] == written[2][8:]
 
 
 @pytest.mark.ci
@@ -238,7 +238,7 @@ async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_a
     assert start_offset == log.log_start_offset < COUNT
     await run_advice(site, kraft)
     await site.free()
-    assert list(range(start_offset, COUNT)) == [record["offset"] for record in (await site.read())[2]]
+    assert [record["offset"] for record in (await site.read())[2]] == list(range(start_offset, COUNT))
     await until(lambda: not site.reasons())
 
 
@@ -252,9 +252,9 @@ async def test_r4_a_lost_list_leaves_intact_objects_readable(site, target, folde
     lose(path, how)
     assert path.name in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
     assert path.name in (await kraft(target, "restore", folder)).err
-    assert written[2] == (await target.read())[2]
+    assert (await target.read())[2] == written[2]
     forget_caches(site)
-    assert written == await site.read()
+    assert await site.read() == written
     for _ in range(3):
         await site.checkpoint()
     assert not path.exists()
@@ -277,7 +277,7 @@ async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_d
         assert set(objects_in(folder)) <= intact, "no manifest can name new objects yet, so each check would add more"
         await run_advice(site, kraft)
     await free(site)
-    assert [record for record in written[2] if lost or record["offset"] >= 10] == (await site.read())[2]
+    assert (await site.read())[2] == [record for record in written[2] if lost or record["offset"] >= 10]
     await until(lambda: not site.reasons())
 
 
@@ -295,7 +295,7 @@ async def test_a_take_over_names_a_lost_object_and_does_without_a_manifest(tmp_p
             assert f"{path.name} is missing" in ended.err
             await run_advice(site, kraft)
             written = written[8:]
-        assert written == (await site.read())[2]
+        assert (await site.read())[2] == written
         await until(lambda: not site.reasons())
 
 
@@ -308,10 +308,10 @@ def test_r2_a_chain_takes_the_newest_copy_and_does_not_guess_between_histories()
 
     former = candidate("former", 0, 10, 0, 1), candidate("former end", 10, 20, 0, 2)
     fresh = candidate("fresh", 0, 10, 2, 3), candidate("fresh end", 10, 20, 2, 3)
-    assert ["fresh", "fresh end"] == names(*former, *fresh, candidate("failed attempt", 0, 15, 2, 3))
-    assert [] == names(*former, fresh[0])
-    assert [fresh[1].entry] == chain(fresh, 10, 20, 2), "an object below the start stays deleted"
-    assert ["fresh end"] == names(*fresh, candidate("other history", 0, 10, 1, 3))
+    assert names(*former, *fresh, candidate("failed attempt", 0, 15, 2, 3)) == ["fresh", "fresh end"]
+    assert names(*former, fresh[0]) == []
+    assert chain(fresh, 10, 20, 2) == [fresh[1].entry], "an object below the start stays deleted"
+    assert names(*fresh, candidate("other history", 0, 10, 1, 3)) == ["fresh end"]
 
 
 @pytest.mark.ci
@@ -333,7 +333,7 @@ async def test_a_slow_store_frees_the_disk_later_and_delays_no_trim(site, kraft,
     await asyncio.sleep(2.2)  # sleeps: a store must be this slow to show that no short limit gives up on it
     may_answer.set()
     await site.free()
-    assert written[2][3:] == (await site.read())[2]
+    assert (await site.read())[2] == written[2][3:]
 
 
 @pytest.mark.ci

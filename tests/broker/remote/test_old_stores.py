@@ -82,7 +82,7 @@ async def test_r3_a_large_partition_loses_exactly_its_dropped_files_without_a_li
         await add_objects(site, 1)
         assert await needed_files(folder) <= present_files(folder)
         # Between two checkpoints, the trim may have had a manifest of its own.
-        assert [] == [key for key in present_files(folder) - await needed_files(folder) if "manifest" not in key]
+        assert [key for key in present_files(folder) - await needed_files(folder) if "manifest" not in key] == []
     assert ("list", prefix) not in requests
 
 
@@ -110,7 +110,7 @@ async def test_an_idle_partition_is_listed_within_a_day_and_a_deleted_topic_at_o
     await site.http("DELETE", "/topics/t")
     for _ in range(2):
         await site.checkpoint()
-    assert set() == present_files(folder)
+    assert present_files(folder) == set()
 
 
 @pytest.mark.ci
@@ -122,8 +122,8 @@ async def test_one_sweep_catches_up_with_any_number_of_checkpoints(site, folder,
         stalled.setattr(checkpoints.Checkpoints, "_sweep", lambda *_: asyncio.sleep(0))
         await add_objects(site, 9)
     await site.checkpoint()
-    assert 2 == len(files_in(folder / "checkpoints"))
-    assert await needed_files(folder) == present_files(folder)
+    assert len(files_in(folder / "checkpoints")) == 2
+    assert present_files(folder) == await needed_files(folder)
 
 
 @pytest.mark.ci
@@ -147,12 +147,12 @@ async def test_r3_a_checkpoint_stays_until_the_files_of_a_former_owner_that_it_n
         with monkeypatch.context() as failing:
             failing.setattr(sweep.Sweep, "_delete", refuse)
             await site.checkpoint()
-        assert 3 == len(files_in(folder / "checkpoints"))
+        assert len(files_in(folder / "checkpoints")) == 3
         assert first.exists()
         await site.checkpoint()
-        assert 2 == len(files_in(folder / "checkpoints"))
+        assert len(files_in(folder / "checkpoints")) == 2
         assert not first.exists()
-        assert await needed_files(folder) == present_files(folder)
+        assert present_files(folder) == await needed_files(folder)
 
 
 @pytest.mark.ci
@@ -180,11 +180,11 @@ async def test_tiny_objects_are_downloaded_together_and_each_with_one_request(si
 
     monkeypatch.setattr(FolderStore, "read", count_read)
     monkeypatch.setattr(reads, "AHEAD_MAX", 8)
-    assert list(range(19)) == [batch.base_offset for batch in await site.fetch_all()]
+    assert [batch.base_offset for batch in await site.fetch_all()] == list(range(19))
     assert 3 <= counts.pop("most") <= 9
-    assert [1] * 17 == sorted(counts.values())[:-1]
+    assert sorted(counts.values())[:-1] == [1] * 17
     service = site.node.remote.service
     await until(lambda: not service.reads._downloads)
-    assert 0 == service.reads.cache.budget.taken_bytes
+    assert service.reads.cache.budget.taken_bytes == 0
     await kraft(None, "restore", folder, "--dry-run")
     assert counts["most"] >= 3

@@ -27,16 +27,16 @@ async def test_jobs_retries_and_dead_letters_come_from_the_store(site):
     await site.end(7, commits=False)
     await site.free()
     (again,), (bad,) = [(await acquire(site, timeout=60_000, max_records=1)).values() for _ in range(2)]
-    assert [*range(3, 61)] == await drain(site, 58)
+    assert await drain(site, 58) == [*range(3, 61)]
     site.node.shares.leader.queue("q", (site.node.image.topic_ids["t"], 0))._log.forget()
     await acknowledge(site, release=[again], reject=[bad], delay_ms=0)
-    assert [1] == await drain(site, 1)
+    assert await drain(site, 1) == [1]
     async with asyncio.timeout(60):
         while (shown := await site.http("GET", Q))["lag"]:
             await site.read("dlq.q")
-    assert (1, 0, 0) == (shown["dead_count"], shown["dropped_count"], shown["expired_count"])
-    assert 1 == (await site.http("POST", f"{Q}/dead-letters:retry", json={}))["cleared_count"]
-    assert [2] == await drain(site, 1)
+    assert (shown["dead_count"], shown["dropped_count"], shown["expired_count"]) == (1, 0, 0)
+    assert (await site.http("POST", f"{Q}/dead-letters:retry", json={}))["cleared_count"] == 1
+    assert await drain(site, 1) == [2]
 
 
 async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
@@ -46,7 +46,7 @@ async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
     await site.free()
     start = {"name": "share.auto.offset.reset", "value": "by_duration:PT1H"}
     await site.http("POST", "/groups/q/configs:alter", json={"data": [start]})
-    assert [1] == await drain(site, 1)
+    assert await drain(site, 1) == [1]
 
 
 @pytest.mark.ci
@@ -59,5 +59,5 @@ async def test_a_queue_goes_on_after_a_take_over(tmp_path, folder, kraft):
         await lost.free()
     async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
-        assert [0, *range(21, 30)] == await drain(site, 10)
-        assert (0, 0) == tuple(map((await site.http("GET", Q)).get, ("lag", "expired_count")))
+        assert await drain(site, 10) == [0, *range(21, 30)]
+        assert tuple(map((await site.http("GET", Q)).get, ("lag", "expired_count"))) == (0, 0)

@@ -47,47 +47,46 @@ async def test_readers_get_the_same_records_from_the_store_as_from_the_disk(tmp_
         before = await site.read(), await site.read(isolation="read_uncommitted"), await site.fetch_all()
         await site.configure(local_retention_bytes="0")
         await site.free()
-        assert 0 == site.replica().log.size_bytes
-        assert before[:2] == (await site.read(), await site.read(isolation="read_uncommitted"))
-        assert [bytes(one.buffer) for one in before[2]] == [bytes(one.buffer) for one in await site.fetch_all()]
+        assert site.replica().log.size_bytes == 0
+        assert (await site.read(), await site.read(isolation="read_uncommitted")) == before[:2]
+        assert [bytes(one.buffer) for one in await site.fetch_all()] == [bytes(one.buffer) for one in before[2]]
         aborted = (await site.fetch(50, isolation_level=1)).aborted_transactions
-        assert [(7, 20)] == [(one.producer_id, one.first_offset) for one in aborted]
+        assert [(one.producer_id, one.first_offset) for one in aborted] == [(7, 20)]
         stream = await site.http(
             "GET", "/topics/t/records:stream?offset=earliest&timeout=0", headers={"Accept": "application/x-ndjson"}
         )
         offsets = [line["offset"] for line in map(json.loads, stream.splitlines()) if "value" in line]
-        assert [record["offset"] for record in before[0][2]] == offsets
+        assert offsets == [record["offset"] for record in before[0][2]]
         limited = await site.http("GET", "/topics/t/partitions/0/records?offset=20&max_records=2")
-        assert [22, 23] == [record["offset"] for record in limited["records"]]
+        assert [record["offset"] for record in limited["records"]] == [22, 23]
 
 
 @pytest.mark.ci
 async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     await site.create(**TIERED)
-    assert [0, 0, -1, -1] == [(await site.offset(timestamp)).offset for timestamp in (-2, -4, -5, -6)]
+    assert [(await site.offset(timestamp)).offset for timestamp in (-2, -4, -5, -6)] == [0, 0, -1, -1]
     now_ms = time.time_ns() // 1_000_000
     for number in range(60):
         await site.write([(None, b"%0100d" % number, (), now_ms - (0 if number == 33 else 1000 - number))])
     await site.free()
     await site.configure(local_retention_bytes="-2")
     await site.write([(None, b"local", (), now_ms - 500)])
-    assert [0, 60, 59, 60, 61, 33] == [(await site.offset(one)).offset for one in (-2, -4, -5, -6, -1, -3)]
-    assert [0, 17, 33, -1] == [(await site.offset(now_ms - ago)).offset for ago in (2000, 983, 600, -1)]
-    assert 17 == (await site.http("GET", f"/topics/t/partitions/0/offset?timestamp={now_ms - 983}"))["offset"]
-    assert (
-        17
-        == (await site.http("GET", f"/topics/t/partitions/0/records?timestamp={now_ms - 983}"))["records"][0]["offset"]
-    )
+    assert [(await site.offset(one)).offset for one in (-2, -4, -5, -6, -1, -3)] == [0, 60, 59, 60, 61, 33]
+    assert [(await site.offset(now_ms - ago)).offset for ago in (2000, 983, 600, -1)] == [0, 17, 33, -1]
+    assert (await site.http("GET", f"/topics/t/partitions/0/offset?timestamp={now_ms - 983}"))["offset"] == 17
+    assert (await site.http("GET", f"/topics/t/partitions/0/records?timestamp={now_ms - 983}"))["records"][0][
+        "offset"
+    ] == 17
     await site.commit("g", 5)
     (lag,) = (await site.http("GET", "/consumer-groups/g/lags"))["data"]
-    assert (56, 0) == (lag["lag"], lag["log_start_offset"])
+    assert (lag["lag"], lag["log_start_offset"]) == (56, 0)
     partition = await site.http("GET", "/topics/t/partitions/0")
     remote = {"size_bytes": 60 * 170, "end_offset": 60, "local_start_offset": 60, "waiting_bytes": 73}
-    assert (0, 73, remote) == (partition["log_start_offset"], partition["size_bytes"], partition["remote"])
+    assert (partition["log_start_offset"], partition["size_bytes"], partition["remote"]) == (0, 73, remote)
     assert "Local: 73 B\tStored: 10.2 kB\tWaiting: 73 B" in (await kraft(site, "topic", "describe", "t")).out
     await until(lambda: site.node.health().bytes_waiting_for_store == 73)
     health = (await site.http("GET", "/health"))["remote_storage"]
-    assert (60 * 170, 73) == (health["size_bytes"], health["waiting_bytes"])
+    assert (health["size_bytes"], health["waiting_bytes"]) == (60 * 170, 73)
     assert health["checkpoint_age_ms"] >= 0
     async with site.cluster.client.get(site.cluster.url("/metrics")) as answer:
         metrics = await answer.text()
@@ -108,12 +107,12 @@ async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, 
     site.node.apply_retention()
     await site.fill(1)
     await site.checkpoint()
-    assert 0 == site.replica().earliest_offset
+    assert site.replica().earliest_offset == 0
     monkeypatch.setattr(site.node.clock_check, "deletion_ms", site.node.clock.wall_ms)
     site.node.apply_retention()
     await site.fill(1)
     await site.checkpoint()
-    assert 3 == site.replica().earliest_offset
+    assert site.replica().earliest_offset == 3
 
 
 @pytest.mark.ci
@@ -155,18 +154,18 @@ async def test_a_trim_and_retention_move_the_start_in_the_store(site):
     await until(lambda: site.replica().earliest_offset == 3)
     trimmed = await site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": 10})
     refused = await site.fetch(9)
-    assert (10, ErrorCode.OFFSET_OUT_OF_RANGE, 10) == (
-        trimmed["log_start_offset"],
-        refused.error_code,
-        refused.log_start_offset,
+    assert (trimmed["log_start_offset"], refused.error_code, refused.log_start_offset) == (
+        10,
+        ErrorCode.OFFSET_OUT_OF_RANGE,
+        10,
     )
-    assert list(range(10, 103)) == [record["offset"] for record in (await site.read())[2]]
+    assert [record["offset"] for record in (await site.read())[2]] == list(range(10, 103))
     await site.configure(retention_bytes="5000")
     site.node.apply_retention()
     await until(lambda: site.replica().earliest_offset > 10)
     start, end, found = await site.read()
     assert 5000 <= site.uploaded().size_bytes < 7500
-    assert list(range(start, end)) == [record["offset"] for record in found]
+    assert [record["offset"] for record in found] == list(range(start, end))
 
 
 @pytest.mark.sampled(1)
@@ -185,16 +184,16 @@ async def test_r4_a_failing_store_is_a_retriable_error_while_writes_and_local_re
     else:
         first.write_bytes(intact.replace(b"%0100d" % 0, b"%0100d" % 9))
     cause = {"gone": "does not exist", "missing": "is missing", "damaged": "is damaged"}[fault]
-    assert ErrorCode.KAFKA_STORAGE_ERROR == (await site.fetch(0)).error_code == (await site.offset(0)).error_code
+    assert (await site.fetch(0)).error_code == (await site.offset(0)).error_code == ErrorCode.KAFKA_STORAGE_ERROR
     assert cause in (await site.http("GET", "/topics/t/partitions/0/records?offset=0", status=503))["message"]
     assert cause in site.reasons()
     await site.write(records(b"new", age_ms=-5000))
-    assert (0, 40) == ((await site.fetch(40)).error_code, (await site.offset(time.time_ns() // 1_000_000 + 100)).offset)
+    assert ((await site.fetch(40)).error_code, (await site.offset(time.time_ns() // 1_000_000 + 100)).offset) == (0, 40)
     if fault == "gone":
         folder.with_name("elsewhere").rename(folder)
     first.write_bytes(intact)
     await until(lambda: not site.node.remote.service.reads._downloads)
-    assert 41 == len((await site.read())[2])
+    assert len((await site.read())[2]) == 41
 
 
 @pytest.mark.ci
@@ -212,7 +211,7 @@ async def test_a_download_outlives_the_fetches_that_wait_for_it(site, monkeypatc
     monkeypatch.setattr(replica, "STORE_WAIT_MS", 20)
     monkeypatch.setattr(replica, "STORE_POLL_S", 0.01)
     empty = await (await site.kafka()).ask(ApiKey.FETCH, fetch(topic.topic_id, 0, max_wait_ms=10, min_bytes=1))
-    assert (0, b"") == (empty.responses[0].partitions[0].error_code, bytes(empty.responses[0].partitions[0].records))
+    assert (empty.responses[0].partitions[0].error_code, bytes(empty.responses[0].partitions[0].records)) == (0, b"")
     assert "slow" in (await site.http("GET", "/topics/t/partitions/0/records?offset=0", status=503))["message"]
     monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)
     assert any("does not deliver the older records of t-0" in reason for reason in site.node.health().reasons), "H2"
@@ -262,7 +261,7 @@ async def test_more_partitions_than_the_cache_holds_all_served(tmp_path, folder,
             )
             for data in answer.responses[0].partitions:
                 for batch in iterate_batches(data.records):
-                    assert offsets[data.partition_index] == batch.base_offset
+                    assert batch.base_offset == offsets[data.partition_index]
                     offsets[data.partition_index] += 1
             assert sum(map(len, cache._by_source.values())) <= 5
 
@@ -279,9 +278,9 @@ async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraf
         await site.fill(2)
         ended = await kraft(site, "backup", tmp_path / "backup", "--format", "json")
     facts = json.loads(ended.out)
-    assert 2 * facts["new_bytes"] == facts["size_bytes"], "the second backup has continued the first"
+    assert facts["size_bytes"] == 2 * facts["new_bytes"], "the second backup has continued the first"
     await kraft(site, "restore", tmp_path / "backup", "--prefix", "x")
-    assert await site.read() == await site.read("xt")
+    assert await site.read("xt") == await site.read()
 
 
 @pytest.mark.ci
@@ -310,13 +309,13 @@ async def test_readers_that_need_a_turn_for_each_batch_get_the_same_records(tmp_
         await write_history(site)
         expected = await read_committed()
         monkeypatch.setattr("api.http.reads.leader_reads.PARTITION_BYTES_MAX", 62)
-        assert expected == await read_committed()
+        assert await read_committed() == expected
         await site.configure(local_retention_bytes="0")
         await site.free()
-        assert expected == await read_committed()
+        assert await read_committed() == expected
         whole = (await site.replica("t").fetch(0, max_bytes=1)).slice
         withheld = (await site.replica("t").fetch(0, max_bytes=1, batch_bytes_max=62)).slice
-        assert (b"", len(whole.data)) == (withheld.data, withheld.withheld_bytes)
+        assert (withheld.data, withheld.withheld_bytes) == (b"", len(whole.data))
 
 
 @pytest.mark.ci
@@ -326,10 +325,10 @@ async def test_q10_finished_jobs_leave_the_store_and_waiting_jobs_are_still_read
     await site.free()
     await site.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": 45})
     await site.node.shares.leader.finished_jobs.trim_all(is_check=True)
-    assert (45, 45) == (site.replica().earliest_offset, site.uploaded().start_offset)
+    assert (site.replica().earliest_offset, site.uploaded().start_offset) == (45, 45)
     body = {"topics": ["t"], "max_records": 1, "timeout": 30_000}
     (job,) = (await site.http("POST", "/share-groups/q/records:acquire", json=body))["records"]
-    assert 45 == job["offset"]
+    assert job["offset"] == 45
 
 
 async def test_a_preview_of_retention_counts_the_records_that_are_only_in_the_store(site):
@@ -339,4 +338,4 @@ async def test_a_preview_of_retention_counts_the_records_that_are_only_in_the_st
     await site.free()
     queries = ("retention_ms=400000000", "retention_ms=86400000", "retention_ms=30", "retention_bytes=0")
     found = [(await site.http("GET", f"/topics/t/retention-preview?{query}"))["expiring_count"] for query in queries]
-    assert [0, 5, 8, 8] == found
+    assert found == [0, 5, 8, 8]

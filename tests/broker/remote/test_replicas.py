@@ -34,10 +34,10 @@ async def test_s13_a_new_replica_copies_the_local_tail_and_knows_the_producers_b
             lambda: all(node.image.topic("t").partitions[0].replicas == (other,) for node in site.cluster.running_nodes)
         )
         log = site.replica().log
-        assert (31, 32) == (log.log_start_offset, log.log_end_offset)
+        assert (log.log_start_offset, log.log_end_offset) == (31, 32)
         again = await site.replica().append(bytearray(retried), acks=ACKS_ALL, timeout_ms=60_000)
-        assert (True, 0) == (again.is_duplicate, again.base_offset)
-        assert before == await site.read()
+        assert (again.is_duplicate, again.base_offset) == (True, 0)
+        assert await site.read() == before
 
 
 async def test_r2_a_leader_whose_log_ends_below_the_store_sets_it_aside(site):
@@ -56,11 +56,11 @@ async def test_r2_a_leader_whose_log_ends_below_the_store_sets_it_aside(site):
     started = await site.cluster.start_node(1)
     await until(lambda: started.is_ready)
     await site.node.admin(ElectLeadersRequest(election="UNCLEAN"), timeout_s=30)
-    assert before == await site.read()
-    assert 1 == len(list(data.glob("set-aside/*/t-0*/*.log")))
+    assert await site.read() == before
+    assert len(list(data.glob("set-aside/*/t-0*/*.log"))) == 1
     await site.write(records(b"next"))
     await site.checkpoint()
-    assert 11 == site.uploaded().end_offset
+    assert site.uploaded().end_offset == 11
 
 
 @pytest.mark.long
@@ -88,7 +88,7 @@ async def test_s21_records_that_a_log_loss_gave_up_are_set_aside_although_their_
         await three.start(2)
         await three.all_in_sync(topic_id)
         data = three.cluster.directories[2] / "data"
-        assert [b"first", b"lost", b"lost", b"lost"] == sorted(set_aside(data))
+        assert sorted(set_aside(data)) == [b"first", b"lost", b"lost", b"lost"]
 
         await site.configure(local_retention_bytes="-2")
         await site.fill(1)
@@ -98,7 +98,7 @@ async def test_s21_records_that_a_log_loss_gave_up_are_set_aside_although_their_
         await site.free()
         await three.start(2)
         await three.all_in_sync(topic_id)
-        assert 4 == len(set_aside(data)), "a log that has only fallen behind is not set aside"
+        assert len(set_aside(data)) == 4, "a log that has only fallen behind is not set aside"
 
 
 @pytest.mark.ci
@@ -115,5 +115,5 @@ async def test_r1_no_disk_is_freed_while_a_replicas_broker_has_another_folder(tm
         await until(lambda: any(site.uploaded(partition=partition).has_records for partition in range(3)))
         await until(lambda: "is empty, although the cluster has stored records" in site.reasons())
         written = await site.checkpoint()
-        assert 1 == len(written["stale_partitions"])
-        assert {0} == {one.log.log_start_offset for node in site.cluster.running_nodes for one in node.replicas()}
+        assert len(written["stale_partitions"]) == 1
+        assert {one.log.log_start_offset for node in site.cluster.running_nodes for one in node.replicas()} == {0}

@@ -38,21 +38,21 @@ async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path
         assert (
             f"is of cluster {image.cluster_id}" in (await kraft(site, "restore", store_url, "--take-over", code=1)).err
         )
-        assert [] == site.topic_names
+        assert site.topic_names == []
         ended = await kraft(site, "restore", store_url, "--take-over", "-y")
         assert "owns" in ended.out
         assert "restored empty: plain" in ended.err
-        assert before == (await site.read(), await site.read("table"), await site.offsets())
+        assert (await site.read(), await site.read("table"), await site.offsets()) == before
         topic = site.node.image.topic("t")
-        assert (image.topic_ids["t"], 0) == (topic.topic_id, site.replica().log.size_bytes)
+        assert (topic.topic_id, site.replica().log.size_bytes) == (image.topic_ids["t"], 0)
         assert topic.partitions[0].leader_epoch >= EPOCH_STEP
         assert site.node.image.next_producer_id >= image.next_producer_id + 2**32
         await site.write(records(b"next"))
         await site.free()
         for _ in range(3):
             await site.checkpoint()
-        assert [*before[0][2]] == (await site.read())[2][:-1]
-        assert (53, []) == (site.uploaded().end_offset, site.node.health().reasons)
+        assert (await site.read())[2][:-1] == [*before[0][2]]
+        assert (site.uploaded().end_offset, site.node.health().reasons) == (53, [])
         await kraft(None, "restore", store_url, "--dry-run")
         assert "owns" in (await kraft(site, "restore", store_url, "--take-over", "-y", code=4)).err
 
@@ -93,9 +93,9 @@ async def test_a_take_over_that_is_interrupted_goes_on(tmp_path, folder, kraft, 
         with monkeypatch.context() as patch:
             patch.setattr(take_over, "_send", send_or_fail)
             await kraft(site, "restore", folder, "--take-over", "-y", code=1)
-        assert files == files_in(folder)
+        assert files_in(folder) == files
         await kraft(site, "restore", folder, "--take-over", "-y")
-        assert before == (await site.read(), await site.read("table"), await site.offsets())
+        assert (await site.read(), await site.read("table"), await site.offsets()) == before
 
 
 @pytest.mark.ci
@@ -114,7 +114,7 @@ async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft)
         for name in ("table", "t"):
             await site.create(name)
             assert name in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
-        assert ["t", "table"] == site.topic_names
+        assert site.topic_names == ["t", "table"]
 
 
 @pytest.mark.ci
@@ -126,8 +126,8 @@ async def test_a_rehearsal_with_the_url_of_production_changes_nothing_in_the_sto
         await rehearsal.http("DELETE", "/topics/table")
         await until(lambda: f"belongs to cluster {site.node.cluster_id}" in rehearsal.reasons())
         await kraft(rehearsal, "backup", code=5)
-        assert (before[0], 0) == (await rehearsal.read(), rehearsal.replica().log.log_start_offset)
-    assert files == files_in(folder)
+        assert (await rehearsal.read(), rehearsal.replica().log.log_start_offset) == (before[0], 0)
+    assert files_in(folder) == files
 
 
 @pytest.mark.sampled(1)
@@ -158,7 +158,7 @@ async def test_a_copy_from_a_live_store_outlasts_its_checkpoint(site, tmp_path, 
             await kraft(rehearsal, "restore", folder, code=1)
         await kraft(rehearsal, "restore", folder, *["--dry-run"] * (way == "dry run"))
         assert has_swept
-        assert way == "dry run" or await site.read() == await rehearsal.read()
+        assert way == "dry run" or await rehearsal.read() == await site.read()
 
 
 @pytest.mark.ci
@@ -169,7 +169,7 @@ async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more
         await until(lambda: f"belongs to cluster {new.node.cluster_id}" in site.reasons())
         await site.fill(40)
         await kraft(site, "backup", code=5)
-        assert (52, 52) == (site.uploaded().end_offset, site.replica().log.log_start_offset)
+        assert (site.uploaded().end_offset, site.replica().log.log_start_offset) == (52, 52)
 
 
 @pytest.mark.sampled(1)
@@ -195,10 +195,10 @@ async def test_r3_a_recovered_quorum_deletes_nothing_that_it_has_forgotten(site,
         await until(lambda: "--take-over" in site.reasons())
         await site.http("GET", "/topics/t/partitions/0/records?offset=50", status=503)
         await kraft(site, "restore", folder, "--take-over", "-y")
-        assert late == await site.read("late")
+        assert await site.read("late") == late
     for _ in range(3):
         await site.checkpoint()
-    assert before == await site.read()
+    assert await site.read() == before
     assert objects <= files_in(folder).keys()
 
 
@@ -233,7 +233,7 @@ async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(sit
     assert "newer records" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
     await site.http("DELETE", "/topics/table")
     await kraft(site, "restore", folder, "--take-over", "-y")
-    assert (2, "-1") == (len((await site.read("table"))[2]), site.node.image.topic("t").configs["retention.ms"])
+    assert (len((await site.read("table"))[2]), site.node.image.topic("t").configs["retention.ms"]) == (2, "-1")
 
 
 @pytest.mark.ci

@@ -35,7 +35,7 @@ async def stay_well(site, kraft, folder):
     for name in NAMES:
         await site.write(records(b"next", key=b"next"), name)
     for _ in range(3):
-        assert [] == (await site.checkpoint())["stale_partitions"]
+        assert (await site.checkpoint())["stale_partitions"] == []
     await kraft(None, "restore", folder, "--dry-run")
     await until(lambda: not site.reasons())
 
@@ -69,7 +69,7 @@ async def test_a_take_over_that_is_killed_at_its_end_is_finished(tmp_path, folde
             await site.checkpoint()
         await until(lambda: "a take-over is not finished" in site.reasons())
         await run_advice(kraft, site, "--take-over")
-        assert before == await contents(site, NAMES[:2])
+        assert await contents(site, NAMES[:2]) == before
         await stay_well(site, kraft, folder)
 
 
@@ -94,10 +94,10 @@ async def test_a_cluster_gets_its_store_back_after_a_rehearsal(site, tmp_path, f
         await write_each(site, b"later", 2, name)
     await (run_advice(kraft, site, advice) if advice else kraft(site, "restore", folder, "--take-over", "-y"))
     await stay_well(site, kraft, folder)
-    assert sorted(NAMES) == site.topic_names
-    assert [6, 6, 6] == [len(served) for _, _, served in await contents(site)]
+    assert site.topic_names == sorted(NAMES)
+    assert [len(served) for _, _, served in await contents(site)] == [6, 6, 6]
     await kraft(site, "restore", folder, "--prefix", "again-")
-    assert await contents(site, NAMES[:2]) == await contents(site, ["again-t", "again-table"])
+    assert await contents(site, ["again-t", "again-table"]) == await contents(site, NAMES[:2])
 
 
 @pytest.mark.ci
@@ -114,7 +114,7 @@ async def test_s21_a_take_over_refuses_to_drop_records_that_have_left_the_disks(
     await site.start_again()
     assert "can't be set aside" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
     await run_advice(kraft, site, "--after-rehearsal")
-    assert before == await site.read()
+    assert await site.read() == before
 
 
 @pytest.mark.parametrize("has_intact_earlier_copy", [True, pytest.param(False, marks=pytest.mark.long)])
@@ -137,18 +137,18 @@ async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, 
             await kraft(site, "restore", folder, "--take-over", "-y", code=1)
         error = (await kraft(site, "restore", folder, "--take-over", "-y", code=1)).err
         assert path.name in error
-        assert before[0] == await site.read()
+        assert await site.read() == before[0]
         for name in ("t", "plain"):
             await site.write(records(b"next"), name)
         if has_intact_earlier_copy:
-            assert (earlier, 3) == (await site.read("table"), (await site.offsets())["g", "table", 0][0])
+            assert (await site.read("table"), (await site.offsets())["g", "table", 0][0]) == (earlier, 3)
         for _ in range(3):
             await site.checkpoint()
         assert path.exists()
         await until(lambda: "could not copy the records of table" in " ".join(site.node.health().notices))
         path.write_bytes(intact)
         await kraft(site, *shlex.split(re.search(r"`kraft (restore [^`]+)`", error)[1]))
-        assert before[1] == await site.read("repaired-table-damaged" if has_intact_earlier_copy else "repaired-table")
+        assert await site.read("repaired-table-damaged" if has_intact_earlier_copy else "repaired-table") == before[1]
 
 
 @pytest.mark.ci
@@ -168,7 +168,7 @@ async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_dama
         assert "topic table" in (await kraft(site, "restore", folder, "--take-over", "-y", code=1)).err
         await site.write(records(b"next"))
         await site.checkpoint()
-        assert 4 == site.uploaded().end_offset
+        assert site.uploaded().end_offset == 4
 
 
 @pytest.mark.parametrize("is_damaged", [pytest.param(False, marks=pytest.mark.long), True])
@@ -185,9 +185,9 @@ async def test_a_take_over_can_use_the_previous_checkpoint(tmp_path, folder, kra
     async with tiered_site(tmp_path / "new", folder) as site:
         asked = await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, code=1)
         assert "only later checkpoints have is deleted" in asked.err
-        assert files_in(folder) == files
+        assert files == files_in(folder)
         await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, "-y")
-        assert before == await contents(site, NAMES[:2])
+        assert await contents(site, NAMES[:2]) == before
         await stay_well(site, kraft, folder)
 
 
@@ -206,4 +206,4 @@ async def test_h3_a_take_over_names_the_way_past_a_topic_that_was_created_again(
     refusal = (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
     await kraft(site, *shlex.split(re.search(r"`kraft (topic [^`]+)`", refusal)[1]), "-y")
     await kraft(site, "restore", folder, "--take-over", "-y")
-    assert uploaded == await site.read()
+    assert await site.read() == uploaded

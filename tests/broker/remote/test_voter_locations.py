@@ -44,8 +44,8 @@ async def test_r6_a_copy_serves_but_leaves_the_store_alone_until_it_is_confirmed
     await site.http("DELETE", "/topics/gone")
     assert "`kraft cluster confirm`" in (await site.http("POST", "/remote-storage/checkpoints", status=503))["message"]
     await until(lambda: "`kraft cluster confirm`" in site.reasons())
-    assert [b"stored", b"local"] == [record.value for batch in await site.fetch_all() for record in batch.records()]
-    assert (before, 1) == (files_in(folder), site.replica("t").log.log_start_offset)
+    assert [record.value for batch in await site.fetch_all() for record in batch.records()] == [b"stored", b"local"]
+    assert (files_in(folder), site.replica("t").log.log_start_offset) == (before, 1)
 
     await restart(site)
     assert "Confirmed" in (await run_advice(kraft, site, "cluster confirm")).out
@@ -65,7 +65,7 @@ async def test_r6_a_copy_does_not_claim_an_empty_store_either(site, folder):
     folder.mkdir()
     await restart(site, copied=[1])
     await site.http("POST", "/remote-storage/checkpoints", status=503)
-    assert {} == files_in(folder)
+    assert files_in(folder) == {}
 
 
 @pytest.mark.ci
@@ -75,10 +75,10 @@ async def test_r6_one_running_voter_in_its_place_vouches_for_the_others(tmp_path
         await until(lambda: owners(site) == [1, 2, 3])
         await restart(site, copied=[1, 2], left_down=[3])
         await until(lambda: "`kraft cluster confirm`" in site.reasons())
-        assert [] == owners(site)
+        assert owners(site) == []
         await site.cluster.start_node(3)
         await until(lambda: owners(site) == [1, 2, 3])
-        assert [SAME] * 3 == [NodeLocation(node.config).placement for node in site.cluster.running_nodes]
+        assert [NodeLocation(node.config).placement for node in site.cluster.running_nodes] == [SAME] * 3
 
 
 @pytest.mark.parametrize(
@@ -104,13 +104,13 @@ def test_a_new_address_or_a_link_to_the_directory_is_no_other_location(directory
     location_of(directory).adopt()
     (tmp_path / "link").symlink_to(directory)
     for location in (location_of(directory, "127.0.0.2"), location_of(tmp_path / "link")):
-        assert (SAME, False) == (location.placement, location.may_be_drill)
+        assert (location.placement, location.may_be_drill) == (SAME, False)
 
 
 def test_r6_another_path_is_another_location_at_every_start(directory, tmp_path):
     location_of(directory).adopt()
     moved = directory.rename(tmp_path / "moved")
-    assert [MOVED, MOVED] == [location_of(moved).placement for _ in range(2)]
+    assert [location_of(moved).placement for _ in range(2)] == [MOVED, MOVED]
     (moved / LOCATION_PROPERTIES).unlink()
     assert NEW is location_of(moved).placement
     location_of(moved).join_copy()
@@ -120,5 +120,5 @@ def test_r6_another_path_is_another_location_at_every_start(directory, tmp_path)
 def test_v14_a_copy_at_another_address_is_a_drill_also_without_a_store(directory, tmp_path):
     location_of(directory)
     restored, drill = (shutil.copytree(directory, tmp_path / name) for name in ("restored", "drill"))
-    assert (NEW, False) == (location_of(restored).placement, location_of(restored).may_be_drill)
-    assert [True, True] == [location_of(drill, "127.0.0.2").may_be_drill for _ in range(2)]
+    assert (location_of(restored).placement, location_of(restored).may_be_drill) == (NEW, False)
+    assert [location_of(drill, "127.0.0.2").may_be_drill for _ in range(2)] == [True, True]

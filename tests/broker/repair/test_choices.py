@@ -29,7 +29,7 @@ def extent(broker_id, epoch, intact_end_offset, *, start_offset=0, end_offset=10
     ids=["later epoch", "damaged but longer", "inner gaps", "emptied by retention", "the leader wins a tie"],
 )
 def test_the_log_whose_intact_part_ends_latest_is_kept(worse, better):
-    assert better == best_extent([worse, better], 3) == best_extent([better, worse], 3)
+    assert best_extent([worse, better], 3) == best_extent([better, worse], 3) == better
 
 
 def test_replicas_of_one_large_partition_begin_their_passes_far_apart():
@@ -40,4 +40,4 @@ def test_replicas_of_one_large_partition_begin_their_passes_far_apart():
 
 @pytest.mark.parametrize(("size_bytes", "mib_per_s"), [(0, 1), (100 << 30, 1), (2 << 40, 4), (40 << 40, 8)])
 def test_the_rate_of_the_scrub_follows_the_size_of_the_records(size_bytes, mib_per_s):
-    assert mib_per_s == choose_rate(size_bytes) >> 20
+    assert choose_rate(size_bytes) >> 20 == mib_per_s

@@ -34,10 +34,10 @@ ROWS = [
 
 def test_each_row_of_the_table_gives_its_step():
     table = re.findall(r"^ *\| (\d+) .*\| (\w+) +\|$", next_step.__doc__, re.MULTILINE)
-    assert table == [*dict.fromkeys((str(row), step.name) for row, _, step, _ in ROWS)]
+    assert [*dict.fromkeys((str(row), step.name) for row, _, step, _ in ROWS)] == table
     for row, facts, step, role in ROWS:
         verify(facts)
-        assert (row, step, role) == (row, next_step(facts), following(facts))
+        assert (row, next_step(facts), following(facts)) == (row, step, role)
 
 
 def test_s18_no_follower_with_useful_records_is_emptied_before_its_leader_was_checked():

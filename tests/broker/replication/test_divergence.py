@@ -56,4 +56,4 @@ def test_s5_the_follower_truncates_to_the_point_of_divergence(logs: tuple[ListLo
         point = truncation_point(follower, end)
         assert shared <= point < follower.log_end_offset
         follower.truncate_to(point)
-    assert shared == follower.log_end_offset
+    assert follower.log_end_offset == shared

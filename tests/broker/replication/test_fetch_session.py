@@ -19,7 +19,7 @@ def test_without_a_session_each_request_is_full() -> None:
         session.want(A, at(0))
         session.want(B, at(0))
         asked = session.next_request()
-        assert (NO_SESSION, 0, {A, B}) == (asked.session_id, asked.session_epoch, set(asked.changed))
+        assert (asked.session_id, asked.session_epoch, set(asked.changed)) == (NO_SESSION, 0, {A, B})
         session.on_answer(NO_SESSION)
 
 
@@ -32,10 +32,10 @@ def test_a_request_in_a_session_has_only_changes() -> None:
     session.want(A, at(5))
     session.drop(B)
     asked = session.next_request()
-    assert (7, 1, [A], [B]) == (asked.session_id, asked.session_epoch, list(asked.changed), asked.forgotten)
+    assert (asked.session_id, asked.session_epoch, list(asked.changed), asked.forgotten) == (7, 1, [A], [B])
     session.on_answer(7)
     asked = session.next_request()
-    assert (7, 2, {}, []) == (asked.session_id, asked.session_epoch, asked.changed, asked.forgotten)
+    assert (asked.session_id, asked.session_epoch, asked.changed, asked.forgotten) == (7, 2, {}, [])
 
 
 def test_epoch_1_follows_the_last_epoch() -> None:
@@ -43,7 +43,7 @@ def test_epoch_1_follows_the_last_epoch() -> None:
     session.on_answer(7)
     session._epoch = SESSION_EPOCH_MAX
     session.on_answer(7)
-    assert 1 == session.next_request().session_epoch
+    assert session.next_request().session_epoch == 1
 
 
 def test_a_partition_that_was_just_fetched_moves_behind_the_others() -> None:
@@ -51,7 +51,7 @@ def test_a_partition_that_was_just_fetched_moves_behind_the_others() -> None:
     for key in (A, B, C):
         session.want(key, at(0))
     session.want(A, at(9))
-    assert [B, C, A] == list(session.next_request().changed)
+    assert list(session.next_request().changed) == [B, C, A]
 
 
 def test_after_a_reset_a_full_request_closes_the_old_session() -> None:
@@ -62,9 +62,9 @@ def test_after_a_reset_a_full_request_closes_the_old_session() -> None:
     session.next_request()
     session.reset()
     asked = session.next_request()
-    assert (7, 0, {A}) == (asked.session_id, asked.session_epoch, set(asked.changed))
+    assert (asked.session_id, asked.session_epoch, set(asked.changed)) == (7, 0, {A})
     session.on_answer(8)
-    assert (8, 1) == (session.next_request().session_id, session.next_request().session_epoch)
+    assert (session.next_request().session_id, session.next_request().session_epoch) == (8, 1)
 
 
 def test_the_leader_always_knows_the_wanted_partitions() -> None:
@@ -86,5 +86,5 @@ def test_the_leader_always_knows_the_wanted_partitions() -> None:
         for key in asked.forgotten:
             known.pop(key, None)
         known.update({key: position.fetch_offset for key, position in asked.changed.items()})
-        assert {key: position.fetch_offset for key, position in session.wanted.items()} == known
+        assert known == {key: position.fetch_offset for key, position in session.wanted.items()}
         session.on_answer(chance.choice((7, 7, 7, NO_SESSION)))

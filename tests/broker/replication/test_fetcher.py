@@ -51,11 +51,11 @@ async def test_s2_acks_all_is_answered_when_every_in_sync_replica_has_synced_the
         leader = one.lead(state)
         followers = [broker.follow(one, state) for broker in (two, three)]
         appended = await leader.append(batch(b"a", b"b"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert 0 == appended.base_offset
-        assert 2 == leader.high_watermark
+        assert appended.base_offset == 0
+        assert leader.high_watermark == 2
         for follower in followers:
-            assert 2 == follower.log.synced_end_offset, "S2: synced before it was acknowledged"
-            assert [b"a", b"b"] == values_of(follower)
+            assert follower.log.synced_end_offset == 2, "S2: synced before it was acknowledged"
+            assert values_of(follower) == [b"a", b"b"]
         await leader.append(batch(b"c"), acks=ACKS_ALL, timeout_ms=20_000)
         await until(lambda: all(follower.high_watermark == 3 for follower in followers))
 
@@ -73,7 +73,7 @@ async def test_one_request_fetches_many_partitions(tmp_path: Path) -> None:
             for partition in range(20)
         ]
         await asyncio.gather(*sends)
-        assert [[b"x%d" % p] for p in range(20)] == [values_of(two.replica(p)) for p in range(20)]
+        assert [values_of(two.replica(p)) for p in range(20)] == [[b"x%d" % p] for p in range(20)]
 
 
 async def test_a_partition_is_not_named_again_for_a_new_high_watermark(tmp_path: Path, monkeypatch) -> None:
@@ -91,8 +91,8 @@ async def test_a_partition_is_not_named_again_for_a_new_high_watermark(tmp_path:
         three.follow(one, state)
         await until(lambda: follower.high_watermark == 1)
         await leader.append(batch(b"b"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert [b"a", b"b"] == values_of(follower), "S11: the position that was not named again is still in flight"
-        assert 1 == offsets_named().count(1)
+        assert values_of(follower) == [b"a", b"b"], "S11: the position that was not named again is still in flight"
+        assert offsets_named().count(1) == 1
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,7 @@ async def test_only_the_fetch_after_a_small_backlog_waits_for_as_many_bytes(
             return [(asked.min_bytes, asked.max_wait_ms) for asked in later]
 
         await until(lambda: (1, 60_000) in waits())
-        assert [(leader.log.size_bytes, GATHER_MS)] * gathers + [(1, 60_000)] == waits()
+        assert waits() == [(leader.log.size_bytes, GATHER_MS)] * gathers + [(1, 60_000)]
 
 
 @pytest.mark.parametrize("first_timeout_s", [100, 1000])
@@ -154,7 +154,7 @@ async def test_a_follower_connects_again_when_its_leader_returns(tmp_path: Path)
         await leader.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0)
         await one.listener.open()
         await leader.append(batch(b"c"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert [b"a", b"b", b"c"] == values_of(follower)
+        assert values_of(follower) == [b"a", b"b", b"c"]
 
 
 async def test_s5_an_old_leader_truncates_records_that_the_new_one_never_had(tmp_path: Path) -> None:
@@ -198,8 +198,8 @@ async def test_s8_the_leader_asks_to_add_a_replica_that_has_caught_up(tmp_path: 
         await until(lambda: one.wanting)
         change = leader.wanted_in_sync_change()
         assert change is not None
-        assert ((1, 10), (2, 20)) == change.in_sync_replicas
-        assert 100 == two.replica().log.synced_end_offset
+        assert change.in_sync_replicas == ((1, 10), (2, 20))
+        assert two.replica().log.synced_end_offset == 100
 
 
 async def test_without_enough_in_sync_replicas_a_write_is_refused_and_not_appended(tmp_path: Path) -> None:
@@ -207,8 +207,8 @@ async def test_without_enough_in_sync_replicas_a_write_is_refused_and_not_append
         leader = one.lead(state_of((1, 2, 3), in_sync_replicas=(1,)))
         with pytest.raises(RefusedError) as refused:
             await leader.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert ErrorCode.NOT_ENOUGH_REPLICAS == refused.value.code
-        assert 0 == leader.log.log_end_offset
+        assert refused.value.code == ErrorCode.NOT_ENOUGH_REPLICAS
+        assert leader.log.log_end_offset == 0
 
 
 async def test_a_wiped_follower_starts_at_the_leaders_log_start(tmp_path: Path) -> None:
@@ -221,7 +221,7 @@ async def test_a_wiped_follower_starts_at_the_leaders_log_start(tmp_path: Path) 
         follower = two.follow(one, state)
         await until(lambda: follower.log.log_end_offset == 10)
         await until(lambda: follower.log.log_start_offset == 7)
-        assert [b"7", b"8", b"9"] == values_of(follower)
+        assert values_of(follower) == [b"7", b"8", b"9"]
 
 
 @pytest.mark.ci
@@ -240,7 +240,7 @@ async def test_a_follower_copies_records_while_its_new_starts_are_stored(tmp_pat
             leader.announce_start()
         for leader in leaders * 2:
             await leader.append(batch(b"c"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert (12, {0}) == (len(held), {log.log_start_offset for log in logs})
+        assert (len(held), {log.log_start_offset for log in logs}) == (12, {0})
         monkeypatch.undo()
         held.pop()(OSError(errno.ENOSPC, "this start must be tried again"))
         for waiter in held:
@@ -275,11 +275,11 @@ async def test_a_partition_whose_log_end_becomes_durable_does_not_wait_for_a_lon
                 two.follow(one, second, partition)
             await until(lambda: one.listener.asked)
             await asyncio.sleep(2 * STALE_POLL_S)  # sleeps: the poll must be a long one
-            assert {0} == {p.partition for asked in one.listener.asked for t in asked.topics for p in t.partitions}
+            assert {p.partition for asked in one.listener.asked for t in asked.topics for p in t.partitions} == {0}
         finally:
             disk_answers.set()
         await one.replica(1).append(batch(b"a"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert [b"a"] == values_of(two.replica(1))
+        assert values_of(two.replica(1)) == [b"a"]
 
 
 async def test_a_partition_whose_new_files_are_being_synced_does_not_delay_the_others(tmp_path: Path) -> None:
@@ -296,7 +296,7 @@ async def test_a_partition_whose_new_files_are_being_synced_does_not_delay_the_o
             await until(lambda: follower.log.log_end_offset == new.log.durable_end_offset == 1)
             for _ in range(3):
                 await old.append(batch(b"b"), acks=ACKS_ALL, timeout_ms=5_000)
-            assert 0 == new.high_watermark  # S2
+            assert new.high_watermark == 0  # S2
             assert not first.done()
         finally:
             may_sync.set()
@@ -326,7 +326,7 @@ async def test_only_the_fetch_after_a_new_partition_is_a_short_poll(tmp_path: Pa
         one.lead(state, 0)
         two.follow(one, state, 0)
         await until(lambda: len(one.listener.asked) >= 2)
-        assert [SHORT_POLL_MS] == [asked.max_wait_ms for asked in one.listener.asked if asked.max_wait_ms < 500]
+        assert [asked.max_wait_ms for asked in one.listener.asked if asked.max_wait_ms < 500] == [SHORT_POLL_MS]
 
 
 async def test_a_lifted_throttle_does_not_wait_for_the_end_of_a_long_poll(tmp_path: Path) -> None:
@@ -362,7 +362,7 @@ async def test_s7_a_follower_of_another_leader_epoch_gets_no_records(tmp_path: P
         follower = two.follow(one, state_of((1, 2), leader_epoch=1))
         await until(lambda: one.listener.asked)
         await asyncio.sleep(0.1)  # sleeps: long enough for a fetch, which must bring no records
-        assert 0 == follower.log.log_end_offset
+        assert follower.log.log_end_offset == 0
         two.follow(one, state_of((1, 2), leader_epoch=2))
         await until(lambda: follower.log.log_end_offset == 1)
 
@@ -396,8 +396,8 @@ async def test_a_throttled_replica_fetches_small_amounts(tmp_path: Path) -> None
             await leader.append(batch(b"x" * 1000), acks=ACKS_LEADER, timeout_ms=0)
         follower = two.follow(one, adding)
         await until(lambda: follower.log.log_end_offset)
-        assert {20_000} == {
-            p.partition_max_bytes for ask in one.listener.asked for t in ask.topics for p in t.partitions
+        assert {p.partition_max_bytes for ask in one.listener.asked for t in ask.topics for p in t.partitions} == {
+            20_000
         }
         two.throttle.limit(None, now_s=asyncio.get_running_loop().time())
         two.fetchers.unfollow(follower.key)
@@ -414,7 +414,7 @@ async def test_the_fetcher_of_a_removed_broker_ends_with_its_last_partition(tmp_
         await until(lambda: one.listener.asked)
         image = Image.empty(CLUSTER_ID)
         two.fetchers.on_image_change(image, Delta(changed_brokers=frozenset((1,))))
-        assert [1] == list(two.fetchers._fetchers), "the partitions get their new leaders later"
+        assert list(two.fetchers._fetchers) == [1], "the partitions get their new leaders later"
         (task,) = two.fetchers._fetching.values()
         two.fetchers.unfollow((TOPIC_ID, 0))
         assert two.fetchers._fetchers
@@ -451,9 +451,9 @@ async def test_s19_a_follower_with_a_full_disk_leaves_at_once_and_resumes_when_t
         await until(lambda: leader in one.wanting)
         wanted = leader.wanted_in_sync_change()
         assert wanted is not None
-        assert ((1, 10),) == wanted.in_sync_replicas
-        assert 1 == leader.high_watermark, "S2: it counts until its removal is committed"
-        assert {0} == {p.partition_max_bytes for t in one.listener.asked[-1].topics for p in t.partitions}
+        assert wanted.in_sync_replicas == ((1, 10),)
+        assert leader.high_watermark == 1, "S2: it counts until its removal is committed"
+        assert {p.partition_max_bytes for t in one.listener.asked[-1].topics for p in t.partitions} == {0}
         two.follow(one, state, 1)
         await asyncio.wait_for(other.append(batch(b"x"), acks=ACKS_LEADER, timeout_ms=0), 20)
         disk.reserved_bytes = 0
@@ -477,7 +477,7 @@ async def test_s19_a_follower_without_the_space_to_truncate_leaves_at_once(tmp_p
         await leader.append(batch(b"new"), acks=ACKS_LEADER, timeout_ms=0)
         one.follow(two, second)
         await until(lambda: leader in two.wanting)
-        assert ((2, 20),) == leader.wanted_in_sync_change().in_sync_replicas
+        assert leader.wanted_in_sync_change().in_sync_replicas == ((2, 20),)
 
 
 async def test_l1_a_follower_with_space_again_continues_without_an_answer_for_its_partition(
@@ -528,7 +528,7 @@ async def test_s19_a_replica_that_cannot_be_read_does_not_stop_the_others(
         await leaders[1].append(batch(b"b"), acks=ACKS_ALL, timeout_ms=20_000)
         is_mended = True
         await leaders[0].append(batch(b"a"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert [[b"a"], [b"b"]] == [values_of(two.replica(partition)) for partition in (0, 1)]
+        assert [values_of(two.replica(partition)) for partition in (0, 1)] == [[b"a"], [b"b"]]
 
 
 @pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".example"])
@@ -554,4 +554,4 @@ async def test_a_follower_appends_a_large_answer_in_steps(tmp_path: Path, monkey
             one.lead(state, partition).append_now(batch(bytes(STEP_BYTES)), acks=ACKS_LEADER)
         followers = [two.follow(one, state, partition) for partition in range(4)]
         await until(lambda: all(follower.log.log_end_offset for follower in followers))
-    assert 1 == max(iteration_appends)
+    assert max(iteration_appends) == 1

@@ -43,9 +43,9 @@ def position(asked: FetchPosition) -> tuple[int, int, int]:
 
 
 def test_a_follower_fetches_from_its_log_end_with_the_epoch_of_its_last_record() -> None:
-    assert (7, 5, 4) == position(Following((3, 2), (4, 3)).ask())
-    assert (7, 0, -1) == position(Following().ask())
-    assert (7, 20, -1) == position(Following(log_start_offset=20).ask())
+    assert position(Following((3, 2), (4, 3)).ask()) == (7, 5, 4)
+    assert position(Following().ask()) == (7, 0, -1)
+    assert position(Following(log_start_offset=20).ask()) == (7, 20, -1)
 
 
 def test_s2_a_follower_does_not_fetch_while_its_log_end_is_not_durable() -> None:
@@ -53,14 +53,14 @@ def test_s2_a_follower_does_not_fetch_while_its_log_end_is_not_durable() -> None
     following.log.append([(3, 0)])
     assert following.core.fetch_position(following.log) is None
     following.log.on_synced(3, following.log.generation)
-    assert 3 == following.ask().fetch_offset
+    assert following.ask().fetch_offset == 3
 
 
 def test_a_fetch_does_not_name_an_epoch_without_records() -> None:
     """The leader does not know that epoch and would answer with a divergence for ever, with nothing to truncate."""
     following = Following((3, 2))
     following.log.leader_epochs.assign(6, 2)
-    assert (7, 2, 3) == position(following.ask())
+    assert position(following.ask()) == (7, 2, 3)
 
 
 # ---- answers
@@ -69,7 +69,7 @@ def test_a_fetch_does_not_name_an_epoch_without_records() -> None:
 def test_fetched_records_are_appended() -> None:
     following = Following((3, 2))
     step = following.answer(high_watermark=2, log_start_offset=1, records=b"records")
-    assert Append(b"records", 1) == step
+    assert step == Append(b"records", 1)
 
 
 def test_s11_only_the_answer_to_the_latest_fetch_is_used_and_only_once() -> None:
@@ -77,9 +77,9 @@ def test_s11_only_the_answer_to_the_latest_fetch_is_used_and_only_once() -> None
     first = following.ask()
     second = following.ask()
     diverging = EpochEnd(3, 2)
-    assert Stale() == following.answer(first, diverging=diverging)
-    assert TruncateTo(2, 0) == following.answer(second, diverging=diverging)
-    assert Stale() == following.answer(second, diverging=diverging)
+    assert following.answer(first, diverging=diverging) == Stale()
+    assert following.answer(second, diverging=diverging) == TruncateTo(2, 0)
+    assert following.answer(second, diverging=diverging) == Stale()
 
 
 def test_s11_an_answer_of_an_earlier_leader_epoch_is_stale() -> None:
@@ -87,13 +87,13 @@ def test_s11_an_answer_of_an_earlier_leader_epoch_is_stale() -> None:
     asked = following.ask()
     following.core = PartitionFollower(leader_id=2, leader_epoch=8)
     following.ask()
-    assert Stale() == following.answer(asked, diverging=EpochEnd(3, 2))
-    assert Stale() == following.core.on_failure(asked)
+    assert following.answer(asked, diverging=EpochEnd(3, 2)) == Stale()
+    assert following.core.on_failure(asked) == Stale()
 
 
 def test_s7_a_fenced_follower_stops_fetching() -> None:
     following = Following((3, 5))
-    assert Fenced() == following.answer(error_code=ErrorCode.FENCED_LEADER_EPOCH)
+    assert following.answer(error_code=ErrorCode.FENCED_LEADER_EPOCH) == Fenced()
     assert following.core.fetch_position(following.log) is None
 
 
@@ -101,10 +101,10 @@ def test_other_errors_are_retried_with_growing_delays() -> None:
     following = Following((3, 5))
     refused = {"error_code": ErrorCode.UNKNOWN_LEADER_EPOCH}
     delays = [following.answer(**refused).delay_ms for _ in range(7)]
-    assert [50, 100, 200, 400, 800, 1_000, 1_000] == delays
+    assert delays == [50, 100, 200, 400, 800, 1_000, 1_000]
     following.answer()
-    assert BackOff(50, ErrorCode.UNKNOWN_LEADER_EPOCH) == following.answer(**refused)
-    assert BackOff(100, ErrorCode.NONE) == following.core.on_failure(following.ask())
+    assert following.answer(**refused) == BackOff(50, ErrorCode.UNKNOWN_LEADER_EPOCH)
+    assert following.core.on_failure(following.ask()) == BackOff(100, ErrorCode.NONE)
 
 
 def test_s19_records_that_cannot_be_appended_are_fetched_again_with_growing_delays() -> None:
@@ -115,12 +115,12 @@ def test_s19_records_that_cannot_be_appended_are_fetched_again_with_growing_dela
         asked = following.ask()
         assert isinstance(following.answer(asked, records=b"records"), Append)
         delays.append(following.core.on_failure(asked).delay_ms)
-    assert [50, 100, 200, 400, 800, 1_000] == delays
+    assert delays == [50, 100, 200, 400, 800, 1_000]
     assert isinstance(following.answer(records=b"records"), Append)  # there is space again
     following.log.append([(3, 0)])
     following.log.on_synced(6, following.log.generation)
     assert isinstance(following.answer(records=b"records"), Append)
-    assert BackOff(50, ErrorCode.NONE) == following.core.on_failure(following.ask())
+    assert following.core.on_failure(following.ask()) == BackOff(50, ErrorCode.NONE)
 
 
 # ---- truncation
@@ -128,31 +128,31 @@ def test_s19_records_that_cannot_be_appended_are_fetched_again_with_growing_dela
 
 def test_s5_the_log_is_truncated_to_the_end_of_the_leaders_epoch() -> None:
     following = Following((3, 4), (4, 4))
-    assert TruncateTo(6, 0) == following.answer(diverging=EpochEnd(4, 6))
+    assert following.answer(diverging=EpochEnd(4, 6)) == TruncateTo(6, 0)
 
 
 def test_s5_the_log_is_truncated_to_the_end_of_its_own_epoch_if_that_is_lower() -> None:
     following = Following((3, 4), (5, 4))
-    assert TruncateTo(4, 0) == following.answer(diverging=EpochEnd(3, 6))
+    assert following.answer(diverging=EpochEnd(3, 6)) == TruncateTo(4, 0)
 
 
 def test_s5_a_log_without_the_leaders_epoch_is_truncated_to_a_smaller_epoch_and_compared_again() -> None:
     """KIP-279: after two fast leader changes one comparison is not enough."""
     following = Following((2, 4), (5, 4))
-    assert TruncateTo(4, 0) == following.answer(diverging=EpochEnd(4, 7))
+    assert following.answer(diverging=EpochEnd(4, 7)) == TruncateTo(4, 0)
     following.log.truncate_to(4)
-    assert (7, 4, 2) == position(following.ask())
+    assert position(following.ask()) == (7, 4, 2)
 
 
 def test_s5_a_truncation_counts_the_committed_records_that_it_removes() -> None:
     following = Following((3, 8))
     following.log.high_watermark = 6
-    assert TruncateTo(5, 1) == following.answer(diverging=EpochEnd(3, 5))
+    assert following.answer(diverging=EpochEnd(3, 5)) == TruncateTo(5, 1)
 
 
 @pytest.mark.parametrize("end", [EpochEnd(3, 8), EpochEnd(3, 9), EpochEnd(3, -1), EpochEnd(-1, -1)])
 def test_a_divergence_that_would_truncate_nothing_is_retried_later(end: EpochEnd) -> None:
-    assert BackOff(50, ErrorCode.NONE) == Following((3, 8)).answer(diverging=end)
+    assert Following((3, 8)).answer(diverging=end) == BackOff(50, ErrorCode.NONE)
 
 
 # ---- out of range
@@ -161,22 +161,22 @@ def test_a_divergence_that_would_truncate_nothing_is_retried_later(end: EpochEnd
 @pytest.mark.parametrize("leader_start", [8, 9, 100])
 def test_a_log_that_ends_below_the_leaders_log_start_restarts_there(leader_start: int) -> None:
     out_of_range = {"error_code": ErrorCode.OFFSET_OUT_OF_RANGE, "log_start_offset": leader_start}
-    assert StartAt(leader_start) == Following((3, 8)).answer(**out_of_range)
+    assert Following((3, 8)).answer(**out_of_range) == StartAt(leader_start)
 
 
 def test_s5_a_log_beyond_the_leaders_end_is_not_truncated_without_a_divergence() -> None:
     out_of_range = {"error_code": ErrorCode.OFFSET_OUT_OF_RANGE, "log_start_offset": 2}
-    assert BackOff(50, ErrorCode.OFFSET_OUT_OF_RANGE) == Following((3, 8)).answer(**out_of_range)
+    assert Following((3, 8)).answer(**out_of_range) == BackOff(50, ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 def test_an_empty_log_restarts_at_the_leaders_log_start() -> None:
     out_of_range = {"error_code": ErrorCode.OFFSET_OUT_OF_RANGE, "log_start_offset": 2}
-    assert StartAt(2) == Following(log_start_offset=8).answer(**out_of_range)
+    assert Following(log_start_offset=8).answer(**out_of_range) == StartAt(2)
 
 
 def test_without_the_leaders_log_start_nothing_is_deleted() -> None:
     out_of_range = {"error_code": ErrorCode.OFFSET_OUT_OF_RANGE}
-    assert BackOff(50, ErrorCode.OFFSET_OUT_OF_RANGE) == Following(log_start_offset=8).answer(**out_of_range)
+    assert Following(log_start_offset=8).answer(**out_of_range) == BackOff(50, ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 # ---- watermarks
@@ -185,14 +185,14 @@ def test_without_the_leaders_log_start_nothing_is_deleted() -> None:
 def test_s2_a_followers_high_watermark_covers_durable_records_only_and_never_falls() -> None:
     following = Following((3, 5))
     following.answer(high_watermark=9)
-    assert 5 == following.core.high_watermark(following.log)
+    assert following.core.high_watermark(following.log) == 5
     following.log.append([(3, 0)] * 3)
-    assert 5 == following.core.high_watermark(following.log)
+    assert following.core.high_watermark(following.log) == 5
     following.log.on_synced(8, following.log.generation)
-    assert 8 == following.core.high_watermark(following.log)
+    assert following.core.high_watermark(following.log) == 8
     following.log.high_watermark = 8
     following.answer(high_watermark=2)
-    assert 8 == following.core.high_watermark(following.log)
+    assert following.core.high_watermark(following.log) == 8
 
 
 def test_a_followers_log_start_follows_the_leaders_up_to_its_own_high_watermark() -> None:
@@ -200,6 +200,6 @@ def test_a_followers_log_start_follows_the_leaders_up_to_its_own_high_watermark(
     step = following.answer(high_watermark=5, log_start_offset=4)
     assert isinstance(step, Append)
     following.log.high_watermark = 3
-    assert 3 == following.core.log_start_offset(step, following.log)
+    assert following.core.log_start_offset(step, following.log) == 3
     following.log.high_watermark = 5
-    assert 4 == following.core.log_start_offset(step, following.log)
+    assert following.core.log_start_offset(step, following.log) == 4

@@ -45,28 +45,28 @@ def fetch(core: PartitionLeader, broker_id: int, offset: int, *, end: int = 100,
 
 def test_without_followers_the_high_watermark_is_the_leaders_durable_end() -> None:
     alone = leader(1, high_watermark=3, durable_end_offset=7)
-    assert 7 == alone.high_watermark
+    assert alone.high_watermark == 7
     assert alone.on_synced(9, now_ms=0)
-    assert 9 == alone.high_watermark
+    assert alone.high_watermark == 9
     assert not alone.on_synced(9, now_ms=0)
 
 
 def test_the_high_watermark_is_that_of_the_slowest_in_sync_replica() -> None:
     three = leader(1, 2, 3, durable_end_offset=10)
-    assert 0 == three.high_watermark
+    assert three.high_watermark == 0
     assert not fetch(three, 2, 8)
     assert fetch(three, 3, 5)
-    assert 5 == three.high_watermark
+    assert three.high_watermark == 5
 
 
 def test_end_once_durable_is_limited_by_followers_that_lack_records() -> None:
     alone, three = leader(1, durable_end_offset=10), leader(1, 2, 3, durable_end_offset=10)
-    assert 12 == alone.end_once_durable(12)
+    assert alone.end_once_durable(12) == 12
     fetch(three, 2, 12)
-    assert 0 == three.end_once_durable(12)
+    assert three.end_once_durable(12) == 0
     fetch(three, 3, 11)
-    assert 11 == three.end_once_durable(12)
-    assert 10 == three.high_watermark, "S2: the leader's own sync counts too"
+    assert three.end_once_durable(12) == 11
+    assert three.high_watermark == 10, "S2: the leader's own sync counts too"
 
 
 def test_the_high_watermark_waits_for_a_follower_that_is_about_to_join() -> None:
@@ -74,7 +74,7 @@ def test_the_high_watermark_waits_for_a_follower_that_is_about_to_join() -> None
     fetch(two, 2, 10, end=10, now_ms=0)
     assert not two.on_synced(11, now_ms=1)
     assert fetch(two, 2, 11, end=11, now_ms=2)
-    assert 11 == two.high_watermark
+    assert two.high_watermark == 11
 
 
 def test_writers_do_not_wait_for_a_follower_that_returns_with_many_records_missing() -> None:
@@ -84,7 +84,7 @@ def test_writers_do_not_wait_for_a_follower_that_returns_with_many_records_missi
     two.on_synced(1_000, now_ms=away_ms)
     fetch(two, 2, 11, end=1_000, now_ms=away_ms)
     assert two.on_synced(1_001, now_ms=away_ms + 1)
-    assert 1_001 == two.high_watermark
+    assert two.high_watermark == 1_001
 
 
 def test_writers_do_not_wait_long_for_a_follower_that_died_before_it_joined() -> None:
@@ -92,7 +92,7 @@ def test_writers_do_not_wait_long_for_a_follower_that_died_before_it_joined() ->
     fetch(two, 2, 10, end=10, now_ms=0)
     assert not two.on_synced(11, now_ms=JOINER_AWAITED_MS - 1)
     assert two.on_synced(12, now_ms=JOINER_AWAITED_MS)
-    assert 12 == two.high_watermark
+    assert two.high_watermark == 12
 
 
 @pytest.mark.parametrize(("round_ms", "wait_ms"), [(100, 500), (700, 1_400), (1_500, 2_000)])
@@ -120,5 +120,5 @@ def test_s2_the_high_watermark_is_the_minimum_and_never_falls(reports: list[tupl
         before = three.high_watermark
         moved = three.on_synced(end_offset, now_ms=0) if broker_id == 1 else fetch(three, broker_id, end_offset)
         held[broker_id] = max(held[broker_id], end_offset) if broker_id == 1 else end_offset
-        assert max(before, min(held.values())) == three.high_watermark
-        assert moved == (three.high_watermark > before)
+        assert three.high_watermark == max(before, min(held.values()))
+        assert (three.high_watermark > before) == moved

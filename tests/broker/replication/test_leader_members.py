@@ -22,17 +22,17 @@ def change(*in_sync_replicas: tuple[int, int], partition_epoch: int = 100) -> Ch
 
 def test_s8_s9_a_follower_with_all_records_joins_with_the_broker_epoch_that_fetched() -> None:
     led = LedPartition(1, log_end_offset=10)
-    assert JOIN_WANTED == led.fetch(2, 10)
-    assert change((1, 11), (2, 12)) == led.wanted()
+    assert led.fetch(2, 10) == JOIN_WANTED
+    assert led.wanted() == change((1, 11), (2, 12))
 
 
 def test_s8_a_joiner_needs_all_records_from_before_the_leader_epoch() -> None:
     """A new leader's high watermark comes from the old leader, which may have acknowledged records above it."""
     led = LedPartition(1, log_end_offset=10, high_watermark=3, min_in_sync_replicas=2)
-    assert 3 == led.high_watermark
+    assert led.high_watermark == 3
     led.fetch(2, 9)
     assert led.wanted() is None
-    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.fetch(2, 10) == JOIN_WANTED
     assert led.wanted() is not None
 
 
@@ -45,17 +45,17 @@ def test_s3_a_replica_that_left_rejoins_only_after_a_new_fetch() -> None:
     assert led.wanted() is None
     led.fetch(2, 10, is_read_again=True)  # this fetch waited at the leader while the disk failed
     assert led.wanted() is None
-    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.fetch(2, 10) == JOIN_WANTED
     assert led.wanted() is not None
 
 
 def test_s3_after_a_partition_change_a_joiner_must_fetch_again() -> None:
     """The change may record that it lost its replica, which changes only the partition epoch."""
     led = LedPartition(1, log_end_offset=10)
-    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.fetch(2, 10) == JOIN_WANTED
     led.commit(1)
     assert led.wanted() is None
-    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.fetch(2, 10) == JOIN_WANTED
 
 
 def test_s8_a_joiner_needs_all_records_below_the_high_watermark() -> None:
@@ -71,8 +71,8 @@ def test_s8_a_joiner_needs_all_records_below_the_high_watermark() -> None:
 def test_s8_a_follower_joins_only_after_a_fetch_in_this_leader_epoch() -> None:
     led = LedPartition(1, log_end_offset=0)
     assert led.wanted() is None
-    assert JOIN_WANTED == led.fetch(3, 0)
-    assert change((1, 11), (3, 13)) == led.wanted()
+    assert led.fetch(3, 0) == JOIN_WANTED
+    assert led.wanted() == change((1, 11), (3, 13))
 
 
 def test_s9_a_follower_that_restarted_since_its_fetch_does_not_join() -> None:
@@ -81,7 +81,7 @@ def test_s9_a_follower_that_restarted_since_its_fetch_does_not_join() -> None:
     led.in_service[2] = 20
     assert led.wanted() is None
     led.fetch(2, 10)
-    assert change((1, 11), (2, 20)) == led.wanted()
+    assert led.wanted() == change((1, 11), (2, 20))
 
 
 def test_a_fenced_follower_does_not_join() -> None:
@@ -96,8 +96,8 @@ def test_a_replica_that_is_being_added_joins_like_others() -> None:
     led.fetch(2, 10)
     led.fetch(3, 10)
     led.commit(1, 2, 3, replicas=(1, 2, 4, 3), adding_replicas=(4,), removing_replicas=(3,))
-    assert JOIN_WANTED == led.fetch(4, 10)
-    assert (1, 2, 4, 3) == led.wanted().broker_ids
+    assert led.fetch(4, 10) == JOIN_WANTED
+    assert led.wanted().broker_ids == (1, 2, 4, 3)
 
 
 # ---- leaving
@@ -112,10 +112,10 @@ def test_a_follower_that_is_silent_for_the_lag_time_leaves_and_the_high_watermar
     led.fetch(2, 15)
     assert led.wanted() is None
     led.now_ms += 1
-    assert change((1, 11), (2, 12)) == led.wanted()
-    assert 10 == led.high_watermark, "only once the change is committed"
+    assert led.wanted() == change((1, 11), (2, 12))
+    assert led.high_watermark == 10, "only once the change is committed"
     led.commit(1, 2)
-    assert 15 == led.high_watermark
+    assert led.high_watermark == 15
 
 
 def test_a_follower_with_all_records_stays_without_new_writes() -> None:
@@ -141,7 +141,7 @@ def test_a_follower_that_fetches_but_never_catches_up_leaves() -> None:
         led.now_ms += LAG_TIME_MAX_MS / 4
         led.append(20)
     led.now_ms += 1
-    assert change((1, 11)) == led.wanted()
+    assert led.wanted() == change((1, 11))
 
 
 def test_s2_below_min_insync_replicas_nothing_is_committed() -> None:
@@ -152,11 +152,11 @@ def test_s2_below_min_insync_replicas_nothing_is_committed() -> None:
     led.commit(1)
     led.write(3)
     assert not led.core.has_enough_in_sync
-    assert 10 == led.high_watermark
+    assert led.high_watermark == 10
     led.fetch(2, 13)
     led.commit(1, 2)
     assert led.core.has_enough_in_sync
-    assert 13 == led.high_watermark
+    assert led.high_watermark == 13
 
 
 def test_s2_a_joiner_counts_for_min_insync_replicas_only_once_its_join_is_committed() -> None:
@@ -164,13 +164,13 @@ def test_s2_a_joiner_counts_for_min_insync_replicas_only_once_its_join_is_commit
     led.fetch(2, 10)
     assert led.wanted() is not None
     assert not led.core.has_enough_in_sync
-    assert 0 == led.high_watermark
+    assert led.high_watermark == 0
 
 
 def test_s2_min_insync_replicas_is_capped_at_the_number_of_replicas() -> None:
     led = LedPartition(1, replicas=(1,), min_in_sync_replicas=2)
     assert led.core.has_enough_in_sync
-    assert 10 == led.high_watermark
+    assert led.high_watermark == 10
 
 
 def test_a_changed_min_insync_replicas_takes_effect_at_once() -> None:
@@ -189,9 +189,9 @@ def test_s2_a_follower_that_may_have_joined_holds_back_the_high_watermark() -> N
     led.wanted()
     led.now_ms = 10_000
     led.write(5)
-    assert 10 == led.high_watermark
+    assert led.high_watermark == 10
     led.fetch(2, 15)
-    assert 15 == led.high_watermark
+    assert led.high_watermark == 15
 
 
 def test_s2_a_refused_joiner_no_longer_holds_back_the_high_watermark() -> None:
@@ -201,8 +201,8 @@ def test_s2_a_refused_joiner_no_longer_holds_back_the_high_watermark() -> None:
     led.now_ms = 10_000
     led.write(5)
     led.core.on_change_refused(ErrorCode.INELIGIBLE_REPLICA, partition_epoch=100)
-    assert 15 == led.high_watermark
-    assert {1} == led.core.maximal_in_sync_replicas
+    assert led.high_watermark == 15
+    assert led.core.maximal_in_sync_replicas == {1}
 
 
 @pytest.mark.parametrize("code", [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.FENCED_LEADER_EPOCH])
@@ -214,9 +214,9 @@ def test_s2_a_refusal_for_an_outdated_epoch_leaves_the_outcome_unknown(code: Err
     led.core.on_change_refused(code, partition_epoch=100)
     led.now_ms = 10_000
     led.write(5)
-    assert 10 == led.high_watermark
+    assert led.high_watermark == 10
     led.commit(1)
-    assert 15 == led.high_watermark
+    assert led.high_watermark == 15
 
 
 def test_s2_without_an_answer_the_joiner_counts_until_the_next_image() -> None:
@@ -226,9 +226,9 @@ def test_s2_without_an_answer_the_joiner_counts_until_the_next_image() -> None:
     led.core.on_change_unknown(partition_epoch=100)
     led.now_ms = 10_000
     led.write(5)
-    assert 10 == led.high_watermark
+    assert led.high_watermark == 10
     led.commit(1)
-    assert 15 == led.high_watermark
+    assert led.high_watermark == 15
 
 
 def test_s2_a_request_with_an_unknown_outcome_counts_after_the_next_one_is_refused() -> None:
@@ -239,15 +239,15 @@ def test_s2_a_request_with_an_unknown_outcome_counts_after_the_next_one_is_refus
     led.fetch(2, 10)
     led.wanted()
     led.core.on_change_unknown(partition_epoch=100)
-    assert change((1, 11), (2, 12)) == led.wanted()
+    assert led.wanted() == change((1, 11), (2, 12))
     del led.in_service[2]
     led.core.on_change_refused(ErrorCode.INELIGIBLE_REPLICA, partition_epoch=100)
     led.now_ms = 10_000
     led.write(5)
-    assert 10 == led.high_watermark
-    assert change((1, 11)) == led.wanted(), "no change, only a new partition epoch that voids the first request"
+    assert led.high_watermark == 10
+    assert led.wanted() == change((1, 11)), "no change, only a new partition epoch that voids the first request"
     led.commit(1)
-    assert 15 == led.high_watermark
+    assert led.high_watermark == 15
     assert led.wanted() is None
 
 
@@ -257,16 +257,16 @@ def test_a_late_answer_for_an_earlier_partition_epoch_changes_nothing() -> None:
     led.wanted()
     led.commit(1, 2)
     led.fetch(3, 10)
-    assert change((1, 11), (2, 12), (3, 13), partition_epoch=101) == led.wanted()
+    assert led.wanted() == change((1, 11), (2, 12), (3, 13), partition_epoch=101)
     led.core.on_change_refused(ErrorCode.INELIGIBLE_REPLICA, partition_epoch=100)
-    assert {1, 2, 3} == led.core.maximal_in_sync_replicas
+    assert led.core.maximal_in_sync_replicas == {1, 2, 3}
 
 
 def test_a_leader_asks_for_one_change_at_a_time() -> None:
     led = LedPartition(1)
-    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.fetch(2, 10) == JOIN_WANTED
     assert led.wanted() is not None
-    assert Acknowledged(high_watermark_moved=False, wants_change=False) == led.fetch(3, 10)
+    assert led.fetch(3, 10) == Acknowledged(high_watermark_moved=False, wants_change=False)
     assert led.wanted() is None
 
 
@@ -278,8 +278,8 @@ def test_a_stale_image_changes_nothing() -> None:
     led.write(5)
     led.apply_state(old)
     led.apply_state(structs.replace(old, leader_epoch=LEADER_EPOCH - 1))
-    assert (1, 2) == led.core.in_sync_replicas
-    assert 10 == led.high_watermark
+    assert led.core.in_sync_replicas == (1, 2)
+    assert led.high_watermark == 10
 
 
 def test_s4_a_leader_accepts_no_other_leader_epoch() -> None:
@@ -296,13 +296,13 @@ def test_s19_a_follower_with_a_full_disk_that_lacks_records_leaves_at_once() -> 
     led = LedPartition(1, 2, 3, log_end_offset=10, high_watermark=10, min_in_sync_replicas=2)
     led.write(5)
     led.fetch(3, 15)
-    assert Acknowledged(high_watermark_moved=False, wants_change=True) == led.fetch(2, 10, takes_records=False)
-    assert change((1, 11), (3, 13)) == led.wanted()
-    assert 10 == led.high_watermark, "S2: it is in sync until its removal is committed"
-    assert Acknowledged(high_watermark_moved=False, wants_change=False) == led.fetch(2, 10, takes_records=False)
+    assert led.fetch(2, 10, takes_records=False) == Acknowledged(high_watermark_moved=False, wants_change=True)
+    assert led.wanted() == change((1, 11), (3, 13))
+    assert led.high_watermark == 10, "S2: it is in sync until its removal is committed"
+    assert led.fetch(2, 10, takes_records=False) == Acknowledged(high_watermark_moved=False, wants_change=False)
     led.commit(1, 3)
     led.fetch(3, 15)
-    assert 15 == led.high_watermark
+    assert led.high_watermark == 15
 
 
 def test_s19_a_follower_with_a_full_disk_stays_if_it_has_all_records_but_does_not_join() -> None:
@@ -310,8 +310,8 @@ def test_s19_a_follower_with_a_full_disk_stays_if_it_has_all_records_but_does_no
     led.fetch(2, 10, takes_records=False)
     led.fetch(3, 10, takes_records=False)
     assert led.wanted() is None
-    assert JOIN_WANTED == led.fetch(3, 10)
-    assert change((1, 11), (2, 12), (3, 13)) == led.wanted()
+    assert led.fetch(3, 10) == JOIN_WANTED
+    assert led.wanted() == change((1, 11), (2, 12), (3, 13))
 
 
 def test_a_leader_whose_followers_fetch_elsewhere_is_deserted() -> None:
@@ -348,10 +348,10 @@ def test_l1_a_disconnected_member_leaves_soon() -> None:
     partition.now_ms += 1
     wanted = partition.wanted()
     assert wanted is not None
-    assert (1, 3) == wanted.broker_ids
+    assert wanted.broker_ids == (1, 3)
     partition.commit(1, 3)
     partition.fetch(3, 11)
-    assert 11 == partition.high_watermark
+    assert partition.high_watermark == 11
 
 
 def test_a_disconnected_member_that_returns_soon_stays() -> None:
@@ -365,9 +365,9 @@ def test_a_disconnected_member_that_returns_soon_stays() -> None:
 def test_a_joiner_that_never_was_at_the_end_of_a_busy_log_gets_the_whole_lag_time() -> None:
     led = LedPartition(1, log_end_offset=10)
     led.append(5)
-    assert JOIN_WANTED == led.fetch(2, 10)
+    assert led.fetch(2, 10) == JOIN_WANTED
     assert led.wanted() is not None
     led.commit(1, 2)
     assert led.wanted() is None
     led.now_ms += LAG_TIME_MAX_MS + 1
-    assert ((1, 11),) == led.wanted().in_sync_replicas
+    assert led.wanted().in_sync_replicas == ((1, 11),)

@@ -49,33 +49,33 @@ class Leader:
     def waited_s(self) -> int:
         returned_ms = self.now_ms
         while self.waits.on_fetch(2):
-            assert (2,) == self.waits.waiting_ids()
+            assert self.waits.waiting_ids() == (2,)
             self.now_ms += 1000
-        assert () == self.waits.waiting_ids()
+        assert self.waits.waiting_ids() == ()
         return (self.now_ms - returned_ms) // 1000
 
 
 def test_the_wait_doubles_up_to_its_cap_and_a_quiet_time_resets_it():
     leader = Leader()
-    assert [0, 10, 20, 40, 60, 60] == [leader.flap() for _ in range(6)]
+    assert [leader.flap() for _ in range(6)] == [0, 10, 20, 40, 60, 60]
     leader.now_ms += QUIET_MS
-    assert [0, 10] == [leader.flap() for _ in range(2)]
+    assert [leader.flap() for _ in range(2)] == [0, 10]
 
 
 @pytest.mark.parametrize("state", [{"in_controlled_shutdown": True}, {"epoch": 9, "clean_shutdown": True}])
 def test_a_planned_restart_does_not_wait_and_clears_the_count(state):
     leader = Leader()
-    assert [0, 10, 0, 0] == [leader.flap(), leader.flap(), leader.flap(**state), leader.flap()]
+    assert [leader.flap(), leader.flap(), leader.flap(**state), leader.flap()] == [0, 10, 0, 0]
 
 
 def test_a_crash_that_is_noticed_at_once_neither_counts_nor_clears_the_count():
     leader = Leader()
-    assert [0, 0, 10] == [leader.flap(), leader.flap(is_fenced_early=True), leader.flap()]
+    assert [leader.flap(), leader.flap(is_fenced_early=True), leader.flap()] == [0, 0, 10]
 
 
 def test_no_broker_waits_with_a_cap_of_0():
     leader = Leader(wait_ms_max=0)
-    assert [0, 0, 0] == [leader.flap() for _ in range(3)]
+    assert [leader.flap() for _ in range(3)] == [0, 0, 0]
 
 
 @pytest.mark.parametrize(("has_writes", "wait_s"), [(False, 0), (True, 10)])
@@ -83,7 +83,7 @@ def test_a_spell_of_overload_does_not_count_unless_writes_wait_and_never_doubles
     leader = Leader()
     for _ in range(10):
         leader.fall_silent(has_writes=has_writes)
-    assert wait_s == leader.waited_s()
+    assert leader.waited_s() == wait_s
 
 
 def test_a_fence_starts_a_wait_again_although_no_write_waits_for_a_broker_that_is_held_back():
@@ -91,7 +91,7 @@ def test_a_fence_starts_a_wait_again_although_no_write_waits_for_a_broker_that_i
     leader.flap()
     leader.fall_silent()
     leader.fall_silent(has_writes=False)
-    assert 10 == leader.waited_s()
+    assert leader.waited_s() == 10
 
 
 def test_a_late_removal_after_the_return_is_the_same_drop_out():
@@ -99,7 +99,7 @@ def test_a_late_removal_after_the_return_is_the_same_drop_out():
     leader.flap()
     leader.now_ms += SAME_ABSENCE_MS - 1
     leader.waits.on_drop_out(2)
-    assert 0 == leader.waited_s()
+    assert leader.waited_s() == 0
 
 
 @pytest.mark.parametrize(
@@ -111,14 +111,14 @@ def test_a_follower_waits_only_while_two_replicas_and_the_minimum_are_in_sync(in
     leader.flap()
     leader.fall_silent()
     led = LedPartition(*in_sync, min_in_sync_replicas=minimum, rejoin_waits=leader.waits)
-    assert joins == led.fetch(2, 10).wants_change
+    assert led.fetch(2, 10).wants_change == joins
 
 
 def test_the_removals_from_many_partitions_and_the_fence_are_one_drop_out():
     leader = Leader()
     leader.waits.on_drop_out(2)
     leader.waits.on_drop_out(2)
-    assert [0, 10] == [leader.flap(), leader.flap()]
+    assert [leader.flap(), leader.flap()] == [0, 10]
 
 
 def test_a_follower_is_held_back_while_it_reports_this_leaders_port():
@@ -138,4 +138,4 @@ def test_a_blocked_follower_leaves_unless_a_fetch_shows_that_it_got_records(next
     led.core.on_follower_blocked(3, now_ms=0)
     led.now_ms = FOLLOWER_GONE_MS
     led.fetch(3, next_offset)
-    assert leaves == (led.wanted() is not None)
+    assert (led.wanted() is not None) == leaves

@@ -146,31 +146,31 @@ async def test_s2_acks_all_is_answered_after_the_sync_and_not_before(partition: 
     sending = asyncio.create_task(replica.append(batch(b"a", b"b"), acks=ACKS_ALL, timeout_ms=10_000))
     await asyncio.sleep(0)
     assert not sending.done()
-    assert 0 == replica.high_watermark
+    assert replica.high_watermark == 0
     partition.disk.sync()
-    assert 0 == (await sending).base_offset
-    assert 2 == replica.high_watermark
+    assert (await sending).base_offset == 0
+    assert replica.high_watermark == 2
 
 
 async def test_s12_an_unsynced_record_is_acknowledged_at_acks_1_but_not_yet_readable(partition: Partition) -> None:
     replica = partition.lead()
-    assert 0 == (await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0)).base_offset
-    assert b"" == bytes((await replica.fetch(0, max_bytes=1000)).slice.data)
+    assert (await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0)).base_offset == 0
+    assert bytes((await replica.fetch(0, max_bytes=1000)).slice.data) == b""
     partition.disk.sync()
-    assert [b"a"] == values_of((await replica.fetch(0, max_bytes=1000)).slice.data)
+    assert values_of((await replica.fetch(0, max_bytes=1000)).slice.data) == [b"a"]
 
 
 async def test_a_reader_of_the_log_end_waits_for_the_leaders_sync(partition: Partition) -> None:
     """S2, S12: the record is acknowledged and not readable yet, and the next request must find it."""
     replica = partition.lead()
     await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0)
-    assert (0, 1) == (replica.high_watermark, replica.end_once_synced)
+    assert (replica.high_watermark, replica.end_once_synced) == (0, 1)
     asking = asyncio.create_task(wait_for_leader_syncs([replica], partition.purgatory))
     await asyncio.sleep(0)
     assert not asking.done()
     partition.disk.sync()
     await asking
-    assert 1 == replica.high_watermark
+    assert replica.high_watermark == 1
     await replica.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0)
     await wait_for_leader_syncs([replica], partition.purgatory, timeout_s=0.001)
     asking = asyncio.create_task(wait_for_leader_syncs([replica], partition.purgatory))
@@ -183,9 +183,9 @@ async def test_s15_a_write_that_times_out_is_unknown_and_may_be_committed_later(
     replica = partition.lead()
     with pytest.raises(OutcomeUnknownError, match="timeout=5 ms") as unknown:
         await replica.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=5)
-    assert ErrorCode.REQUEST_TIMED_OUT == unknown.value.code
+    assert unknown.value.code == ErrorCode.REQUEST_TIMED_OUT
     partition.disk.sync()
-    assert 1 == replica.high_watermark
+    assert replica.high_watermark == 1
 
 
 async def test_s15_a_leader_that_may_be_deposed_refuses_writes_with_a_retriable_error(partition: Partition) -> None:
@@ -196,14 +196,14 @@ async def test_s15_a_leader_that_may_be_deposed_refuses_writes_with_a_retriable_
     after_a_gap = build_batch([(None, b"c", (), 1_000)], producer_id=5, producer_epoch=0, base_sequence=2)
     with pytest.raises(RefusedError) as refused:
         await replica.append(after_a_gap, acks=ACKS_ALL, timeout_ms=0)
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == refused.value.code
+    assert refused.value.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     partition.is_up_to_date = False
     for refused_append in ({"buffer": after_a_gap}, {"buffer": batch(b"x"), "expected_offset": 7}):
         with pytest.raises(RefusedError, match="may not lead pay-0 any more") as refused:
             await replica.append(**refused_append, acks=ACKS_ALL, timeout_ms=0)
-        assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
+        assert refused.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert not isinstance(refused.value, ExpectedOffsetError)
-    assert 1 == replica.log.log_end_offset
+    assert replica.log.log_end_offset == 1
 
 
 async def test_a_leader_that_may_be_deposed_does_not_refuse_a_copy_by_its_own_end(partition: Partition) -> None:
@@ -220,7 +220,7 @@ async def test_a_leader_that_may_be_deposed_does_not_refuse_a_copy_by_its_own_en
 async def test_an_empty_copy_reports_the_end_only_if_the_leader_is_confirmed(partition: Partition, monkeypatch) -> None:
     replica = partition.lead()
     replica.log.config = LogConfig(mirror_source="elsewhere")
-    assert 0 == await replica.append_copied(bytearray(), [], expected_offset=0, timeout_ms=0)
+    assert await replica.append_copied(bytearray(), [], expected_offset=0, timeout_ms=0) == 0
     deposed = RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "deposed")
     monkeypatch.setattr(Replica, "confirm", AsyncMock(side_effect=deposed))
     with pytest.raises(RefusedError, match="deposed"):
@@ -261,9 +261,9 @@ async def test_s1_no_batch_overtakes_a_refused_one_of_a_producer_that_the_log_ma
     partition.lead(2)
     with pytest.raises(RefusedError, match="base_sequence 7 was refused before it"):
         append(8)
-    assert [0, 1] == [append(7), append(8)]
+    assert [append(7), append(8)] == [0, 1]
     log.known_producers().expire(2**62)
-    assert 2 == append(9)
+    assert append(9) == 2
 
 
 @pytest.mark.parametrize(("epoch", "first"), [(0, 1), (1, 0)], ids=["same epoch", "new epoch"])
@@ -282,17 +282,17 @@ async def test_s13_the_batches_in_flight_behind_a_refused_one_get_an_error_that_
         return ErrorCode.NONE
 
     monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)  # every write looks at the free space
-    assert ErrorCode.NONE == send(0, epoch=0)
+    assert send(0, epoch=0) == ErrorCode.NONE
     in_flight = range(first, first + 5)
     partition.log.disk.reserved_bytes = 2**62
     for _ in range(3):
         codes = [send(sequence) for sequence in in_flight]
-        assert [ErrorCode.KAFKA_STORAGE_ERROR, *[ErrorCode.NOT_ENOUGH_REPLICAS] * 4] == codes
+        assert codes == [ErrorCode.KAFKA_STORAGE_ERROR, *[ErrorCode.NOT_ENOUGH_REPLICAS] * 4]
     partition.log.disk.reserved_bytes = 0
     # A producer that has given the first batch up must learn of the gap.
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == send(first + 1)
-    assert [ErrorCode.NONE] * 5 == [send(sequence) for sequence in in_flight]
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == send(first + 6)
+    assert send(first + 1) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert [send(sequence) for sequence in in_flight] == [ErrorCode.NONE] * 5
+    assert send(first + 6) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
 async def test_s15_a_batch_that_was_written_is_not_refused_when_it_is_sent_again(partition: Partition) -> None:
@@ -302,10 +302,10 @@ async def test_s15_a_batch_that_was_written_is_not_refused_when_it_is_sent_again
     await replica.append(bytearray(sent), acks=ACKS_LEADER, timeout_ms=0)
     replica.log.config = LogConfig(message_timestamp_before_max_ms=0)
     again = await replica.append(bytearray(sent), acks=ACKS_LEADER, timeout_ms=0)
-    assert (True, 0) == (again.is_duplicate, again.base_offset)
+    assert (again.is_duplicate, again.base_offset) == (True, 0)
     with pytest.raises(RefusedError) as refused:
         await replica.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0)
-    assert ErrorCode.INVALID_TIMESTAMP == refused.value.code
+    assert refused.value.code == ErrorCode.INVALID_TIMESTAMP
 
 
 async def test_s12_a_leader_that_may_be_deposed_does_not_answer_offset_out_of_range(partition: Partition) -> None:
@@ -317,8 +317,8 @@ async def test_s12_a_leader_that_may_be_deposed_does_not_answer_offset_out_of_ra
     partition.is_up_to_date = False
     with pytest.raises(RefusedError, match="may not lead pay-0 any more") as refused:
         await replica.fetch(5, max_bytes=1000)
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
-    assert b"" == bytes((await replica.fetch(0, max_bytes=1000)).slice.data), "its records stay readable"
+    assert refused.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert bytes((await replica.fetch(0, max_bytes=1000)).slice.data) == b"", "its records stay readable"
 
 
 async def test_s7_a_leader_that_may_be_deposed_refuses_writes_and_fails_waiting_ones(partition: Partition) -> None:
@@ -334,20 +334,20 @@ async def test_s7_a_leader_that_may_be_deposed_refuses_writes_and_fails_waiting_
     for acks in (ACKS_ALL, ACKS_LEADER):
         with pytest.raises(RefusedError, match="does not reach the controller") as refused:
             replica.append_now(batch(b"b"), acks=acks)
-        assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
-    assert 1 == replica.log.log_end_offset
+        assert refused.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert replica.log.log_end_offset == 1
     with pytest.raises(RefusedError, match="nothing was deleted") as refused:
         await delete_records(replica, 0, image=Image, purgatory=partition.purgatory, timeout_s=0)
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
+    assert refused.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     replica.end_waits()
     with pytest.raises(OutcomeUnknownError) as unknown:
         await waiting
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == unknown.value.code
+    assert unknown.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     for read in (reading, replica.fetch(0, max_bytes=1000)):
         with pytest.raises(IsolatedLeaderError):  # L6: the next leader may have more
             await read
     partition.has_live_session = True
-    assert 1 == replica.append_now(batch(b"b"), acks=ACKS_LEADER).base_offset
+    assert replica.append_now(batch(b"b"), acks=ACKS_LEADER).base_offset == 1
 
 
 async def test_a_leader_without_other_in_sync_replicas_accepts_writes_without_the_controller(
@@ -357,7 +357,7 @@ async def test_a_leader_without_other_in_sync_replicas_accepts_writes_without_th
     partition.has_live_session = False
     replica = partition.lead(replicas=(BROKER, 2))
     partition.clock.passed_ms += 60_000
-    assert 0 == replica.append_now(batch(b"a"), acks=ACKS_LEADER).base_offset
+    assert replica.append_now(batch(b"a"), acks=ACKS_LEADER).base_offset == 0
 
 
 async def test_s7_a_write_whose_replica_is_lost_before_the_sync_is_unknown(partition: Partition) -> None:
@@ -368,7 +368,7 @@ async def test_s7_a_write_whose_replica_is_lost_before_the_sync_is_unknown(parti
     with pytest.raises(OutcomeUnknownError, match="may or may not"):
         await sending
     partition.disk.sync()
-    assert 0 == replica.high_watermark, "only a leader commits"
+    assert replica.high_watermark == 0, "only a leader commits"
 
 
 async def test_s7_a_write_succeeds_when_the_next_leader_has_committed_it(partition: Partition) -> None:
@@ -380,7 +380,7 @@ async def test_s7_a_write_succeeds_when_the_next_leader_has_committed_it(partiti
     await asyncio.sleep(0)
     assert not sending.done()
     replica.advance_high_watermark(1)
-    assert 0 == (await sending).base_offset
+    assert (await sending).base_offset == 0
 
 
 async def test_s7_a_write_that_the_next_leader_lacks_is_truncated_and_unknown(partition: Partition) -> None:
@@ -400,8 +400,8 @@ async def test_s4_records_have_the_leader_epoch_in_which_they_were_appended(part
     await replica.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0)
     partition.disk.sync()
     data = (await replica.fetch(0, max_bytes=1000)).slice.data
-    assert [(0, 3), (1, 4)] == [(b.base_offset, b.partition_leader_epoch) for b in iterate_batches(data)]
-    assert 4 == replica.leader_epoch
+    assert [(b.base_offset, b.partition_leader_epoch) for b in iterate_batches(data)] == [(0, 3), (1, 4)]
+    assert replica.leader_epoch == 4
 
 
 async def test_a_replica_that_does_not_lead_refuses_and_names_the_partition(partition: Partition) -> None:
@@ -411,7 +411,7 @@ async def test_a_replica_that_does_not_lead_refuses_and_names_the_partition(part
     ):
         with pytest.raises(RefusedError, match="pay-0") as refused:
             await attempt
-        assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
+        assert refused.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def test_a_conditional_append_at_another_offset_writes_nothing(partition: Partition) -> None:
@@ -419,8 +419,8 @@ async def test_a_conditional_append_at_another_offset_writes_nothing(partition: 
     await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0, expected_offset=0)
     with pytest.raises(ExpectedOffsetError) as refused:
         await replica.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0, expected_offset=0)
-    assert 1 == refused.value.log_end_offset
-    assert 1 == partition.log.log_end_offset
+    assert refused.value.log_end_offset == 1
+    assert partition.log.log_end_offset == 1
 
 
 async def test_a_repeated_conditional_append_gets_its_first_answer(partition: Partition) -> None:
@@ -429,8 +429,8 @@ async def test_a_repeated_conditional_append_gets_its_first_answer(partition: Pa
     for is_duplicate in (False, True):
         sent = build_batch([(None, b"a", (), 1_000)], producer_id=5, producer_epoch=0, base_sequence=0)
         appended = await replica.append(sent, acks=ACKS_LEADER, timeout_ms=0, expected_offset=0)
-        assert (0, 0, is_duplicate) == (appended.base_offset, appended.last_offset, appended.is_duplicate)
-    assert 1 == partition.log.log_end_offset
+        assert (appended.base_offset, appended.last_offset, appended.is_duplicate) == (0, 0, is_duplicate)
+    assert partition.log.log_end_offset == 1
 
 
 async def test_a_corrupt_batch_is_refused_and_writes_nothing(partition: Partition) -> None:
@@ -439,8 +439,8 @@ async def test_a_corrupt_batch_is_refused_and_writes_nothing(partition: Partitio
     damaged[-1] ^= 1
     with pytest.raises(RefusedError) as refused:
         await replica.append(damaged, acks=ACKS_LEADER, timeout_ms=0)
-    assert ErrorCode.CORRUPT_MESSAGE == refused.value.code
-    assert 0 == partition.log.log_end_offset
+    assert refused.value.code == ErrorCode.CORRUPT_MESSAGE
+    assert partition.log.log_end_offset == 0
 
 
 async def test_s18_a_leader_reports_damage_that_any_reader_found(partition: Partition) -> None:
@@ -452,8 +452,8 @@ async def test_s18_a_leader_reports_damage_that_any_reader_found(partition: Part
         replica.offset_for_timestamp(1_000)
     with pytest.raises(RefusedError) as refused:
         await replica.append(batch(b"b"), acks=ACKS_LEADER, timeout_ms=0)
-    assert ErrorCode.KAFKA_STORAGE_ERROR == refused.value.code
-    assert [replica] == partition.damaged
+    assert refused.value.code == ErrorCode.KAFKA_STORAGE_ERROR
+    assert partition.damaged == [replica]
 
 
 async def test_a_long_poll_ends_with_the_first_new_record(partition: Partition) -> None:
@@ -463,7 +463,7 @@ async def test_a_long_poll_ends_with_the_first_new_record(partition: Partition) 
     await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0)
     assert not polling.done()
     partition.disk.sync()
-    assert [b"a"] == values_of((await polling).slice.data)
+    assert values_of((await polling).slice.data) == [b"a"]
 
 
 async def test_a_long_poll_waits_for_min_bytes_but_not_beyond_its_timeout(partition: Partition) -> None:
@@ -471,12 +471,12 @@ async def test_a_long_poll_waits_for_min_bytes_but_not_beyond_its_timeout(partit
     await replica.append(batch(b"a"), acks=ACKS_LEADER, timeout_ms=0)
     partition.disk.sync()
     fetched = await replica.fetch(0, max_bytes=10_000, min_bytes=5_000, timeout_ms=5)
-    assert [b"a"] == values_of(fetched.slice.data)
+    assert values_of(fetched.slice.data) == [b"a"]
     polling = asyncio.create_task(replica.fetch(0, max_bytes=10_000, min_bytes=5_000, timeout_ms=10_000))
     await asyncio.sleep(0)
     await replica.append(batch(b"b" * 6_000), acks=ACKS_LEADER, timeout_ms=0)
     partition.disk.sync()
-    assert [b"a", b"b" * 6_000] == values_of((await polling).slice.data)
+    assert values_of((await polling).slice.data) == [b"a", b"b" * 6_000]
 
 
 async def test_a_fetch_with_min_bytes_above_max_bytes_does_not_wait(partition: Partition) -> None:
@@ -486,7 +486,7 @@ async def test_a_fetch_with_min_bytes_above_max_bytes_does_not_wait(partition: P
     partition.disk.sync()
     for min_bytes in (1_000, 50_000):
         fetched = await asyncio.wait_for(replica.fetch(0, max_bytes=1_000, min_bytes=min_bytes, timeout_ms=60_000), 20)
-        assert 2 == len(values_of(fetched.slice.data)), "the third batch does not fit"
+        assert len(values_of(fetched.slice.data)) == 2, "the third batch does not fit"
 
 
 async def test_a_fetch_does_not_wait_at_the_end_of_a_segment(partition: Partition) -> None:
@@ -496,7 +496,7 @@ async def test_a_fetch_does_not_wait_at_the_end_of_a_segment(partition: Partitio
         partition.log.roll()
     partition.disk.sync()
     fetched = await asyncio.wait_for(replica.fetch(0, max_bytes=5_000, min_bytes=5_000, timeout_ms=60_000), 20)
-    assert 1 == len(values_of(fetched.slice.data))
+    assert len(values_of(fetched.slice.data)) == 1
 
 
 async def test_a_long_poll_is_refused_when_the_leader_changes(partition: Partition) -> None:
@@ -506,7 +506,7 @@ async def test_a_long_poll_is_refused_when_the_leader_changes(partition: Partiti
     replica.resign()
     with pytest.raises(RefusedError) as refused:
         await polling
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
+    assert refused.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 @pytest.mark.parametrize("offset", [-1, 2])
@@ -516,7 +516,7 @@ async def test_an_offset_out_of_range_is_answered_with_both_bounds(partition: Pa
     partition.disk.sync()
     with pytest.raises(OffsetOutOfRangeError) as refused:
         await replica.fetch(offset, max_bytes=1000)
-    assert (0, 1) == (refused.value.earliest, refused.value.latest)
+    assert (refused.value.earliest, refused.value.latest) == (0, 1)
 
 
 async def test_s19_a_write_with_a_disk_error_is_unknown_and_not_refused(partition: Partition) -> None:
@@ -524,7 +524,7 @@ async def test_s19_a_write_with_a_disk_error_is_unknown_and_not_refused(partitio
     partition.storage.fails = True
     with pytest.raises(OutcomeUnknownError) as unknown:
         await replica.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=100)
-    assert ErrorCode.KAFKA_STORAGE_ERROR == unknown.value.code
+    assert unknown.value.code == ErrorCode.KAFKA_STORAGE_ERROR
 
 
 async def test_l1_a_second_disconnected_follower_leaves_right_after_the_first(partition: Partition) -> None:
@@ -537,12 +537,12 @@ async def test_l1_a_second_disconnected_follower_leaves_right_after_the_first(pa
     partition.clock.passed_ms += FOLLOWER_GONE_MS - 50
     first = replica.wanted_in_sync_change()
     assert first is not None
-    assert [BROKER, 3] == [broker_id for broker_id, _ in first.in_sync_replicas]
+    assert [broker_id for broker_id, _ in first.in_sync_replicas] == [BROKER, 3]
     partition.clock.passed_ms += 50
     assert replica.wanted_in_sync_change() is None, "one change at a time"
     partition.wanting.clear()
     partition.lead(**members | {"in_sync_replicas": (BROKER, 3), "partition_epoch": 1})
-    assert [replica] == partition.wanting
+    assert partition.wanting == [replica]
     second = replica.wanted_in_sync_change()
     assert second is not None
-    assert [BROKER] == [broker_id for broker_id, _ in second.in_sync_replicas]
+    assert [broker_id for broker_id, _ in second.in_sync_replicas] == [BROKER]

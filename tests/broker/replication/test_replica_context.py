@@ -39,7 +39,7 @@ def test_s18_the_last_copys_error_names_the_next_readable_offset(in_sync_replica
 def test_s1_a_consumer_does_not_skip_damage_while_another_replica_has_the_records() -> None:
     """With the next readable offset, 110, it would skip 40 records that two brokers still have."""
     error = context().as_client_damage_error(DAMAGED, LOG, (1, 2, 3))
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == error.code
+    assert error.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert not isinstance(error, DamagedRangeError)
     assert "hands pay-0 over" in error.message
 

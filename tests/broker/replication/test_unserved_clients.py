@@ -18,26 +18,26 @@ from wire.record_batch import build_batch
 def test_refusals_count_once_they_have_gone_on_for_a_minute_and_end_when_they_stop():
     unserved = UnservedClients()
     for now_ms in range(0, UNSERVED_MS + 1, 1_000):
-        assert [] == unserved.reasons(now_ms)
+        assert unserved.reasons(now_ms) == []
         unserved.on_refusal("t-0", f"refused at {now_ms}", now_ms=now_ms)
-    assert ["refused at 60000"] == unserved.reasons(UNSERVED_MS + RETRY_GAP_MS)
-    assert [] == unserved.reasons(UNSERVED_MS + RETRY_GAP_MS + 1)
+    assert unserved.reasons(UNSERVED_MS + RETRY_GAP_MS) == ["refused at 60000"]
+    assert unserved.reasons(UNSERVED_MS + RETRY_GAP_MS + 1) == []
 
 
 def test_refusals_now_and_then_or_of_different_partitions_do_not_add_up():
     unserved = UnservedClients()
     for step in range(100):
         unserved.on_refusal(f"t-{step % 3}", "refused", now_ms=step * RETRY_GAP_MS // 2)
-    assert [] == unserved.reasons(99 * RETRY_GAP_MS // 2)
+    assert unserved.reasons(99 * RETRY_GAP_MS // 2) == []
 
 
 def test_a_stall_counts_from_its_first_waiter_until_the_work_is_done():
     unserved, stalled = UnservedClients(), {1, 2}
     unserved.on_stall("t-0", "first", lambda: 1 in stalled, since_ms=0)
     unserved.on_stall("t-0", "second", lambda: 2 in stalled, since_ms=30_000)
-    assert ([], ["first"]) == (unserved.reasons(UNSERVED_MS - 1), unserved.reasons(UNSERVED_MS))
+    assert (unserved.reasons(UNSERVED_MS - 1), unserved.reasons(UNSERVED_MS)) == ([], ["first"])
     stalled.clear()
-    assert [] == unserved.reasons(UNSERVED_MS)
+    assert unserved.reasons(UNSERVED_MS) == []
 
 
 @pytest.fixture

@@ -33,7 +33,7 @@ def test_every_partition_has_a_subscriber_and_every_member_has_work():
                 has_leader = any(placement.get(name, {}).keys() - {NO_LEADER} for name in names)
                 assert not has_leader or any(plan.partitions_of(member_id, name) for name in names)
         for name, indexes in covered.items():
-            assert {index for own in placement.get(name, {}).values() for index in own} == indexes
+            assert indexes == {index for own in placement.get(name, {}).values() for index in own}
 
 
 @pytest.mark.ci
@@ -45,7 +45,7 @@ def test_members_have_as_few_leaders_as_possible_and_stay_when_another_joins():
         for count in range(1, 12):
             member_ids.add(f"{draw.random()}")
             plan = Plan({("a", "b"): member_ids}, placement, former)
-            assert -(-leaders_count // count) == max(map(len, plan.leaders.values()))
+            assert max(map(len, plan.leaders.values())) == -(-leaders_count // count)
             if count > leaders_count:
                 assert former.items() <= plan.leaders.items()
             former = plan.leaders
@@ -53,4 +53,4 @@ def test_members_have_as_few_leaders_as_possible_and_stay_when_another_joins():
 
 def test_a_leader_gets_members_by_its_share_of_the_partitions():
     plan = Plan({("t",): [*"abcdefghijkl"]}, {"t": {1: (0, 1, 2, 3), 2: (4,), 3: (5,)}}, {})
-    assert {(0, 1, 2, 3): 8, (4,): 2, (5,): 2} == Counter(plan.partitions_of(member, "t") for member in plan.leaders)
+    assert Counter(plan.partitions_of(member, "t") for member in plan.leaders) == {(0, 1, 2, 3): 8, (4,): 2, (5,): 2}

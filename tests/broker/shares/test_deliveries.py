@@ -28,10 +28,10 @@ def test_each_delivery_is_counted_once_with_its_outcome_and_duration():
         for verdict, span in spans.items():
             core.settle_by_lock(span, lock_id, verdict, 2_000, None)
     core.expire(LOCK_MS)
-    assert [1, 2, 3, 4, 5] == totals.by_outcome
+    assert totals.by_outcome == [1, 2, 3, 4, 5]
     buckets = {bound_s: count for bound_s, count in zip(BOUNDS_S, totals.by_duration, strict=False) if count}
-    assert ({2.5: 11, 30.0: 4}, 11 * 2 + 4 * 30) == (buckets, totals.sum_s)
-    assert (1 / 30, 9 / 30) == core.deliveries.measure_rates(LOCK_MS)
+    assert (buckets, totals.sum_s) == ({2.5: 11, 30.0: 4}, 11 * 2 + 4 * 30)
+    assert core.deliveries.measure_rates(LOCK_MS) == (1 / 30, 9 / 30)
 
 
 def test_a_kafka_member_that_leaves_has_released_its_jobs():
@@ -39,7 +39,7 @@ def test_a_kafka_member_that_leaves_has_released_its_jobs():
     deliver(core, 3, "member")
     core.settle("member", [(0, 1)], Verdict.ACCEPT, 10)
     core.release_all("member", 20)
-    assert [1, 2, 0, 0, 0] == totals.by_outcome
+    assert totals.by_outcome == [1, 2, 0, 0, 0]
 
 
 def test_records_that_never_reached_a_worker_are_no_delivery():
@@ -50,7 +50,7 @@ def test_records_that_never_reached_a_worker_are_no_delivery():
     core.acquire(0, 1, core.new_lock("member", LOCK_MS))
     core.release_all("member", LOCK_MS)
     core.cancel(0, 1, LOCK_MS)
-    assert (0, 0) == (sum(totals.by_outcome), totals.sum_s)
+    assert (sum(totals.by_outcome), totals.sum_s) == (0, 0)
 
 
 def test_rates_cover_only_the_last_45_seconds():
@@ -58,14 +58,14 @@ def test_rates_cover_only_the_last_45_seconds():
     for second in range(5, 125, 5):
         counted.add(Outcome.ACCEPTED, 50 if second <= 60 else 0, 1)
         rates[second] = counted.measure_rates(1000 * second).finished_per_s
-    assert (10, 10, 5, 0) == (rates[5], rates[60], rates[75], rates[90])
+    assert (rates[5], rates[60], rates[75], rates[90]) == (10, 10, 5, 0)
 
 
 def test_totals_are_forgotten_only_if_unused_and_their_topic_is_gone_or_their_series_are_needed(monkeypatch):
     totals = {tuple(pair): DeliveryTotals() for pair in ("at", "bt", "cx", "dt")}
     used = {totals["a", "t"]}
     forget_unused(totals, used, {"t"})
-    assert ["a", "b", "d"] == [group for group, _ in totals]
+    assert [group for group, _ in totals] == ["a", "b", "d"]
     monkeypatch.setattr(deliveries, "PAIRS_MAX", 2)
     forget_unused(totals, used, {"t"})
-    assert ["a", "d"] == [group for group, _ in totals]
+    assert [group for group, _ in totals] == ["a", "d"]

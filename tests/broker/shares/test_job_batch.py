@@ -27,13 +27,13 @@ def test_a_part_has_the_chosen_records(compression, is_compacted):
         if first < end:
             end, size_bytes = batch.fit(first, end, 10_000, is_plain=True)
             assert size_bytes == len(batch.part([(first, end)], is_plain=True)) <= 10_000
-            assert records[first].timestamp_ms == batch.record(first)[0]
+            assert batch.record(first)[0] == records[first].timestamp_ms
             spans.append((first, end))
         offset = end
-    assert [*records] == [offset for span in spans for offset in range(*span)]
+    assert [offset for span in spans for offset in range(*span)] == [*records]
     part = RecordBatch(batch.part(spans[::2], is_plain=False), 0)
     assert part.crc_is_valid()
-    assert [records[offset] for span in spans[::2] for offset in range(*span)] == part.records()
+    assert part.records() == [records[offset] for span in spans[::2] for offset in range(*span)]
 
 
 def test_records_whose_lengths_are_wrong_are_refused():

@@ -20,11 +20,11 @@ def test_caches_stay_up_to_the_limit_and_beyond_it_the_least_recent_are_dropped(
     kept = KeptReads(load_config(None, {}, [])[0])
     kept.bytes_max = 100
     logs = [Log(kept, size_bytes) for size_bytes in (40, 30, 30)]
-    assert [40, 30, 30] == [log.size_bytes for log in logs]
+    assert [log.size_bytes for log in logs] == [40, 30, 30]
 
     kept.count(logs[0], 40)  # the first log reads again
     logs.append(Log(kept, 20))
-    assert [40, 0, 30, 20] == [log.size_bytes for log in logs]
+    assert [log.size_bytes for log in logs] == [40, 0, 30, 20]
 
     logs.append(Log(kept, 500))  # a read above the limit stays, because its jobs are about to be delivered
-    assert [0, 0, 0, 0, 500] == [log.size_bytes for log in logs]
+    assert [log.size_bytes for log in logs] == [0, 0, 0, 0, 500]

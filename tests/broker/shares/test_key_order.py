@@ -87,7 +87,7 @@ class Walk:
         for first, end, _ in acquired.spans:
             self.core.start_lock(first, end, acquired.lock, self.now_ms)
             for offset in range(first, end):
-                assert [] == self.rivals(offset, ACQUIRED)
+                assert self.rivals(offset, ACQUIRED) == []
                 assert offset in self.overtakers or offset < min(self.rivals(offset), default=offset + 1)
 
     def acknowledge(self):
@@ -122,7 +122,7 @@ class Walk:
         if self.core.next_unread(self.core.order) is None:
             expected = [at for at in self.jobs(AVAILABLE, BLOCKED, DELAYED) if self.log.keys[at] == key and at < end]
             stretches = self.core.order.stretches(hash(key), end)
-            assert expected == [at for one in stretches for run in self.core.cancel(*one, self.now_ms) for at in run]
+            assert [at for one in stretches for run in self.core.cancel(*one, self.now_ms) for at in run] == expected
 
     def apply_retention(self):
         end = min([self.core.start_offset + 4, self.log.end_offset, *self.jobs(ACQUIRED)])
@@ -134,10 +134,10 @@ class Walk:
 
     def check(self):
         assert all(self.rivals(offset) for offset in self.jobs(BLOCKED))
-        assert len(self.jobs(BLOCKED)) == self.core.counts[BLOCKED]
+        assert self.core.counts[BLOCKED] == len(self.jobs(BLOCKED))
         assert self.core.order._keys.keys() <= set(self.jobs())
         keys = self.core.order._keys
-        assert sum(keys.get(offset - 1) == key for offset, key in keys.items()) == self.core.order.joined_count
+        assert self.core.order.joined_count == sum(keys.get(offset - 1) == key for offset, key in keys.items())
 
     def drain(self):
         """No job stays blocked for ever, and the lines leave nothing behind."""
@@ -148,11 +148,11 @@ class Walk:
             if acquired := self.finder.acquire("calm", LOCK_MS, AcquireBudget(50, 1 << 20), 0):
                 self.core.settle("calm", [span[:2] for span in acquired.spans], Verdict.ACCEPT, self.now_ms)
         order = self.core.order
-        assert (self.log.end_offset, {}, {}, {}) == (
-            self.core.start_offset,
-            order._keys,
-            order._heads,
-            order._followers,
+        assert (self.core.start_offset, order._keys, order._heads, order._followers) == (
+            self.log.end_offset,
+            {},
+            {},
+            {},
         )
 
 
@@ -186,8 +186,8 @@ def test_q9_a_retried_dead_letter_does_not_pass_an_earlier_one_that_waits():
     order.add(14, [KEY], is_locked={14}.__contains__)
     order.add(0, [KEY], is_locked={14}.__contains__)
     order.add(5, [KEY], is_locked=set().__contains__)  # job 14 has failed, and waits for its retry
-    assert [14, 14, None] == [order.blocked_by(offset) for offset in (0, 5, 14)]
-    assert [[0], [5], []] == [order.remove(offset, offset + 1) for offset in (14, 0, 5)]
+    assert [order.blocked_by(offset) for offset in (0, 5, 14)] == [14, 14, None]
+    assert [order.remove(offset, offset + 1) for offset in (14, 0, 5)] == [[0], [5], []]
 
 
 def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
@@ -197,8 +197,9 @@ def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
         walk.log.append([b"busy"])
     walk.finder.acquire(None, LOCK_MS, AcquireBudget(10, 1 << 20), 0)
     stored = walk.core.stored(0, sequence=1, log_epoch=0, form=Form.WHOLE)
-    assert [(0, 1, AVAILABLE), (1, 499, AVAILABLE)] == [
-        (one.first_offset, one.count, one.state) for one in stored.ranges
+    assert [(one.first_offset, one.count, one.state) for one in stored.ranges] == [
+        (0, 1, AVAILABLE),
+        (1, 499, AVAILABLE),
     ]
 
 
@@ -228,20 +229,20 @@ def test_other_keys_continue_up_to_each_limit_also_at_a_new_leader(keys, offsets
     monkeypatch.setattr(limits, "STRETCHES_MAX", 20)
     walk = looking_ahead(keys)
     for _ in range(2):
-        assert offsets == delivered(walk)
-        assert reached_count == walk.core.unfinished_count
+        assert delivered(walk) == offsets
+        assert walk.core.unfinished_count == reached_count
         assert limit is walk.limits.nearest(walk.core.backlog())
-        assert (limit is not limits.Limit.LOCKS) == walk.limits.allows_retry(walk.core.backlog())
+        assert walk.limits.allows_retry(walk.core.backlog()) == (limit is not limits.Limit.LOCKS)
         walk.change_leader()
 
 
 def test_jobs_that_were_blocked_obey_the_limit_of_locks_without_order():
     walk = looking_ahead("a" * 100)
-    assert [0] == delivered(walk)
+    assert delivered(walk) == [0]
     walk.core.set_order(is_ordered=False)
-    assert [1, 2] == delivered(walk)
+    assert delivered(walk) == [1, 2]
     walk.core.settle("worker", [(1, 2)], Verdict.ACCEPT, 0)
-    assert [3] == delivered(walk)
+    assert delivered(walk) == [3]
 
 
 def test_q5_dead_letters_of_one_key_become_one_range_in_any_order_of_retries():
@@ -250,8 +251,8 @@ def test_q5_dead_letters_of_one_key_become_one_range_in_any_order_of_retries():
     walk.core.drop(1, 20)
     for offset in random.sample(range(1, 20), 19):
         walk.core.revive(offset)
-        assert [] == delivered(walk)
-    assert [(0, 1), (1, 20)] == [(run.first, run.end) for run in walk.core._runs]
+        assert delivered(walk) == []
+    assert [(run.first, run.end) for run in walk.core._runs] == [(0, 1), (1, 20)]
 
 
 @pytest.mark.ci
@@ -261,7 +262,7 @@ def test_q5_dead_letters_of_one_key_become_one_range_in_any_order_of_retries():
 def test_key_hashes_are_those_of_the_records_keys(records):
     keys, timestamps = zip(*records, strict=True)
     hashes = [None if key is None else hash(key) for key in keys]
-    assert hashes == batch_of(keys, timestamps=timestamps).keys(0, len(keys))
+    assert batch_of(keys, timestamps=timestamps).keys(0, len(keys)) == hashes
 
 
 def test_a_record_that_ends_before_its_key_is_refused():

@@ -29,14 +29,14 @@ def test_the_waiting_letters_are_those_of_a_set_over_many_leaders():
         if chance.random() < 0.05:
             book = reopened(book)
     numbers = [book.read_seal(offset, seal).number for offset, seal in seals.items()]
-    assert (waiting, len(waiting)) == (set(filter(book.is_waiting, numbers)), book.waiting_count)
+    assert (set(filter(book.is_waiting, numbers)), book.waiting_count) == (waiting, len(waiting))
 
 
 def test_q5_letters_with_and_without_a_copy_in_turns_take_few_ranges_and_none_gets_a_copy():
     book = LetterBook(ShareState())
     for offset in range(2_000):
         book.add(offset + 1, offset, has_copy=offset % 2 == 1)
-    assert (500, 2_000) == (len(book.waiting), book.waiting_count)
+    assert (len(book.waiting), book.waiting_count) == (500, 2_000)
     assert all((one.count, one.lowest_offset % 2) == (1, 1) for one in book.waiting if one.has_copies)
 
 

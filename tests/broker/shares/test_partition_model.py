@@ -51,7 +51,7 @@ class Walk:
         if not available and len(self.jobs) >= self.limits.unfinished_max:
             assert span is None
             return
-        assert (available or [self.next_offset])[0] == span.first
+        assert span.first == (available or [self.next_offset])[0]
         member_id = self.draw.choice(MEMBERS)
         renews_first = member_id is None and self.draw.random() < 0.5
         lock = self.core.new_lock(member_id, self.draw.choice([50, 400]), renews_first=renews_first)
@@ -69,7 +69,7 @@ class Walk:
         self.core.start_lock(span.first, end, lock, self.now_ms)
         for offset in range(span.first, end):
             job = self.jobs.get(offset, Job())
-            assert (AVAILABLE, span.delivery_count) == (job.state, job.count)
+            assert (job.state, job.count) == (AVAILABLE, span.delivery_count)
             self.jobs[offset] = Job(
                 ACQUIRED, job.count + 1, lock, self.now_ms + lock.duration_ms, locked_ms=self.now_ms
             )
@@ -99,7 +99,7 @@ class Walk:
         member_id, (first, end), verdict = self.draw.choice("ab"), self.span(), self.draw.choice([*Verdict])
         counted = range(max(first, min(self.jobs, default=self.next_offset)), end)
         is_held = set(counted) <= set(self.held_by(member_id))
-        assert is_held == self.core.is_held_by(member_id, first, end)
+        assert self.core.is_held_by(member_id, first, end) == is_held
         if is_held:
             self.core.settle(member_id, [(first, end)], verdict, self.now_ms)
             for offset in counted:
@@ -121,18 +121,18 @@ class Walk:
                 self.judge(offset, verdict, delay_ms)
             elif verdict is Verdict.RENEW or offset >= self.next_offset or (job and job.state < REJECTED):
                 expected.append(offset)
-        assert expected == sorted(offset for span in failed for offset in range(*span))
+        assert sorted(offset for span in failed for offset in range(*span)) == expected
 
     def close_session(self):
         held = self.held_by("a")
-        assert bool(held) == self.core.release_all("a", self.now_ms)
+        assert self.core.release_all("a", self.now_ms) == bool(held)
         for offset in held:
             self.judge(offset, Verdict.RELEASE, 0)
 
     def wait(self):
         self.now_ms += self.draw.choice([1, 19, 30, 50])
         due = [offset for offset, job in self.jobs.items() if job.due_ms <= self.now_ms]
-        assert bool(due) == self.core.expire(self.now_ms)
+        assert self.core.expire(self.now_ms) == bool(due)
         for offset in due:
             job = self.jobs[offset]
             if job.lock and job.lock.renews_first and not job.is_stored and self.lost[offset] < LOST_DELIVERIES_MAX:
@@ -156,7 +156,7 @@ class Walk:
     def copy_dead_letters(self):
         dying = {offset: (job.count, job.state) for offset, job in self.jobs.items() if job.state >= REJECTED}
         listed = self.core.dead_letters()
-        assert dying == {offset: (span[2], state) for span, state in listed for offset in range(span.first, span.end)}
+        assert {offset: (span[2], state) for span, state in listed for offset in range(span.first, span.end)} == dying
         for offset in sorted(dying)[:3]:
             self.core.finish_dead_letters(offset, offset + 1)
             del self.jobs[offset]
@@ -193,16 +193,16 @@ class Walk:
             for at, run in runs
         ]
         runs_ms = [self.now_ms - job.locked_ms for job in self.jobs.values() if job.lock]
-        assert max(runs_ms, default=None) == core.longest_run_ms(self.now_ms)
-        assert sorted(self.jobs.items()) == found
-        assert [sum(job.state is state for job in self.jobs.values()) for state in RecordState] == core.counts
+        assert core.longest_run_ms(self.now_ms) == max(runs_ms, default=None)
+        assert found == sorted(self.jobs.items())
+        assert core.counts == [sum(job.state is state for job in self.jobs.values()) for state in RecordState]
         assert self.limits.unfinished_max >= len(self.jobs) == core.unfinished_count >= len(core._runs)
-        assert (min(self.jobs, default=self.next_offset), self.next_offset) == (core.start_offset, core.next_offset)
-        assert self.ends == {"dead": core.dead_count, "dropped": core.dropped_count, "expired": core.expired_count}
-        assert self.expired_min == core.expired_count_min
+        assert (core.start_offset, core.next_offset) == (min(self.jobs, default=self.next_offset), self.next_offset)
+        assert {"dead": core.dead_count, "dropped": core.dropped_count, "expired": core.expired_count} == self.ends
+        assert core.expired_count_min == self.expired_min
         for offset, job in self.jobs.items():
             if job.state is AVAILABLE and job.count + 1 == self.limits.deliveries_max:
-                assert (not job.count or self.ordinary[offset] < job.count) == core.must_run_alone(offset)
+                assert core.must_run_alone(offset) == (not job.count or self.ordinary[offset] < job.count)
 
 
 EVENTS = {
@@ -232,7 +232,7 @@ def test_a_record_that_no_worker_can_receive_still_ends_as_a_dead_letter():
         core.acquire(0, 1, lock := core.new_lock(None, 1, renews_first=True))
         core.start_lock(0, 1, lock, now_ms)
         core.expire(now_ms + 1)
-    assert 1 == core.counts[EXHAUSTED]
+    assert core.counts[EXHAUSTED] == 1
 
 
 def test_a_million_finished_records_leave_a_hundred_bytes():
@@ -261,5 +261,5 @@ def test_scattered_retries_are_found_without_passing_the_same_runs_again():
     core._runs, lock = CountedRuns(core._runs), core.new_lock("a", 1)
     while (span := core.next_span()) is not None:
         core.acquire(span.first, span.end, lock)
-    assert 500 == core.counts[ACQUIRED]
+    assert core.counts[ACQUIRED] == 500
     assert CountedRuns.visits < 10 * 500

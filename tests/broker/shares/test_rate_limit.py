@@ -47,12 +47,12 @@ def test_the_nearest_leader_does_not_always_win_when_a_slow_worker_returns():
     bucket, winners = PermitBucket(), []
     for start_ms in range(0, 6 * 600_000, 600_000):
         winners += [at for at in (1, 2, 3) if bucket.take(at, 1, rate_per_s=1 / 60, now_ms=start_ms + at).permit_count]
-    assert [1, 2, 3, 1, 2, 3] == winners
+    assert winners == [1, 2, 3, 1, 2, 3]
 
 
 def test_a_leader_that_asks_no_more_keeps_the_others_waiting_only_briefly():
     bucket, now_ms = PermitBucket(), 100_000
-    assert [1, 0, 0] == [bucket.take(leader, 1, rate_per_s=1 / 60, now_ms=0).permit_count for leader in (1, 2, 3)]
+    assert [bucket.take(leader, 1, rate_per_s=1 / 60, now_ms=0).permit_count for leader in (1, 2, 3)] == [1, 0, 0]
     while not (grant := bucket.take(1, 1, rate_per_s=1 / 60, now_ms=now_ms)).permit_count:
         now_ms += grant.wait_ms
     assert now_ms <= 100_200
@@ -60,8 +60,8 @@ def test_a_leader_that_asks_no_more_keeps_the_others_waiting_only_briefly():
 
 def test_a_lower_limit_does_not_inherit_the_burst_of_a_higher_one():
     bucket = PermitBucket()
-    assert 1 == bucket.take(1, 1, rate_per_s=1000, now_ms=0).permit_count
-    assert 1 == bucket.take(1, 500, rate_per_s=1, now_ms=1).permit_count
+    assert bucket.take(1, 1, rate_per_s=1000, now_ms=0).permit_count == 1
+    assert bucket.take(1, 500, rate_per_s=1, now_ms=1).permit_count == 1
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_a_lower_limit_does_not_inherit_the_burst_of_a_higher_one():
     ],
 )
 def test_a_limit_is_stored_in_one_spelling(text, stored, rate_per_s):
-    assert (stored, rate_per_s) == (validate(SHARE_RATE_LIMIT, text), parse_rate(stored))
+    assert (validate(SHARE_RATE_LIMIT, text), parse_rate(stored)) == (stored, rate_per_s)
 
 
 @pytest.mark.parametrize("text", ["20", "0/s", "-1/s", "1.5/s", "/s", "20/", "20/ms", "1000001/s", "\u0663/s", "1/s/s"])

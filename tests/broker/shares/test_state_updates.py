@@ -176,7 +176,7 @@ class Walk:
         self.sent.append((state, base))
         if fate != "lost" and self.coordinator.save(state, base, is_refused=fate == "refused") and fate == "saved":
             self.next_write.on_saved(state.sequence)
-            assert content(whole) == content(self.coordinator.state)
+            assert content(self.coordinator.state) == content(whole)
 
     def repeat_write(self):
         """A copy of a recent write arrives. If that write was lost, it is a late write."""
@@ -197,7 +197,7 @@ class Walk:
 
     def change_coordinator(self):
         former, self.coordinator = self.coordinator, Coordinator(self.coordinator.log, self.version)
-        assert content(former.state) == content(self.coordinator.state)
+        assert content(self.coordinator.state) == content(former.state)
 
     def crash_in_write(self):
         """The next coordinator finds only the first records of a write, which the leader may have had confirmed."""
@@ -208,7 +208,7 @@ class Walk:
 
     def upgrade(self):
         if self.version == 7:
-            assert {SNAPSHOT} == {version_of(key) for key, _ in self.coordinator.log}
+            assert {version_of(key) for key, _ in self.coordinator.log} == {SNAPSHOT}
             assert not any(base is not None or state.written_at_ms for state, base in self.sent)
             self.coordinator.image.cluster_metadata_version = 8
 
@@ -217,7 +217,7 @@ class Walk:
         log = self.coordinator.log.copy()
         del log[-self.draw.randint(1, min(len(log), 15))]
         if (state := Coordinator(log).state) is not None:
-            assert self.written[state.epoch, state.sequence] == content(state)
+            assert content(state) == self.written[state.epoch, state.sequence]
 
     def delete_in_copy(self):
         """A deletion leaves no record, even if the next coordinator has to finish it."""
@@ -233,7 +233,7 @@ class Walk:
 
     def check(self):
         state = self.coordinator.state
-        assert self.written[state.epoch, state.sequence] == content(state)
+        assert content(state) == self.written[state.epoch, state.sequence]
         self.seen["long chains"] += any(chain.length > 2 for chain in self.coordinator.group._chains.values())
 
 
@@ -303,7 +303,7 @@ def test_a_job_stores_a_few_hundred_bytes_however_many_are_delayed(count):
         write_quickly(walk)
         walk.settle(Verdict.ACCEPT)
         write_quickly(walk)
-    assert 1 == len(dict(log[length:]))  # accepted jobs rewrite one update, and never cause a snapshot
+    assert len(dict(log[length:])) == 1  # accepted jobs rewrite one update, and never cause a snapshot
     assert max(len(value) for _, value in log[length:]) < 200
     length = len(log)
     for _ in range(2 * count):  # enough for a snapshot
@@ -321,10 +321,10 @@ def test_a_backup_and_a_leader_with_a_late_clock_get_only_the_rest_of_an_unchang
     loaded = Coordinator(walk.coordinator.log)
     loaded.image.topics[TOPIC_ID] = SimpleNamespace(configs={})
     (copy,) = loaded.group.copies()
-    assert [(offset, 1, 1, "delayed", 400_000) for offset in range(20)] == [
-        structs.astuple(jobs) for jobs in copy.queue.unfinished
+    assert [structs.astuple(jobs) for jobs in copy.queue.unfinished] == [
+        (offset, 1, 1, "delayed", 400_000) for offset in range(20)
     ]
-    assert 400_000 == SharePartition(loaded.state, walk.core.limits, 0, walk.wall_ms - 10**7).due_ms
+    assert SharePartition(loaded.state, walk.core.limits, 0, walk.wall_ms - 10**7).due_ms == 400_000
 
 
 def test_a_restored_delay_does_not_begin_again_at_each_leader():
@@ -333,7 +333,7 @@ def test_a_restored_delay_does_not_begin_again_at_each_leader():
     walk.coordinator.group.put_state(PARTITION, restored)
     walk.change_leader()
     write_quickly(walk)
-    assert [walk.wall_ms + 5_000] == [one.due_at_ms for one in walk.coordinator.state.ranges]
+    assert [one.due_at_ms for one in walk.coordinator.state.ranges] == [walk.wall_ms + 5_000]
 
 
 def test_snapshots_that_are_due_together_are_spread_over_several_writes(monkeypatch):
@@ -348,7 +348,7 @@ def test_snapshots_that_are_due_together_are_spread_over_several_writes(monkeypa
         coordinator.core.save("g", shares, dict.fromkeys((0, 1), sequence - 1), NOW)
         coordinator.append()
     kinds = [version_of(key) for key, value in coordinator.log[2:] if value is not None]
-    assert [SNAPSHOT, UPDATE, UPDATE, SNAPSHOT] == kinds
+    assert kinds == [SNAPSHOT, UPDATE, UPDATE, SNAPSHOT]
 
 
 def starts_of(coordinator):
@@ -376,7 +376,7 @@ def test_a_reset_is_undone_if_the_log_refuses_it_and_else_loads_whole(known_coun
         coordinator.append(is_refused=is_refused)
 
     reset(is_refused=True)
-    assert before == starts_of(coordinator)
+    assert starts_of(coordinator) == before
     reset(is_refused=False)
     expected = dict.fromkeys(range(WIDTH), 0 if known_count else NOT_STARTED) | before | dict.fromkeys(indexes, 9)
-    assert expected == starts_of(coordinator) == starts_of(Coordinator(coordinator.log))
+    assert starts_of(coordinator) == starts_of(Coordinator(coordinator.log)) == expected

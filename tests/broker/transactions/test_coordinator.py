@@ -139,8 +139,8 @@ def test_t4_a_log_loss_fences_every_epoch_and_the_next_producer_gets_a_new_id(st
     assert ErrorCode.PRODUCER_FENCED is driven.ask(add(Producer(1, LAST_EPOCH + 1)))
     if is_ongoing:
         assert State.PREPARE_ABORT is driven.ask(init()).state
-        assert Producer(1, LAST_EPOCH + 1) == driven.write_markers().producer
-    assert 1 != driven.ask(init()).producer.producer_id
+        assert driven.write_markers().producer == Producer(1, LAST_EPOCH + 1)
+    assert driven.ask(init()).producer.producer_id != 1
 
 
 @pytest.mark.parametrize("producer", [FIRST, Producer(1, LAST_EPOCH)])
@@ -152,21 +152,21 @@ def test_t1_markers_keep_their_epoch_after_a_log_loss_and_complete_retires_the_i
     driven.fail_over(is_after_loss=True)
     repeat = driven.send(end(producer, raises_epoch=raises_epoch))
     assert not driven.unsynced, "a new record would hide the loss from the next coordinator"
-    assert decided.producer == driven.write_markers().producer
+    assert driven.write_markers().producer == decided.producer
     driven.replicate()
     assert driven.answers[repeat] in (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     driven.fail_over()
     assert ErrorCode.PRODUCER_FENCED is driven.ask(add(decided.next_producer))
     started = driven.ask(init())
     assert started.producer.producer_id not in (1, decided.next_producer.producer_id)
-    assert b"receipt" == started.receipt
+    assert started.receipt == b"receipt"
 
 
 def test_t3_a_transaction_that_was_ongoing_at_a_log_loss_is_aborted_at_once(ongoing):
     ongoing.fail_over(is_after_loss=True)
     ongoing.wait(1)
     ongoing.replicate()
-    assert [State.PREPARE_ABORT] == [one.state for one in ongoing.core.decided]
+    assert [one.state for one in ongoing.core.decided] == [State.PREPARE_ABORT]
 
 
 def test_t4_a_log_loss_retires_only_one_producer_id(ongoing):
@@ -182,10 +182,10 @@ def test_t4_a_log_loss_retires_only_one_producer_id(ongoing):
 
 def test_neither_answer_nor_marker_leaves_before_the_decision_is_durable(ongoing):
     first, repeat = ongoing.send(end(FIRST)), ongoing.send(end(FIRST))
-    assert ({first, repeat}, 0) == (ongoing.open_calls, len(ongoing.core.decided))
+    assert (ongoing.open_calls, len(ongoing.core.decided)) == ({first, repeat}, 0)
     ongoing.replicate()
-    assert SECOND == ongoing.answers[first].next_producer == ongoing.answers[repeat].next_producer
-    assert [{A}] == [one.partitions for one in ongoing.core.decided]
+    assert ongoing.answers[first].next_producer == ongoing.answers[repeat].next_producer == SECOND
+    assert [one.partitions for one in ongoing.core.decided] == [{A}]
 
 
 def test_a_decision_that_is_committed_after_its_timeout_stands(ongoing):
@@ -208,7 +208,7 @@ def test_the_next_transaction_waits_a_moment_for_the_markers_of_the_last(ongoing
     assert ErrorCode.CONCURRENT_TRANSACTIONS is ongoing.answers[too_early]
     ongoing.write_markers()
     ongoing.replicate()
-    assert [{A}, {A, B}] == [ongoing.answers[call].partitions for call in in_time]
+    assert [ongoing.answers[call].partitions for call in in_time] == [{A}, {A, B}]
 
 
 @pytest.mark.parametrize("epoch", [0, LAST_EPOCH])
@@ -217,14 +217,14 @@ def test_a_repeated_end_gets_the_first_answer_from_any_coordinator(epoch):
     driven = Driven(producer)
     driven.ask(add(producer))
     first = driven.ask(end(producer, receipt=b"first")).next_producer
-    assert (epoch == LAST_EPOCH) == (first.producer_id != 1)
+    assert (first.producer_id != 1) == (epoch == LAST_EPOCH)
     driven.fail_over()
-    assert first == driven.ask(end(producer, receipt=b"other")).next_producer
-    assert Producer(1, epoch + 1) == driven.write_markers().producer
+    assert driven.ask(end(producer, receipt=b"other")).next_producer == first
+    assert driven.write_markers().producer == Producer(1, epoch + 1)
     driven.replicate()
     driven.fail_over()
-    assert first == driven.ask(end(producer)).next_producer
-    assert b"first" == driven.ask(init()).receipt
+    assert driven.ask(end(producer)).next_producer == first
+    assert driven.ask(init()).receipt == b"first"
 
 
 @pytest.mark.parametrize("epoch", [0, LAST_EPOCH])
@@ -235,16 +235,16 @@ def test_a_repeated_init_gets_the_first_answer_until_a_successor_starts(epoch):
     driven.fail_over()
     assert producer != first == driven.ask(init(producer)).producer
     driven.ask(init())
-    assert {ErrorCode.PRODUCER_FENCED} == {driven.ask(init(one)) for one in (producer, first)}
+    assert {driven.ask(init(one)) for one in (producer, first)} == {ErrorCode.PRODUCER_FENCED}
 
 
 def test_a_fenced_producer_can_neither_return_nor_abort_the_transaction_of_its_successor(ongoing):
     assert State.PREPARE_ABORT is ongoing.ask(init()).state
     ongoing.write_markers()
     attempts = [init(FIRST), add(FIRST), end(FIRST, commits=False), end(FIRST, raises_epoch=False)]
-    assert {ErrorCode.PRODUCER_FENCED} == set(map(ongoing.ask, attempts))
+    assert set(map(ongoing.ask, attempts)) == {ErrorCode.PRODUCER_FENCED}
     ongoing.ask(add(ongoing.ask(init()).producer))
-    assert {ErrorCode.PRODUCER_FENCED} == set(map(ongoing.ask, attempts))
+    assert set(map(ongoing.ask, attempts)) == {ErrorCode.PRODUCER_FENCED}
     assert State.ONGOING is ongoing.durable.state
 
 
@@ -256,7 +256,7 @@ def test_a_new_coordinator_starts_the_timeout_again_and_more_partitions_do_not(o
     ongoing.wait(1)
     ongoing.replicate()
     assert State.PREPARE_ABORT is ongoing.write_markers().state
-    assert SECOND == ongoing.ask(init(FIRST)).producer, "its producer may go on"
+    assert ongoing.ask(init(FIRST)).producer == SECOND, "its producer may go on"
 
 
 def test_an_idle_id_expires_but_not_by_a_jump_of_the_wall_clock():
@@ -266,10 +266,10 @@ def test_an_idle_id_expires_but_not_by_a_jump_of_the_wall_clock():
     driven.wait(LOADED_LIFETIME_MS_MIN - 1)
     driven.ask(init(FIRST))
     driven.wait(SETTINGS.id_expiration_ms - 1)
-    assert SECOND == driven.core.transactions["w"].producer
+    assert driven.core.transactions["w"].producer == SECOND
     driven.wait(1)
     assert ErrorCode.INVALID_PRODUCER_ID_MAPPING is driven.ask(add(SECOND))
-    assert (None, 0) == (driven.durable, len(driven.core.effects.deadlines))
+    assert (driven.durable, len(driven.core.effects.deadlines)) == (None, 0)
 
 
 @pytest.mark.parametrize("is_clock_right", [True, False])
@@ -283,7 +283,7 @@ def test_a_shard_shortens_the_lifetime_of_a_loaded_id_only_by_a_clock_that_is_ri
     shard = SimpleNamespace(core=driven.core, now=lambda: driven.now, _node=SimpleNamespace(clock_check=check))
     TransactionShard._on_loaded(shard)
     driven.wait(SETTINGS.id_expiration_ms - 1)
-    assert is_clock_right == ("w" not in driven.core.transactions)
+    assert ("w" not in driven.core.transactions) == is_clock_right
 
 
 def step(driven, draw):
@@ -323,13 +323,13 @@ def test_in_any_order_each_call_is_answered_once_no_decision_changes_and_the_tra
             driven.replicate()
             if driven.core.decided:
                 driven.write_markers()
-        assert (set(), True) == (driven.open_calls, driven.durable.is_idle), seed
+        assert (driven.open_calls, driven.durable.is_idle) == (set(), True), seed
         log = [read_transaction(*record) for record in driven.log]
         answered = {(one.state, one.producer) for one in driven.answers.values() if isinstance(one, Transaction)}
         assert answered <= {(one.state, one.producer) for one in log}, seed
         for before, after in itertools.pairwise(log):
             assert before.producer <= after.producer, seed
-            assert before.state not in ENDING or (before.state in COMMITTED) == (after.state in COMMITTED), seed
+            assert before.state not in ENDING or (after.state in COMMITTED) == (before.state in COMMITTED), seed
             assert before.state is not State.ONGOING or before.partitions <= after.partitions, seed
         states.update(one.state for one in log)
     assert min(states[one] for one in State if one is not State.DEAD) > 50
@@ -342,6 +342,6 @@ def test_a_record_is_read_as_written_and_a_changed_one_raises_nothing_but_decode
         previous=FIRST, next_producer_id=0, raised_epoch=True, start_ms=1, update_ms=2, receipt=b"r",
     )  # fmt: skip
     key, value = transaction_record(whole)
-    assert whole == read_transaction(key, value)
+    assert read_transaction(key, value) == whole
     with suppress(DecodeError):
         read_transaction(key, value[:at] + noise + value[at + 2 :])

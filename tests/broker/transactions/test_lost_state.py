@@ -26,7 +26,7 @@ async def deploy(site, count):
         batch = {"atomic": True, "entries": [{"topic_name": "t", "value": {"type": "STRING", "data": "http"}}]}
         await site.http("POST", "/records:batch", json=batch)
         await site.http("POST", "/records:batch", json=batch | {"writer": "w", "sequence": before})
-        assert before + 3 == len((await site.read())[2])
+        assert len((await site.read())[2]) == before + 3
     return writer
 
 
@@ -76,7 +76,7 @@ async def test_t4_new_producers_commit_after_an_older_log_is_put_back(site, stat
         await site.start_again()
     await assert_is_fenced(survivor)
     latest = await deploy(site, 3)
-    assert survivor.producer.producer_id != latest.producer.producer_id
+    assert latest.producer.producer_id != survivor.producer.producer_id
 
     await site.cluster.members[1].stop()
     await site.start_again()
@@ -93,4 +93,4 @@ async def test_t4_new_producers_commit_after_a_take_over_has_brought_back_later_
     await put_back(site, copy)
     await run_advice(kraft, site, "--take-over")
     await deploy(site, 3)
-    assert 18 == len((await site.read())[2])
+    assert len((await site.read())[2]) == 18

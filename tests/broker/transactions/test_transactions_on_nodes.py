@@ -45,26 +45,26 @@ async def test_a_transaction_on_three_leaders_outlives_its_coordinator(tmp_path)
         await asyncio.gather(*(writer.send(b"aborted", partition) for partition in range(3)))
         await writer.end(commits=False)
         await asyncio.gather(*(writer.send(b"committed", partition) for partition in range(3)))
-        assert [[], [], []] == [writer.visible(partition) for partition in range(3)]
+        assert [writer.visible(partition) for partition in range(3)] == [[], [], []]
         await cluster.members[writer.node.transactions.coordinator_of("w").broker_id].leave()
         await writer.end(commits=True)
         await until(lambda: all(cluster.leader(writer.topic, partition).is_up for partition in range(3)))
-        assert [[b"committed"]] * 3 == [writer.visible(partition) for partition in range(3)]
+        assert [writer.visible(partition) for partition in range(3)] == [[b"committed"]] * 3
 
 
 @pytest.mark.ci
 async def test_offsets_are_pending_until_the_marker_also_after_a_restart(writer):
     await writer.commit_offset(3)
-    assert (None, True) == await writer.offset()
+    assert await writer.offset() == (None, True)
     await writer.end(commits=True)
     await writer.commit_offset(4)
     await writer.end(commits=False)
-    assert (3, False) == await writer.offset()
+    assert await writer.offset() == (3, False)
     await writer.commit_offset(5)
     await writer.restart()
-    assert (3, True) == await writer.offset()
+    assert await writer.offset() == (3, True)
     await writer.end(commits=True)
-    assert (5, False) == await writer.offset()
+    assert await writer.offset() == (5, False)
 
 
 @pytest.mark.ci
@@ -74,22 +74,22 @@ async def test_a_new_topic_of_the_same_name_gets_no_marker_and_no_offset(writer)
     await writer.node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
     writer.topic = await writer.cluster.create("t")
     assert State.COMPLETE_COMMIT is (await writer.end(commits=True)).state
-    assert 0 == writer.replica().log.log_end_offset
-    assert (None, False) == await writer.offset()
+    assert writer.replica().log.log_end_offset == 0
+    assert await writer.offset() == (None, False)
     await writer.restart()
-    assert (None, False) == await writer.offset()
+    assert await writer.offset() == (None, False)
 
 
 async def test_a_connection_that_repeats_its_produce_is_verified_for_each_transaction(writer):
     client = await RawClient.connect(writer.cluster.nodes[0].clients.port)
     assert ErrorCode.INVALID_TXN_STATE is await produce(client, writer.request(b"not added"), 10)
     await writer.add()
-    assert [0, 0, 0] == [await produce(client, writer.request(b"a", sequence), 10) for sequence in range(3)]
+    assert [await produce(client, writer.request(b"a", sequence), 10) for sequence in range(3)] == [0, 0, 0]
     await writer.end(commits=True, raises_epoch=False)
     assert ErrorCode.INVALID_TXN_STATE is await produce(client, writer.request(b"late", 3), 10)
     assert ErrorCode.TRANSACTION_ABORTABLE is await produce(client, writer.request(b"late", 3), 11)
     client.close()
-    assert [b"a"] * 3 == writer.visible()
+    assert writer.visible() == [b"a"] * 3
 
 
 async def test_a_verification_does_not_outlive_its_transaction(writer):
@@ -111,7 +111,7 @@ async def test_a_marker_whose_replica_is_abandoned_before_the_commit_is_refused(
         codes = await writer.node.participant.write_markers(
             WriteMarkers(marker, raised_epoch=False, partitions=(marked,))
         )
-    assert ([ErrorCode.NOT_LEADER_OR_FOLLOWER], 1) == (codes, replica.log.log_end_offset)
+    assert (codes, replica.log.log_end_offset) == ([ErrorCode.NOT_LEADER_OR_FOLLOWER], 1)
 
 
 async def test_a_former_coordinator_verifies_nothing(writer):
@@ -119,7 +119,7 @@ async def test_a_former_coordinator_verifies_nothing(writer):
     of_successor = Marker(*writer.producer, commits=False, coordinator_epoch=99)
     marked = MarkedPartition(writer.topic.topic_id, 0, writer.replica().leader_epoch)
     asked = WriteMarkers(of_successor, raised_epoch=False, partitions=(marked._replace(leader_epoch=77), marked))
-    assert [ErrorCode.NOT_LEADER_OR_FOLLOWER, 0] == await writer.node.participant.write_markers(asked)
+    assert await writer.node.participant.write_markers(asked) == [ErrorCode.NOT_LEADER_OR_FOLLOWER, 0]
     verified = await writer.node.participant.verify("w", writer.producer, [writer.replica()], adds=False)
     with pytest.raises(RefusedError, match="may have ended"):
         check_verified(writer.replica(), writer.producer, verified)
@@ -138,11 +138,11 @@ async def test_a_coordinator_that_may_be_replaced_fences_no_producer(writer, mon
 async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer):
     await writer.send(b"a")
     await Writer(writer.cluster, writer.topic).start()
-    assert 2 == writer.replica().last_stable_offset
+    assert writer.replica().last_stable_offset == 2
     with pytest.raises(RefusedError) as refused:
         await writer.send(b"b")
     assert ErrorCode.INVALID_PRODUCER_EPOCH is refused.value.code
-    assert [] == writer.visible()
+    assert writer.visible() == []
 
 
 @pytest.mark.ci
@@ -153,7 +153,7 @@ async def test_a_timeout_needs_no_request_after_the_shard_has_ended(monkeypatch,
         await writer.add()
         writer.node.transactions.shard("w").resign()
         await until(lambda: writer.replica().high_watermark)
-        assert 1 == writer.node.transactions.counts["timed_out"]
+        assert writer.node.transactions.counts["timed_out"] == 1
 
 
 def fail_one_verification(writer, monkeypatch):
@@ -185,9 +185,9 @@ async def test_no_batch_overtakes_one_that_was_not_verified(writer, monkeypatch,
     batches = [writer.request(b"a", first), writer.request(b"b", first + 1)]
     with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
         codes = [await produce(client, batch, version) for batch in batches * 2]
-    assert [ErrorCode.NOT_ENOUGH_REPLICAS, refusal, 0, 0] == codes
+    assert codes == [ErrorCode.NOT_ENOUGH_REPLICAS, refusal, 0, 0]
     await writer.end(commits=True, raises_epoch=version == 12)
-    assert [b"a", b"b"] == writer.visible()
+    assert writer.visible() == [b"a", b"b"]
 
 
 @pytest.mark.sampled(1)
@@ -202,15 +202,15 @@ async def test_t1_no_batch_overtakes_a_refused_one_that_the_leader_had_no_room_t
             full.setattr("broker.transactions.participant.REMEMBERED_MAX", 1)
             codes = [await produce(client, batch, 10) for batch in batches]
         codes += [await produce(client, batch, 10) for batch in batches]
-    assert [ErrorCode.NOT_ENOUGH_REPLICAS] * 2 + [0, 0] == codes
+    assert codes == [ErrorCode.NOT_ENOUGH_REPLICAS] * 2 + [0, 0]
     await writer.end(commits=True, raises_epoch=False)
-    assert [b"a", b"b"] == writer.visible()
+    assert writer.visible() == [b"a", b"b"]
 
 
 async def test_t1_a_transaction_with_its_own_epoch_is_not_continued_in_a_log_that_lacks_its_start(writer):
     with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
         codes = [await produce(client, writer.request(b"a", 7), 12) for _ in range(2)]
-    assert [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * 2 == codes
+    assert codes == [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * 2
 
 
 async def test_a_producer_that_was_forgotten_between_its_transactions_goes_on_with_its_sequence(writer):
@@ -219,7 +219,7 @@ async def test_a_producer_that_was_forgotten_between_its_transactions_goes_on_wi
             await writer.add()
             assert ErrorCode.NONE is await produce(client, writer.request(b"a", sequence), 10)
             await writer.end(commits=True, raises_epoch=False)
-            assert 1 == writer.replica().log.known_producers().expire(2**62)
+            assert writer.replica().log.known_producers().expire(2**62) == 1
 
 
 async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verification(writer, monkeypatch):
@@ -239,8 +239,8 @@ async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verificat
         request = TxnOffsetCommitRequest("w", "g", *writer.producer, topics=topics)
         answer = await client.ask(ApiKey.TXN_OFFSET_COMMIT, request, 5)
     await writer.end(commits=True)
-    assert (None, False) == await writer.offset()
-    assert [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == error_codes(answer)
+    assert await writer.offset() == (None, False)
+    assert error_codes(answer) == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
 
 
 async def test_below_the_reserve_a_transaction_commits_with_its_offsets(writer, monkeypatch):
@@ -249,7 +249,7 @@ async def test_below_the_reserve_a_transaction_commits_with_its_offsets(writer, 
     monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)
     await writer.commit_offset(1)
     await writer.end(commits=True)
-    assert ([b"a"], (1, False)) == (writer.visible(), await writer.offset())
+    assert (writer.visible(), await writer.offset()) == ([b"a"], (1, False))
 
 
 async def test_on_a_full_disk_a_decided_transaction_ends_and_offsets_can_be_read(writer, monkeypatch):

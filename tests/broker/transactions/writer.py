@@ -70,7 +70,7 @@ class Writer:
         await retried(self.node.groups.make_topic)
         commit = OffsetsToCommit("g", "", None, -1, {T0: CommittedOffset(offset)})
         codes = await retried(lambda: self.node.participant.commit_offsets("w", self.producer, commit, adds=True))
-        assert {T0: ErrorCode.NONE} == codes
+        assert codes == {T0: ErrorCode.NONE}
 
     async def offset(self):
         """The group's committed offset, and whether a transaction may change it."""

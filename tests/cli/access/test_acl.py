@@ -43,7 +43,7 @@ class Cluster:
     async def says(self, *arguments):
         """The lines of a command that succeeds."""
         ended = await self(*arguments)
-        assert 0 == ended.code, ended
+        assert ended.code == 0, ended
         return ended.out.splitlines()
 
 
@@ -58,16 +58,16 @@ async def kraft(tmp_path, monkeypatch, capfd):
 @pytest.mark.ci
 async def test_a_consumers_rights_from_grant_to_revoke(kraft):
     granted = ["bob may read topic orders.", "bob may read group billing."]
-    assert granted == await kraft.says("acl", "grant", "bob", "read", "orders", "-g", "billing")
-    assert [
+    assert await kraft.says("acl", "grant", "bob", "read", "orders", "-g", "billing") == granted
+    assert await kraft.says("acl", "check", "bob", "read", "orders", "-g", "billing") == [
         "read topic orders: yes, since bob may read topic orders",
         "read group billing: yes, since bob may read group billing",
-    ] == await kraft.says("acl", "check", "bob", "read", "orders", "-g", "billing")
+    ]
     refused = await kraft("acl", "check", "bob", "write", "orders")
-    assert (1, "write topic orders: no, since no ACL allows it\n") == refused[:2]
-    assert ["Removed: bob may read topic orders."] == await kraft.says("acl", "revoke", "bob", "read", "orders")
-    assert 3 == (await kraft("acl", "revoke", "bob", "read", "orders")).code
-    assert 2 == len(await kraft.says("acl", "list")), "heading and group"
+    assert refused[:2] == (1, "write topic orders: no, since no ACL allows it\n")
+    assert await kraft.says("acl", "revoke", "bob", "read", "orders") == ["Removed: bob may read topic orders."]
+    assert (await kraft("acl", "revoke", "bob", "read", "orders")).code == 3
+    assert len(await kraft.says("acl", "list")) == 2, "heading and group"
 
 
 @pytest.mark.ci
@@ -75,9 +75,9 @@ async def test_what_denies_is_named(kraft):
     await kraft.says("acl", "grant", "*", "read,write", "orders-*")
     await kraft.says("acl", "grant", "dave", "write", "orders-eu", "--deny", "--host", "10.0.0.9")
     asked = ("acl", "check", "dave", "write", "orders-eu")
-    assert ["write topic orders-eu: yes, since every user may write topic orders-*"] == await kraft.says(*asked)
+    assert await kraft.says(*asked) == ["write topic orders-eu: yes, since every user may write topic orders-*"]
     ended = await kraft(*asked, "--host", "10.0.0.9")
-    assert (1, "since dave may not write topic orders-eu from 10.0.0.9\n") == (ended.code, ended.out.split(", ")[1])
+    assert (ended.code, ended.out.split(", ")[1]) == (1, "since dave may not write topic orders-eu from 10.0.0.9\n")
 
 
 @pytest.mark.ci
@@ -85,7 +85,7 @@ async def test_revoke_says_what_remains(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
     await kraft.says("acl", "grant", "*", "write", "orders")
     ended = await kraft("acl", "revoke", "alice", "write", "orders")
-    assert "alice may still write topic orders, since every user may write topic orders.\n" == ended.err
+    assert ended.err == "alice may still write topic orders, since every user may write topic orders.\n"
 
 
 @pytest.mark.ci
@@ -93,17 +93,17 @@ async def test_all_rights_of_a_user_go_at_once_after_a_question(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
     await kraft.says("acl", "grant", "alice", "read", "news", "--host", "10.0.0.9")
     ended = await kraft("acl", "revoke", "alice")
-    assert 1 == ended.code
+    assert ended.code == 1
     assert "2 ACLs of alice" in ended.err
-    assert 2 == len(await kraft.says("acl", "revoke", "alice", "-y"))
-    assert [] == await kraft.says("acl", "list", "alice")
+    assert len(await kraft.says("acl", "revoke", "alice", "-y")) == 2
+    assert await kraft.says("acl", "list", "alice") == []
 
 
 @pytest.mark.ci
 async def test_revoking_all_on_a_topic_takes_every_operation(kraft):
     await kraft.says("acl", "grant", "alice", "write,read", "orders", "news")
     removed = await kraft.says("acl", "revoke", "alice", "all", "orders")
-    assert ["Removed: alice may read topic orders.", "Removed: alice may write topic orders."] == removed
+    assert removed == ["Removed: alice may read topic orders.", "Removed: alice may write topic orders."]
 
 
 @pytest.mark.sampled(2)
@@ -119,9 +119,9 @@ async def test_revoking_all_on_a_topic_takes_every_operation(kraft):
 )
 async def test_words_without_a_meaning_are_refused(kraft, words, reason):
     ended = await kraft("acl", "grant", *words)
-    assert 2 == ended.code
+    assert ended.code == 2
     assert reason in ended.err
-    assert [] == await kraft.says("acl", "list")
+    assert await kraft.says("acl", "list") == []
 
 
 @pytest.mark.ci
@@ -134,7 +134,7 @@ async def test_from_open_to_closed(kraft):
     listed = [line.split() for line in await kraft.says("acl", "enforce")]
     assert ["zoe", "10.0.0.1", "write", "topic", "orders", "1"] in listed
     ended = await kraft("acl", "enforce", "on")
-    assert 4 == ended.code
+    assert ended.code == 4
     assert "could not switch access control off again" in ended.err
     await kraft.says("acl", "grant", "ANONYMOUS", "admin")
     await kraft.says("acl", "enforce", "on")
@@ -154,28 +154,28 @@ async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
 
     producer = ("--allow-principal", "User:zed", "--producer", "--topic", "t1")
     topic = "`ResourcePattern(resourceType=TOPIC, name=t1, patternType=LITERAL)`"
-    assert (
+    assert await kafka_acls("--add", *producer) == (
         f"Adding ACLs for resource {topic}: \n"
         " \t(principal=User:zed, host=*, operation=WRITE, permissionType=ALLOW)\n"
         "\t(principal=User:zed, host=*, operation=DESCRIBE, permissionType=ALLOW)\n"
         "\t(principal=User:zed, host=*, operation=CREATE, permissionType=ALLOW)\n"
-    ) == await kafka_acls("--add", *producer)
+    )
     again = await kafka_acls("--add", "--allow-principal", "User:zed", "--operation", "Write", "--topic", "t1")
     pattern = topic.strip("`")
     entry = "(principal=User:zed, host=*, operation=WRITE, permissionType=ALLOW)"
-    assert f"Acl (pattern={pattern}, entry={entry}) already exists." == again
+    assert again == f"Acl (pattern={pattern}, entry={entry}) already exists."
     await kafka_acls("--remove", "--force", "--allow-principal", "User:zed", "--operation", "Create", "--topic", "t1")
-    assert (
+    assert await kafka_acls("--list", "--topic", "t1x", "--resource-pattern-type", "match", "--topic", "t1") == (
         f"Current ACLs for resource {topic}:\n"
         "\t(principal=User:zed, host=*, operation=DESCRIBE, permissionType=ALLOW)\n"
         "\t(principal=User:zed, host=*, operation=WRITE, permissionType=ALLOW)\n"
-    ) == await kafka_acls("--list", "--topic", "t1x", "--resource-pattern-type", "match", "--topic", "t1")
+    )
     await kafka_acls("--remove", "--force", *producer)
-    assert "" == await kafka_acls("--list")
+    assert await kafka_acls("--list") == ""
     await kafka_acls("--add", "--deny-principal", ACCOUNT, "--topic", "t1")
     assert f"principal=User:{ACCOUNT}," in await kafka_acls("--list", "--principal", ACCOUNT)
     await kafka_acls("--remove", "--force", "--deny-principal", ACCOUNT, "--topic", "t1")
-    assert "" == await kafka_acls("--list")
+    assert await kafka_acls("--list") == ""
 
 
 @pytest.mark.sampled(2)
@@ -194,7 +194,7 @@ async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
 async def test_kafka_acls_refuses_what_kafkas_tool_refuses(kraft, options, reason):
     server = ("--bootstrap-server", f"http://{kraft.address}")
     ended = await kraft("shims", "kafka-acls", *server, *options.split())
-    assert 2 == ended.code, ended
+    assert ended.code == 2, ended
     assert reason in ended.err, ended
 
 
@@ -209,8 +209,8 @@ async def test_a_name_with_colons_means_that_user(kraft):
     await kraft.says("acl", "grant", "*", "write", "orders")
     await kraft.says("acl", "grant", ACCOUNT, "write", "orders", "--deny")
     for name in (ACCOUNT, f"User:{ACCOUNT}"):
-        assert 1 == (await kraft("acl", "check", name, "write", "orders")).code
-        assert ACCOUNT == (await kraft.says("acl", "list", name))[1].split()[0]
+        assert (await kraft("acl", "check", name, "write", "orders")).code == 1
+        assert (await kraft.says("acl", "list", name))[1].split()[0] == ACCOUNT
     await kraft.says("acl", "revoke", ACCOUNT, "write", "orders", "--deny")
     await kraft.says("acl", "check", f"User:{ACCOUNT}", "write", "orders")
     assert "counts as the name of one user" in (await kraft("acl", "grant", "user:bob", "write", "orders")).err
@@ -221,14 +221,14 @@ async def test_a_stored_acl_without_a_type_gives_no_right_and_is_named_until_it_
     stored = [new_acl(ACCOUNT, "write", Resource("TOPIC", name), host="*", denies=False) for name in "ab"]
     with Client(kraft.address) as client:
         await asyncio.to_thread(client.api.batch_create_acls, {"data": stored})
-    assert 1 == (await kraft("acl", "check", ACCOUNT, "write", "a")).code
+    assert (await kraft("acl", "check", ACCOUNT, "write", "a")).code == 1
     listed = await kraft("acl", "list", ACCOUNT)
-    assert 2 == listed.out.count(f"{ACCOUNT} (unmatched)")
+    assert listed.out.count(f"{ACCOUNT} (unmatched)") == 2
     assert f"ACLs for '{ACCOUNT}' match no client" in listed.err
     assert ACCOUNT in (await kraft("doctor")).out
     await kraft.says("acl", "revoke", ACCOUNT, "write", "b")
     await kraft.says("acl", "grant", ACCOUNT, "write", "a")
     removed = await kraft.says("acl", "revoke", ACCOUNT, "--unmatched", "--yes")
-    assert [f"Removed: {ACCOUNT} (unmatched) may write topic a."] == removed
+    assert removed == [f"Removed: {ACCOUNT} (unmatched) may write topic a."]
     await kraft.says("acl", "check", ACCOUNT, "write", "a")
-    assert "" == (await kraft("acl", "list")).err
+    assert (await kraft("acl", "list")).err == ""

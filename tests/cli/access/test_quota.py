@@ -35,7 +35,7 @@ def kraft(node, capfd):
 
 @pytest.mark.ci
 async def test_quotas_are_set_listed_and_deleted(node, kraft):
-    assert (0, "Changed the quota of user alice.\n", "") == await kraft("set", "alice", "--write", "10MB/s")
+    assert await kraft("set", "alice", "--write", "10MB/s") == (0, "Changed the quota of user alice.\n", "")
     for arguments in (
         ("alice", "--read", "20MB/s"),
         ("alice", "--client", "billing", "--write", "500k"),
@@ -43,23 +43,22 @@ async def test_quotas_are_set_listed_and_deleted(node, kraft):
         ("--default", "user", "--default", "client", "--request-time", "12.5%"),
         ("--address", "10.0.0.7", "--connections", "3/s"),
     ):
-        assert 0 == (await kraft("set", *arguments))[0], arguments
+        assert (await kraft("set", *arguments))[0] == 0, arguments
     _, table, _ = await kraft("list")
-    assert [
+    assert [line.split() for line in table.splitlines()] == [
         ["USER", "CLIENT", "ADDRESS", "WRITE", "READ", "REQUEST-TIME", "PARTITIONS", "CONNECTIONS"],
         ["(default)", "-", "-", "-", "-", "-", "5/s", "-"],
         ["(default)", "(default)", "-", "-", "-", "12.5%", "-", "-"],
         ["alice", "-", "-", "10.0", "MB/s", "20.0", "MB/s", "-", "-", "-"],
         ["alice", "billing", "-", "500.0", "kB/s", "-", "-", "-", "-"],
         ["-", "-", "10.0.0.7", "-", "-", "-", "-", "3/s"],
-    ] == [line.split() for line in table.splitlines()]
-    assert 0 == (await kraft("set", "alice", "--read", "none"))[0]
-    assert {"producer_byte_rate": 10e6} == node.node.image.access.quotas[QuotaEntity("alice")]
-    assert (
-        "Deleted the quota of user alice and client billing.\n"
-        == (await kraft("delete", "alice", "--client", "billing"))[1]
-    )
-    assert 4 == len(json.loads((await kraft("list", "--format", "json"))[1]))
+    ]
+    assert (await kraft("set", "alice", "--read", "none"))[0] == 0
+    assert node.node.image.access.quotas[QuotaEntity("alice")] == {"producer_byte_rate": 10e6}
+    assert (await kraft("delete", "alice", "--client", "billing"))[
+        1
+    ] == "Deleted the quota of user alice and client billing.\n"
+    assert len(json.loads((await kraft("list", "--format", "json"))[1])) == 4
 
 
 @pytest.mark.sampled(2)
@@ -77,4 +76,4 @@ async def test_quotas_are_set_listed_and_deleted(node, kraft):
 )
 async def test_a_mistake_is_explained(kraft, arguments, code, reason):
     ended = await kraft(*arguments)
-    assert (code, "", True) == (*ended[:2], reason in ended[2]), ended
+    assert (*ended[:2], reason in ended[2]) == (code, "", True), ended

@@ -33,14 +33,14 @@ def users(cluster):
 
 def test_a_password_comes_from_stdin_or_a_file(kraft, users, away):
     ended = kraft("user", "create", "alice", "--new-password-file", "-", stdin=b"wonder land\r\nmore\n")
-    assert (0, "Created user alice.\n", "") == ended
+    assert ended == (0, "Created user alice.\n", "")
     (away / "new").write_text("secret\n")
-    assert 0 == kraft("user", "create", "bob", "--new-password-file", "new").code
-    assert {"alice": "wonder land", "bob": "secret"} == users
+    assert kraft("user", "create", "bob", "--new-password-file", "new").code == 0
+    assert users == {"alice": "wonder land", "bob": "secret"}
     ended = kraft("user", "create", "alice", "--new-password-file", "new")
-    assert 4 == ended.code
+    assert ended.code == 4
     assert "already exists" in ended.err
-    assert (1, "wonder land") == (kraft("user", "password", "alice", "--new-password-file", "-").code, users["alice"])
+    assert (kraft("user", "password", "alice", "--new-password-file", "-").code, users["alice"]) == (1, "wonder land")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
@@ -48,12 +48,12 @@ def test_a_new_password_has_no_byte_order_mark(kraft, users, away, encoding):
     (away / "new").write_bytes(content := "wörd\r\n".encode(encoding))
     kraft("user", "create", "alice", "--new-password-file", "new")
     kraft("user", "create", "bob", "--new-password-file", "-", stdin=content)
-    assert {"alice": "wörd", "bob": "wörd"} == users
+    assert users == {"alice": "wörd", "bob": "wörd"}
 
 
 def test_a_space_at_the_end_of_a_new_password_is_kept_and_mentioned(kraft, users):
     assert "ends with a space" in kraft("user", "create", "alice", "--new-password-file", "-", stdin=b"word \n").err
-    assert {"alice": "word "} == users
+    assert users == {"alice": "word "}
 
 
 def test_a_file_with_the_old_password_is_named(kraft, users, away):
@@ -67,47 +67,47 @@ def test_a_file_with_the_old_password_is_named(kraft, users, away):
 
 def test_a_random_password_is_alone_on_stdout(kraft, users):
     ended = kraft("user", "create", "app", "--random")
-    assert (0, users["app"] + "\n") == (ended.code, ended.out)
+    assert (ended.code, ended.out) == (0, users["app"] + "\n")
     assert users["app"] not in ended.err
     before = users["app"]
     ended = kraft("-q", "user", "password", "app", "--random")
-    assert (0, users["app"] + "\n", "") == ended
+    assert ended == (0, users["app"] + "\n", "")
     assert len(users["app"]) >= 32
     assert users["app"] != before
 
 
 def test_no_password_is_printed_as_json_or_given_as_argument(kraft, users):
-    assert 2 == kraft("user", "create", "a", "--random", "--format", "json").code
-    assert 2 == kraft("user", "create", "a", "--random", "--new-password-file", "-", stdin=b"x").code
-    assert 2 == kraft("user", "create", "a", "a-password").code
+    assert kraft("user", "create", "a", "--random", "--format", "json").code == 2
+    assert kraft("user", "create", "a", "--random", "--new-password-file", "-", stdin=b"x").code == 2
+    assert kraft("user", "create", "a", "a-password").code == 2
     ended = kraft("user", "create", "a", "--new-password-file", "-", "--format", "json", stdin=b"hidden")
-    assert ({"user_name": "a"}, "") == (json.loads(ended.out), ended.err)
-    assert {"a": "hidden"} == users
+    assert (json.loads(ended.out), ended.err) == ({"user_name": "a"}, "")
+    assert users == {"a": "hidden"}
 
 
 def test_without_a_terminal_the_ways_to_give_a_password_are_named(kraft, users):
     ended = kraft("user", "create", "alice")
-    assert 2 == ended.code
+    assert ended.code == 2
     assert "--new-password-file FILE, - for stdin, or --random" in ended.err
-    assert {} == users
+    assert users == {}
 
 
 def test_users_are_listed_and_deleted(kraft, users):
     users |= {"alice": "1", "bob": "2", "ä:b, c": "3"}
-    assert ["USER", "MECHANISMS", "alice", "SCRAM-SHA-256"] == kraft("user", "list").out.split()[:4]
-    assert "alice\nbob\nä:b, c\n" == kraft("-q", "user", "list").out
+    assert kraft("user", "list").out.split()[:4] == ["USER", "MECHANISMS", "alice", "SCRAM-SHA-256"]
+    assert kraft("-q", "user", "list").out == "alice\nbob\nä:b, c\n"
     assert "Deleted user ä:b, c." in kraft("user", "delete", "bob", "ä:b, c").out
-    assert 3 == kraft("user", "delete", "bob").code
-    assert 0 == kraft("user", "delete", "bob", "--if-exists").code
-    assert {"alice": "1"} == users
+    assert kraft("user", "delete", "bob").code == 3
+    assert kraft("user", "delete", "bob", "--if-exists").code == 0
+    assert users == {"alice": "1"}
 
 
 def test_the_own_user_is_deleted_only_after_a_question(kraft, cluster, monkeypatch):
     cluster.rules.append(lambda *_: (204, None))
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
     ended = kraft("user", "delete", "bob", "alice", "--user", "alice")
-    assert 1 == ended.code
+    assert ended.code == 1
     assert "Delete alice, the user that you are logged in as?" in ended.err
-    assert [] == cluster.requests
-    assert 0 == kraft("user", "delete", "bob", "alice", "--user", "alice", "-y").code
-    assert 0 == kraft("user", "delete", "bob", "--user", "alice").code
+    assert cluster.requests == []
+    assert kraft("user", "delete", "bob", "alice", "--user", "alice", "-y").code == 0
+    assert kraft("user", "delete", "bob", "--user", "alice").code == 0

@@ -19,4 +19,4 @@ def test_silent_advertised_addresses_do_not_use_up_the_timeout(cluster, monkeypa
         brokers = list_brokers(client)
         client.servers += learn(client, brokers, advertised).values()
         client.next_server()
-        assert brokers == list_brokers(client)
+        assert list_brokers(client) == brokers

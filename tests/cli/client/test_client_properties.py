@@ -20,8 +20,8 @@ def test_command_config_reads_what_client_config_writes(tmp_path):
     )  # fmt: skip
     (tmp_path / "client.properties").write_text("\n".join(java(at)), encoding="ascii")
     found = read_client_properties(tmp_path / "client.properties")
-    assert ("al ice", 'a"b\\c é € 😀') == (found.user, found.password)
-    assert (at.authority, True) == (found.authority, found.is_encrypted)
+    assert (found.user, found.password) == ("al ice", 'a"b\\c é € 😀')
+    assert (found.authority, found.is_encrypted) == (at.authority, True)
     assert "😀" not in repr(found)
 
 
@@ -32,18 +32,18 @@ def test_command_config_reads_the_file_for_librdkafka_which_has_no_escapes(tmp_p
     )  # fmt: skip
     (tmp_path / "file").write_text("\n".join(librdkafka(at)), encoding="utf-8")
     found = read_client_properties(tmp_path / "file")
-    assert (at.user, at.password, "/ca.pem") == (found.user, found.password, str(found.authority_file))
+    assert (found.user, found.password, str(found.authority_file)) == (at.user, at.password, "/ca.pem")
 
 
 @pytest.mark.parametrize("protocol", ["", "security.protocol=SSL"])
 def test_servers_may_have_the_name_of_their_listener(away, protocol):
     (away / "file").write_text(f"bootstrap.servers=SASL_SSL://127.0.0.2:9092, SASL_SSL\\://[::1]\\:9102\n{protocol}")
-    assert ["https://127.0.0.2:8082", "https://[::1]:8092"] == [*map(str, servers(Invocation(command_config="file")))]
+    assert [*map(str, servers(Invocation(command_config="file")))] == ["https://127.0.0.2:8082", "https://[::1]:8092"]
 
 
 def test_a_file_of_certificates_loses_what_an_editor_has_added():
     block = "-----BEGIN CERTIFICATE-----\nMII=\n-----END CERTIFICATE-----\n"
-    assert block * 2 == certificates_in(f"\ufeff{block}# für Köln\n{block}".replace("\n", "\r\n"))
+    assert certificates_in(f"\ufeff{block}# für Köln\n{block}".replace("\n", "\r\n")) == block * 2
 
 
 def test_kafkas_other_spellings_are_read(tmp_path):
@@ -53,7 +53,7 @@ def test_kafkas_other_spellings_are_read(tmp_path):
         "  username='alice' \\\n  password=wonderland;\nssl.truststore.type=PEM\nssl.truststore.location=/ca.pem\n"
     )
     found = read_client_properties(file)
-    assert ("alice", "wonderland", "/ca.pem") == (found.user, found.password, str(found.authority_file))
+    assert (found.user, found.password, str(found.authority_file)) == ("alice", "wonderland", "/ca.pem")
 
 
 @pytest.mark.parametrize(
@@ -77,23 +77,23 @@ def test_a_file_that_does_not_help_is_refused_without_its_secrets(tmp_path, text
 
 def test_kraft_and_the_shims_log_in_with_it(kraft, cluster, away):
     (away / "client.properties").write_text(SASL)
-    assert 0 == kraft("topic", "list", "--command-config", "client.properties").code
+    assert kraft("topic", "list", "--command-config", "client.properties").code == 0
     shim = ("shims", "kafka-topics", "--bootstrap-server", f"http://{cluster.address}")
-    assert 0 == kraft(*shim, "--command-config", "client.properties", "--list").code
+    assert kraft(*shim, "--command-config", "client.properties", "--list").code == 0
     created = kraft(*shim, "--command-config", "client.properties", "--create", "--topic", "t")
-    assert (0, "") == (created.code, created.err)
-    assert ["t"] == [*cluster.topics]
-    assert ["Basic YWxpY2U6d29uZGVybGFuZA=="] * 3 == cluster.authorizations
+    assert (created.code, created.err) == (0, "")
+    assert [*cluster.topics] == ["t"]
+    assert cluster.authorizations == ["Basic YWxpY2U6d29uZGVybGFuZA=="] * 3
 
 
 def test_the_file_alone_leads_to_the_cluster(away, monkeypatch):
     (away / "client.properties").write_text(f"bootstrap.servers=127.0.0.2:9092,127.0.0.2:9102\n{SASL}")
     monkeypatch.setenv("KRAFT_DATA_DIR", str(away / "none"))
     found = servers(Invocation(command_config="client.properties"))
-    assert ["127.0.0.2:8082", "127.0.0.2:8092"] == [str(server) for server in found]
-    assert {"alice"} == {server.access.login.user for server in found}
-    assert ["127.0.0.2:7"] == [
-        str(server) for server in servers(Invocation("127.0.0.2:7", command_config="client.properties"))
+    assert [str(server) for server in found] == ["127.0.0.2:8082", "127.0.0.2:8092"]
+    assert {server.access.login.user for server in found} == {"alice"}
+    assert [str(server) for server in servers(Invocation("127.0.0.2:7", command_config="client.properties"))] == [
+        "127.0.0.2:7"
     ]
 
 
@@ -102,4 +102,4 @@ def test_the_http_listener_of_an_encrypted_broker_is_expected_at_the_usual_dista
     arguments = ["--bootstrap-server", "127.0.0.2:9102", "--command-config", "client.properties"]
     with kafka_topics.make_context("kafka-topics", [*arguments, "--create", "--topic", "t"]) as context:
         translated = kafka_topics.invoke(context)
-    assert ["--command-config", "client.properties", "-b", "https://127.0.0.2:8092"] == translated[:4]
+    assert translated[:4] == ["--command-config", "client.properties", "-b", "https://127.0.0.2:8092"]

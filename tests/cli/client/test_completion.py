@@ -49,13 +49,13 @@ def offered(away, cluster, monkeypatch):
     ],
 )
 def test_names_are_completed(offered, line, expected):
-    assert expected == offered(line)
+    assert offered(line) == expected
 
 
 def test_an_unreachable_cluster_completes_nothing(offered, capfd):
-    assert [] == offered(f"-b 127.0.0.1:{closed_port()} topic delete ")
-    assert [] == offered("-b nonsense:x:y topic delete ")
-    assert ("", "") == capfd.readouterr()
+    assert offered(f"-b 127.0.0.1:{closed_port()} topic delete ") == []
+    assert offered("-b nonsense:x:y topic delete ") == []
+    assert capfd.readouterr() == ("", "")
 
 
 def test_commands_are_completed_without_importing_them(offered, monkeypatch):
@@ -72,4 +72,4 @@ def test_a_shell_requests_completions_through_the_environment(offered, cluster):
         "COMP_CWORD": "2",
     }
     answer = subprocess.run(KRAFT, env=environment, capture_output=True, text=True, check=True)
-    assert ("plain,orders\n", "") == (answer.stdout, answer.stderr)
+    assert (answer.stdout, answer.stderr) == ("plain,orders\n", "")

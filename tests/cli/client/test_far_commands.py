@@ -25,10 +25,10 @@ def test_topics_are_described_side_by_side_and_printed_in_order(kraft, cluster):
     for name in "abcde":
         cluster.add_topic(name, 1)
     await_each_other(cluster, "/configs$", 5)
-    assert [*"abcde"] == re.findall(r"^Topic: (\w)", kraft("topic", "describe").out, re.MULTILINE)
+    assert re.findall(r"^Topic: (\w)", kraft("topic", "describe").out, re.MULTILINE) == [*"abcde"]
     cluster.rules.clear()
     ended = kraft("topic", "describe", "a", "b", "missing", "c")
-    assert (3, [*"ab"]) == (ended.code, re.findall(r"^Topic: (\w)", ended.out, re.MULTILINE))
+    assert (ended.code, re.findall(r"^Topic: (\w)", ended.out, re.MULTILINE)) == (3, [*"ab"])
 
 
 def test_a_trim_that_fails_in_one_partition_names_those_that_were_trimmed_beside_it(kraft, cluster):
@@ -43,7 +43,7 @@ def test_a_trim_that_fails_in_one_partition_names_those_that_were_trimmed_beside
 
     cluster.rules.append(trim)
     ended = kraft("topic", "trim", "a", "-o", "end", "--format", "json")
-    assert (1, ["1", "2"]) == (ended.code, re.findall(r'"partition_id": ?(\d)', ended.out))
+    assert (ended.code, re.findall(r'"partition_id": ?(\d)', ended.out)) == (1, ["1", "2"])
 
 
 @pytest.mark.parametrize(("due_s", "lengths"), [(float("inf"), [4]), (0, [2, 2])])
@@ -51,13 +51,13 @@ def test_an_enlarged_run_ends_in_time_although_its_input_never_pauses(tmp_path, 
     monkeypatch.setattr("cli.records.inputs.line_source.READ_BYTES", 4)
     (tmp_path / "lines").write_text("a\nb\nc\nd\n")
     with (tmp_path / "lines").open() as file:
-        assert lengths == [len(run) for run in runs(file.fileno(), LineFormat(), scale=RunScale(8, due_s))]
+        assert [len(run) for run in runs(file.fileno(), LineFormat(), scale=RunScale(8, due_s))] == lengths
 
 
 def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):
     cluster.add_topic("a", 4)
     await_each_other(cluster, "timestamp=", 4)
-    assert 0 == kraft("consume", "a", "-o", "@-1h").code
+    assert kraft("consume", "a", "-o", "@-1h").code == 0
 
 
 @pytest.mark.ci
@@ -71,7 +71,7 @@ def test_backlogs_that_are_fetched_side_by_side_are_printed_once_and_in_order(kr
         cluster.add_record("a", int(value[0]), value)
     await_each_other(cluster, r"/records\?offset=300", 4)
     printed = kraft("consume", "a", "--from-beginning").out.splitlines()
-    assert expected == sorted(printed, key=lambda value: value[0])
+    assert sorted(printed, key=lambda value: value[0]) == expected
 
 
 def test_a_follower_that_was_frozen_with_its_cluster_continues(kraft, cluster, monkeypatch):
@@ -80,4 +80,4 @@ def test_a_follower_that_was_frozen_with_its_cluster_continues(kraft, cluster, m
     real, left = time.monotonic, [(503, {"error_code": 50003, "message": "no leader"}), "drop"]
     monkeypatch.setattr("kraft_log.core.requests.requester.monotonic", lambda: real() + (130 if len(left) < 2 else 0))
     cluster.rules.append(lambda _, target: left.pop() if "records:consume" in target and left else None)
-    assert "after the freeze\n" == kraft("consume", "a", "--from-beginning", "--follow", "-n", "1").out
+    assert kraft("consume", "a", "--from-beginning", "--follow", "-n", "1").out == "after the freeze\n"

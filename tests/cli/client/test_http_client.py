@@ -28,7 +28,7 @@ from tests.cli.harness.closed_port import closed_port
     ],
 )
 def test_all_formats_of_servers_are_parsed(text, expected):
-    assert expected == parse_server(text)
+    assert parse_server(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -37,20 +37,20 @@ def test_all_formats_of_servers_are_parsed(text, expected):
 def test_an_invalid_server_is_a_usage_error(text):
     with pytest.raises(Failure) as caught:
         parse_server(text)
-    assert 2 == caught.value.exit_code
+    assert caught.value.exit_code == 2
 
 
 def test_a_password_in_an_address_is_refused_and_not_repeated():
     with pytest.raises(Failure) as caught:
         parse_server("https://alice:wonderland@localhost:8082")
-    assert (2 == caught.value.exit_code)  # fmt: skip
+    assert (caught.value.exit_code == 2)  # fmt: skip
     assert "--user" in caught.value.message
     assert "wonderland" not in caught.value.message
 
 
 def test_if_a_server_is_down_the_next_one_is_tried(kraft, cluster):
     ended = kraft("topic", "list", "-b", f"127.0.0.1:{closed_port()},{cluster.address}")
-    assert 0 == ended.code
+    assert ended.code == 0
 
 
 def test_the_command_line_wins_over_the_environment_wherever_it_names_a_server(kraft, cluster, monkeypatch):
@@ -59,14 +59,14 @@ def test_the_command_line_wins_over_the_environment_wherever_it_names_a_server(k
     for arguments in (
         ["-b", other, "topic", "list"], ["topic", "-b", other, "list"], ["topic", "list", "-b", other],
     ):  # fmt: skip
-        assert 5 == kraft(*arguments).code
-    assert [] == cluster.requests
-    assert 0 == kraft("-b", other, "topic", "-b", cluster.address, "list").code, "the later one wins"
+        assert kraft(*arguments).code == 5
+    assert cluster.requests == []
+    assert kraft("-b", other, "topic", "-b", cluster.address, "list").code == 0, "the later one wins"
 
 
 def test_no_server_ends_with_5_and_a_hint(kraft):
     ended = kraft("topic", "list", "-b", f"127.0.0.1:{closed_port()}")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "connection refused" in ended.err
     assert "kraft doctor" in ended.err
 
@@ -75,7 +75,7 @@ def test_a_node_that_accepts_a_request_without_answering_is_given_up_for_the_nex
     monkeypatch.setattr("kraft_log.core.protocol.retries.READ_ATTEMPT_S", 2)
     with socket.create_server(("127.0.0.1", 0)) as paused:
         ended = kraft("topic", "list", "-b", f"127.0.0.1:{paused.getsockname()[1]},{cluster.address}")
-    assert 0 == ended.code
+    assert ended.code == 0
 
 
 def test_a_closed_kafka_port_is_reported_with_the_http_port(kraft, monkeypatch):
@@ -103,7 +103,7 @@ def test_an_open_kafka_port_is_reported_with_the_http_port(kraft, monkeypatch):
         ended = kraft("topic", "list", "-b", f"127.0.0.1:{port}")
         listener.shutdown(socket.SHUT_RDWR)
         thread.join(5)
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "does not speak HTTP" in ended.err
     assert f"if that is an HTTPS listener: -b https://127.0.0.1:{port}" in ended.err
     assert "-b 127.0.0.1:8082" in ended.err
@@ -134,7 +134,7 @@ def test_a_certificate_that_is_not_trusted_comes_with_the_way_out(kraft, away, m
         thread.start()
         ended = kraft("topic", "list", "-b", f"https://127.0.0.1:{listener.getsockname()[1]}")
         thread.join(5)
-    assert 1 == ended.code, ended.err
+    assert ended.code == 1, ended.err
     assert hint in ended.err, ended.err
 
 
@@ -146,26 +146,26 @@ def test_each_refusal_has_its_exit_code(kraft, cluster, status, code):
     cluster.rules.append(lambda *_: (status, {"error_code": status, "message": "no"}))
     ended = kraft("topic", "list")
     hint = "; log in with --user NAME" if status == 401 else ""
-    assert (code, f"kraft: no{hint}\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (code, f"kraft: no{hint}\n")
 
 
 def test_temporary_refusals_are_retried(kraft, cluster):
     left = [503, 503]
     cluster.rules.append(lambda *_: (left.pop(), {"error_code": 50003, "message": "no leader"}) if left else None)
-    assert 0 == kraft("topic", "list").code
-    assert 3 == len(cluster.requests)
+    assert kraft("topic", "list").code == 0
+    assert len(cluster.requests) == 3
 
 
 def test_a_temporary_refusal_is_reported_after_the_timeout(kraft, cluster):
     cluster.rules.append(lambda *_: (503, {"error_code": 50003, "message": "no leader yet"}))
     ended = kraft("topic", "list", "--timeout", "3")
-    assert (5, "kraft: no leader yet\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (5, "kraft: no leader yet\n")
 
 
 def test_a_read_is_repeated_when_the_connection_breaks(kraft, cluster):
     left = ["drop"]
     cluster.rules.append(lambda *_: left.pop() if left else None)
-    assert 0 == kraft("topic", "list").code
+    assert kraft("topic", "list").code == 0
 
 
 def test_a_write_is_never_repeated_when_the_connection_breaks(cluster):
@@ -174,7 +174,7 @@ def test_a_write_is_never_repeated_when_the_connection_breaks(cluster):
     client.api.list_topics()
     with pytest.raises(OutcomeUnknown, match="may have carried out"):
         client.api.create_topic({"topic_name": "a"})
-    assert 1 == sum(method == "POST" for method, _ in cluster.requests)
+    assert sum(method == "POST" for method, _ in cluster.requests) == 1
 
 
 def test_a_connection_closed_while_idle_is_replaced(cluster):
@@ -182,14 +182,14 @@ def test_a_connection_closed_while_idle_is_replaced(cluster):
     client.api.list_topics()
     [[connection]] = client.runtime._idle.values()
     connection.sock.shutdown(socket.SHUT_RDWR)
-    assert "a" == client.api.create_topic({"topic_name": "a"})["topic_name"]
+    assert client.api.create_topic({"topic_name": "a"})["topic_name"] == "a"
     client.close()
 
 
 def test_an_answer_that_is_not_json_is_reported(kraft, cluster):
     cluster.rules.append(lambda *_: (502, None))
     ended = kraft("topic", "list", "--timeout", "1")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "502" in ended.err
 
 

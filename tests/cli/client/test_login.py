@@ -13,30 +13,30 @@ def basic(user: str, password: str) -> str:
 
 
 def test_without_a_user_no_password_is_sent(kraft, cluster):
-    assert 0 == kraft("topic", "list").code
-    assert {None} == {*cluster.authorizations}
+    assert kraft("topic", "list").code == 0
+    assert {*cluster.authorizations} == {None}
 
 
 def test_the_password_comes_from_a_file(kraft, cluster, away):
     (away / "secret").write_text("pass wörd:\nanother line\n", encoding="utf-8")
-    assert 0 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
-    assert 0 == kraft("--user", "alice", "--password-file", "secret", "topic", "list").code
-    assert {basic("alice", "pass wörd:")} == {*cluster.authorizations}
+    assert kraft("topic", "list", "--user", "alice", "--password-file", "secret").code == 0
+    assert kraft("--user", "alice", "--password-file", "secret", "topic", "list").code == 0
+    assert {*cluster.authorizations} == {basic("alice", "pass wörd:")}
 
 
 def test_the_login_comes_from_the_environment(kraft, cluster, monkeypatch):
     monkeypatch.setenv("KRAFT_USER", "alice")
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
-    assert 0 == kraft("topic", "list").code
-    assert {basic("alice", "wonderland")} == {*cluster.authorizations}
+    assert kraft("topic", "list").code == 0
+    assert {*cluster.authorizations} == {basic("alice", "wonderland")}
 
 
 def test_without_a_password_the_command_says_where_to_put_it(kraft, cluster):
     ended = kraft("topic", "list", "--user", "alice")
-    assert 6 == ended.code
+    assert ended.code == 6
     assert "the password of alice is needed" in ended.err
     assert "--password-file" in ended.err
-    assert [] == cluster.requests
+    assert cluster.requests == []
 
 
 @pytest.mark.parametrize(("content", "reason"), [("\n", "its first line is empty"), (None, "No such file")])
@@ -44,28 +44,28 @@ def test_a_useless_password_file_is_named(kraft, away, content, reason):
     if content is not None:
         (away / "secret").write_text(content)
     ended = kraft("topic", "list", "--user", "alice", "--password-file", "secret")
-    assert 6 == ended.code
+    assert ended.code == 6
     assert "secret" in ended.err
     assert reason in ended.err
 
 
 def test_a_password_without_a_user_is_refused(kraft):
-    assert 2 == kraft("topic", "list", "--password-file", "secret").code
+    assert kraft("topic", "list", "--password-file", "secret").code == 2
 
 
 def test_a_wrong_password_is_named_by_its_file_and_not_printed(kraft, cluster, away):
     (away / "secret").write_text("wonderland")
     cluster.rules.append(lambda *_: (401, {"error_code": 40101, "message": "wrong user or password"}))
     ended = kraft("topic", "list", "--user", "alice", "--password-file", "secret")
-    assert 6 == ended.code
-    assert "kraft: wrong user or password; check the password of alice (secret)\n" == ended.err
+    assert ended.code == 6
+    assert ended.err == "kraft: wrong user or password; check the password of alice (secret)\n"
 
 
 def test_another_users_cluster_in_the_folder_does_not_keep_a_command_from_a_named_one(kraft, cluster, away):
     (away / "kraft-data").mkdir()
     (away / "kraft-data" / "cluster.json").write_text("{}")  # as root, a test can't make it unreadable for itself
-    assert 0 == kraft("topic", "list").code
-    assert 0 == kraft("shims", "kafka-topics", "--bootstrap-server", f"http://{cluster.address}", "--list").code
+    assert kraft("topic", "list").code == 0
+    assert kraft("shims", "kafka-topics", "--bootstrap-server", f"http://{cluster.address}", "--list").code == 0
 
 
 def test_a_prompt_asks_once(monkeypatch):
@@ -73,8 +73,8 @@ def test_a_prompt_asks_once(monkeypatch):
     monkeypatch.delenv("KRAFT_PASSWORD", raising=False)
     monkeypatch.setattr(click, "prompt", lambda text, **how: asked.append((text, how["hide_input"])) or "wonderland")
     login = Login("alice", may_ask=True)
-    assert [basic("alice", "wonderland")] * 2 == [login.authorization, login.authorization]
-    assert [("Password of alice", True)] == asked
+    assert [login.authorization, login.authorization] == [basic("alice", "wonderland")] * 2
+    assert asked == [("Password of alice", True)]
     assert "wonderland" not in repr(login)
 
 
@@ -82,7 +82,7 @@ def test_a_prompt_asks_once(monkeypatch):
 def test_an_empty_list_is_one_of_what_the_user_may_see(kraft, cluster, monkeypatch, things):
     cluster.rules.append(lambda *_: (200, {"data": [], "metadata": {"next": None}}))
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
-    assert f"There are no {things}s that alice may see.\n" == kraft(things, "list", "--user", "alice").err
+    assert kraft(things, "list", "--user", "alice").err == f"There are no {things}s that alice may see.\n"
     assert kraft(things, "list").err.startswith(f"No {things}s yet")
 
 
@@ -90,16 +90,16 @@ def test_an_empty_list_is_one_of_what_the_user_may_see(kraft, cluster, monkeypat
 def test_a_byte_order_mark_is_no_part_of_a_password(kraft, cluster, away, encoding):
     content = "wörd\r\nsecond".encode(encoding)
     (away / "secret").write_bytes(content)
-    assert 0 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
-    assert [basic("alice", "wörd")] == cluster.authorizations
-    assert "wörd" == read_password_file(away / "secret")
+    assert kraft("topic", "list", "--user", "alice", "--password-file", "secret").code == 0
+    assert cluster.authorizations == [basic("alice", "wörd")]
+    assert read_password_file(away / "secret") == "wörd"
 
 
 def test_a_password_that_was_stored_with_the_mark_still_logs_in(kraft, cluster, away):
     (away / "secret").write_text("word", encoding="utf-8-sig")
     stored = [basic("alice", "\ufeffword")]
     cluster.rules.append(lambda *_: None if cluster.authorizations[-1:] == stored else (401, {"message": "wrong"}))
-    assert 0 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
+    assert kraft("topic", "list", "--user", "alice", "--password-file", "secret").code == 0
     stored.clear()
-    assert 6 == kraft("topic", "list", "--user", "alice", "--password-file", "secret").code
-    assert 4 == len(cluster.authorizations)
+    assert kraft("topic", "list", "--user", "alice", "--password-file", "secret").code == 6
+    assert len(cluster.authorizations) == 4

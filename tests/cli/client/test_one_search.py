@@ -45,10 +45,10 @@ def test_command_and_client_log_in_alike(kraft, cluster, write, monkeypatch, tex
     write(text, encoding)
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    assert 0 == kraft("topic", "list").code
+    assert kraft("topic", "list").code == 0
     settings = Client()._settings
-    assert [cluster.address] == [*map(str, settings.servers)]
-    assert {expected} == {*cluster.authorizations, run(settings.authorization(None))}
+    assert [*map(str, settings.servers)] == [cluster.address]
+    assert {*cluster.authorizations, run(settings.authorization(None))} == {expected}
 
 
 @pytest.mark.sampled(2)
@@ -56,7 +56,7 @@ def test_command_and_client_log_in_alike(kraft, cluster, write, monkeypatch, tex
 def test_the_client_warns_of_a_flaw_that_the_command_refuses(kraft, cluster, write, caplog, text):
     write(text)
     scheme = "https://" if text.endswith(("=NONE", "=protocol")) else ""
-    assert [scheme + cluster.address] == [*map(str, Client()._settings.servers)]
+    assert [*map(str, Client()._settings.servers)] == [scheme + cluster.address]
     assert caplog.messages[0].partition(";")[0] in kraft("topic", "list").err
 
 
@@ -69,8 +69,8 @@ def test_a_workers_function_gets_the_path_and_the_token_file(away, monkeypatch):
     monkeypatch.setattr(Client, "_environment", {os.fsdecode(name): os.fsdecode(text) for name, text in found.items()})
     monkeypatch.chdir(away.parent)
     settings = Client()._settings
-    assert ["https://127.0.0.1:1/kafka"] == [*map(str, settings.servers)]
-    assert "Bearer secret" == run(settings.authorization(None))
+    assert [*map(str, settings.servers)] == ["https://127.0.0.1:1/kafka"]
+    assert run(settings.authorization(None)) == "Bearer secret"
 
 
 def test_neither_the_command_nor_the_python_client_becomes_anonymous_for_lack_of_a_password(kraft, write):
@@ -88,5 +88,5 @@ def test_a_typed_token_file_goes_before_the_environment_and_is_read_for_each_req
     assert "is empty" in kraft("topic", "list", "--token-file", "").err
     Path("token").write_text("old")
     cluster.rules.append(lambda *_: (away / "token").write_text("new") and None)
-    assert 0 == kraft("topic", "create", "a", "b", "--token-file", "token").code
-    assert ["Bearer old", "Bearer new"] == [*dict.fromkeys(cluster.authorizations)]
+    assert kraft("topic", "create", "a", "b", "--token-file", "token").code == 0
+    assert [*dict.fromkeys(cluster.authorizations)] == ["Bearer old", "Bearer new"]

@@ -96,25 +96,25 @@ async def test_n1_a_node_does_nothing_for_a_request_that_names_another_cluster(t
             return answer.status, answer.headers.get("Kraft-Cluster"), (await answer.json()).get("error_code")
 
     _, identity, _ = await create(far, "-", "first")
-    assert (201, None, None) == await create(far, identity, "second")
-    assert (201, identity, None) == await create(far, far.cluster.cluster_id, "third")
+    assert await create(far, identity, "second") == (201, None, None)
+    assert await create(far, far.cluster.cluster_id, "third") == (201, identity, None)
     for expected in (identity, "another", "", f"{far.cluster.cluster_id}/"):
-        assert (421, None, 42101) == await create(near, expected, "stray")
-    assert ["near-jobs"] == near.topic_names
+        assert await create(near, expected, "stray") == (421, None, 42101)
+    assert near.topic_names == ["near-jobs"]
 
 
 @pytest.mark.ci
 async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_breaks(twins, client):
     far, _, tunnel = twins
     await asyncio.to_thread(add_nodes, Invocation(), client)
-    assert 2 == len(client.servers)
+    assert len(client.servers) == 2
     tunnel.lead_to(None)
     with contextlib.closing(HttpClient(client.servers[::-1])) as made_from_servers:
         for one in (client, made_from_servers):
             with pytest.raises(Failure):
                 await topics_of(one)
         tunnel.lead_to(far)
-        assert ["far-jobs"] == await topics_of(client) == await topics_of(made_from_servers)
+        assert await topics_of(client) == await topics_of(made_from_servers) == ["far-jobs"]
 
 
 @pytest.mark.ci
@@ -144,21 +144,21 @@ async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address
             await client.api.using(patient=False).list_topics()
         tunnel.lead_to(near)
         await client.send("t", b"near")
-    assert [1, 1] == [site.replica().high_watermark for site in (far, near)]
-    assert 1 == caplog.text.count("now leads to another cluster with the same id")
+    assert [site.replica().high_watermark for site in (far, near)] == [1, 1]
+    assert caplog.text.count("now leads to another cluster with the same id") == 1
 
 
 @pytest.mark.ci
 async def test_a_command_follows_its_own_address_and_says_so_unless_it_must_not(twins, client, capfd):
     _, near, tunnel = twins
-    assert ["far-jobs"] == await topics_of(client)
+    assert await topics_of(client) == ["far-jobs"]
     tunnel.lead_to(near)
     client.cluster.follows = False
     with pytest.raises(Failure, match="has the same id but was formed separately"):
         await topics_of(client)
     client.cluster.follows = True
-    assert ["near-jobs"] == await topics_of(client) == await topics_of(client)
-    assert 1 == capfd.readouterr().err.count("now leads to another cluster with the same id")
+    assert await topics_of(client) == await topics_of(client) == ["near-jobs"]
+    assert capfd.readouterr().err.count("now leads to another cluster with the same id") == 1
 
 
 async def test_the_doctor_does_not_examine_a_twin_and_says_so(client):
@@ -174,7 +174,7 @@ async def test_top_shows_no_numbers_of_a_twin_and_begins_again_when_it_follows(t
     try:
         await asyncio.to_thread(view.wait, 1, 60)
         report = view.report()
-        assert (None, None) == (report["nodes"][0]["memory_bytes"], report["notice"])
+        assert (report["nodes"][0]["memory_bytes"], report["notice"]) == (None, None)
         assert any("formed separately" in reason for reason in report["reasons"])
         tunnel.lead_to(near)
         await until(lambda: view._notices)
@@ -202,7 +202,7 @@ async def test_a_mirror_copies_everything_again_into_the_cluster_that_takes_its_
             for site in (far, near):
                 tunnel.lead_to(site)
                 await until(lambda site=site: has_the_commit(site) and site.replica().high_watermark == 3)
-                assert await source.read() == await site.read()
-                assert [("g", "t", 0)] == [*await site.offsets()]
+                assert await site.read() == await source.read()
+                assert [*await site.offsets()] == [("g", "t", 0)]
             await mirror.says("the mirror restarts there")
-            assert 0 == await mirror.end(signal.SIGTERM)
+            assert await mirror.end(signal.SIGTERM) == 0

@@ -38,4 +38,4 @@ def test_consume_prints_every_record_once(kraft_client, kraft_cluster, kraft_top
     monkeypatch.setattr(Printer, "write", write_and_restart)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     code = run(["-b", kraft_cluster.http_url, "consume", kraft_topic, "--from-beginning"])
-    assert (0, [*map(str, range(COUNT))], []) == (code, capfd.readouterr().out.split(), failures)
+    assert (code, capfd.readouterr().out.split(), failures) == (0, [*map(str, range(COUNT))], [])

@@ -43,7 +43,7 @@ def asking(away, cluster, monkeypatch):
 def test_the_question_needs_three_terminals_and_names_the_loss_and_the_cluster(asking, cluster):
     for terminals in product((True, False), repeat=3):
         continues, said = asking(lambda: ["5 records go."], terminals=terminals)
-        assert all(terminals) != continues
+        assert continues != all(terminals)
         assert all(terminals) == ("[y/N]" in said) != said.startswith("Warning")
         assert "5 records go." in said
         assert cluster.address.removeprefix("http://") in said
@@ -52,9 +52,9 @@ def test_the_question_needs_three_terminals_and_names_the_loss_and_the_cluster(a
 
 def test_a_change_without_a_loss_says_nothing_and_yes_skips_the_counting(asking):
     counted = []
-    assert (True, "") == asking(list)
-    assert (True, "") == asking(lambda: counted.append(1) or ["5 records go."], assume_yes=True)
-    assert [] == counted
+    assert asking(list) == (True, "")
+    assert asking(lambda: counted.append(1) or ["5 records go."], assume_yes=True) == (True, "")
+    assert counted == []
 
 
 def test_counting_that_fails_or_hangs_keeps_what_it_has_found_and_says_so(monkeypatch):
@@ -64,19 +64,20 @@ def test_counting_that_fails_or_hangs_keeps_what_it_has_found_and_says_so(monkey
         yield "5 \x1b records go."
         raise Failure("bob may not describe topic a")
 
-    assert ["5 \\x1b records go.", "Could not count what would be lost: bob may not describe topic a."] == count_losses(
-        fail
-    )
+    assert count_losses(fail) == [
+        "5 \\x1b records go.",
+        "Could not count what would be lost: bob may not describe topic a.",
+    ]
     monkeypatch.setattr(questions, "COUNTING_S_MAX", 0.01)
     said = count_losses(lambda: [str(released.wait(10))])
     released.set()
-    assert ["Could not count what would be lost: counting took more than 0.01 s."] == said
+    assert said == ["Could not count what would be lost: counting took more than 0.01 s."]
 
 
 @pytest.mark.usefixtures("fake_nodes")
 def test_a_start_with_a_shorter_default_retention_warns(kraft):
-    assert 0 == kraft("up", "--any-port", "--set", "log.retention.hours=48").code
+    assert kraft("up", "--any-port", "--set", "log.retention.hours=48").code == 0
     for setting, warns in (("log.retention.ms=30", True), ("log.retention.ms=3d", False)):
         kraft("down")
         ended = kraft("up", "--set", setting)
-        assert (0, warns) == (ended.code, "The default retention.ms changes from 2 days" in ended.err)
+        assert (ended.code, "The default retention.ms changes from 2 days" in ended.err) == (0, warns)

@@ -59,7 +59,7 @@ def kraft(tmp_path, monkeypatch, capfd):
         out, err = capfd.readouterr()
         # The nodes log meanwhile, and may do so while the command has printed only a part of a line.
         out = re.sub(r"(?m)(^\d{4}-\d\d-\d\d |\d{4}-\d\d-\d\d [\d:]{8} \[[a-z]+ *\] ).*\n", "", out)
-        assert code == ended, (out, err)
+        assert ended == code, (out, err)
         return Ended(ended, out, err)
 
     return call

@@ -11,4 +11,4 @@ async def acquire(site, **fields):
 
 
 async def acknowledge(site, **fields):
-    assert [] == (await site.http("POST", f"{Q}/records:acknowledge", json=fields))["failures"]
+    assert (await site.http("POST", f"{Q}/records:acknowledge", json=fields))["failures"] == []

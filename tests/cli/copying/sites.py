@@ -36,7 +36,7 @@ async def open_transaction(site, transactional_id, name="t"):
         producer.begin_transaction()
         producer.list_topics(name, 60)
         producer.produce(name, b"open", partition=0)
-        assert 0 == producer.flush(60)
+        assert producer.flush(60) == 0
 
     try:
         await asyncio.to_thread(begin)

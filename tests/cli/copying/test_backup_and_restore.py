@@ -51,7 +51,7 @@ async def test_r5_each_checkpoint_returns_what_a_reader_of_committed_records_had
         seen.append([await source.read("t", partition) for partition in range(3)])
     for number, expected in enumerate(seen, 1):
         await kraft(target, "restore", store_url, "--checkpoint", number, "--prefix", f"{number}-")
-        assert expected == [await target.read(f"{number}-t", one, "read_uncommitted") for one in range(3)]
+        assert [await target.read(f"{number}-t", one, "read_uncommitted") for one in range(3)] == expected
     assert any(found for _, _, found in seen[-1])
     assert "is intact" in (await kraft(None, "restore", store_url, "--dry-run")).out
 
@@ -66,8 +66,8 @@ async def test_r5_a_group_goes_on_at_its_next_record_and_is_never_ahead_of_the_r
     await source.commit("hasty", 7)
     await kraft(source, "backup", store_url)
     assert "Restored 1 topic and 2 groups from checkpoint 1" in (await kraft(target, "restore", store_url)).out
-    assert {("careful", "t", 0): (3, "mine", None), ("hasty", "t", 0): (5, "", None)} == await target.offsets()
-    assert 5 == (await target.http("POST", "/topics/t/records", json={"value": {"type": "JSON", "data": 1}}))["offset"]
+    assert await target.offsets() == {("careful", "t", 0): (3, "mine", None), ("hasty", "t", 0): (5, "", None)}
+    assert (await target.http("POST", "/topics/t/records", json={"value": {"type": "JSON", "data": 1}}))["offset"] == 5
 
 
 @pytest.mark.sampled(1)
@@ -84,7 +84,7 @@ async def test_r5_a_start_that_has_no_record_outlives_a_restart(kraft, source, f
     await kraft(source, "restore", folder, "--prefix", "x")
     await source.cluster.members[1].stop()
     await source.start_again()
-    assert (start, start + 2) == (await source.read("xt"))[:2]
+    assert (await source.read("xt"))[:2] == (start, start + 2)
 
 
 async def test_a_further_backup_copies_only_what_is_new(kraft, source, store_url):
@@ -95,10 +95,10 @@ async def test_a_further_backup_copies_only_what_is_new(kraft, source, store_url
     await source.create("t")
     await source.fill(10)
     size_bytes = source.replica().log.size_bytes
-    assert (1, size_bytes, size_bytes) == await back_up()
-    assert (2, 0, size_bytes) == await back_up()
+    assert await back_up() == (1, size_bytes, size_bytes)
+    assert await back_up() == (2, 0, size_bytes)
     await source.fill(5)
-    assert (3, size_bytes // 2, size_bytes * 3 // 2) == await back_up()
+    assert await back_up() == (3, size_bytes // 2, size_bytes * 3 // 2)
 
 
 @pytest.mark.ci
@@ -113,11 +113,11 @@ async def test_a_deleted_topic_returns_from_an_earlier_backup_with_its_offsets(k
     await source.commit("g", 4, "orders-2")
     await kraft(source, "backup", store_url)
     listed = await kraft(None, "restore", store_url, "--list", "--topics", "orders", "--format", "json")
-    assert [1] == [row["checkpoint"] for row in json.loads(listed.out)]
+    assert [row["checkpoint"] for row in json.loads(listed.out)] == [1]
     assert "Checkpoint 1 is the newest with" in (await kraft(source, "restore", store_url, "--topics", "orders")).err
-    assert expected == await source.read("orders")
-    assert [2, 4] == [offset for _, (offset, _, _) in sorted((await source.offsets()).items())]
-    assert {"retention.ms": "-1"} == source.node.image.topic("orders").configs
+    assert await source.read("orders") == expected
+    assert [offset for _, (offset, _, _) in sorted((await source.offsets()).items())] == [2, 4]
+    assert source.node.image.topic("orders").configs == {"retention.ms": "-1"}
 
 
 @pytest.mark.ci
@@ -144,19 +144,19 @@ async def test_users_rights_quotas_and_settings_return_and_access_control_comes_
     assert source.node.image.access.secret not in stored
 
     assert "again with --user" in (await kraft(target, "restore", folder, code=6)).err
-    assert [] == target.topic_names
+    assert target.topic_names == []
     assert "keep their passwords: alice" in (await kraft(target, "restore", folder, *as_root)).err
     old, new = source.node.image, target.node.image
     assert AccessControl.ON is new.access.control
-    assert old.access.users["root"] == new.access.users["root"]
-    assert old.access.users["alice"] != new.access.users["alice"]
-    assert (set(old.access.acls), old.access.quotas) == (set(new.access.acls), new.access.quotas)
-    assert (old.broker_configs, old.group_configs) == (new.broker_configs, new.group_configs)
-    assert {"segment.bytes": "100000"} == new.topic("t").configs
+    assert new.access.users["root"] == old.access.users["root"]
+    assert new.access.users["alice"] != old.access.users["alice"]
+    assert (set(new.access.acls), new.access.quotas) == (set(old.access.acls), old.access.quotas)
+    assert (new.broker_configs, new.group_configs) == (old.broker_configs, old.group_configs)
+    assert new.topic("t").configs == {"segment.bytes": "100000"}
     await target.http("GET", "/topics/t/partitions/0/records", status=401)
     login = "Basic " + base64.b64encode(b"root:root's password").decode()
     page = await target.http("GET", "/topics/t/partitions/0/records", headers={"Authorization": login})
-    assert 3 == len(page["records"])
+    assert len(page["records"]) == 3
 
 
 @pytest.mark.ci
@@ -179,7 +179,7 @@ async def test_a_backup_of_some_topics_needs_only_rights_on_them_and_names_one_t
     assert "mine needs DESCRIBE_CONFIGS" in (await kraft(source, *command, code=6)).err
     await allow("DESCRIBE_CONFIGS")
     facts = json.loads((await kraft(source, *command)).out)
-    assert (["mine"], 0, 0) == (facts["topics"], facts["groups_count"], facts["users_count"])
+    assert (facts["topics"], facts["groups_count"], facts["users_count"]) == (["mine"], 0, 0)
 
 
 @pytest.mark.ci
@@ -194,13 +194,13 @@ async def test_a_restore_changes_no_existing_topic_and_no_default_of_other_topic
     assert "topic t exists already" in (await kraft(target, "restore", folder, code=4)).err
     assert "set it with -r" in (await kraft(target, "restore", folder, "--prefix", "x", "-r", "3", code=1)).err
     assert "did you mean" in (await kraft(target, "restore", folder, "--prefix", "x", "-c", "retention=1", code=1)).err
-    assert (before.topics, before.access.users) == (target.node.image.topics, target.node.image.access.users)
+    assert (target.node.image.topics, target.node.image.access.users) == (before.topics, before.access.users)
     await kraft(target, "restore", folder, "--prefix", "old-")
-    assert ({}, {}) == (await target.offsets(), target.node.image.access.users)
+    assert (await target.offsets(), target.node.image.access.users) == ({}, {})
     await target.http("DELETE", "/topics/t")
     assert "left out: log.retention.ms=86400000" in (await kraft(target, "restore", folder)).err
-    assert {} == target.node.image.broker_configs
-    assert {"retention.ms": str(DAY_MS)} == target.node.image.topic("t").configs
+    assert target.node.image.broker_configs == {}
+    assert target.node.image.topic("t").configs == {"retention.ms": str(DAY_MS)}
 
 
 @pytest.mark.ci
@@ -213,8 +213,8 @@ async def test_records_that_retention_would_delete_need_a_decision(kraft, source
     assert "at: retention.ms=604800000, and it has records of" in refusal.err
     await kraft(source, "restore", folder, "--prefix", "b", "-c", "retention.ms=30d")
     await kraft(source, "restore", folder, "--prefix", "c", "--allow-expiry")
-    assert ["bt", "ct", "t"] == source.topic_names
-    assert {"retention.ms": str(30 * DAY_MS)} == source.node.image.topic("bt").configs
+    assert source.topic_names == ["bt", "ct", "t"]
+    assert source.node.image.topic("bt").configs == {"retention.ms": str(30 * DAY_MS)}
 
 
 @pytest.mark.ci
@@ -230,12 +230,12 @@ async def test_a_group_with_members_is_named_before_any_change(kraft, source, fo
             assert answer.ok
     await until(lambda: source.node.groups.group("g") is not None and source.node.groups.group("g").members)
     assert "groups have members" in (await kraft(source, "restore", folder, "--topics", "t", code=1)).err
-    assert ["other"] == source.topic_names
+    assert source.topic_names == ["other"]
     assert (
         "not restored\nkraft: the offsets of group g: "
         in (await kraft(source, "restore", folder, "--topics", "t", "-y", code=1)).err
     )
-    assert {} == source.node.image.topic("t").configs
+    assert source.node.image.topic("t").configs == {}
 
 
 @pytest.mark.long
@@ -272,8 +272,8 @@ async def test_r5_both_commands_outlive_a_leader_and_every_replica_gets_the_hole
             "t", lambda: site.replica().counts.fetches > fetches + 40, "backup", store_url
         )
         await run_while_a_leader_restarts("new-t", has_copied, "restore", store_url, "--prefix", "new-")
-        assert expected == [await site.read("new-t", partition) for partition in range(2)]
+        assert [await site.read("new-t", partition) for partition in range(2)] == expected
         topic_id = site.node.image.topic("new-t").topic_id
-        await until(lambda: 3 == len(site.node.image.partition(topic_id, 0).in_sync_replicas))
+        await until(lambda: len(site.node.image.partition(topic_id, 0).in_sync_replicas) == 3)
         logs = [node.replica(topic_id, 0).log for node in site.cluster.running_nodes]
-        assert 1 == len({bytes(log.read(0, max_bytes=10**7, upper_offset=10**7).data) for log in logs})
+        assert len({bytes(log.read(0, max_bytes=10**7, upper_offset=10**7).data) for log in logs}) == 1

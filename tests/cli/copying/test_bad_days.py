@@ -35,7 +35,7 @@ async def test_a_backup_that_was_interrupted_restores_nothing_and_goes_on(
     assert "was interrupted" in (await kraft(source, "restore", folder, "--prefix", "x", code=3)).err
     assert 0 < await new_bytes(kraft, source, folder) < source.replica().log.size_bytes / 2
     await kraft(source, "restore", folder, "--prefix", "x")
-    assert await source.read("t") == await source.read("xt")
+    assert await source.read("xt") == await source.read("t")
     assert not (folder / "unfinished").exists()
 
 
@@ -51,7 +51,7 @@ async def test_a_full_store_ends_a_backup_and_keeps_the_earlier_one(kraft, sourc
         assert "No space left" in (await kraft(source, "backup", folder, code=5)).err
     assert before.items() <= files_in(folder).items()
     await kraft(source, "restore", folder, "--prefix", "x")
-    assert expected == await source.read("xt")
+    assert await source.read("xt") == expected
 
 
 @pytest.mark.sampled(1)
@@ -74,8 +74,8 @@ async def test_r5_a_restore_that_was_interrupted_is_read_only_and_goes_on(
     await source.http("POST", "/topics/b/records", json={"value": {"type": "JSON", "data": 1}}, status=409)
     assert "resume with --checkpoint 2" in (await kraft(source, "restore", folder, "--checkpoint", 1, code=4)).err
     await kraft(source, "restore", folder)
-    assert expected == [await source.read(name) for name in "ab"]
-    assert ({}, 9) == (source.node.image.topic("b").configs, (await source.offsets())["g", "b", 0][0])
+    assert [await source.read(name) for name in "ab"] == expected
+    assert (source.node.image.topic("b").configs, (await source.offsets())["g", "b", 0][0]) == ({}, 9)
     await kraft(source, "restore", folder, code=4)
 
 
@@ -85,7 +85,7 @@ async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(k
     await source.fill(40)
     await kraft(source, "backup", folder)
     files = files_in(folder)
-    assert {".batches", ".page", ".manifest", ""} == {path.suffix for path in files}
+    assert {path.suffix for path in files} == {".batches", ".page", ".manifest", ""}
     for path, data in files.items():
         path.write_bytes(data[:-9] + bytes([data[-9] ^ 1]) + data[-8:])
         assert f"{path.name} in {folder} is damaged" in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
@@ -94,13 +94,13 @@ async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(k
             options = ["--prefix", "x"] if path.suffix == ".batches" else ["--dry-run"]
             assert f"{path.name} is missing" in (await kraft(source, "restore", folder, *options, code=1)).err
         path.write_bytes(data)
-    assert ["t"] == source.topic_names
+    assert source.topic_names == ["t"]
     path = next(path for path, data in files.items() if b"%0100d" % 25 in data)
     path.write_bytes(files[path].replace(b"%0100d" % 25, b"%0100d" % 52))
     assert "is damaged" in (await kraft(source, "restore", folder, "--prefix", "x", code=1)).err
     _, end, found = await source.read("xt")
     assert end <= 25
-    assert (await source.read("t"))[2][:end] == found
+    assert found == (await source.read("t"))[2][:end]
 
 
 def drop_last_byte(path):
@@ -137,7 +137,7 @@ async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, s
             await create_checkpoint(FolderStore(str(folder)), checkpoint)
         before = files_in(folder)
         assert message in (await kraft(source, "backup", folder, code=code)).err
-        assert before == files_in(folder)
+        assert files_in(folder) == before
     assert "use a later version" in (await kraft(source, "restore", folder, code=1)).err
     assert "has format 3" in (await kraft(None, "restore", folder, "--list")).out
 
@@ -159,7 +159,7 @@ async def test_r2_a_log_with_another_history_in_the_same_leader_epoch_is_copied_
                 await site.write(records(value))
             await kraft(site, "backup", folder)
             await kraft(site, "restore", folder, "--prefix", "x")
-            assert await site.read("t") == await site.read("xt")
+            assert await site.read("xt") == await site.read("t")
             await cluster.members[1].stop()
 
 
@@ -178,7 +178,7 @@ async def test_r2_a_key_stays_deleted_although_its_tombstone_went_between_two_ba
                 break
         await kraft(site, "backup", folder)
         await kraft(site, "restore", folder, "--prefix", "x", "-c", "cleanup.policy=")
-        assert {1} == {0, 1, 2} & {record["offset"] for record in (await site.read("xt"))[2]}
+        assert {0, 1, 2} & {record["offset"] for record in (await site.read("xt"))[2]} == {1}
 
 
 @pytest.mark.ci
@@ -193,7 +193,7 @@ async def test_a_topic_that_is_deleted_during_a_backup_is_left_out(kraft, source
         return request(client, call, **keywords)
 
     monkeypatch.setattr(HttpClient, "request", delete_first)
-    assert ["t"] == json.loads((await kraft(source, "backup", folder, "--format", "json")).out)["topics"]
+    assert json.loads((await kraft(source, "backup", folder, "--format", "json")).out)["topics"] == ["t"]
 
 
 @pytest.mark.long
@@ -210,7 +210,7 @@ async def test_a_partition_without_a_leader_keeps_its_last_copy_and_the_backup_s
         assert "checkpoint 2 is incomplete\nkraft: t-1 may lack records: it did not respond" in ended.err
         assert "behind in t-1" in (await kraft(None, "restore", folder, "--list")).out
         assert "t-1 may lack records" in (await kraft(site, "restore", folder, "--prefix", "x")).err
-        assert [3, 2, 3] == [(await site.read("xt", partition))[1] for partition in range(3)]
+        assert [(await site.read("xt", partition))[1] for partition in range(3)] == [3, 2, 3]
 
 
 @pytest.mark.long
@@ -223,7 +223,7 @@ async def test_a_quota_slows_a_backup_down_beyond_the_timeout_and_does_not_end_i
     await kraft(source, "backup", folder, "--timeout", 1)
     await source.http("POST", "/quotas:alter", json={"data": [quotas[0] | {"limits": {"consumer_byte_rate": None}}]})
     await kraft(source, "restore", folder, "--prefix", "x")
-    assert await source.read("t") == await source.read("xt")
+    assert await source.read("xt") == await source.read("t")
 
 
 async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeypatch):

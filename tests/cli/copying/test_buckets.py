@@ -20,7 +20,7 @@ async def backed_up(kraft, source, bucket, small_objects, monkeypatch):
     for counts in [(1, 1), (1, 150)]:
         for partition, count in enumerate(counts):
             await source.fill(count, partition=partition)
-        assert "" == (await kraft(source, "backup", bucket.url, "--quiet")).err
+        assert (await kraft(source, "backup", bucket.url, "--quiet")).err == ""
     bucket.requests.clear()
 
 
@@ -41,9 +41,9 @@ async def test_archived_files_fail_the_check_until_a_backup_has_copied_them_agai
     assert "restore-object" in (await kraft(None, "restore", bucket.url, "--dry-run", code=5)).err
     before = set(bucket.files)
     assert "lifecycle rule" in (await kraft(source, "backup", bucket.url, "--quiet")).err
-    assert copied_again == {key.split("/")[3] for key in bucket.files.keys() - before if "/topics/" in key}
+    assert {key.split("/")[3] for key in bucket.files.keys() - before if "/topics/" in key} == copied_again
     await kraft(None, *check)  # although the earlier checkpoints keep their archived files
-    assert "" == (await kraft(source, "backup", bucket.url, "--keep", 1, "--quiet")).err
+    assert (await kraft(source, "backup", bucket.url, "--keep", 1, "--quiet")).err == ""
     assert bucket.archived.isdisjoint(bucket.files)
     await kraft(None, "restore", bucket.url, "--dry-run")
 
@@ -76,7 +76,7 @@ async def test_conditional_writes_are_tested_before_the_upload(kraft, source, bu
     assert "refuses conditional writes" not in (await kraft(source, "backup", bucket.url, code=6)).err
     bucket.rule = lambda request: refusal(501, "NotImplemented") if "If-None-Match" in request.headers else None
     assert "refuses conditional writes" in (await kraft(source, "backup", bucket.url, code=5)).err
-    assert ["all/conditional-write-test"] == list(bucket.files)
+    assert list(bucket.files) == ["all/conditional-write-test"]
     bucket.rule, bucket.ignores_conditions = lambda _: None, True
     assert "simultaneous backups" in (await kraft(source, "backup", bucket.url, "--quiet")).err
     await kraft(None, "restore", bucket.url, "--dry-run")
@@ -87,6 +87,6 @@ async def test_a_backup_verifies_the_objects_in_a_bucket_only_on_request(kraft, 
     key = max(key for key in bucket.files if key.endswith(".batches"))
     intact = bucket.files[key]
     bucket.files[key] = bytes(len(intact))
-    assert "" == (await kraft(source, "backup", bucket.url, "--quiet")).err
+    assert (await kraft(source, "backup", bucket.url, "--quiet")).err == ""
     assert "copied again" in (await kraft(source, "backup", bucket.url, "--verify")).err
-    assert intact == bucket.files[key]
+    assert bucket.files[key] == intact

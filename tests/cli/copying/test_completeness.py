@@ -52,7 +52,7 @@ async def test_r5_a_backup_waits_for_the_transactions_that_were_open_and_not_for
     await source.end(7, commits=True)
     await backup
     assert "incomplete" not in (await kraft(target, "restore", folder)).err
-    assert (4, {("g", "t"): 4}) == (len((await target.read())[2]), await offsets_of(target))
+    assert (len((await target.read())[2]), await offsets_of(target)) == (4, {("g", "t"): 4})
 
 
 @pytest.mark.ci
@@ -73,9 +73,9 @@ async def test_r5_a_transaction_that_outlasts_the_wait_is_named_and_no_group_pas
     lack = "t-0 lacks up to 9 records: transaction 'slow' was still open"
     assert f"checkpoint 3 is incomplete, so nothing was deleted\nkraft: {lack}" in ended.err
     assert lack in (await kraft(target, "restore", folder, "--quiet")).err
-    assert {("old", "in"): 2, ("new", "in"): 0} == await offsets_of(target)
+    assert await offsets_of(target) == {("old", "in"): 2, ("new", "in"): 0}
     rows = json.loads((await kraft(None, "restore", folder, "--list", "--format", "json")).out)
-    assert [True, True, False] == [row["is_complete"] for row in rows]
+    assert [row["is_complete"] for row in rows] == [True, True, False]
 
 
 def checkpoint_with(offset, *, start=0, end=0, wanted=None, queue=None, topic_id=TOPIC_ID):
@@ -101,13 +101,13 @@ def checkpoint_with(offset, *, start=0, end=0, wanted=None, queue=None, topic_id
 )
 def test_r5_a_group_that_is_held_back_is_neither_ahead_nor_out_of_range(previous, expected):
     held = hold_groups_back(checkpoint_with(9, start=3, end=9, wanted=12), previous)
-    assert expected == held.groups["g"][0].offset
+    assert held.groups["g"][0].offset == expected
 
 
 def test_r5_a_queue_without_an_earlier_state_runs_its_jobs_again():
     queue = QueueCopy(next_offset=9, unfinished=(), dead_count=0, dropped_count=0, expired_count=0, has_presets=True)
     (held,) = hold_groups_back(checkpoint_with(9, start=3, end=9, wanted=12, queue=queue), None).groups["g"]
-    assert (3, replace(queue, next_offset=3)) == (held.offset, held.queue)
+    assert (held.offset, held.queue) == (3, replace(queue, next_offset=3))
 
 
 def test_r5_groups_move_on_although_some_transaction_is_open_at_every_checkpoint():
@@ -115,7 +115,7 @@ def test_r5_groups_move_on_although_some_transaction_is_open_at_every_checkpoint
     for offset, end, wanted in [(1, 10, 15), (2, 20, 25), (3, 20, 35), (4, 40, 45)]:
         previous = hold_groups_back(checkpoint_with(offset, end=end, wanted=wanted), previous)
         offsets.append(previous.groups["g"][0].offset)
-    assert [0, 1, 1, 3] == offsets
+    assert offsets == [0, 1, 1, 3]
 
 
 def test_release_0_2_0_is_warned_of_new_gaps_and_its_own_gaps_are_still_named():
@@ -127,9 +127,9 @@ def test_release_0_2_0_is_warned_of_new_gaps_and_its_own_gaps_are_still_named():
 
     checkpoint = checkpoint_with(0, wanted=5)
     old, _ = decode_frame(b"KRcp", OldCheckpoint, encode_checkpoint(checkpoint), label="")
-    assert [0] == old.topics[0].stale_partitions
+    assert old.topics[0].stale_partitions == [0]
     of_old_release = replace(checkpoint, topics=(replace(checkpoint.topics[0], gaps=()),))
-    assert ["t-0 may lack records: it did not respond, or could not be copied"] == lack_lines(of_old_release)
+    assert lack_lines(of_old_release) == ["t-0 may lack records: it did not respond, or could not be copied"]
 
 
 @pytest.mark.sampled(1)
@@ -149,10 +149,10 @@ async def test_a_half_restored_topic_is_recorded_and_its_restore_goes_on_after_a
         await kraft(source, *restore, code=5)
     assert f"{prefix}t was being restored" in (await kraft(source, "backup", folder, code=1)).err
     assert "Resuming the restore from checkpoint 1" in (await kraft(source, *restore)).err
-    assert expected == await source.read(f"{prefix}t")
+    assert await source.read(f"{prefix}t") == expected
     assert f"the rest of topic {prefix}t" in (await kraft(target, "restore", folder, code=1)).err
     await kraft(target, "restore", folder, "--topics", "t", "--prefix", "x")
-    assert expected == await target.read("xt")
+    assert await target.read("xt") == expected
 
 
 @pytest.mark.ci
@@ -177,11 +177,11 @@ async def test_a_restore_names_topics_that_only_earlier_checkpoints_have_and_its
     for advice in re.findall(r"`kraft (.*?)`", notices):
         await kraft(source, *shlex.split(advice))
     ends = {name: (await source.read(name))[1] for name in source.topic_names if name.startswith("back-")}
-    assert {"back-orders.eu": 5, "back-orders.us": 5, "back-orders.all": 0, "back-1-orders.all": 5} == ends
+    assert ends == {"back-orders.eu": 5, "back-orders.us": 5, "back-orders.all": 0, "back-1-orders.all": 5}
     notes = [
         line.split("yes")[1].strip() for line in (await kraft(None, "restore", folder, "--list")).out.splitlines()[1:]
     ]
-    assert ["-", r"only orders\.eu", "gone: orders.all, orders.us, other; new: orders.all"] == notes
+    assert notes == ["-", r"only orders\.eu", "gone: orders.all, orders.us, other; new: orders.all"]
 
 
 @pytest.mark.ci
@@ -194,7 +194,7 @@ async def test_an_earlier_checkpoint_that_cannot_be_read_stops_no_restore(kraft,
     first.unlink()
     os.mknod(first, stat.S_IFSOCK)  # not even root can read that
     assert checkpoint_key(1) in (await kraft(source, "restore", folder, "--prefix", "x")).err
-    assert await source.read() == await source.read("xt")
+    assert await source.read("xt") == await source.read()
 
 
 @pytest.mark.ci
@@ -205,4 +205,4 @@ async def test_a_backup_continues_its_copies_after_many_backups_of_other_topics(
     await kraft(source, "backup", folder)
     for _ in range(10):
         await kraft(source, "backup", folder, "--topics", "other")
-    assert 0 == json.loads((await kraft(source, "backup", folder, "--format", "json")).out)["new_bytes"]
+    assert json.loads((await kraft(source, "backup", folder, "--format", "json")).out)["new_bytes"] == 0

@@ -30,15 +30,15 @@ async def test_r5_batches_keep_offsets_and_times_whatever_the_topic_says_and_a_r
         "t", mirror_source="x", max_message_bytes="10", message_timestamp_type="LogAppendTime", cleanup_policy="compact"
     )
     old = bytes(build_batch([(b"k", b"v", (), 1234)], base_offset=9))
-    assert 10 == (await post(source, 0, at(3, b"a", b"b") + old))["log_end_offset"]
-    assert 10 == (await post(source, 0, old, status=412))["log_end_offset"]
+    assert (await post(source, 0, at(3, b"a", b"b") + old))["log_end_offset"] == 10
+    assert (await post(source, 0, old, status=412))["log_end_offset"] == 10
     await post(source, 10, at(FAR))
     await post(source, FAR + 1, query=f"&end_offset={2 * FAR}")
     await source.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": 4})
     for _ in range(2):
-        assert (4, 2 * FAR, [4, 9, FAR]) == await offsets(source)
-        assert 1234 == (await source.read())[2][1]["timestamp"]
-        assert [0] == [entry.epoch for entry in source.replica().log.leader_epochs._entries]
+        assert await offsets(source) == (4, 2 * FAR, [4, 9, FAR])
+        assert (await source.read())[2][1]["timestamp"] == 1234
+        assert [entry.epoch for entry in source.replica().log.leader_epochs._entries] == [0]
         await source.cluster.members[1].stop()
         await source.start_again()
 
@@ -48,7 +48,7 @@ async def test_only_the_copy_writes_until_the_setting_is_deleted_and_never_after
     await source.create("t", mirror_source="x")
     record = {"value": {"type": "JSON", "data": 1}}
     refusal = await source.http("POST", "/topics/t/records", json=record, status=409)
-    assert "not_written" == refusal["outcome"]
+    assert refusal["outcome"] == "not_written"
     assert "read-only" in refusal["message"]
     atomic = {"atomic": True, "entries": [{"topic_name": "t", **record}]}
     await source.http("POST", "/records:batch", json=atomic, status=409)
@@ -67,7 +67,7 @@ async def test_only_the_copy_writes_until_the_setting_is_deleted_and_never_after
     await post(source, 6, at(8), status=409)
     await source.http("PUT", "/topics/t/configs/mirror.source", json={"value": "x"}, status=400)
     await source.http("POST", "/topics/t/records", json=record)
-    assert (0, 7, [5, 6]) == await offsets(source)
+    assert await offsets(source) == (0, 7, [5, 6])
 
 
 async def test_a_wrong_request_writes_nothing(source):
@@ -78,7 +78,7 @@ async def test_a_wrong_request_writes_nothing(source):
     await post(source, 2, query="&end_offset=1", status=400)
     await post(source, 2, at(2) + at(2), status=400)
     await post(source, 2, at(2), "&topic_id=" + "A" * 22, status=404)
-    assert (0, 2, [0, 1]) == await offsets(source)
+    assert await offsets(source) == (0, 2, [0, 1])
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ async def test_any_node_takes_a_batch_above_the_limit_of_bodies_and_followers_ta
         follower = next(node for node in site.cluster.running_nodes if node is not site.cluster.leader(topic).node)
         await post(site, 0, at(FAR, bytes(20 << 20)), node=follower.broker_id)
         log = follower.replica(topic.topic_id, 0).log
-        assert (FAR + 1, (-1, -1)) == (log.log_end_offset, log.compaction.refused_hole)
+        assert (log.log_end_offset, log.compaction.refused_hole) == (FAR + 1, (-1, -1))
         assert len(await site.http("GET", "/topics/t/partitions/0/batches", node=follower.broker_id)) > 20 << 20
 
 
@@ -122,6 +122,6 @@ async def test_other_work_runs_between_the_appends_of_batches_that_span_months(s
     while not appending.done():
         await asyncio.sleep(0)
         ends.add(replica.log.log_end_offset)
-    assert 13 == await appending
+    assert await appending == 13
     assert {1, 4, 7, 10, 13} <= ends
-    assert (0, 13, [0, 3, 6, 9, 12]) == await offsets(source)
+    assert await offsets(source) == (0, 13, [0, 3, 6, 9, 12])

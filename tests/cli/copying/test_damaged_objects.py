@@ -48,7 +48,7 @@ def test_each_object_is_due_once_a_month_however_often_backups_run(interval_ms):
         [name for name in names if object_checks.is_due(name, since_ms=since_ms, now_ms=now_ms)]
         for since_ms, now_ms in pairwise(times)
     ]
-    assert dict.fromkeys(names, 1) == Counter(name for run in runs for name in run)
+    assert Counter(name for run in runs for name in run) == dict.fromkeys(names, 1)
     assert max(map(len, runs)) <= 10 + 1.5 * len(names) * interval_ms / (30 * DAY_MS)
 
 
@@ -82,7 +82,7 @@ async def test_a_month_of_backups_reads_each_object_once_and_skips_none_for_runs
         move_time(10 * DAY_MS)
         await kraft(source, "backup", folder, option)
         assert option == "--verify" or not verified
-    assert sorted(path.name for path in folder.rglob("*.batches")) == sorted(verified)
+    assert sorted(verified) == sorted(path.name for path in folder.rglob("*.batches"))
 
 
 @pytest.mark.ci
@@ -97,7 +97,7 @@ async def test_r7_a_backup_that_could_not_ask_the_cluster_leaves_the_damage_to_t
     with monkeypatch.context() as broken:
         broken.setattr("cli.copying.partition_routes.PartitionRoutes.read_object", refuse)
         await kraft(source, "backup", folder, "--keep", 1, code=1)
-    assert [1, 2] == numbers_in(folder)
+    assert numbers_in(folder) == [1, 2]
     assert "copied again" in (await kraft(source, "backup", folder, "--keep", 1)).err
     await kraft(None, "restore", folder, "--dry-run")
 
@@ -120,9 +120,9 @@ async def test_r7_a_backup_fails_and_deletes_nothing_if_the_records_of_a_damaged
     assert re.search(f"so nothing was deleted\nkraft: t-0: .*{path.name}", ended.err)
     assert before.items() <= files_in(folder).items()
     await kraft(source, "restore", folder, "--prefix", "x")
-    assert await source.read("t") == await source.read("xt")
+    assert await source.read("xt") == await source.read("t")
     await kraft(source, "backup", folder, "--keep", 1)
-    assert ([3], False) == (numbers_in(folder), path.exists())
+    assert (numbers_in(folder), path.exists()) == ([3], False)
 
 
 @pytest.mark.ci
@@ -135,7 +135,7 @@ async def test_a_restore_names_no_earlier_checkpoint_that_has_the_same_damage(kr
     flip(folder, b"first of a")
     ended = await kraft(source, "restore", folder, "--prefix", "x", code=1)
     assert "no earlier checkpoint has intact records of a" in ended.err
-    assert await source.read("b") == await source.read("xb")
+    assert await source.read("xb") == await source.read("b")
 
 
 @pytest.mark.sampled(1)
@@ -162,12 +162,12 @@ async def test_r5_a_restore_brings_back_the_other_topics_and_names_a_checkpoint_
     ended = await kraft(target, "restore", folder, code=1)
     assert "Restored 2 topics and 1 group from checkpoint 3" in ended.out
     assert re.search(f"topic b: .*{path.name}", ended.err)
-    assert {("g", "a", 0), ("g", "c", 0)} == (await target.offsets()).keys()
+    assert (await target.offsets()).keys() == {("g", "a", 0), ("g", "c", 0)}
     for name in "ac":
-        assert (await source.read(name), {}) == (await target.read(name), target.node.image.topic(name).configs)
+        assert (await target.read(name), target.node.image.topic(name).configs) == (await source.read(name), {})
     if not is_missing:
         await target.http("POST", "/topics/b/records", json={"value": {"type": "JSON", "data": 1}}, status=409)
         await kraft(target, "topic", "delete", "b", "-y")
     (command,) = re.findall("checkpoint 1 of .* has an intact copy of b: `kraft (.*)`", ended.err)
     await kraft(target, *shlex.split(command))
-    assert (early, 1) == (await target.read("b"), (await target.offsets())["g", "b", 0][0])
+    assert (await target.read("b"), (await target.offsets())["g", "b", 0][0]) == (early, 1)

@@ -32,16 +32,16 @@ async def test_q10_a_restored_topic_keeps_its_waiting_jobs_and_deletes_those_tha
     await asyncio.to_thread(work, source, "mails", count=3)
     await source.fill(2, "mails")
     await kraft(source, "backup", folder)
-    assert 3 == await trim(source, "mails")
+    assert await trim(source, "mails") == 3
     await source.fill(1, "mails")
     await kraft(source, "backup", folder)
     await kraft(target, "restore", folder, "-y")
     queue = await target.http("GET", "/share-groups/mails")
-    assert (3, 1, 0) == (queue["lag"], queue["dead_count"], queue["expired_count"])
+    assert (queue["lag"], queue["dead_count"], queue["expired_count"]) == (3, 1, 0)
     await asyncio.to_thread(work, target, "mails", count=1)
-    assert 7 == await trim(target, "mails"), "the restored dead letter has a copy, so it holds nothing"
+    assert await trim(target, "mails") == 7, "the restored dead letter has a copy, so it holds nothing"
     await kraft(target, "group", "retry", "mails", "--resend", "-y")
-    assert [b"job"] == [bytes(one.value) for one in await asyncio.to_thread(read, target, "mails")]
+    assert [bytes(one.value) for one in await asyncio.to_thread(read, target, "mails")] == [b"job"]
 
 
 def read(site, name):
@@ -52,10 +52,10 @@ def read(site, name):
 async def test_delete_finished_sets_nothing_in_a_cluster_that_is_too_old_and_still_sends(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 12)
     async with running_site(tmp_path) as site:
-        assert 12 == site.node.image.cluster_metadata_version
+        assert site.node.image.cluster_metadata_version == 12
         await site.create("old")
         with Client(site.servers) as client:
             task = Queue("new", topics=["old"], client=client, delete_finished=True).task(name="t")(lambda: None)
             await asyncio.to_thread(task.enqueue)
-        assert [{}, {}] == [site.node.image.topic(name).configs for name in ("new", "old")]
-        assert (1, 2) == (site.replica("new").log.log_end_offset, caplog.text.count("needs release 0.11.0"))
+        assert [site.node.image.topic(name).configs for name in ("new", "old")] == [{}, {}]
+        assert (site.replica("new").log.log_end_offset, caplog.text.count("needs release 0.11.0")) == (1, 2)

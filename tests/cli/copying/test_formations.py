@@ -58,9 +58,9 @@ async def test_r8_a_twin_is_refused_and_changes_no_file(kraft, source, twin, fol
         assert "was formed separately" in said
         assert f"restore first: `kraft restore {folder}`" in said
         assert "start a new backup" in said
-    assert before == files_in(folder)
+    assert files_in(folder) == before
     assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
-    assert [2] == numbers_in(folder)
+    assert numbers_in(folder) == [2]
 
 
 @pytest.mark.sampled(1)
@@ -81,7 +81,7 @@ async def test_r8_after_a_whole_restore_the_named_command_lets_the_backups_go_on
     await kraft(site, "backup", folder, "--take-over")
     await kraft(site, *monitoring)
     facts = json.loads((await kraft(site, "backup", folder, "--keep", 1, "--format", "json")).out)
-    assert ([1, 3], [2]) == (facts["deleted_checkpoints"], facts["spared_checkpoints"])
+    assert (facts["deleted_checkpoints"], facts["spared_checkpoints"]) == ([1, 3], [2])
     assert "another cluster from here on" in (await kraft(None, "restore", folder, "--list")).out
     await check_all(kraft, folder)
     await kraft(source, "backup", folder, code=4)
@@ -95,7 +95,7 @@ async def test_a_restore_into_the_cluster_itself_needs_no_take_over(kraft, sourc
     await source.http("DELETE", "/topics/t")
     assert "--take-over" not in (await kraft(source, "restore", folder)).err
     await kraft(source, "backup", folder, "--keep", 1)
-    assert [2] == numbers_in(folder)
+    assert numbers_in(folder) == [2]
 
 
 @pytest.mark.ci
@@ -116,14 +116,14 @@ async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directori
     assert "Checkpoint 3 stays" in (await kraft(source, "backup", folder, "--keep", 1, "--dry-run")).out
     for newest in (4, 5):
         said = (await kraft(source, "backup", folder, "--keep", 1)).out
-        assert [3, newest] == numbers_in(folder)
+        assert numbers_in(folder) == [3, newest]
         assert "Checkpoint 3 stays" in said
         assert "deleted permanently" not in said
     await kraft(source, "restore", folder, "--topics", "late")
-    assert late == await source.read("late")
+    assert await source.read("late") == late
     (folder / checkpoint_key(3)).unlink()  # as the command says
     assert "stays" not in (await kraft(source, "backup", folder, "--keep", 1)).out
-    assert 2 == len([*(folder / "topics").glob("*/*/*.batches")])  # one for each topic
+    assert len([*(folder / "topics").glob("*/*/*.batches")]) == 2  # one for each topic
 
 
 @pytest.mark.sampled(1)
@@ -143,9 +143,9 @@ async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_ba
     await source.fill(rewritten_count)
     for newest in (3, 4, 5):
         await kraft(source, "backup", folder, "--keep", 1)
-        assert [2, newest] == numbers_in(folder)
+        assert numbers_in(folder) == [2, newest]
     await kraft(source, "restore", folder, "--checkpoint", 2, "--prefix", "x")
-    assert lost == await source.read("xt")
+    assert await source.read("xt") == lost
 
 
 @pytest.mark.ci
@@ -165,7 +165,7 @@ async def test_r8_a_missing_file_does_not_hide_that_the_log_has_lost_other_recor
     await store.put(checkpoint_key(2), encode_checkpoint(checkpoint))
     first.unlink()
     await kraft(source, "backup", folder, "--keep", 1)
-    assert [2, 3] == numbers_in(folder)
+    assert numbers_in(folder) == [2, 3]
 
 
 @pytest.mark.ci
@@ -178,7 +178,7 @@ async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkp
         await put_back(source, tmp_path / name)
         await source.write(records(name.encode()))
         await kraft(source, "backup", folder, "--keep", 1)
-        assert [night, night + 1][not night :] == numbers_in(folder)
+        assert numbers_in(folder) == [night, night + 1][not night :]
         shutil.rmtree(tmp_path / name)
         await copy_directories(source, tmp_path / name)
     await check_all(kraft, folder)
@@ -192,7 +192,7 @@ async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder)
     await kraft(source, "backup", folder)
     await recover_from(source, older_metadata)
     assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
-    assert [1, 2] == numbers_in(folder)  # checkpoint 1 may have topics that the older metadata lacks
+    assert numbers_in(folder) == [1, 2]  # checkpoint 1 may have topics that the older metadata lacks
 
 
 @pytest.mark.ci
@@ -207,9 +207,9 @@ async def test_r8_a_grown_cluster_is_the_same_cluster_at_its_new_node_too(kraft,
     await until(lambda: joined.is_ready)
     await source.fill(2)
     await kraft(None, "backup", folder, "--keep", 1, "-b", f"127.0.0.1:{joined.http.port}")
-    assert [2] == numbers_in(folder)
+    assert numbers_in(folder) == [2]
     await kraft(source, "restore", folder, "--prefix", "x")
-    assert await source.read() == await source.read("xt")
+    assert await source.read("xt") == await source.read()
 
 
 @pytest.mark.long
@@ -232,9 +232,9 @@ async def test_r8_a_cluster_that_has_lost_its_majority_goes_on_with_its_backups(
         await site.start_again()
         for newest in (2, 3):
             assert "Checkpoint 1 stays" in (await kraft(site, "backup", folder, "--keep", 1)).out
-            assert [1, newest] == numbers_in(folder)
+            assert numbers_in(folder) == [1, newest]
         await kraft(site, "restore", folder, "--checkpoint", 1, "--topics", "late", "-r", 1)
-        assert late == await site.read("late")
+        assert await site.read("late") == late
 
 
 @pytest.mark.ci
@@ -244,7 +244,7 @@ async def test_the_backup_of_an_older_release_goes_on_after_recoveries(kraft, so
     await kraft(source, "backup", folder)
     await write_as_older_release(folder, 1, quorum_id=source.node.image.topic("t").topic_id)  # any other id
     assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
-    assert [1, 2] == numbers_in(folder)  # nothing shows whether the recovery has lost a part of checkpoint 1
+    assert numbers_in(folder) == [1, 2]  # nothing shows whether the recovery has lost a part of checkpoint 1
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ async def commit_as_kafka_client(site, group_id, partitions_count):
     answer = await client.ask(ApiKey.OFFSET_COMMIT, OffsetCommitRequest(group_id, topics=[topic]))
     OPENED.remove(client)
     client.close()
-    assert {0} == {partition.error_code for partition in answer.topics[0].partitions}
+    assert {partition.error_code for partition in answer.topics[0].partitions} == {0}
 
 
 @pytest.mark.ci
@@ -45,15 +45,15 @@ async def test_every_name_of_a_group_is_restored_and_mirrored(kraft, source, tar
             change = ConfigChange(name=TIMEOUT, value="50000")
             await source.node.admin(AlterGroupConfigsRequest(group_id=name, changes=(change,)), timeout_s=30)
     expected = await groups_of(source)
-    assert {*NAMES, QUEUE} == expected.keys()
+    assert expected.keys() == {*NAMES, QUEUE}
     await kraft(source, "backup", folder)
     async with running_site(tmp_path / "three nodes", 3) as restored:  # so that some requests are forwarded
         await kraft(restored, "restore", folder)
-        assert expected == await groups_of(restored)
-        assert source.node.image.group_configs == restored.node.image.group_configs
+        assert await groups_of(restored) == expected
+        assert restored.node.image.group_configs == source.node.image.group_configs
     await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once")
     await kraft(target, "mirror", "promote", "t", "--from", source.cluster.bootstrap)
-    assert expected == await groups_of(target)
+    assert await groups_of(target) == expected
 
 
 async def test_an_item_that_is_refused_is_named_and_stops_neither_the_records_nor_other_items(
@@ -72,7 +72,7 @@ async def test_an_item_that_is_refused_is_named_and_stops_neither_the_records_no
     path.write_bytes(encode_checkpoint(checkpoint))
     errors = (await kraft(target, "restore", folder, code=1)).err
     assert all(text in errors for text in ("2 items were not", "the setting no.such.key", "the settings of group bad"))
-    assert await source.read() == await target.read()
+    assert await target.read() == await source.read()
     image = target.node.image
-    assert (["good"], 1) == (list(image.group_configs), len(image.broker_configs))
+    assert (list(image.group_configs), len(image.broker_configs)) == (["good"], 1)
     assert "mirror.source" not in image.topic("t").configs

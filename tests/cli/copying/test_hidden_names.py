@@ -39,19 +39,19 @@ async def test_r9_a_hidden_topic_stops_the_backup_in_the_same_way_whether_or_not
     await kraft(source, "acl", "revoke", "team", RIGHTS, "shop-payments", "-y")
     said = (await nightly(code=6)).err
     assert "checkpoint 1 has topic shop-payments, which this user may not see" in said
-    assert said == (await nightly("--dry-run", code=6)).err
+    assert (await nightly("--dry-run", code=6)).err == said
     await source.http("DELETE", "/topics/shop-payments")
-    assert said == (await nightly(code=6)).err
+    assert (await nightly(code=6)).err == said
     await kraft(source, "acl", "revoke", "team", RIGHTS, "shop-orders", "-y")
     assert "topic shop-orders, topic shop-payments" in (await nightly(code=6)).err
-    assert before == files_in(folder)
+    assert files_in(folder) == before
 
 
 async def test_r9_a_topic_or_group_counts_as_deleted_if_the_cluster_says_so(source, folder, nightly):
     await source.http("DELETE", "/topics/shop-payments")
     await source.http("DELETE", "/consumer-groups/billing")
     assert "deleted permanently: shop-payments" in (await nightly()).out
-    assert [2] == numbers_in(folder)
+    assert numbers_in(folder) == [2]
 
 
 @pytest.mark.ci
@@ -70,11 +70,11 @@ async def test_r9_a_hidden_group_stops_the_backup_unless_the_user_sees_all_group
 async def test_a_topic_can_be_left_out_on_purpose(kraft, source, folder, nightly):
     await kraft(source, "acl", "revoke", "team", RIGHTS, "shop-payments", "-y")
     await nightly(pattern="shop-orders")
-    assert [1, 2] == numbers_in(folder)
+    assert numbers_in(folder) == [1, 2]
     await nightly(code=6)  # a checkpoint with another pattern in between hides nothing
-    assert ["shop-payments"] == json.loads((await nightly("--leave-out-hidden", "--format", "json")).out)["lost_topics"]
+    assert json.loads((await nightly("--leave-out-hidden", "--format", "json")).out)["lost_topics"] == ["shop-payments"]
     await nightly()
-    assert [2, 4] == numbers_in(folder)
+    assert numbers_in(folder) == [2, 4]
 
 
 @pytest.mark.ci
@@ -82,4 +82,4 @@ async def test_the_checkpoint_of_a_user_with_more_rights_stops_nothing(kraft, so
     await source.create("shop-secrets")
     await kraft(source, "backup", folder)
     await nightly()
-    assert [2, 3] == numbers_in(folder)
+    assert numbers_in(folder) == [2, 3]

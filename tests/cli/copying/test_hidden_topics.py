@@ -40,7 +40,7 @@ async def test_the_right_to_create_is_enough_to_make_sure_that_a_topic_exists(kr
         with pytest.raises(Refused, match="needs CREATE"):
             await asyncio.to_thread(team.create_topic, name, exist_ok=True)
     created = await as_team("topic", "create", "orders", "--if-not-exists", "--format", "json")
-    assert [{"topic_name": "orders", "existed": True}] == json.loads(created.out)
+    assert json.loads(created.out) == [{"topic_name": "orders", "existed": True}]
     await as_team("topic", "create", "orders", code=4)
 
 
@@ -56,20 +56,20 @@ async def test_a_refused_write_names_the_right_to_write_and_the_topic(kraft, sou
             await asyncio.to_thread(team.send_many, name, ["a"])
         assert refusal in (await as_team("produce", name, "a", code=6)).err
     await kraft(source, "acl", "grant", "team", "write", "t")
-    assert 0 == (await asyncio.to_thread(team.send, "t", "a")).offset
+    assert (await asyncio.to_thread(team.send, "t", "a")).offset == 0
 
 
 @pytest.mark.ci
 async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, source, as_team):
     await source.fill(1)
     rejecting = "work", "t", "-g", "senders", "--drain", "-b", source.servers, "--", "sh", "-c", "exit 65"
-    assert 0 == await (await asyncio.create_subprocess_exec(*KRAFT, *rejecting)).wait()
+    assert await (await asyncio.create_subprocess_exec(*KRAFT, *rejecting)).wait() == 0
     await kraft(source, "acl", "grant", "team", "read", "-g", "senders")
     hidden = await as_team("group", "retry", "senders", "--dry-run")
-    assert "" == hidden.out
+    assert hidden.out == ""
     assert "topics that you may not describe are not shown" in hidden.err
     await kraft(source, "group", "retry", "senders", "--discard", "-y")
-    assert hidden == await as_team("group", "retry", "senders", "--dry-run")  # it reveals nothing
+    assert await as_team("group", "retry", "senders", "--dry-run") == hidden  # it reveals nothing
 
 
 @pytest.mark.ci
@@ -79,7 +79,7 @@ async def test_a_broker_with_hidden_replicas_does_not_count_as_empty(source, as_
         "POST", "/acls", json=acl | {"principal": "User:team", "operation": "ALTER", "permission": "ALLOW"}
     )
     assert "needs DESCRIBE on all topics" in (await as_team("broker", "drain", 1, code=6)).err
-    assert "drained" != source.node.image.brokers[1].mark
+    assert source.node.image.brokers[1].mark != "drained"
     assert "holds 1 replica" in (await as_team("broker", "remove", 1, code=4)).err
     assert "omits 1 replica" in (await as_team("partition", "move", "--all", "--from", 1, "--dry-run")).err
     assert "omits 1 replica" in (await as_team("partition", "transfer-leader", "--unclean")).err

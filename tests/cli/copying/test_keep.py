@@ -76,11 +76,11 @@ async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_resto
         await kraft(source, "backup", store_url, "--keep", 2)
         seen.append(await source.read())
         sizes.append(sum((await store.sizes("topics/")).values()))
-    assert [3, 4] == await checkpoint_numbers(store)
+    assert await checkpoint_numbers(store) == [3, 4]
     assert sizes[3] < 1.1 * sizes[2]
     for number in (3, 4):
         await kraft(source, "restore", store_url, "--checkpoint", number, "--prefix", number)
-        assert seen[number - 1] == await source.read(f"{number}t")
+        assert await source.read(f"{number}t") == seen[number - 1]
 
 
 @pytest.mark.ci
@@ -104,9 +104,9 @@ async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_to
     before = files_in(folder)
     shown = (await kraft(source, "backup", folder, "--keep", "30d", "--dry-run")).out
     assert "would now delete 1 checkpoint (1).\nThese deleted topics would be deleted permanently: gone." in shown
-    assert before == files_in(folder)
+    assert files_in(folder) == before
     assert "are deleted permanently: gone." in (await kraft(source, "backup", folder, "--keep", "30d")).out
-    assert [2, 3] == numbers_in(folder)
+    assert numbers_in(folder) == [2, 3]
     assert not gone_folder.exists()
     assert (folder / "topics/notes.txt").exists()
 
@@ -119,15 +119,15 @@ async def test_only_complete_checkpoints_of_the_same_topics_count_and_a_pattern_
     for options in [(), ("--topics", "t"), ("--topics", ".*"), ("--topics", "t", "--keep", 1)]:
         await replace_records(source)
         await kraft(source, "backup", folder, *options)
-    assert [1, 3, 4] == numbers_in(folder)
+    assert numbers_in(folder) == [1, 3, 4]
     await source.write(records(b"open"), producer_id=7)
     await kraft(source, "backup", folder, "--keep", 1, "--wait", 0, code=1)
     await source.end(7, commits=True)
     await kraft(source, "backup", folder, "--keep", 2)
-    assert [1, 3, 4, 5, 6] == numbers_in(folder)
+    assert numbers_in(folder) == [1, 3, 4, 5, 6]
     await check_all(kraft, folder)
     await kraft(source, "backup", folder, "--keep", 2)
-    assert [6, 7] == numbers_in(folder)
+    assert numbers_in(folder) == [6, 7]
 
 
 @pytest.mark.ci
@@ -160,10 +160,10 @@ async def test_r7_a_deletion_that_is_refused_or_interrupted_is_reported_and_the_
         fail_after(locked, FolderStore, "delete", lambda *_: True, deletions_count, StoreError("AccessDenied"))
         ended = await kraft(source, "backup", folder, "--keep", 1, "--format", "json", "--quiet")
     assert "the backup succeeded, but --keep could not delete everything: AccessDenied" in ended.err
-    assert [1, 2, 3] == json.loads(ended.out)["deleted_checkpoints"] + numbers_in(folder)
+    assert json.loads(ended.out)["deleted_checkpoints"] + numbers_in(folder) == [1, 2, 3]
     await check_all(kraft, folder)
     await kraft(source, "backup", folder, "--keep", 1)
-    assert ["", ".batches", ".manifest"] == sorted(path.suffix for path in files_in(folder))
+    assert sorted(path.suffix for path in files_in(folder)) == ["", ".batches", ".manifest"]
 
 
 @pytest.mark.ci
@@ -188,7 +188,7 @@ async def test_r7_a_new_checkpoint_that_has_lost_a_file_replaces_no_older_one(kr
     await source.fill(1)
     async with paused(monkeypatch, FolderStore, "sizes", source, "backup", folder, "--keep", 1) as command:
         next(folder.rglob("*.batches")).unlink()
-    assert (1, [1, 2]) == (command.result(), numbers_in(folder))
+    assert (command.result(), numbers_in(folder)) == (1, [1, 2])
 
 
 @pytest.mark.ci
@@ -200,7 +200,7 @@ async def test_r7_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_
     async with paused(monkeypatch, FolderStore, "create", source, "backup", folder) as slow:
         for _ in range(2):
             await kraft(source, "backup", folder, "--keep", 1)
-    assert (4, [2]) == (slow.result(), numbers_in(folder))
+    assert (slow.result(), numbers_in(folder)) == (4, [2])
     await check_all(kraft, folder)
 
 
@@ -217,7 +217,7 @@ async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_che
             second = await later.enter_async_context(
                 paused(monkeypatch, FolderStore, "create", source, "backup", folder)
             )
-    assert (0, 0, [2, 3]) == (first.result(), second.result(), numbers_in(folder))
+    assert (first.result(), second.result(), numbers_in(folder)) == (0, 0, [2, 3])
     await check_all(kraft, folder)
 
 
@@ -237,7 +237,7 @@ async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_
             pass
 
     async def read_later(store, numbers):
-        if [1, 2] == numbers:  # the listing by which the first command decides about files
+        if numbers == [1, 2]:  # the listing by which the first command decides about files
             await Listing.has_ended()
         async for outcome in read(store, numbers):
             yield outcome
@@ -246,7 +246,7 @@ async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_
     some_topics = "backup", folder, "--topics", "other", "--keep", 1
     async with paused(monkeypatch, Listing, "has_ended", source, *some_topics) as first:
         await kraft(source, "backup", folder, "--keep", 1)
-    assert (0, [3]) == (first.result(), numbers_in(folder))
+    assert (first.result(), numbers_in(folder)) == (0, [3])
     await check_all(kraft, folder)
 
 
@@ -261,6 +261,6 @@ async def test_r7_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
     async with paused(monkeypatch, TopicRestore, "write_records", target, "restore", folder) as restore:
         await kraft(source, "backup", folder, "--keep", 1)
     errors = capfd.readouterr().err
-    assert 1 == restore.result()
+    assert restore.result() == 1
     assert "1 was deleted meanwhile" in errors
     assert "to resume" not in errors

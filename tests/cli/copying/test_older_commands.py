@@ -17,7 +17,7 @@ async def test_r7_a_command_that_is_older_than_the_cluster_says_so_and_deletes_n
     monkeypatch.setattr("cli.copying.backup_run.LATEST_METADATA_VERSION", LATEST_METADATA_VERSION - 1)
     for more in [("--dry-run",), ("--topics", "t"), ()]:
         assert "older than the cluster" in (await kraft(source, "backup", folder, "--keep", 1, *more, code=1)).err
-    assert [1, 2, 3] == await checkpoint_numbers(FolderStore(str(folder)))
+    assert await checkpoint_numbers(FolderStore(str(folder))) == [1, 2, 3]
     assert "Checkpoint 1 is complete" in (await kraft(None, "backup", folder, "--check-age", "1h")).out
 
 

@@ -30,10 +30,10 @@ async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, f
     await kraft(source, "backup", folder)
     await kraft(target, "restore", folder)
     before, after = await source.http("GET", Q), await target.http("GET", Q)
-    assert (4, 0, 1, 1) == tuple(after[name] for name in ("lag", "acquired_count", "delayed_count", "dead_count"))
+    assert tuple(after[name] for name in ("lag", "acquired_count", "delayed_count", "dead_count")) == (4, 0, 1, 1)
     assert before["presets"] == after["presets"] != {}
-    assert [(2, 1), (4, 1), (5, 1)] == list(await acquire(target))
-    assert 1 == len((await target.read("dlq.q"))[2])
+    assert list(await acquire(target)) == [(2, 1), (4, 1), (5, 1)]
+    assert len((await target.read("dlq.q"))[2]) == 1
 
 
 @pytest.mark.ci
@@ -45,9 +45,9 @@ async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraf
     await kraft(source, "group", "pause", "q")
     await kraft(source, "backup", folder)
     await kraft(target, "restore", folder)
-    assert {} == await acquire(target)
+    assert await acquire(target) == {}
     await kraft(target, "group", "resume", "q")
-    assert [(4, 1)] == list(await acquire(target, timeout=30_000))
+    assert list(await acquire(target, timeout=30_000)) == [(4, 1)]
 
 
 @pytest.mark.ci
@@ -63,7 +63,7 @@ async def test_a_restore_of_some_topics_prints_the_settings_that_it_leaves_out(s
     assert "100/s" not in (await kraft(target, "group", "config", "q")).out
     await kraft(target, *shlex.split(command)[1:])
     assert "100/s" in (await kraft(target, "group", "config", "q")).out
-    assert {} == await acquire(target)
+    assert await acquire(target) == {}
     assert "group config" not in (await kraft(target, "restore", folder, "--topics", "t", "--prefix", "old-")).err
 
 
@@ -91,7 +91,7 @@ async def test_a_queue_is_never_ahead_of_the_copy_of_its_records(source, target,
 
     monkeypatch.setattr(state_restore, "restore_groups", with_shorter_copy)
     await kraft(target, "restore", folder)
-    assert [(1, 1), (2, 1), (3, 1)] == list(await acquire(target))
+    assert list(await acquire(target)) == [(1, 1), (2, 1), (3, 1)]
 
 
 async def test_a_state_that_no_leader_could_have_is_refused(target):
@@ -130,7 +130,7 @@ async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, fold
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
     assert (await kraft(source, *command)).out.startswith("Restored the offsets of 1 group")
     assert "exists already" in (await kraft(source, *command, code=4)).err
-    assert [(4, 1), (5, 1)] == list(await acquire(source))
+    assert list(await acquire(source)) == [(4, 1), (5, 1)]
 
 
 @pytest.mark.ci
@@ -154,7 +154,7 @@ async def test_a_repeat_asks_before_it_moves_a_group_forward(source, target, kra
     await target.commit("g", 1)
     assert "Move them forward?" in (await kraft(target, "restore", folder, code=1)).err
     await kraft(target, "restore", folder, "-y")
-    assert restored == await target.offsets()
+    assert await target.offsets() == restored
     await source.commit("g", 1)
     await kraft(source, "restore", folder, "-y", code=4)  # the original topic was never restored
 
@@ -175,10 +175,10 @@ async def test_a_copied_queue_still_follows_its_declarations(source, target, kra
         await kraft(source, "backup", folder)
         await kraft(target, "restore", folder)
         (job,) = (await target.http("GET", f"{Q}/jobs"))["jobs"]
-        assert ("delayed", 0) == (job["state"], job["delivery_count"])
+        assert (job["state"], job["delivery_count"]) == ("delayed", 0)
     else:
         await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once")
-    assert {"share.delivery.count.limit": "9"} == (await declare(target, "4"))["kept_configs"]
+    assert (await declare(target, "4"))["kept_configs"] == {"share.delivery.count.limit": "9"}
 
 
 @pytest.mark.long
@@ -194,5 +194,5 @@ async def test_an_older_cluster_gets_a_queues_settings_without_its_declaration(
     await kraft(
         target, command, *([folder] if command == "restore" else ["--from", source.cluster.bootstrap, "--once"])
     )
-    assert "key" == target.node.image.group_configs["q"]["share.order"]
+    assert target.node.image.group_configs["q"]["share.order"] == "key"
     assert too_new.name not in target.node.image.group_configs["q"]

@@ -50,20 +50,20 @@ async def test_s17_a_consumer_that_keeps_its_partition_reads_the_restored_topic_
     partition = [confluent_kafka.TopicPartition("t", 0)]
     async with consumer_after_backup(kraft, source, folder, {}) as consumer:
         consumer.assign(partition)
-        assert [3, 4, 5, 6] == await offsets_up_to(consumer, 6)
+        assert await offsets_up_to(consumer, 6) == [3, 4, 5, 6]
         consumer.pause(partition)
         await source.http("DELETE", "/topics/t")
         await kraft(source, "restore", folder)
         await source.fill(4)
         consumer.resume(partition)
-        assert list(range(9)) == await offsets_up_to(consumer, 8)
+        assert await offsets_up_to(consumer, 8) == list(range(9))
 
 
 async def test_a_member_that_has_rebalanced_starts_by_its_offset_reset_as_the_restore_warns(kraft, source, folder):
     settings = {"auto.offset.reset": "error", "topic.metadata.refresh.interval.ms": 1000}
     async with consumer_after_backup(kraft, source, folder, settings) as consumer:
         consumer.subscribe(["t"])
-        assert [3, 4, 5, 6] == await offsets_up_to(consumer, 6)
+        assert await offsets_up_to(consumer, 6) == [3, 4, 5, 6]
         await source.http("DELETE", "/topics/t")
         await poll_until(consumer, lambda _: not consumer.assignment())
         assert "auto.offset.reset" in (await kraft(source, "restore", folder, code=1)).err

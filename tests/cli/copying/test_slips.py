@@ -44,16 +44,16 @@ async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(sou
         {"retention_bytes": 10**6},
         {"cleanup_policy": ""},
     ):
-        assert (0, 0, None) == await preview(source, **query)
+        assert await preview(source, **query) == (0, 0, None)
     words = "The retention.ms of topic t changes from 7 days to 30 ms. Retention will delete about 10 records."
-    assert (10, 0, words) == await preview(source, retention_ms=30)
-    assert 5 == (await preview(source, retention_ms=2 * DAY_MS))[0]
-    assert 8 == (await preview(source, retention_ms=DAY_MS))[0]
-    assert 8 == (await preview(source, retention_bytes=1))[0], "retention leaves at least the limit"
-    assert (0, 10) == (await preview(source, cleanup_policy="compact", retention_ms=30))[:2]
-    assert (5, 5) == (await preview(source, cleanup_policy="compact,delete", retention_ms=2 * DAY_MS))[:2]
+    assert await preview(source, retention_ms=30) == (10, 0, words)
+    assert (await preview(source, retention_ms=2 * DAY_MS))[0] == 5
+    assert (await preview(source, retention_ms=DAY_MS))[0] == 8
+    assert (await preview(source, retention_bytes=1))[0] == 8, "retention leaves at least the limit"
+    assert (await preview(source, cleanup_policy="compact", retention_ms=30))[:2] == (0, 10)
+    assert (await preview(source, cleanup_policy="compact,delete", retention_ms=2 * DAY_MS))[:2] == (5, 5)
     await source.http("GET", "/topics/t/retention-preview?retention_ms=soon", status=400)
-    assert 10 == len((await source.read())[2])
+    assert len((await source.read())[2]) == 10
 
 
 async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_path):
@@ -63,11 +63,11 @@ async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_
         await aged_topic(site, "own", **{"retention.ms": "-1"})
         await aged_topic(site, "table", **{"cleanup.policy": "compact", "retention.ms": str(DAY_MS)})
         await site.commit("g", 1, "own")
-        assert 10 == (await preview(site, "", retention_ms=30))[0]
+        assert (await preview(site, "", retention_ms=30))[0] == 10
         words = "The default retention.ms changes from 4 days to 2 days. Retention will delete about 5 records."
-        assert (5, 0, words) == await preview(site, "", retention_ms="default")
-        assert (0, 0, None) == await preview(site, "/topics/own", retention_ms="default")
-        assert 8 == (await preview(site, "/topics/table", cleanup_policy="default"))[0]
+        assert await preview(site, "", retention_ms="default") == (5, 0, words)
+        assert await preview(site, "/topics/own", retention_ms="default") == (0, 0, None)
+        assert (await preview(site, "/topics/table", cleanup_policy="default"))[0] == 8
 
 
 @pytest.mark.ci
@@ -76,22 +76,22 @@ async def test_a_preview_asks_all_leaders_and_says_which_it_could_not_ask(tmp_pa
         topic = await site.create("t", 3)
         for partition in range(3):
             await site.write(records(b"a", b"b"), partition=partition)
-        assert 6 == (await preview(site, retention_ms=30))[0]
+        assert (await preview(site, retention_ms=30))[0] == 6
         other = next(one for one in range(3) if site.cluster.leader(topic, one).node is not site.node)
         await site.cluster.leader(topic, other).stop()
         count, _, warning = await preview(site, retention_ms=30)
-        assert (4, True) == (count, "Could not count the records of 1 partition" in warning)
+        assert (count, "Could not count the records of 1 partition" in warning) == (4, True)
 
 
 async def test_a_script_is_warned_of_a_loss_and_continues(source, kraft):
     await aged_topic(source)
-    assert "" == (await kraft(source, "topic", "config", "t", "-c", "retention.ms=5d")).err
-    assert "" == (await kraft(source, "topic", "config", "t", "-c", "retention.bytes=1", "-y")).err
+    assert (await kraft(source, "topic", "config", "t", "-c", "retention.ms=5d")).err == ""
+    assert (await kraft(source, "topic", "config", "t", "-c", "retention.bytes=1", "-y")).err == ""
     await kraft(source, "topic", "config", "t", "-d", "retention.bytes")
     warning = (await kraft(source, "topic", "config", "t", "-c", "retention.ms=30")).err
     assert warning.startswith(f"Warning for cluster {source.cluster.cluster_id} at ")
     assert "from 5 days to 30 ms. Retention will delete about 10 records." in warning
-    assert "30" == source.node.image.topic("t").configs["retention.ms"]
+    assert source.node.image.topic("t").configs["retention.ms"] == "30"
     assert "Warning" not in (await kraft(source, "topic", "config", "nothing", "-c", "retention.ms=30", code=3)).err
 
 
@@ -104,19 +104,19 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
     monkeypatch.setattr(Invocation, "may_prompt", True)
     monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
     await kraft(source, "topic", "delete", "t", code=1)
-    assert [
+    assert asked[0].splitlines() == [
         "Topic t has up to 10 records.",
         "1 scheduled record will never be delivered.",
         "Queue payers will lose 4 unfinished jobs.",
         f"Delete topic t on cluster {source.cluster.cluster_id} at {source.servers}?",
-    ] == asked[0].splitlines()
+    ]
     with capture_logs() as events:
         await kraft(source, "group", "seek", "payers", "--to", 7)
         warning = (await kraft(source, "group", "delete", "payers", "readers")).err
     assert "Queue payers has 3 unfinished jobs, and its topics still hold about 7 finished jobs." in warning
     assert "readers" not in warning
     old = [(one["change"], one["old"]) for one in events if "old" in one]
-    assert [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})] == old
+    assert old == [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})]
 
 
 async def test_a_preview_of_retention_names_the_jobs_that_go_also_beyond_what_is_due_already(source, kraft):
@@ -167,7 +167,7 @@ async def test_the_log_has_no_old_offset_for_a_partition_that_a_queue_has_not_be
     await kraft(source, "group", "seek", "q", "--queue", "--to", 0, "-t", "t:0")
     with capture_logs() as events:
         await kraft(source, "group", "delete", "q")
-    assert [{"t-0": 0}] == [one["old"] for one in events if "old" in one]
+    assert [one["old"] for one in events if "old" in one] == [{"t-0": 0}]
 
 
 async def test_the_log_has_the_old_settings_of_the_registry(source):
@@ -178,7 +178,7 @@ async def test_the_log_has_the_old_settings_of_the_registry(source):
                 await send("PUT", url(f"/{path}/s"), json={field: value})
             await send("DELETE", url(f"/{path}/s"))
     old = [value for one in events for value in one.get("old", {}).values()]
-    assert [None, "FULL", "NONE", None, "READONLY", "READWRITE"] == old
+    assert old == [None, "FULL", "NONE", None, "READONLY", "READWRITE"]
 
 
 async def test_other_questions_before_a_loss_name_the_cluster(source, kraft, monkeypatch):
@@ -237,10 +237,10 @@ async def test_offsets_that_expire_before_unread_records_are_reported_among_thro
     assert "'monthly-report' expired while it had about 6 unread records of topic t" in notices()[0]
     assert "offsets.retention.minutes" in notices()[0]
     named = {one["group"]: one["old"] for one in events if "unread" in one}
-    assert ({"t-0": 4}, 4) == (named["monthly-report"], len(named))
-    assert 9 == sum(one["count"] for one in events if "more groups" in one["event"])
+    assert (named["monthly-report"], len(named)) == ({"t-0": 4}, 4)
+    assert sum(one["count"] for one in events if "more groups" in one["event"]) == 9
     monkeypatch.setattr(expiry_watch, "NOTICE_MS", 0)
-    assert [] == notices()
+    assert notices() == []
 
 
 async def test_s33_a_policy_that_an_earlier_release_has_accepted_deletes_no_offsets(source, kraft, monkeypatch):
@@ -252,10 +252,10 @@ async def test_s33_a_policy_that_an_earlier_release_has_accepted_deletes_no_offs
             source, "topic", "config", "__consumer_offsets", "-c", "cleanup.policy=delete", "-c", "retention.ms=1"
         )
     logs = [one.log for one in source.node.replicas() if one.log.topic_name == "__consumer_offsets"]
-    assert {(1, "compact")} == {(log.config.retention_ms, log.config.cleanup_policy) for log in logs}
+    assert {(log.config.retention_ms, log.config.cleanup_policy) for log in logs} == {(1, "compact")}
     (notice,) = source.node.health().notices
     await kraft(source, *notice.split("`")[1].split()[1:])
-    assert [] == source.node.health().notices
+    assert source.node.health().notices == []
 
 
 def extreme_value(config, end):
@@ -291,5 +291,5 @@ async def test_s33_no_value_of_any_setting_costs_an_internal_topic_its_state(tmp
         site.node.apply_retention()
         await site.cluster.members[1].stop()
         await site.start_again()
-        assert {0} == {one.log.log_start_offset for one in site.node.replicas()}
-        assert (4, 6, 1, '"long"') == await state()
+        assert {one.log.log_start_offset for one in site.node.replicas()} == {0}
+        assert await state() == (4, 6, 1, '"long"')

@@ -29,7 +29,7 @@ def far_compressed(offset, size_bytes):
 @pytest.mark.ci
 def test_a_stored_batch_may_have_any_ratio_and_a_producer_keeps_its_cap():
     batch = RecordBatch(far_compressed(0, 9 * KIB * KIB), 0)
-    assert [9 * KIB * KIB] == [len(record.value) for record in batch.records()]
+    assert [len(record.value) for record in batch.records()] == [9 * KIB * KIB]
     for check in check_records, keyless_records, lambda batch: batch.records(is_stored=False):
         with pytest.raises(RefusedError, match="too large"):
             check(batch)
@@ -56,8 +56,8 @@ async def test_malformed_records_are_refused_and_a_batch_that_is_too_large_is_na
     assert ended.out.endswith("last\n")
     wanted = {"topics": ["t"], "max_records": 9, "timeout": 30_000}
     jobs = await source.http("POST", "/share-groups/g/records:acquire", json=wanted)
-    assert [0, 2] == [job["offset"] for job in jobs["records"]]
-    assert 1 == (await source.http("GET", "/share-groups/g"))["dropped_count"]
+    assert [job["offset"] for job in jobs["records"]] == [0, 2]
+    assert (await source.http("GET", "/share-groups/g"))["dropped_count"] == 1
 
 
 @pytest.mark.ci
@@ -67,4 +67,4 @@ async def test_r5_a_restore_names_malformed_batches_and_goes_on(kraft, source, t
     ended = await kraft(target, "restore", tmp_path / "backup", code=1)
     assert ["t-0: offsets 1 to 2 are left out" in ended.err, "offsets 4 to 5 are left out" in ended.err] == [True] * 2
     _, end_offset, restored = await target.read()
-    assert (6, [0, 3]) == (end_offset, [record["offset"] for record in restored])
+    assert (end_offset, [record["offset"] for record in restored]) == (6, [0, 3])

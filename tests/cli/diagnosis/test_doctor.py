@@ -34,14 +34,14 @@ def node_file(away):
 def problems(kraft, file):
     """The problems of the file alone: nothing runs."""
     ended = kraft("doctor", "-c", file, "-b", f"127.0.0.1:{closed_port()}", "--format", "json")
-    assert 5 == ended.code, ended.err
+    assert ended.code == 5, ended.err
     return {key: advice for key, advice in findings(ended.out).items() if key[0] not in ("cluster", "listeners")}
 
 
 def test_a_file_that_no_node_accepts_is_named_with_the_reason(kraft, node_file):
     found = problems(kraft, node_file("num.partitons=3"))
-    assert ["num.partitons (node.properties, line 3)"] == [problem for _, problem in found]
-    assert ["no such setting; did you mean num.partitions?"] == [*found.values()]
+    assert [problem for _, problem in found] == ["num.partitons (node.properties, line 3)"]
+    assert [*found.values()] == ["no such setting; did you mean num.partitions?"]
 
 
 def test_disks_in_memory_full_or_shared_are_found(kraft, node_file, away, monkeypatch):
@@ -70,15 +70,15 @@ def test_another_process_on_a_port_is_named(kraft, node_file):
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_files_that_the_service_can_not_write_are_found(kraft, node_file, away):
     (away / "node/metadata").mkdir(parents=True)
-    assert {} == problems(kraft, node_file())
+    assert problems(kraft, node_file()) == {}
     os.chown(away / "node/metadata", 1234, -1)
     ((_, problem),) = problems(kraft, node_file())
-    assert f"{away}/node/metadata does not belong to the owner of {away}/node" == problem
+    assert problem == f"{away}/node/metadata does not belong to the owner of {away}/node"
 
 
 def test_the_file_system_of_a_directory_is_known():
-    assert "proc" == disks.file_system_of(Path("/proc").stat().st_dev)
-    assert "" == disks.file_system_of(0)
+    assert disks.file_system_of(Path("/proc").stat().st_dev) == "proc"
+    assert disks.file_system_of(0) == ""
 
 
 @pytest.mark.ci
@@ -94,10 +94,10 @@ def test_certificates_without_the_right_names_or_time_are_found(kraft, node_file
         p for _, p in problems(kraft, file)
     }
     file = node_file("http.listeners=https://:8082", "advertised.http.listeners=https://kafka1:8082", *files)
-    assert {} == problems(kraft, file)
+    assert problems(kraft, file) == {}
     monkeypatch.setattr("cli.diagnosis.certificate_files.DAYS_MIN", 900)
     ((check, problem),) = problems(kraft, file)
-    assert "certificates" == check
+    assert check == "certificates"
     assert "node.pem expires on 20" in problem
 
 
@@ -106,7 +106,7 @@ def test_addresses_that_do_not_answer_are_one_problem_for_each_node():
     addresses = [Address(2, KAFKA, "127.0.0.1", port), Address(2, HTTP, "127.0.0.1", port)]
     (found,) = network_findings(visit_all(addresses))
     both = f"nothing listens at 127.0.0.1:{port} (Kafka clients), 127.0.0.1:{port} (HTTP)"
-    assert (both, 2) == (found.problem, found.node_id)
+    assert (found.problem, found.node_id) == (both, 2)
 
 
 def test_a_node_in_service_that_this_machine_can_not_reach_is_not_to_be_started():
@@ -121,7 +121,7 @@ def test_an_unknown_name_is_found(monkeypatch):
 
     monkeypatch.setattr(network.socket, "getaddrinfo", unknown)
     (found,) = network_findings(visit_all([Address(2, KAFKA, "kafka2", 9092)]))
-    assert "this machine can't resolve the name of kafka2:9092 (Kafka clients)" == found.problem
+    assert found.problem == "this machine can't resolve the name of kafka2:9092 (Kafka clients)"
 
 
 def test_the_clock_that_differs_from_the_others_is_found():
@@ -130,9 +130,9 @@ def test_the_clock_that_differs_from_the_others_is_found():
             Visit(Address(int(name[1:]), HTTP, "x", 1), ahead_s=seconds) for name, seconds in ahead_s.items()
         ])]  # fmt: skip
 
-    assert [] == clocks(n1=0.4, n2=-0.6, n3=1.1)
-    assert [(2, "the clock of node 2 is 90 s ahead")] == clocks(n1=0.0, n2=90.0, n3=0.5)
-    assert [(None, "the clock of this machine is 60 s behind")] == clocks(n1=60.0, n2=60.0, n3=60.0)
+    assert clocks(n1=0.4, n2=-0.6, n3=1.1) == []
+    assert clocks(n1=0.0, n2=90.0, n3=0.5) == [(2, "the clock of node 2 is 90 s ahead")]
+    assert clocks(n1=60.0, n2=60.0, n3=60.0) == [(None, "the clock of this machine is 60 s behind")]
 
 
 def test_the_time_of_a_node_is_that_of_its_answer(cluster, monkeypatch):
@@ -150,12 +150,12 @@ def test_a_running_cluster_is_asked(kraft_cluster, away, capfd):
     code = run(["doctor", "-b", server, "--format", "json"])
     document = json.loads(capfd.readouterr().out)
     unexpected = [one for one in document["findings"] if one["check"] not in ("disks", "limits")]
-    assert ([], []) == (unexpected, document["unchecked"])
-    assert (0 if document["healthy"] else 5) == code
+    assert (unexpected, document["unchecked"]) == ([], [])
+    assert code == (0 if document["healthy"] else 5)
 
 
 def test_without_a_login_the_rest_is_checked(kraft, cluster):
     cluster.rules.append(lambda _, path: (401, {"message": "log in"}) if path.startswith("/v3") else None)
     ended = kraft("doctor", "-b", cluster.address)
-    assert 0 == ended.code
+    assert ended.code == 0
     assert "No problem found.\nNot checked: health, versions" in ended.out

@@ -23,9 +23,9 @@ def replication(cluster):
 def test_a_long_comparison_is_awaited_and_a_single_replica_is_left_out(kraft, replication):
     replication.comparisons = [answer("running"), answer("running"), answer("same", 6, 6, 6)]
     ended = kraft("log", "verify", "--replicas")
-    assert (0, [["t", "0", "1,2,3", "0", "11", "same"]]) == (
-        ended.code,
-        list(map(str.split, ended.out.splitlines()[1:])),
+    assert (ended.code, list(map(str.split, ended.out.splitlines()[1:]))) == (
+        0,
+        [["t", "0", "1,2,3", "0", "11", "same"]],
     )
 
 
@@ -34,7 +34,7 @@ def test_the_advice_keeps_the_fullest_replica_against_a_majority(kraft, replicat
     """A negative count stands for as many keys with other values."""
     replication.comparisons = [answer("different", 6, 6, third)]
     ended = kraft("log", "verify", "t", "--replicas")
-    assert (1, "kraft: the replicas of 1 partition differ\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (1, "kraft: the replicas of 1 partition differ\n")
     assert f"kraft partition transfer-leader t-0 --to {kept}\n" in ended.out
     assert f"broker 3: {abs(third)} keys" in ended.out
 
@@ -42,6 +42,6 @@ def test_the_advice_keeps_the_fullest_replica_against_a_majority(kraft, replicat
 def test_replicas_that_were_not_compared_are_no_success(kraft, replication):
     replication.comparisons = [answer("unknown", message="broker 2 is not reachable")]
     ended = kraft("log", "verify", "--replicas", "--format", "json")
-    assert (1, ["unknown"]) == (ended.code, [row["verdict"] for row in json.loads(ended.out)])
+    assert (ended.code, [row["verdict"] for row in json.loads(ended.out)]) == (1, ["unknown"])
     assert "the replicas of t-0 were not compared: broker 2 is not reachable" in ended.err
-    assert 2 == kraft("log", "verify", "--replicas", "--log-dir", ".").code
+    assert kraft("log", "verify", "--replicas", "--log-dir", ".").code == 2

@@ -25,12 +25,12 @@ def replication(cluster):
 
 def test_the_given_node_reports_the_state_of_its_cluster(kraft, cluster, replication):
     ended = kraft("status", "-b", cluster.address)
-    assert (0, "") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (0, "")
     lines = ended.out.splitlines()
-    assert "All well: 4 of 4 nodes ready, node 1 is the controller" == lines[0]
-    assert ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "HTTP"] == lines[2].split()
-    assert ["controller", "voter", "voter", "observer"] == [line.split()[2] for line in lines[3:7]]
-    assert f"1 topic with 2 partitions.  Server: {cluster.address}  Cluster: {replication.cluster_id}" == lines[-1]
+    assert lines[0] == "All well: 4 of 4 nodes ready, node 1 is the controller"
+    assert lines[2].split() == ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "HTTP"]
+    assert [line.split()[2] for line in lines[3:7]] == ["controller", "voter", "voter", "observer"]
+    assert lines[-1] == f"1 topic with 2 partitions.  Server: {cluster.address}  Cluster: {replication.cluster_id}"
     assert all(len(line) <= 80 for line in lines[:-1])
     cluster.add_topic("__consumer_offsets", 50)
     assert "1 topic with 2 partitions, 50 internal partitions.  " in kraft("status", "-b", cluster.address).out
@@ -50,7 +50,7 @@ def test_the_partitions_of_users_come_before_those_of_every_internal_topic(own_c
     api = SimpleNamespace(list_all_partitions=list_all_partitions, using=lambda **_: api)
     document = {one.counted_in: one.state == "under-replicated" for one in TROUBLES} | {"internal_topics": internal}
     shown = [row["topic_name"] for row in _troubled_partitions(document, SimpleNamespace(api=api))]
-    assert (["pay"] * own_count + ["__consumer_offsets"] * 10)[:10] == shown
+    assert shown == (["pay"] * own_count + ["__consumer_offsets"] * 10)[:10]
 
 
 def test_replicas_on_one_of_several_machines_are_mentioned_with_the_way_out(kraft, cluster, replication):
@@ -58,7 +58,7 @@ def test_replicas_on_one_of_several_machines_are_mentioned_with_the_way_out(kraf
     replication.health = {"one_machine_partitions_count": 1, "one_machine_partitions": [pay]}
     ended = kraft("status", "-b", cluster.address)
     hint = "All replicas of pay-1 are on one machine. To use the others too: kraft partition move pay --to 1,2,3,4"
-    assert 0 == ended.code
+    assert ended.code == 0
     assert hint in ended.out.splitlines()
     replication.health["one_machine_partitions_count"] = 1200
     (hint,) = json.loads(kraft("status", "-b", cluster.address, "--format", "json").out)["hints"]
@@ -69,27 +69,27 @@ def test_problems_of_a_remote_cluster_are_reported(kraft, cluster, replication):
     replication.reasons = ["brokers [2] are fenced"]
     replication.brokers[2]["is_fenced"] = True
     ended = kraft("status", "-b", cluster.address)
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "  - brokers [2] are fenced" in ended.out
     replication.unready = ["the quorum has no leader"]
     ended = kraft("status", "-b", cluster.address, "--format", "json")
     reason = f"the node at {cluster.address} is not ready: the quorum has no leader"
-    assert (5, [reason]) == (ended.code, json.loads(ended.out)["reasons"])
+    assert (ended.code, json.loads(ended.out)["reasons"]) == (5, [reason])
 
 
 def test_without_a_local_cluster_the_default_server_is_asked(kraft, cluster, replication, monkeypatch, capfd):
     assert "All well" in kraft("status").out, "that of KRAFT_BOOTSTRAP_SERVER"
     ended = kraft("status", "--data-dir", "elsewhere")
-    assert 3 == ended.code
+    assert ended.code == 3
     assert "no cluster in ./elsewhere" in ended.err
     ended = kraft("status", "-b", f"127.0.0.1:{closed_port()}")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "can't connect" in ended.err
     monkeypatch.delenv("KRAFT_BOOTSTRAP_SERVER")
     monkeypatch.setattr("cli.client.bootstrap.FIRST_HTTP_PORT", cluster.port)
-    assert 0 == run(["status"])
+    assert run(["status"]) == 0
     monkeypatch.setattr("cli.client.bootstrap.FIRST_HTTP_PORT", closed_port())
-    assert 3 == run(["status"])
+    assert run(["status"]) == 3
     assert "no cluster in ./kraft-data" in capfd.readouterr().err
 
 
@@ -97,7 +97,7 @@ def test_without_a_local_cluster_the_default_server_is_asked(kraft, cluster, rep
 def test_a_user_who_may_not_see_the_health_learns_that_and_no_more(kraft, cluster, replication, refused):
     answer = 403, {"error_code": 40301, "message": "User:alice needs DESCRIBE on the cluster"}
     cluster.rules.append(lambda _, path: answer if path == refused else None)
-    assert (6, "", "kraft: User:alice needs DESCRIBE on the cluster\n") == kraft("status", "-b", cluster.address)
+    assert kraft("status", "-b", cluster.address) == (6, "", "kraft: User:alice needs DESCRIBE on the cluster\n")
 
 
 @pytest.mark.parametrize("command", ["status", "doctor"])
@@ -109,7 +109,7 @@ def test_the_named_cluster_is_shown_and_not_the_one_in_the_folder(away, monkeypa
     (away / "file").write_text(f"bootstrap.servers={address}")
     if named_by.startswith("KRAFT"):
         monkeypatch.setenv(named_by, "file" if "CONFIG" in named_by else address)
-    assert 5 == run([command, *([] if named_by.startswith("KRAFT") else [named_by, "file"])])
+    assert run([command, *([] if named_by.startswith("KRAFT") else [named_by, "file"])]) == 5
     said = "".join(capfd.readouterr())
     assert f"can't connect to {address}" in said
     assert "kraft up" not in said
@@ -121,8 +121,8 @@ def test_the_next_address_is_asked_if_the_first_is_isolated(kraft, cluster, repl
         first.replication.unready = ["the quorum has no leader"]
         ended = kraft("status", "-b", f"{first.address},{cluster.address}", "--format", "json")
     found = json.loads(ended.out)
-    assert (5, cluster.address, 4) == (ended.code, found["server"], len(found["nodes"]))
-    assert [f"the node at {first.address} is not ready: the quorum has no leader"] == found["reasons"]
+    assert (ended.code, found["server"], len(found["nodes"])) == (5, cluster.address, 4)
+    assert found["reasons"] == [f"the node at {first.address} is not ready: the quorum has no leader"]
     with socket.create_server(("127.0.0.1", 0)) as silent:
         servers = f"127.0.0.1:{silent.getsockname()[1]},{cluster.address}"
         assert "All well" in kraft("status", "-b", servers, "--timeout", "2").out

@@ -28,5 +28,5 @@ def test_status_waits_for_a_node_that_needs_over_a_second(kraft, monkeypatch):
         patch.setattr(readiness, "ask", freeze_and_ask)
         ended = kraft("status", "--data-dir", "kraft-data", "--timeout", "30s")
     resuming.join()
-    assert [30] == timeouts_s
+    assert timeouts_s == [30]
     assert "1 of 1 node ready" in ended.out

@@ -24,8 +24,8 @@ def test_each_condition_has_a_file_and_a_heading_of_this_installation(tmp_path, 
     for condition in Condition:
         path, _, anchor = runbook_of(condition.label, "docs/older_page.md#gone").partition(" #")
         assert Path(path).is_file()
-        assert condition.recipe.partition("#")[2] == anchor
+        assert anchor == condition.recipe.partition("#")[2]
 
 
 def test_a_condition_of_a_newer_release_leads_to_the_manual_of_a_node_that_runs():
-    assert "http://n1/console/manual/new_page.md#part" == runbook_of("new", "docs/new_page.md#part")
+    assert runbook_of("new", "docs/new_page.md#part") == "http://n1/console/manual/new_page.md#part"

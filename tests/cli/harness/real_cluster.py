@@ -28,7 +28,7 @@ class Cluster:
         ended = subprocess.run(
             [*KRAFT, *arguments], input=stdin, capture_output=True, env=self.environment, cwd=self.folder, check=False
         )
-        assert expected == ended.returncode, (arguments, ended.stderr.decode(), self.log())
+        assert ended.returncode == expected, (arguments, ended.stderr.decode(), self.log())
         return ended.stdout
 
     def open(self, *arguments: str, stdout: int = subprocess.PIPE) -> "subprocess.Popen[bytes]":

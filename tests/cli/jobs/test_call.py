@@ -59,9 +59,9 @@ def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
     with work("--call", f"api:{function}", "-j", "2", "--drain") as worker:
         errors = worker.communicate(timeout=60)[1]
     ready = f"kraft: worker of queue {topic} is ready for jobs from {topic}\n"
-    assert (0, f"{ready}kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n") == (worker.returncode, errors)
+    assert (worker.returncode, errors) == (0, f"{ready}kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n")
     first, second = (record.text for record in kraft_client.read(f"{topic}-done"))
-    assert (first, "application") == (second, first.split()[0])
+    assert (second, first.split()[0]) == (first, "application")
 
 
 @pytest.mark.ci
@@ -98,5 +98,5 @@ def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequ
 def test_a_wrong_call_ends_before_any_job_is_taken(work, arguments, code, words):
     with work("--call", *arguments) as worker:
         errors = worker.communicate(timeout=60)[1]
-    assert code == worker.returncode, errors
+    assert worker.returncode == code, errors
     assert words in errors, errors

@@ -67,15 +67,15 @@ def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
     processes, process = start(" ".join([*ESCAPES, "wait"]))
     pids = await_pids(len(ESCAPES))
     processes.end(process) if number == signal.SIGTERM else processes.abort()
-    assert [] == list(filter(is_running, pids))
-    assert -number == process.wait()
+    assert list(filter(is_running, pids)) == []
+    assert process.wait() == -number
     assert is_running(neighbour.run.pid)
 
 
 @pytest.mark.ci
 def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
-    assert JobOutcome("release", "exit code 3: the value", is_ordinary_failure=True) == run_job("cat >&2; exit 3")
+    assert run_job("cat >&2; exit 3") == JobOutcome("release", "exit code 3: the value", is_ordinary_failure=True)
 
 
 @pytest.mark.sampled(3)
@@ -90,9 +90,9 @@ def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
 )
 def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, delay_ms, warning, caplog):
     script = f"echo KRAFT_DELAY_S=7 >&2; echo busy >&2; printf KRAFT_DELAY_S={text} >&2; exit 1"
-    assert JobOutcome("release", "exit code 1: busy", delay_ms, is_ordinary_failure=True) == run_job(script)
+    assert run_job(script) == JobOutcome("release", "exit code 1: busy", delay_ms, is_ordinary_failure=True)
     assert warning in caplog.text
-    assert ("KRAFT_DELAY_S" in caplog.text) == bool(warning)
+    assert bool(warning) == ("KRAFT_DELAY_S" in caplog.text)
 
 
 @pytest.mark.ci
@@ -104,4 +104,4 @@ def test_the_reason_is_the_beginning_of_a_line_that_is_too_long():
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("script", "is_ordinary"), [("exit 255", True), ("exit 137", False), ("kill -9 $$", False)])
 def test_the_end_of_a_command_by_a_signal_is_no_ordinary_failure(script, is_ordinary):
-    assert is_ordinary == run_job(script).is_ordinary_failure
+    assert run_job(script).is_ordinary_failure == is_ordinary

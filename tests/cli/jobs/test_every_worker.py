@@ -61,9 +61,9 @@ async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, k
     async with worker(queue, concurrency=3, drain=True) as process:
         errors = await ended(process)
     runs = ["bad 1", "broken 1", "broken 2", "broken 3", "fine 1", "flaky 1", "flaky 2"]
-    assert [*(f"begin {run}" for run in runs), "done fine 1", "done flaky 2"] == sorted(log())
-    assert 3 == errors.count("it will run again after its retry delay")
-    assert 2 == errors.count("To see the delayed jobs: kraft group jobs "), "once for each delivery count"
+    assert sorted(log()) == [*(f"begin {run}" for run in runs), "done fine 1", "done flaky 2"]
+    assert errors.count("it will run again after its retry delay") == 3
+    assert errors.count("To see the delayed jobs: kraft group jobs ") == 2, "once for each delivery count"
     assert "offset 3, delivery 2 of 3: the retry comes after a delay of 0.05 s." in errors
     stored = await reasons(queue, 2)
     assert stored[2].endswith("no address"), stored
@@ -79,7 +79,7 @@ async def test_a_job_names_its_own_delay(nodes, worker, log):
     queue = await HttpQueue(nodes).create("later", "fine", share_retry_delays_ms=0)
     async with worker(queue):
         await queue.described(lag=1, delayed_count=1)
-    assert ["begin later 1", "begin fine 1", "done fine 1"] == log()
+    assert log() == ["begin later 1", "begin fine 1", "done fine 1"]
 
 
 @pytest.mark.ci
@@ -95,7 +95,7 @@ async def test_a_job_starts_only_when_its_lock_would_survive_a_new_leader(nodes,
     monkeypatch.setattr(ShareLeader, "settle_jobs", settle_slowly)
     async with worker(queue, drain=True) as process:
         await ended(process)
-    assert [(Verdict.RENEW, []), (Verdict.ACCEPT, ["begin fine 1", "done fine 1"])] == seen
+    assert seen == [(Verdict.RENEW, []), (Verdict.ACCEPT, ["begin fine 1", "done fine 1"])]
 
 
 @pytest.mark.sampled(1)
@@ -109,8 +109,8 @@ async def test_a_signal_to_any_thread_lets_the_running_job_finish_and_takes_no_o
         await said(process, "waiting for")
         go()
         await ended(process)
-    assert ["begin hold 1", "done hold 1"] == log()
-    assert [("fine", 1)] == deliveries(await queue.acquire())
+    assert log() == ["begin hold 1", "done hold 1"]
+    assert deliveries(await queue.acquire()) == [("fine", 1)]
 
 
 async def interrupt(process, log):
@@ -130,7 +130,7 @@ async def test_a_deployment_does_not_use_up_even_the_last_delivery(nodes, worker
     queue = await HttpQueue(nodes).create("hold", share_delivery_count_limit=1)
     async with worker(queue) as process:
         await interrupt(process, log)
-    assert [("hold", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("hold", 1)]
 
 
 @for_kinds("command", "call", "async-call")
@@ -141,7 +141,7 @@ async def test_a_stop_timeout_gives_a_long_job_back_after_one_signal(nodes, work
         await until(log)
         process.terminate()
         assert "--stop-timeout has passed" in await ended(process, 130)
-    assert [("hold", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("hold", 1)]
 
 
 @for_kinds("command")
@@ -153,7 +153,7 @@ async def test_a_stop_timeout_lets_a_job_finish_that_ends_in_time(nodes, worker,
         await said(process, "waiting for")
         go()
         await ended(process)
-    assert ["begin hold 1", "done hold 1"] == log()
+    assert log() == ["begin hold 1", "done hold 1"]
 
 
 @pytest.mark.ci
@@ -163,7 +163,7 @@ async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(node
     queue = await HttpQueue(nodes).create("hold", share_retry_delays_ms=3_600_000)
     async with worker(queue) as process:
         await interrupt(process, log)
-    assert [("hold", 2)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("hold", 2)]
 
 
 @pytest.mark.sampled(1)
@@ -179,10 +179,10 @@ async def test_a_job_past_its_time_limit_fails_and_never_runs_beside_its_retry(n
             go()
         await ended(process)
     if kind == "Client":
-        assert ["begin hold 1", "done hold 1", "begin hold 2", "done hold 2"] == log()
+        assert log() == ["begin hold 1", "done hold 1", "begin hold 2", "done hold 2"]
     else:
-        assert ["begin hold 1", "begin hold 2"] == log()
-        assert {0: "it ran longer than the time limit of 1 s"} == await reasons(queue, 1)
+        assert log() == ["begin hold 1", "begin hold 2"]
+        assert await reasons(queue, 1) == {0: "it ran longer than the time limit of 1 s"}
 
 
 @pytest.mark.ci
@@ -197,7 +197,7 @@ async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(no
         await until(log)
         await queue.acknowledge("release", held, delay_ms=0)
         await until(lambda: any(refusals))
-        assert [("last", 2)] == deliveries(await queue.acquire())
+        assert deliveries(await queue.acquire()) == [("last", 2)]
         await queue.produce("fine")
         await until(lambda: "done fine 1" in log())
 
@@ -224,7 +224,7 @@ async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, work
         await until(lambda: log().count("done fine 1") == 20)
         go()
         await queue.described(lag=0)
-    assert ["done hold 1", "begin last 2", "done last 2"] == log()[-3:]
+    assert log()[-3:] == ["done hold 1", "begin last 2", "done last 2"]
 
 
 @pytest.mark.ci
@@ -235,7 +235,7 @@ async def test_a_late_return_can_be_accepted(nodes, worker, log, go):
         await said(process, "it will run again after its retry delay unless it still succeeds")
         go()
         await ended(process)
-    assert ["begin hold 1", "done hold 1"] == log()
+    assert log() == ["begin hold 1", "done hold 1"]
 
 
 @for_kinds(fast=["Client"])
@@ -262,9 +262,9 @@ async def test_a_job_that_kills_its_worker_ends_alone_in_the_dead_letters(nodes,
     while 0 not in codes and len(codes) < 5:
         async with worker(queue, concurrency=4, drain=True) as process:
             codes.append(await process.wait())
-    assert [*[-signal.SIGKILL] * 3, 0] == codes
-    assert ["poison"] == await nodes.values(f"dlq.{queue.name}")
-    assert {*"abc"} == {line.split()[1] for line in log() if line.startswith("done")}
+    assert codes == [*[-signal.SIGKILL] * 3, 0]
+    assert await nodes.values(f"dlq.{queue.name}") == ["poison"]
+    assert {line.split()[1] for line in log() if line.startswith("done")} == {*"abc"}
 
 
 @pytest.mark.long
@@ -293,7 +293,7 @@ async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tm
         for folder, process in zip(folders.values(), processes, strict=True):
             (folder / "go").touch()
             errors = await ended(process)
-            assert ["begin hold 1", "done hold 1"] == lines(folder / "log"), f"{folder.name}: {errors}"
+            assert lines(folder / "log") == ["begin hold 1", "done hold 1"], f"{folder.name}: {errors}"
 
 
 WITHOUT_LATE_THREADS = """

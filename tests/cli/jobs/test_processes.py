@@ -106,9 +106,9 @@ async def test_each_process_runs_a_job_and_sigterm_to_all_of_them_ends_them_clea
             os.kill(int(pid), signal.SIGTERM)
         await said(process, "waiting for 2 running jobs")
         (tmp_path / "go").touch()
-        assert "" == await ended(process)
-    assert (["hold"] * 2, sorted(noted("pids"))) == (noted("done"), sorted(noted("exits")))
-    assert [("fine", 1)] == deliveries(await queue.acquire())
+        assert await ended(process) == ""
+    assert (noted("done"), sorted(noted("exits"))) == (["hold"] * 2, sorted(noted("pids")))
+    assert deliveries(await queue.acquire()) == [("fine", 1)]
 
 
 async def test_no_process_outlives_a_killed_command(nodes, worker, noted):
@@ -124,9 +124,9 @@ async def test_a_crashed_process_is_replaced_after_growing_pauses_and_its_job_en
     queue = await HttpQueue(nodes).create("crash", "fine", share_delivery_count_limit=2, share_retry_delays_ms=0)
     async with worker(queue, drain=True) as process:
         errors = await ended(process)
-    assert ["0.25", "0.5"] == re.findall(r"a new process starts in (\S+) s", errors)
-    assert ({0: "its process has ended (exit code 7)"}, ["fine"]) == (await reasons(queue, 1), noted("done"))
-    assert [False, False] == [*map(is_running, noted("children"))]
+    assert re.findall(r"a new process starts in (\S+) s", errors) == ["0.25", "0.5"]
+    assert (await reasons(queue, 1), noted("done")) == ({0: "its process has ended (exit code 7)"}, ["fine"])
+    assert [*map(is_running, noted("children"))] == [False, False]
 
 
 @pytest.mark.long
@@ -139,14 +139,14 @@ async def test_a_replacement_that_can_not_import_the_function_is_tried_again(nod
         await said(process, "OSError: no database")
         (tmp_path / "broken").unlink()
         await queue.produce("second")
-        await until(lambda: ["first", "second"] == noted("done"))
+        await until(lambda: noted("done") == ["first", "second"])
 
 
 @pytest.mark.long
 async def test_a_failed_import_at_the_start_is_shown_once_for_all_processes(nodes, worker, tmp_path):
     (tmp_path / "broken").touch()
     async with worker(await HttpQueue(nodes).create(), processes=3) as process:
-        assert 1 == (await ended(process, 1)).count("OSError: no database")
+        assert (await ended(process, 1)).count("OSError: no database") == 1
 
 
 @pytest.mark.long
@@ -161,9 +161,9 @@ async def test_a_process_with_a_job_that_hangs_is_replaced_after_its_other_jobs(
         (tmp_path / "go").touch()
         await queue.described(lag=1, delayed_count=1)
         old, same, new = noted("pids")
-        assert (same, False, False) == (old, is_running(old), is_running(noted("children")[0]))
-    assert ["hold", "fine"] == noted("done")
-    assert new != old
+        assert (old, is_running(old), is_running(noted("children")[0])) == (same, False, False)
+    assert noted("done") == ["hold", "fine"]
+    assert old != new
 
 
 @pytest.mark.long
@@ -174,7 +174,7 @@ async def test_the_time_limit_ends_a_job_that_holds_the_gil_and_its_lock_lasts_u
         await until(lambda: noted("children"))
         await queue.produce("x" * 900_000)  # more than the socket to the process holds
         await queue.described(delayed_count=2, acquired_count=0)
-        assert [False] == [*map(is_running, noted("pids"))]
+        assert [*map(is_running, noted("pids"))] == [False]
 
 
 @pytest.mark.long
@@ -187,10 +187,10 @@ async def test_the_replacement_takes_the_free_slots_while_a_process_with_a_job_t
         await queue.produce("hold", "hold")
         await until(lambda: len(noted("pids")) > 2)
         old, same, new = noted("pids")
-        assert same == old
+        assert old == same
         assert is_running(old)
-        assert new != old
-        assert 3 == (await queue.described())["acquired_count"]
+        assert old != new
+        assert (await queue.described())["acquired_count"] == 3
 
 
 async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_for_them(nodes, worker, noted, tmp_path):
@@ -200,8 +200,8 @@ async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_fo
         await queue.described(acquired_count=2, waiting_count=1)
         (tmp_path / "go").touch()
         await said(process, "is ready for jobs")
-        assert "" == await ended(process)
-    assert [2, 3] == sorted(map(noted("pids").count, noted("exits")))
+        assert await ended(process) == ""
+    assert sorted(map(noted("pids").count, noted("exits"))) == [2, 3]
 
 
 @pytest.mark.ci
@@ -209,15 +209,15 @@ async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_af
     queue = await HttpQueue(nodes).create("a", "async", "b", "async", share_delivery_count_limit=1)
     async with worker(queue, "needs_main_thread", drain=True) as process:
         await said(process, "is ready for jobs")
-        assert "" == await ended(process)
-    assert (["a", "b"], 2, 1) == (noted("done"), len(noted("loops")), len(set(noted("loops"))))
+        assert await ended(process) == ""
+    assert (noted("done"), len(noted("loops")), len(set(noted("loops")))) == (["a", "b"], 2, 1)
 
 
 @pytest.mark.ci
 async def test_the_children_of_a_job_end_at_sigterm(nodes, worker, noted):
     async with worker(await HttpQueue(nodes).create("a"), "forks", drain=True) as process:
         await ended(process)
-    assert [str(-signal.SIGTERM), "True"] == noted("done")
+    assert noted("done") == [str(-signal.SIGTERM), "True"]
 
 
 @pytest.mark.long
@@ -226,7 +226,7 @@ async def test_a_cancelled_coroutine_is_not_retried_beside_its_thread_or_child(n
     queue = await HttpQueue(nodes).create(work, share_retry_delays_ms=0)
     async with worker(queue, "leaves_work_behind", drain=True, time_limit_s=2) as process:
         await until(lambda: noted("states"))
-        assert ["False"] == noted("states")
+        assert noted("states") == ["False"]
         await ended(process)
 
 
@@ -239,7 +239,7 @@ async def test_a_blocking_function_under_gevent_sees_no_event_loop(nodes, worker
     queue = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=1)
     async with worker(queue, "check") as process:
         await queue.described(lag=0)
-        assert ["a", "b"] == noted("done")
+        assert noted("done") == ["a", "b"]
         os.kill(int(noted("pids")[0]), signal.SIGTERM)
         await until(lambda: noted("exits"))
         process.terminate()
@@ -251,7 +251,7 @@ async def test_an_async_function_behind_a_plain_decorator_runs_on_one_loop_and_i
     queue = await HttpQueue(nodes).create("hang", "fine", share_delivery_count_limit=1)
     async with worker(queue, "hidden_async", drain=True, time_limit_s=1) as process:
         assert "is replaced" not in await ended(process)
-    assert ([0], 2, 1) == ([*await reasons(queue, 1)], len(noted("loops")), len(set(noted("loops"))))
+    assert ([*await reasons(queue, 1)], len(noted("loops")), len(set(noted("loops")))) == ([0], 2, 1)
 
 
 @pytest.mark.ci
@@ -259,4 +259,4 @@ async def test_a_generator_behind_a_decorator_is_an_error_and_no_job_is_accepted
     queue = await HttpQueue(nodes).create("a", "b")
     async with worker(queue, "hidden_generator", drain=True) as process:
         assert "must not yield" in await ended(process, 1)
-    assert [("a", 2), ("b", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("a", 2), ("b", 1)]

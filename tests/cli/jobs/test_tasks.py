@@ -69,13 +69,13 @@ def start(tmp_path, kraft_cluster, kraft_topic):
 def test_a_worker_declares_runs_and_logs_tasks_and_announces_sigterm(start, kraft_client, kraft_topic):
     kraft_client.send_many(kraft_topic, [{"task": "show", "args": [f"{7:032}"]}, {"task": "long"}])
     worker = start("--tasks app:queue")
-    assert ["7 0\n", "False\n"] == [worker.stdout.readline() for _ in range(2)]
-    assert ["task:crash"] == [one.id for one in kraft_client.schedules(kraft_topic)]
+    assert [worker.stdout.readline() for _ in range(2)] == ["7 0\n", "False\n"]
+    assert [one.id for one in kraft_client.schedules(kraft_topic)] == ["task:crash"]
     worker.send_signal(signal.SIGTERM)
     _, log = worker.communicate(timeout=60)
-    assert 0 == worker.returncode, log
-    assert 1 == log.count(f"kraft: show ({kraft_topic}-0 offset 0, delivery 1): accept after")
-    assert [0] == [job["delivery_count"] for job in kraft_client.api.list_share_group_jobs(kraft_topic)["jobs"]]
+    assert worker.returncode == 0, log
+    assert log.count(f"kraft: show ({kraft_topic}-0 offset 0, delivery 1): accept after") == 1
+    assert [job["delivery_count"] for job in kraft_client.api.list_share_group_jobs(kraft_topic)["jobs"]] == [0]
 
 
 @pytest.mark.long
@@ -88,7 +88,7 @@ def test_a_json_log_has_no_plain_text_even_after_a_crash(start, kraft_client, kr
     kraft_client.send_many(kraft_topic, [{"task": "crash"}, {"task": "long"}])
     _, log = start(f"--tasks app:queue --drain --time-limit 1s {options}", source).communicate(timeout=60)
     jobs = [entry["job"] for entry in map(json.loads, log.splitlines()) if entry.get("job")]
-    assert ["release", "release"] == [job["outcome"] for job in jobs if job["task"] == "long"]
+    assert [job["outcome"] for job in jobs if job["task"] == "long"] == ["release", "release"]
     for hint in ("is ready for jobs", "the retry comes after", "a new process starts"):
         assert hint in log
 
@@ -109,7 +109,7 @@ def test_a_json_log_has_no_plain_text_even_after_a_crash(start, kraft_client, kr
 def test_a_wrong_start_says_what_to_do(start, arguments, words):
     worker = start(arguments)
     assert words in worker.communicate(timeout=60)[1]
-    assert 0 != worker.returncode
+    assert worker.returncode != 0
 
 
 @pytest.mark.long
@@ -128,7 +128,7 @@ def test_sigterm_ends_a_worker_that_waits_to_declare(start, kraft_cluster):
             worker = start("--tasks app:queue --timeout 10m", servers=proxy.address)
             wait_until(is_declaring.is_set)
             worker.send_signal(signal.SIGTERM)
-            assert 0 == worker.wait(30)
+            assert worker.wait(30) == 0
         finally:
             is_over.set()
 
@@ -145,7 +145,7 @@ async def meet(offset: int):
 """
     kraft_client.send_many(kraft_topic, [*({"task": "meet", "args": [offset]} for offset in (0, 1)), "no call"])
     output, log = start("--tasks app:queue --drain -j 2", source).communicate(timeout=60)
-    assert ["0 0", "1 1"] == sorted(output.splitlines()), log
+    assert sorted(output.splitlines()) == ["0 0", "1 1"], log
     assert "rejected: the record is not a call" in log
 
 
@@ -171,6 +171,6 @@ async def unlucky():
     worker = start(f"--tasks app:empty --tasks app:queue {slow} --drain --time-limit 2s", source)
     output, log = worker.communicate(timeout=60)
     kraft_cluster.delete_topic(slow)
-    assert [f"{slow} {count}" for count in (1, 2, 3)] == output.splitlines(), log
-    assert [1, 1] == [log.count(words) for words in ("--tasks app:empty is ignored", "given up")]
+    assert output.splitlines() == [f"{slow} {count}" for count in (1, 2, 3)], log
+    assert [log.count(words) for words in ("--tasks app:empty is ignored", "given up")] == [1, 1]
     assert "is eager" in log

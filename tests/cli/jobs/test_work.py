@@ -47,8 +47,8 @@ async def test_a_command_gets_the_whole_record(nodes, tmp_path):
     async with worker(queue, tmp_path, script, drain=True) as process:
         await ended(process)
     *facts, headers = lines(tmp_path / "facts")[0].split(" ", 6)
-    assert ["v", queue.name, "0", "0", "1700000000123", "k"] == facts
-    assert [{"name": "h", "value": "1"}] == json.loads(headers)
+    assert facts == ["v", queue.name, "0", "0", "1700000000123", "k"]
+    assert json.loads(headers) == [{"name": "h", "value": "1"}]
 
 
 @pytest.mark.ci
@@ -57,8 +57,8 @@ async def test_a_command_at_its_time_limit_ends_with_its_children_and_fails_even
     script = f"trap 'exit 0' TERM; setsid sh -c '{HOLD}' & wait"
     async with worker(queue, tmp_path, script, drain=True, time_limit_s=1) as process:
         await ended(process)
-    assert [False] == [*map(is_running, lines(tmp_path / "pids"))]
-    assert ["job"] == await nodes.values(f"dlq.{queue.name}")
+    assert [*map(is_running, lines(tmp_path / "pids"))] == [False]
+    assert await nodes.values(f"dlq.{queue.name}") == ["job"]
 
 
 @pytest.mark.ci
@@ -70,7 +70,7 @@ async def test_a_command_that_gets_sigterm_together_with_its_worker_keeps_its_de
         process.terminate()
         os.kill(int(lines(tmp_path / "pids")[0]), signal.SIGTERM)
         await ended(process)
-    assert [("job", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("job", 1)]
 
 
 @pytest.mark.ci
@@ -80,7 +80,7 @@ async def test_a_killed_worker_takes_all_processes_along_and_the_job_comes_again
         await until(lambda: len(lines(tmp_path / "pids")) == 3)
         process.kill()
         await until(lambda: not any(map(is_running, lines(tmp_path / "pids"))))
-    assert [("job", 2)] == deliveries(await queue.acquire(timeout=60_000))
+    assert deliveries(await queue.acquire(timeout=60_000)) == [("job", 2)]
 
 
 @pytest.mark.ci
@@ -92,7 +92,7 @@ async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(
     fi; echo again >> log"""
     async with worker(queue, tmp_path, script, drain=True) as process:
         await ended(process)
-    assert ["cleaned", "again"] == lines(tmp_path / "log")
+    assert lines(tmp_path / "log") == ["cleaned", "again"]
 
 
 @pytest.mark.ci
@@ -109,8 +109,8 @@ async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_ag
         return (await process.communicate())[0].decode(), process.returncode
 
     assert r"exit code 65: \x1b[2Jno mailbox" in (await retry("--dry-run"))[0]
-    assert ("", 0) == await retry("0")
-    assert [("a", 1)] == deliveries(await queue.acquire())
+    assert await retry("0") == ("", 0)
+    assert deliveries(await queue.acquire()) == [("a", 1)]
 
 
 @pytest.mark.ci
@@ -123,7 +123,7 @@ async def test_two_signals_within_a_moment_let_the_job_finish(nodes, tmp_path):
         await said(process, "waiting for 1 running job")
         (tmp_path / "go").touch()
         await process.wait()
-    assert ["job"] == lines(tmp_path / "done")
+    assert lines(tmp_path / "done") == ["job"]
 
 
 @pytest.mark.ci
@@ -166,9 +166,9 @@ async def test_a_job_that_fails_at_a_closed_output_is_given_back_and_stops_the_w
     script = 'job=$(cat); echo $job >> log; [ $job = silent ] || echo "$job"'
     async with worker(queue, tmp_path, script, stdout=closed_pipe) as process:
         assert "output is closed" in await ended(process, 1)
-    assert ["silent", "loud"] == lines(tmp_path / "log")
+    assert lines(tmp_path / "log") == ["silent", "loud"]
     await queue.described(lag=2, dead_count=0)
-    assert [("loud", 1)] == deliveries(await queue.acquire(1))
+    assert deliveries(await queue.acquire(1)) == [("loud", 1)]
 
 
 @pytest.mark.long
@@ -179,7 +179,7 @@ async def test_a_function_that_prints_to_a_closed_output_keeps_its_delivery(node
     launcher = ["sh", "-c", 'exec "$@" 2>&1 >/dev/null', "sh"] if stream == "stderr" else []
     async with worker_of(queue, ["--call", "loud:run"], tmp_path, launcher=launcher, stdout=closed_pipe) as process:
         await ended(process, 1)
-    assert [("loud", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("loud", 1)]
 
 
 @pytest.mark.long
@@ -192,7 +192,7 @@ async def test_sighup_lets_the_running_job_finish(nodes, tmp_path, kind):
         await said(process, "waiting for 1 running job")
         (tmp_path / "go").touch()
         await ended(process)
-    assert ["begin hold 1", "done hold 1"] == lines(tmp_path / "log")
+    assert lines(tmp_path / "log") == ["begin hold 1", "done hold 1"]
 
 
 @pytest.mark.long
@@ -201,7 +201,7 @@ async def test_a_worker_under_nohup_ignores_sighup(nodes, tmp_path):
     script = "cat >> done; echo >> done; kill -s HUP $PPID; sleep 0.3"
     async with worker(queue, tmp_path, script, launcher=["nohup"], stdout=subprocess.DEVNULL, drain=True) as process:
         await ended(process)
-    assert ["hangs up", "next"] == lines(tmp_path / "done")
+    assert lines(tmp_path / "done") == ["hangs up", "next"]
 
 
 def children_of(pid):
@@ -223,4 +223,4 @@ async def test_a_containers_first_process_reaps_orphans_and_passes_signals_on(no
         await said(process, "waiting for 1 running job")
         (tmp_path / "go").touch()
         await ended(process)
-    assert ["job"] == lines(tmp_path / "done")
+    assert lines(tmp_path / "done") == ["job"]

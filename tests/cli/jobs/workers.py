@@ -68,7 +68,7 @@ async def work(name, servers, kind, folder, *, launcher=(), stdout=None, **optio
 async def ended(process, code=0):
     """What the worker has written to its standard error, once it has ended."""
     errors = (await asyncio.wait_for(process.communicate(), 60))[1].decode()
-    assert code == process.returncode, errors
+    assert process.returncode == code, errors
     return errors
 
 

@@ -38,7 +38,7 @@ def run(node, capsys):
 async def test_health_checks_answer_at_a_port_without_a_host_and_fail_without_a_node(node, run):
     port = node.nodes[0].listener.port
     for server in (f":{port}", node.url("")):
-        assert [f"Cluster ID: {node.cluster_id}"] == await run("kafka-cluster cluster-id", server)
+        assert await run("kafka-cluster cluster-id", server) == [f"Cluster ID: {node.cluster_id}"]
         title, *apis = await run("kafka-broker-api-versions", server)
         assert title.endswith("(id: 1 rack: null isFenced: false) -> (")
         assert "\tMetadata(3): 0 to 13," in apis
@@ -60,7 +60,7 @@ async def test_the_tools_ask_at_a_terminal_before_a_loss_unless_forced(node, run
         with pytest.raises(Failure, match="nothing was done"):
             await run(line)
         await run(f"{line} --force")
-        assert str(value) == node.running_nodes[0].image.topic("t").configs["retention.ms"]
+        assert node.running_nodes[0].image.topic("t").configs["retention.ms"] == str(value)
     for option, problem in (("", "nothing was done"), ("--force", "'g'")):
         with pytest.raises(Failure, match=problem):
             await run(f"kafka-consumer-groups --delete --group g {option}")
@@ -69,13 +69,13 @@ async def test_the_tools_ask_at_a_terminal_before_a_loss_unless_forced(node, run
 async def test_settings_of_a_topic(node, run):
     await node.create("t")
     added = "--add-config cleanup.policy=[compact,delete],retention.ms=5,segment.ms=70000"
-    assert ["Completed updating config for topic t."] == await run(
-        f"kafka-configs --alter --entity-type topics --entity-name t {added}"
-    )
+    assert await run(f"kafka-configs --alter --entity-type topics --entity-name t {added}") == [
+        "Completed updating config for topic t."
+    ]
     await run("kafka-configs --alter --topic t --delete-config segment.ms")
     title, *settings = await run("kafka-configs --describe --entity-type=topics")
-    assert "Dynamic configs for topic t are:" == title
-    assert ["cleanup.policy=compact,delete", "retention.ms=5"] == sorted(line.split()[0] for line in settings)
+    assert title == "Dynamic configs for topic t are:"
+    assert sorted(line.split()[0] for line in settings) == ["cleanup.policy=compact,delete", "retention.ms=5"]
     assert len(await run("kafka-configs --describe --topic t --all")) > 10
 
 
@@ -87,7 +87,7 @@ async def test_each_mechanism_of_a_user_is_added_and_deleted_by_itself(node, run
     assert all(is_password(credentials[one], one, word) for one, word in zip(credentials, ("one", "two"), strict=True))
     await run("kafka-configs --alter --user a/b --delete-config SCRAM-SHA-512")
     described = "SCRAM credential configs for user-principal 'a/b' are SCRAM-SHA-256=iterations=8192"
-    assert [described] == await run("kafka-configs --describe --entity-type users")
+    assert await run("kafka-configs --describe --entity-type users") == [described]
     await run("kafka-configs --alter --user a/b --delete-config SCRAM-SHA-256")
     assert not node.running_nodes[0].image.access.users
 
@@ -97,8 +97,8 @@ async def test_quotas_belong_to_the_entities_in_their_order(run):
     await run(f"kafka-configs --alter {entity} --add-config producer_byte_rate=1024,request_percentage=0.5")
     await run("kafka-configs --alter --user-defaults --client app --delete-config request_percentage")
     described = "Quota configs for the default user-principal, client-id 'app' are producer_byte_rate=1024.0"
-    assert [described] == await run(f"kafka-configs --describe {entity}")
-    assert [] == await run("kafka-configs --describe --client app")
+    assert await run(f"kafka-configs --describe {entity}") == [described]
+    assert await run("kafka-configs --describe --client app") == []
 
 
 @pytest.mark.parametrize(

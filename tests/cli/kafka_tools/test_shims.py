@@ -40,7 +40,7 @@ def translated(shim, *arguments):
     ],
 )
 def test_options_of_kafka_topics_are_translated(options, meant):
-    assert B + meant.split() == translated(kafka_topics, *options.split(), *HTTP)
+    assert translated(kafka_topics, *options.split(), *HTTP) == B + meant.split()
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_options_of_kafka_topics_are_translated(options, meant):
 )
 def test_options_of_the_console_producer_are_translated(options, meant):
     expected = [*B, "-q", "produce", *meant, "--", "t"]
-    assert expected == translated(kafka_console_producer, *HTTP, "--topic", "t", *options)
+    assert translated(kafka_console_producer, *HTTP, "--topic", "t", *options) == expected
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_options_of_the_console_producer_are_translated(options, meant):
 )
 def test_options_of_the_console_consumer_are_translated(options, meant):
     expected = [*B, "-q", "consume", *meant, "--", "t"]
-    assert expected == translated(kafka_console_consumer, *HTTP, "--topic", "t", *options.split())
+    assert translated(kafka_console_consumer, *HTTP, "--topic", "t", *options.split()) == expected
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ def test_options_of_the_console_consumer_are_translated(options, meant):
     ],
 )
 def test_options_of_kafka_consumer_groups_are_translated(options, meant):
-    assert B + meant.split() == translated(kafka_consumer_groups, *options.split(), *HTTP)
+    assert translated(kafka_consumer_groups, *options.split(), *HTTP) == B + meant.split()
 
 
 @pytest.mark.parametrize(
@@ -124,13 +124,13 @@ def test_the_environment_names_the_client_properties_as_for_kraft(tmp_path, monk
     file = tmp_path / "client.properties"
     file.write_text("security.protocol=PLAINTEXT\n")
     monkeypatch.setenv("KRAFT_COMMAND_CONFIG", str(file))
-    assert ["--command-config", str(file)] == translated(kafka_topics, "--create", "--topic", "t", *HTTP)[:2]
+    assert translated(kafka_topics, "--create", "--topic", "t", *HTTP)[:2] == ["--command-config", str(file)]
 
 
 def test_zookeeper_prints_a_notice_and_uses_the_default_cluster(capsys):
     arguments = ["--create", "--zookeeper", "localhost:2181", "--topic", "t"]
-    assert ["topic", "create", "--", "t"] == translated(kafka_topics, *arguments)
-    assert 1 == capsys.readouterr().err.count("ZooKeeper")
+    assert translated(kafka_topics, *arguments) == ["topic", "create", "--", "t"]
+    assert capsys.readouterr().err.count("ZooKeeper") == 1
 
 
 def test_a_kafka_port_of_the_local_cluster_leads_to_its_http_port(tmp_path, monkeypatch):
@@ -139,7 +139,7 @@ def test_a_kafka_port_of_the_local_cluster_leads_to_its_http_port(tmp_path, monk
     document = {"format_version": 1, "cluster_id": "x", "nodes": [node, other]}
     (tmp_path / "cluster.json").write_text(json.dumps(document))
     monkeypatch.setenv("KRAFT_DATA_DIR", str(tmp_path))
-    assert [18083, 18082] == [server.port for server in http_servers("localhost:19094")]
+    assert [server.port for server in http_servers("localhost:19094")] == [18083, 18082]
 
 
 def test_a_kafka_port_of_the_local_secure_cluster_comes_with_its_login(tmp_path, monkeypatch):
@@ -150,12 +150,12 @@ def test_a_kafka_port_of_the_local_secure_cluster_comes_with_its_login(tmp_path,
     monkeypatch.setenv("KRAFT_DATA_DIR", str(tmp_path))
     for address in ("localhost:19092", "10.0.0.5:19092"):
         (found,) = http_servers(address)
-        assert ("https", "127.0.0.1", 18082, "admin") == (*found[:3], found.access.login.user)
+        assert (*found[:3], found.access.login.user) == ("https", "127.0.0.1", 18082, "admin")
 
 
 def test_a_default_kafka_port_leads_to_the_default_http_port(tmp_path, monkeypatch):
     monkeypatch.setenv("KRAFT_DATA_DIR", str(tmp_path))
-    assert [("127.0.0.2", 8972 + 100)] == [server[1:3] for server in http_servers("127.0.0.2:10082")]
+    assert [server[1:3] for server in http_servers("127.0.0.2:10082")] == [("127.0.0.2", 8972 + 100)]
     with pytest.raises(Failure, match="no HTTP listener"):
         http_servers("127.0.0.1:1")
     with pytest.raises(Failure, match="expected host:port"):
@@ -166,10 +166,10 @@ def test_every_shim_is_written_once_and_also_as_sh(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     folder = write_shims()
     assert tmp_path in folder.parents
-    assert {f"{name}{end}" for name in SHIMS for end in ("", ".sh")} == {path.name for path in folder.iterdir()}
+    assert {path.name for path in folder.iterdir()} == {f"{name}{end}" for name in SHIMS for end in ("", ".sh")}
     written = {path: path.stat().st_mtime_ns for path in folder.iterdir()}
-    assert folder == write_shims()
-    assert written == {path: path.stat().st_mtime_ns for path in folder.iterdir()}
+    assert write_shims() == folder
+    assert {path: path.stat().st_mtime_ns for path in folder.iterdir()} == written
 
 
 class Tutorial:
@@ -186,7 +186,7 @@ class Tutorial:
         found = subprocess.run(
             arguments, input=stdin, capture_output=True, env=self.environment, cwd=self.folder, check=False, timeout=60
         )
-        assert expected == found.returncode, (arguments, found.stderr.decode())
+        assert found.returncode == expected, (arguments, found.stderr.decode())
         return found
 
     def types(self, line, stdin=b"", expected=0):
@@ -228,8 +228,8 @@ def test_an_old_tutorial_runs_as_written(tmp_path):
         created = tutorial.types(
             "kafka-topics --create --zookeeper localhost:2181 --replication-factor 1 --partitions 1 --topic test"
         )
-        assert b"Created topic test.\n" == created.stdout
-        assert 1 == len(created.stderr.splitlines())
+        assert created.stdout == b"Created topic test.\n"
+        assert len(created.stderr.splitlines()) == 1
         lines = b"This is a message\nThis is another message\n"
         broker = f"localhost:{kafka}"
         tutorial.types(f"kafka-console-producer.sh --broker-list {broker} --topic test", lines)
@@ -241,16 +241,16 @@ def test_an_old_tutorial_runs_as_written(tmp_path):
         )
         with consumer:
             assert consumer.stdout is not None
-            assert lines == consumer.stdout.readline() + consumer.stdout.readline()
+            assert consumer.stdout.readline() + consumer.stdout.readline() == lines
             consumer.send_signal(signal.SIGINT)
-            assert 130 == consumer.wait(60)
+            assert consumer.wait(60) == 130
         reading = f"kafka-console-consumer --bootstrap-server {broker} --topic test --from-beginning"
-        assert lines == tutorial.types(f"{reading} --timeout-ms 3000").stdout, "and its end is a good one"
-        assert b"test\n" == tutorial.types("kafka-topics.sh --list --zookeeper localhost:2181").stdout
+        assert tutorial.types(f"{reading} --timeout-ms 3000").stdout == lines, "and its end is a good one"
+        assert tutorial.types("kafka-topics.sh --list --zookeeper localhost:2181").stdout == b"test\n"
         described = tutorial.types(f"kafka-topics --describe --topic test --bootstrap-server {broker}").stdout
         assert b"PartitionCount: 1" in described
         tutorial.types(f"kafka-topics --delete --topic 't.*' --bootstrap-server {broker}")
-        assert b"" == tutorial.types(f"kafka-topics --list --bootstrap-server {broker}").stdout
+        assert tutorial.types(f"kafka-topics --list --bootstrap-server {broker}").stdout == b""
         tutorial.types("kafka-server-stop --node-id=7", expected=1)
     finally:
         tutorial.types("kafka-server-stop --node-id=0")

@@ -41,8 +41,8 @@ def untracked(folder):
 def test_git_ignores_a_new_and_an_existing_folder(kraft, away, command, monkeypatch):
     monkeypatch.setattr("cli.machines.host_folders.has_ready_node", lambda _: False)
     for _ in range(2):
-        assert 0 == kraft(*command).code
-        assert set() == untracked(away)
+        assert kraft(*command).code == 0
+        assert untracked(away) == set()
         (path,) = away.glob("*/.gitignore")
         path.unlink()
 
@@ -53,21 +53,21 @@ def test_a_repository_and_a_gitignore_of_the_user_are_left_alone(kraft, away, na
     (folder := away / "kraft-data").mkdir()
     (folder / name).write_text("mine")
     for command in (("up", "--any-port"), ("down",), ("purge", "-y")):
-        assert 0 == kraft(*command).code
-        assert {name: "mine"} == {path.name: path.read_text() for path in folder.glob(".*")}
+        assert kraft(*command).code == 0
+        assert {path.name: path.read_text() for path in folder.glob(".*")} == {name: "mine"}
 
 
 @pytest.mark.usefixtures("fake_nodes")
 def test_git_still_sees_other_files_beside_a_cluster_in_the_working_directory(kraft, away, monkeypatch):
     (away / "shop").mkdir()
     monkeypatch.chdir("shop")
-    assert 0 == kraft("up", "--any-port", "--data-dir", ".").code
+    assert kraft("up", "--any-port", "--data-dir", ".").code == 0
     Path("app.py").touch()
-    assert {"shop/app.py"} == untracked(away)
+    assert untracked(away) == {"shop/app.py"}
     Path(".gitignore").unlink()
     monkeypatch.chdir(away)
-    assert 0 == kraft("up", "--data-dir", "shop").code
-    assert {"shop/app.py"} == untracked(away)
+    assert kraft("up", "--data-dir", "shop").code == 0
+    assert untracked(away) == {"shop/app.py"}
 
 
 def test_no_path_is_split_at_a_comma_of_its_folder(tmp_path):
@@ -77,10 +77,10 @@ def test_no_path_is_split_at_a_comma_of_its_folder(tmp_path):
     file, users = folder / "server.properties", f"first.users.directory={folder}/users"
     file.write_text(f"node.directory=.\nlog.dirs=one, two\nmetadata.log.dir={folder}/metadata\n")
     config, warnings = load_config(file, {}, ())
-    assert (folder / "one", folder / "two") == config.log_directories
-    assert folder / "metadata" == config.metadata_directory
-    assert [] == warnings
-    assert [users] == with_absolute_paths([users])
+    assert config.log_directories == (folder / "one", folder / "two")
+    assert config.metadata_directory == folder / "metadata"
+    assert warnings == []
+    assert with_absolute_paths([users]) == [users]
 
 
 def test_a_split_node_without_its_own_directory_finds_its_metadata(away):
@@ -90,7 +90,7 @@ def test_a_split_node_without_its_own_directory_finds_its_metadata(away):
     for name, expected in (("Acme, Inc", parts), ("Acme, Ltd", (away / "Acme, Ltd/data",))):
         (away / name).mkdir()
         (file := away / name / "server.properties").write_text("log.dirs=data\n")
-        assert expected == load_config(file, {}, ())[0].log_directories
+        assert load_config(file, {}, ())[0].log_directories == expected
 
 
 @pytest.mark.ci
@@ -103,20 +103,20 @@ def test_a_cluster_that_070_has_split_keeps_both_folders(kraft, away):
     (node,) = formation.with_free_ports(read_cluster(data)).nodes
     try:
         warning = project.open("up").communicate()[1].decode()
-        assert [b"one", b"zero"] == sorted(project.run("consume", "orders", "--from-beginning").split())
+        assert sorted(project.run("consume", "orders", "--from-beginning").split()) == [b"one", b"zero"]
     finally:
         project.run("down")
     advised = f"log.dirs={away}/Acme,Inc/shop/kraft-data/node-1/data"
     assert advised in warning
     (edited := node.directory / "edited.properties").write_text(f"{node.config_file.read_text()}\n{advised}\n")
-    assert load_config(node.config_file, {}, ())[0].log_directories == load_config(edited, {}, ())[0].log_directories
+    assert load_config(edited, {}, ())[0].log_directories == load_config(node.config_file, {}, ())[0].log_directories
     renamed = project.folder.rename(project.folder.with_name("store"))
     with pytest.raises(ConfigError, match="former path"):
         load_config(renamed / "kraft-data/node-1/server.properties", {}, ())
     renamed.rename(project.folder)
     outside = set((away / "Acme").rglob("*"))
     assert f"{away}/Acme still has records" in kraft("purge", "-y", "--data-dir", str(data)).err
-    assert outside == set((away / "Acme").rglob("*"))
+    assert set((away / "Acme").rglob("*")) == outside
 
 
 @needs_proc
@@ -128,7 +128,7 @@ def test_commands_find_the_node_of_a_renamed_folder_but_not_of_a_copy(kraft, awa
     pid = node_process.running_pid(node)
     assert "No node was running" in kraft("down", "--data-dir", "copy").out
     assert "kraft down first" in kraft("purge", "-y", "--data-dir", "moved").err
-    assert 0 == kraft("up", "--data-dir", "moved").code
+    assert kraft("up", "--data-dir", "moved").code == 0
     assert process_identity(pid) is None
     (away / "moved").rename("again")
     assert "Stopped 1 node" in kraft("down", "--data-dir", "again").out
@@ -150,7 +150,7 @@ def test_a_node_ends_only_if_its_folder_is_missing_for_five_seconds(tmp_path, mo
     monkeypatch.setattr(own_folder, "time", SimpleNamespace(sleep=pauses.append, monotonic=lambda: sum(pauses)))
     monkeypatch.setattr(own_folder, "os", SimpleNamespace(path=os.path, _exit=exits.append))
     folder.require()
-    assert ends == bool(exits)
+    assert bool(exits) == ends
 
 
 @pytest.mark.ci
@@ -165,7 +165,7 @@ def test_nodes_whose_folders_are_deleted_or_replaced_end_and_write_nothing(tmp_p
     finally:
         for pid in filter(process_identity, pids):
             os.kill(pid, 9)
-    assert {data, data / "node-1"} == set(tmp_path.rglob("*"))
+    assert set(tmp_path.rglob("*")) == {data, data / "node-1"}
 
 
 def test_the_quorum_changes_no_file_in_a_folder_that_has_replaced_its_own(tmp_path):

@@ -35,13 +35,13 @@ def test_s1_every_file_and_every_name_is_fsynced(kraft, away, monkeypatch, argum
 
     monkeypatch.setattr(os, "fsync", record)
     ended = kraft(*arguments)
-    assert 0 == ended.code, ended.err
+    assert ended.code == 0, ended.err
     written = set(away.rglob("*")) - {away / "stdin"}
     assert {".gitignore", "server.properties"} <= {path.name for path in written}
     for path in written:
         status = path.stat()
-        assert status.st_ino == synced[path.parent.stat().st_ino].get(path.name), path
-        assert path.is_dir() or status.st_size == synced.get(status.st_ino), path
+        assert synced[path.parent.stat().st_ino].get(path.name) == status.st_ino, path
+        assert path.is_dir() or synced.get(status.st_ino) == status.st_size, path
 
 
 @pytest.mark.parametrize("options", [(), pytest.param(SECURE, marks=pytest.mark.ci)])
@@ -50,28 +50,28 @@ def test_a_first_start_that_ends_at_any_fsync_can_be_repeated(kraft, away, monke
     monkeypatch.setattr(
         os, "fsync", lambda _: states.append(shutil.copytree(away / "kraft-data", away / f"state-{len(states)}"))
     )
-    assert 0 == kraft(*UP, *options).code
+    assert kraft(*UP, *options).code == 0
     monkeypatch.setattr(os, "fsync", lambda _: None)
     assert len(states) > 10
     for state in states:
         ended = kraft(*UP, *options, "--data-dir", str(state))
-        assert 0 == ended.code, ended.err
+        assert ended.code == 0, ended.err
         cluster = read_cluster(state)
         voters = {1: read_meta_properties(cluster.nodes[0].directory).directory_id}
         assert (state / ".gitignore").read_text()
         for node in cluster.nodes:
-            assert voters == read_formation(node.directory).voter_directories
+            assert read_formation(node.directory).voter_directories == voters
             assert "num.partitions=7" in node.config_file.read_text().splitlines()
-            assert not options or cluster.authority_file.read_text() == node.authority_file.read_text()
+            assert not options or node.authority_file.read_text() == cluster.authority_file.read_text()
 
 
 @pytest.mark.parametrize("lost", ["node-1/meta.properties", "cluster.json"])
 def test_a_folder_with_records_is_never_formatted(kraft, away, lost):
-    assert 0 == kraft(*UP).code
+    assert kraft(*UP).code == 0
     segment = away / "kraft-data/node-1/data/orders-0/0.log"
     segment.parent.mkdir(parents=True)
     segment.write_text("records")
     (away / "kraft-data" / lost).unlink()
-    assert 0 != kraft(*UP).code
-    assert "records" == segment.read_text()
+    assert kraft(*UP).code != 0
+    assert segment.read_text() == "records"
     assert not (away / "kraft-data" / lost).exists()

@@ -43,9 +43,9 @@ def test_the_first_users_exist_beside_the_administrator(cluster):
 def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     cluster.run("topic", "create", "pay", "-p", "3", "-c", "min.insync.replicas=3")
     cluster.run("produce", "pay", "hello")
-    assert b"hello\n" == cluster.run("consume", "pay", "--from-beginning", "-n", "1")
+    assert cluster.run("consume", "pay", "--from-beginning", "-n", "1") == b"hello\n"
     status = json.loads(cluster.run("status", "--format", "json"))
-    assert (True, ["ready"] * 3) == (status["healthy"], [node["state"] for node in status["nodes"]])
+    assert (status["healthy"], [node["state"] for node in status["nodes"]]) == (True, ["ready"] * 3)
 
 
 @pytest.mark.ci
@@ -75,7 +75,7 @@ def test_a_client_without_a_login_learns_and_changes_nothing(cluster):
         for request in (url, create):
             with pytest.raises(urllib.error.HTTPError) as refused:
                 urllib.request.urlopen(request, context=context, timeout=30)
-            assert 401 == refused.value.code
+            assert refused.value.code == 401
             refused.value.close()
     settings = {"bootstrap.servers": f"localhost:{cluster.nodes[0]['kafka_port']}", "ssl.ca.location": str(authority)}
     quiet = {"log_level": 0, "security.protocol": "SSL"}
@@ -90,14 +90,14 @@ def test_each_output_of_client_config_connects_its_client(cluster):
     properties = dict(line.split("=", 1) for line in cluster.settings("librdkafka").splitlines())
     producer = confluent_kafka.Producer(properties)
     producer.produce("clients", b"librdkafka")
-    assert 0 == producer.flush(30)
+    assert producer.flush(30) == 0
     program = f"from kafka import KafkaProducer\nproducer = KafkaProducer({cluster.settings('python')})\n{SEND}"
     sent = subprocess.run([sys.executable, "-"], input=program, capture_output=True, text=True, check=False)
-    assert (0, "1\n") == (sent.returncode, sent.stdout), sent.stderr
+    assert (sent.returncode, sent.stdout) == (0, "1\n"), sent.stderr
     (cluster.folder / "curl.conf").write_text(cluster.settings("curl"))
     url = f"https://localhost:{cluster.nodes[1]['http_port']}{TOPICS}/clients"
     curl = ["curl", "-s", "-K", cluster.folder / "curl.conf", url]
-    assert "clients" == json.loads(subprocess.run(curl, capture_output=True, check=True).stdout)["topic_name"]
+    assert json.loads(subprocess.run(curl, capture_output=True, check=True).stdout)["topic_name"] == "clients"
     (cluster.folder / "client.properties").write_text(cluster.settings("java"))
     shim = ("shims", "kafka-topics", "--bootstrap-server", f"localhost:{cluster.nodes[0]['kafka_port']}")
     listed = cluster.run(*shim, "--command-config", "client.properties", "--list", "--exclude-internal")
@@ -108,16 +108,16 @@ def test_each_output_of_client_config_connects_its_client(cluster):
 def test_keys_and_the_password_are_private_and_printed_nowhere(cluster):
     folder = cluster.folder / "kraft-data"
     private = [folder / "security" / "admin-password", *folder.rglob("*.key")]
-    assert 5 == len(private)
-    assert {0o600} == {stat.S_IMODE(path.stat().st_mode) for path in private}
-    assert 0o700 == stat.S_IMODE(folder.stat().st_mode)
+    assert len(private) == 5
+    assert {stat.S_IMODE(path.stat().st_mode) for path in private} == {0o600}
+    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
     status = json.loads(cluster.run("status", "--format", "json"))
     secret = cluster.password.encode()
     for node in status["nodes"]:
         assert secret not in Path("/proc", str(node["pid"]), "cmdline").read_bytes()
         assert secret not in Path("/proc", str(node["pid"]), "environ").read_bytes()
     seen = [path for path in folder.rglob("*") if path.is_file() and secret in path.read_bytes()]
-    assert private[:1] == seen
+    assert seen == private[:1]
     for command in (("up",), ("status",), ("broker", "list")):
         assert secret not in cluster.run(*command, "--format", "json")
 
@@ -142,7 +142,7 @@ def test_a_node_can_be_added_and_the_cluster_stays_secure(cluster):
     before = cluster.password
     cluster.run("down")
     cluster.run("up", "-q")
-    assert before == cluster.password
+    assert cluster.password == before
     wait_until(lambda: is_well(cluster), "every replica to catch up")
     status = json.loads(cluster.run("status", "--format", "json"))
-    assert [True] * 4 == [node["http"].startswith("https://") for node in status["nodes"]]
+    assert [node["http"].startswith("https://") for node in status["nodes"]] == [True] * 4

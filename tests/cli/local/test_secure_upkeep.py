@@ -41,9 +41,9 @@ def test_nothing_changes_while_the_machine_has_the_address(away, machine):
     cluster = formed(away)
     before = settings(cluster), cluster.nodes[0].certificate_file.read_bytes()
     machine.reverse()  # another network is the main one now
-    assert (cluster, []) == refresh(cluster, ())
-    assert before == (settings(cluster), cluster.nodes[0].certificate_file.read_bytes())
-    assert [] == _address_reasons(cluster)
+    assert refresh(cluster, ()) == (cluster, [])
+    assert (settings(cluster), cluster.nodes[0].certificate_file.read_bytes()) == before
+    assert _address_reasons(cluster) == []
 
 
 def test_a_new_address_reaches_files_and_certificates_and_leaves_changed_lines(away, machine):
@@ -51,12 +51,12 @@ def test_a_new_address_reaches_files_and_certificates_and_leaves_changed_lines(a
     file = cluster.nodes[0].config_file
     file.write_text(file.read_text().replace("advertised.listeners=", "advertised.listeners = "))
     machine[:] = ["10.0.0.9"]
-    assert ["this machine has the address 10.0.0.9 now, but the nodes use 10.0.0.5: kraft up"] == [
-        reason.text for reason in _address_reasons(cluster)
+    assert [reason.text for reason in _address_reasons(cluster)] == [
+        "this machine has the address 10.0.0.9 now, but the nodes use 10.0.0.5: kraft up"
     ]
     moved, _ = refresh(cluster, ())
-    assert SecureAccess("10.0.0.9") == moved.secure
-    assert moved == read_cluster(away / "kraft-data")
+    assert moved.secure == SecureAccess("10.0.0.9")
+    assert read_cluster(away / "kraft-data") == moved
     assert "controller.quorum.voters=1@10.0.0.9:9093" in settings(moved)
     assert "advertised.http.listeners=https://10.0.0.9:8082" in settings(moved)
     assert "advertised.listeners = SASL_SSL://10.0.0.5:9092" in settings(moved)
@@ -71,16 +71,16 @@ def test_a_machine_without_a_network_keeps_to_itself_until_it_has_one(away, mach
     machine[:] = present
     moved, _ = refresh(cluster, ())
     assert "listeners=SASL_SSL://:9092" in settings(moved)
-    assert SecureAccess("10.0.0.5") == moved.secure
+    assert moved.secure == SecureAccess("10.0.0.5")
 
 
 def test_names_of_the_operator_stay_until_others_are_given(away, machine):
     cluster = formed(away, "kafka1.example.com", "10.1.1.1")
     machine[:] = ["10.0.0.9"]
-    assert cluster == refresh(cluster, ())[0]
+    assert refresh(cluster, ())[0] == cluster
     moved, messages = refresh(cluster, ("kafka2.example.com",))
-    assert SecureAccess("kafka2.example.com", ("kafka2.example.com",)) == moved.secure
-    assert ["renewed the certificate of node 1"] == messages
+    assert moved.secure == SecureAccess("kafka2.example.com", ("kafka2.example.com",))
+    assert messages == ["renewed the certificate of node 1"]
     chain = x509.load_pem_x509_certificates(moved.nodes[0].certificate_file.read_bytes())
     names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert "kafka2.example.com" in names.get_values_for_type(x509.DNSName)
@@ -89,31 +89,31 @@ def test_names_of_the_operator_stay_until_others_are_given(away, machine):
 def test_an_address_of_ipv6_is_one_that_nodes_and_clients_can_read(away, machine):
     cluster = formed(away, "fd00::5")
     config, _ = load_config(cluster.nodes[0].config_file, {}, [])
-    assert {1: ("fd00::5", 9093)} == dict(config.voters)
-    assert ("fd00::5", 9092) == (config.advertised_kafka[0].host, config.advertised_kafka[0].port)
-    assert ("fd00::5", 8082) == (config.advertised_http.host, config.advertised_http.port)
+    assert dict(config.voters) == {1: ("fd00::5", 9093)}
+    assert (config.advertised_kafka[0].host, config.advertised_kafka[0].port) == ("fd00::5", 9092)
+    assert (config.advertised_http.host, config.advertised_http.port) == ("fd00::5", 8082)
 
 
 def test_a_lost_password_of_the_administrator_is_replaced_at_the_next_start(away, machine):
     cluster = formed(away)
     first_user, before = cluster.nodes[0].first_user_file, cluster.password_file.read_text()
     first_user.unlink()
-    assert [] == refresh(cluster, ())[1]
+    assert refresh(cluster, ())[1] == []
     assert not first_user.exists()
     cluster.password_file.unlink()
     (message,) = refresh(cluster, ())[1]
     assert "gives admin a new password" in message
-    assert before != cluster.password_file.read_text()
+    assert cluster.password_file.read_text() != before
     request = msgspec.json.decode(first_user.read_bytes(), type=AlterUserRequest)
-    assert ("admin", None) == (request.name, request.exists), "also if the user exists"
+    assert (request.name, request.exists) == ("admin", None), "also if the user exists"
     password = cluster.password_file.read_text().strip()
     assert all(is_password(one, mechanism, password) for mechanism, one in request.credentials.items())
 
 
 @pytest.mark.ci
 def test_nodes_with_a_certificate_of_their_operator_are_started_and_found(kraft, away, fake_nodes, monkeypatch):
-    assert 0 == kraft("up", "--any-port").code
-    assert 0 == kraft("down").code
+    assert kraft("up", "--any-port").code == 0
+    assert kraft("down").code == 0
     signed = Authority.create("operator").certify_node(1, ("127.0.0.1",))
     folder = away / "kraft-data" / "node-1"
     (folder / "own.pem").write_bytes(signed.chain)
@@ -123,8 +123,8 @@ def test_nodes_with_a_certificate_of_their_operator_are_started_and_found(kraft,
     file.write_text(f"{text}http.ssl.certificate=own.pem\nhttp.ssl.key=own.key\n")
     assert "https://127.0.0.1:" in kraft("up").out
     monkeypatch.delenv("KRAFT_BOOTSTRAP_SERVER")
-    assert 0 == run(["status"])
-    assert 0 == run(["broker", "list"])
+    assert run(["status"]) == 0
+    assert run(["broker", "list"]) == 0
 
 
 @pytest.mark.parametrize(
@@ -133,7 +133,7 @@ def test_nodes_with_a_certificate_of_their_operator_are_started_and_found(kraft,
 )
 def test_a_host_by_which_no_node_could_be_reached_is_refused_before_anything_changes(kraft, away, host, problem):
     ended = kraft("up", "--secure", "--host", host)
-    assert 2 == ended.code
+    assert ended.code == 2
     assert f"--host {host}: " in ended.err
     assert problem in ended.err
     assert not (away / "kraft-data").exists()

@@ -30,68 +30,72 @@ def secure(away, monkeypatch):
 
 def test_the_file_has_all_that_the_node_needs(kraft, executed, secure, away):
     made = kraft("node", "certificate", "10.0.0.6", "kafka2.lan", "--id", "4")
-    assert 0 == made.code, made.err
-    assert 0o600 == stat.S_IMODE((away / "node-4.pem").stat().st_mode)
+    assert made.code == 0, made.err
+    assert stat.S_IMODE((away / "node-4.pem").stat().st_mode) == 0o600
     joined = kraft("node", "-c", "there/server.properties", "--join", "node-4.pem", "--set", "num.partitions=5")
-    assert 0 == joined.code, joined.err
-    assert ["-c", str(away / "there" / "server.properties"), "--set", "num.partitions=5", "--format-directory"] == (
-        executed[0]
-    )
+    assert joined.code == 0, joined.err
+    assert executed[0] == [
+        "-c",
+        str(away / "there" / "server.properties"),
+        "--set",
+        "num.partitions=5",
+        "--format-directory",
+    ]
     config, _ = load_config(away / "there" / "server.properties", {}, [])
-    assert (4, secure.cluster_id, {1: ("10.0.0.5", 9093)}) == (config.node_id, config.cluster_id, config.voters)
-    assert ("10.0.0.6", 9093) == config.advertised_peer
-    assert ["SASL_SSL://10.0.0.6:9092"] == [str(at) for at in config.advertised_kafka]
-    assert ("User:admin",) == config.super_users
-    assert 5 == config.num_partitions
-    assert secure.authority_file.read_bytes() == (away / "there" / "ca.pem").read_bytes()
-    assert 0o600 == stat.S_IMODE((away / "there" / "certificate.key").stat().st_mode)
+    assert (config.node_id, config.cluster_id, config.voters) == (4, secure.cluster_id, {1: ("10.0.0.5", 9093)})
+    assert config.advertised_peer == ("10.0.0.6", 9093)
+    assert [str(at) for at in config.advertised_kafka] == ["SASL_SSL://10.0.0.6:9092"]
+    assert config.super_users == ("User:admin",)
+    assert config.num_partitions == 5
+    assert (away / "there" / "ca.pem").read_bytes() == secure.authority_file.read_bytes()
+    assert stat.S_IMODE((away / "there" / "certificate.key").stat().st_mode) == 0o600
 
 
 def test_a_second_file_renews_the_certificate_and_nothing_else(kraft, executed, secure, away):
-    assert 0 == kraft("node", "certificate", "10.0.0.6", "--id", "4").code
-    assert 0 == kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code
+    assert kraft("node", "certificate", "10.0.0.6", "--id", "4").code == 0
+    assert kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code == 0
     write_meta_properties(away / "there", MetaProperties(secure.cluster_id, 4, uuid.uuid4()))
     config, certificate = away / "there" / "server.properties", away / "there" / "certificate.pem"
     config.write_text(config.read_text() + "num.partitions=7\n")
     before = config.read_text(), certificate.read_text()
-    assert 0 == kraft("node", "certificate", "10.0.0.6", "--id", "4").code
-    assert 0 == kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code
-    assert before[0] == config.read_text()
-    assert before[1] != certificate.read_text()
-    assert 1 == len(executed)
+    assert kraft("node", "certificate", "10.0.0.6", "--id", "4").code == 0
+    assert kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code == 0
+    assert config.read_text() == before[0]
+    assert certificate.read_text() != before[1]
+    assert len(executed) == 1
 
 
 def test_a_file_brings_the_new_addresses_of_the_cluster(kraft, executed, secure, away):
-    assert 0 == kraft("node", "certificate", "10.0.0.6", "--id", "4").code
-    assert 0 == kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code
+    assert kraft("node", "certificate", "10.0.0.6", "--id", "4").code == 0
+    assert kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code == 0
     write_meta_properties(away / "there", MetaProperties(secure.cluster_id, 4, uuid.uuid4()))
     document = (secure.directory / "cluster.json").read_text()
     (secure.directory / "cluster.json").write_text(document.replace("10.0.0.5", "10.0.0.9"))
-    assert 0 == kraft("node", "certificate", "10.0.0.6", "--id", "4").code
+    assert kraft("node", "certificate", "10.0.0.6", "--id", "4").code == 0
     assert "restart the node" in kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").err
     config, _ = load_config(away / "there" / "server.properties", {}, [])
-    assert {1: ("10.0.0.9", 9093)} == config.voters
+    assert config.voters == {1: ("10.0.0.9", 9093)}
 
 
 def test_a_file_of_another_node_is_refused(kraft, executed, secure, away):
     for node_id in ("4", "5"):
-        assert 0 == kraft("node", "certificate", "10.0.0.6", "--id", node_id).code
-    assert 0 == kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code
+        assert kraft("node", "certificate", "10.0.0.6", "--id", node_id).code == 0
+    assert kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code == 0
     ended = kraft("node", "-c", "there/server.properties", "--join", "node-5.pem")
-    assert 4 == ended.code
+    assert ended.code == 4
     assert "is of node 4, node-5.pem is for node 5" in ended.err
     (away / "nonsense").write_text("a=b\n")
-    assert 2 == kraft("node", "-c", "elsewhere/server.properties", "--join", "nonsense").code
-    assert 1 == len(executed)
+    assert kraft("node", "-c", "elsewhere/server.properties", "--join", "nonsense").code == 2
+    assert len(executed) == 1
 
 
 def test_a_cluster_of_one_machine_admits_no_others(kraft, secure, monkeypatch):
     document = (secure.directory / "cluster.json").read_text()
     (secure.directory / "cluster.json").write_text(document.replace("10.0.0.5", "127.0.0.1"))
     ended = kraft("node", "certificate", "10.0.0.6", "--id", "4")
-    assert 4 == ended.code
+    assert ended.code == 4
     assert "--host" in ended.err
-    assert 2 == kraft("node", "certificate", "10.0.0.6:9092", "--id", "4").code
+    assert kraft("node", "certificate", "10.0.0.6:9092", "--id", "4").code == 2
 
 
 def test_joining_an_encrypted_cluster_by_its_address_says_how_to_get_a_certificate(kraft, cluster, executed):
@@ -102,6 +106,6 @@ def test_joining_an_encrypted_cluster_by_its_address_says_how_to_get_a_certifica
         )
     )
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address)
-    assert 4 == ended.code
+    assert ended.code == 4
     assert "kraft node certificate ADDRESS" in ended.err
-    assert [] == executed
+    assert executed == []

@@ -96,7 +96,7 @@ class ApacheKafka:
             user = f'SCRAM-SHA-512=[name={USER},password="{PASSWORD}"]'
             arguments = "format", f"--cluster-id={cluster_id}", "-c", file, "--add-scram", user
             formatting.append(self._run(node_id, "kafka.tools.StorageTool", *arguments))
-        assert [0] * len(NODE_IDS) == [one.wait() for one in formatting], self._log_tail(1)
+        assert [one.wait() for one in formatting] == [0] * len(NODE_IDS), self._log_tail(1)
 
     def _run(self, node_id, *arguments):
         with (self._folder / f"{node_id}.log").open("ab") as log:

@@ -102,7 +102,7 @@ class Mirror:
     def run(self, *arguments, code=0):
         command = [KRAFT, "mirror", *arguments, *self._source, "--timeout", "120"]
         ended = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert code == ended.returncode, ended.stderr
+        assert ended.returncode == code, ended.stderr
         return ended.stdout + ended.stderr
 
 
@@ -156,7 +156,7 @@ class Load:
         self._stopping.set()
         for thread in self._threads:
             thread.join()
-        assert [] == self._errors
+        assert self._errors == []
 
 
 def consumer_of(servers, group="reader"):
@@ -280,9 +280,9 @@ def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, j
         soon(lambda: "Promoted, and not mirrored any more" in mirror.said, "the mirror has seen the promotion")
 
         orders, table = read_all(kafka.servers, "orders", PARTITIONS), read_all(kafka.servers, "table", 1)
-        assert orders == read_all(cluster.kafka_servers, "orders", PARTITIONS)
+        assert read_all(cluster.kafka_servers, "orders", PARTITIONS) == orders
         here, bounds = read_all(cluster.kafka_servers, "table", 1)
-        assert (last_values(table[0]), table[1]) == (last_values(here), bounds)
+        assert (last_values(here), bounds) == (last_values(table[0]), table[1])
         assert all(here[key] == table[0][key] for key in here.keys() & table[0].keys())
         assert len(table[0]) < bounds[0][1] / 2, "Kafka has compacted it"
         queue = cluster[1].ask("/v3/clusters/-/share-groups/jobs")["partitions"]
@@ -296,7 +296,7 @@ def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, j
         for group in groups:
             soon(lambda group=group: expected.keys() <= {*group.read, *group.poll()}, "the group has read all")
             group.stop()
-            assert sorted(expected) == sorted(one for one in group.read if one >= (0, 5))
+            assert sorted(one for one in group.read if one >= (0, 5)) == sorted(expected)
     move_back(kafka, java, cluster, expected, tmp_path)
 
 
@@ -307,8 +307,8 @@ def settings_of(kafka, resource_type, name):
 
 def test_m5_kafka_has_no_setting_for_which_the_mirror_lacks_a_rule(kafka):
     kafka.create("plain", 1)
-    assert set() == settings_of(kafka, "topic", "plain").keys() - TOPIC_KEYS_4_3
-    assert set() == settings_of(kafka, "group", "any").keys() - GROUP_KEYS_4_3
+    assert settings_of(kafka, "topic", "plain").keys() - TOPIC_KEYS_4_3 == set()
+    assert settings_of(kafka, "group", "any").keys() - GROUP_KEYS_4_3 == set()
 
 
 def move_back(kafka, java, cluster, expected, folder):
@@ -338,9 +338,9 @@ def move_back(kafka, java, cluster, expected, folder):
         soon(has_all, "MirrorMaker has copied the records")
         soon(lambda: committed(kafka.servers, "late")[0] >= 0, "MirrorMaker has translated the group's offset")
         soon(lambda: read_all(kafka.servers, "dlq.large", 1)[0], "MirrorMaker has copied the large record")
-    assert "-1" == settings_of(kafka, "topic", "dlq.large")["retention.ms"].value
+    assert settings_of(kafka, "topic", "dlq.large")["retention.ms"].value == "-1"
     back = read_all(kafka.servers, "orders", PARTITIONS)[0]
-    assert in_order(expected) == in_order(back)
+    assert in_order(back) == in_order(expected)
     start = committed(kafka.servers, "late")[0]
     assert len(unread) <= sum(index == 0 and offset >= start for index, offset in back)
 
@@ -364,7 +364,7 @@ def test_m1_an_unclean_election_stops_the_partition_of_a_running_mirror_and_of_a
         write(3, b"both")
         kafka.kill(second)
         write(2, b"lost")
-        soon(lambda: 5 == end_here(), "the mirror has copied all")
+        soon(lambda: end_here() == 5, "the mirror has copied all")
         kafka.kill(first)
         kafka.start(second)
         soon(lambda: kafka.partition("fragile").leader == second, "the other replica leads")
@@ -374,4 +374,4 @@ def test_m1_an_unclean_election_stops_the_partition_of_a_running_mirror_and_of_a
         )
         kafka.start(first)
         assert "the source has other records" in mirror.run("--once", "--topics", "fragile", code=1)
-    assert 5 == end_here()
+    assert end_here() == 5

@@ -61,12 +61,12 @@ async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it
     ended = await mirror(code=1)
     assert "kraft: topic again: the source has deleted and recreated it" in ended.err
     assert "`kraft mirror promote --force`: deleted." in ended.err
-    assert (copied, (0, 0, [])) == (await target.read("again"), await target.read("existing"))
-    assert (3, await source.read()) == ((await target.read("deleted"))[1], await target.read())
-    assert [("g", "t", 0)] == list(await target.offsets())
+    assert (await target.read("again"), await target.read("existing")) == (copied, (0, 0, []))
+    assert ((await target.read("deleted"))[1], await target.read()) == (3, await source.read())
+    assert list(await target.offsets()) == [("g", "t", 0)]
     await target.http("DELETE", "/topics/again")
     await mirror()
-    assert await source.read("again") == await target.read("again")
+    assert await target.read("again") == await source.read("again")
 
 
 async def truncate(source, kept):
@@ -101,8 +101,8 @@ async def test_m1_a_source_that_was_truncated_stops_its_partition(
     await source.fill(2, partition=1)
     await source.commit("g", 2)
     assert f"kraft: t-0: the source {finding}" in (await mirror(code=1)).err
-    assert (copied, await source.read(partition=1)) == (await target.read(), await target.read(partition=1))
-    assert {} == await target.offsets()
+    assert (await target.read(), await target.read(partition=1)) == (copied, await source.read(partition=1))
+    assert await target.offsets() == {}
     assert "nothing was promoted" in (await promote("t", code=1)).err
 
 
@@ -125,13 +125,13 @@ async def test_m1_a_truncation_is_noticed_although_compaction_has_removed_the_la
     source.replica().log.roll()
     await source.write(records(b"last", key=b"f"))
     await until(lambda: source.replica().log.compaction.clean_end_offset >= len(keys))
-    assert [0, 1, 2, 3, 5, 6] == [record["offset"] for record in (await source.read())[2]]
+    assert [record["offset"] for record in (await source.read())[2]] == [0, 1, 2, 3, 5, 6]
     if kept == 5:
         await mirror()
-        assert (await source.read())[2][-2:] == (await target.read())[2][-2:]
+        assert (await target.read())[2][-2:] == (await source.read())[2][-2:]
     else:
         assert "t-0: the source has other records than were copied, from offset 2" in (await mirror(code=1)).err
-        assert copied == await target.read()
+        assert await target.read() == copied
 
 
 @pytest.mark.ci
@@ -178,7 +178,7 @@ async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
             assert "kraft: topic no-configs: the source refuses: its user needs DescribeConfigs on the topic" in said
             assert "kraft: no-read-0: the source refuses: its user needs Read on the topic" in said
             assert "kraft: the ACLs: the source refuses: its user needs Describe on the cluster" in said
-        assert (["all", "no-read"], 2) == (target.topic_names, (await target.read("all"))[1])
+        assert (target.topic_names, (await target.read("all"))[1]) == (["all", "no-read"], 2)
 
         await target.http("POST", "/users", json={"user_name": "carol", "password": "a password"})
         await set_acls(
@@ -265,7 +265,7 @@ async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_
     await listener.start()
     try:
         for settings in ways.values():
-            assert 0 == (await ask(settings + any_name)).error_code
+            assert (await ask(settings + any_name)).error_code == 0
         for settings, message, code in [
             (ways["PEM"], "is not trusted: IP address mismatch", ExitCode.FAILURE),
             (any_name, "is not trusted: .* see ssl.truststore.location", ExitCode.FAILURE),
@@ -290,4 +290,4 @@ async def test_m1_malformed_batches_are_named_and_left_out_and_the_next_run_goes
     assert "t-0: offsets 4 to 5 are left out, since they are malformed" in (await mirror()).err
     await source.fill(1)
     await mirror()
-    assert [0, 3, 6] == [record["offset"] for record in (await target.read())[2]]
+    assert [record["offset"] for record in (await target.read())[2]] == [0, 3, 6]

@@ -39,7 +39,7 @@ async def replace_key(source):
 
 async def assert_has_every_key(site):
     values = {b64decode(one["key"]["data"]): b64decode(one["value"]["data"]) for one in (await site.read())[2]}
-    assert dict.fromkeys(KEYS, b"first") | {b"replaced": b"second"} == {key: values.get(key) for key in KEYS}
+    assert {key: values.get(key) for key in KEYS} == dict.fromkeys(KEYS, b"first") | {b"replaced": b"second"}
 
 
 @pytest.mark.parametrize("fetch_bytes", [1, 1 << 20])

@@ -46,7 +46,7 @@ async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
     await target.start_again()
 
     said = (await mirror()).err
-    assert [2, 8, 5, 7] == await offsets_here()
+    assert await offsets_here() == [2, 8, 5, 7]
     assert "group replays keeps the offsets that were set here, behind those at the source (t-0: 2 here, 5 the" in said
     assert "These groups have advanced here, and stay ahead of the source: gone-on." in said
     assert "group rewound was set back at the source, but not here, where it would skip records (t-0: 5 here, 3" in said
@@ -55,7 +55,7 @@ async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
     assert "run `kraft group delete rewound` here" in said
     await kraft(target, "group", "delete", "rewound", "--yes")
     said = (await promote("t", "-q")).err
-    assert ([2, 8, 3, 7], 1) == (await offsets_here(), said.count("kraft: group "))
+    assert (await offsets_here(), said.count("kraft: group ")) == ([2, 8, 3, 7], 1)
 
 
 @pytest.mark.ci
@@ -68,7 +68,7 @@ async def test_m4_a_queue_whose_workers_have_come_here_keeps_its_unfinished_jobs
     await target.http("POST", "/share-groups/q/offsets:restore", json=begun)
     await seek(source, "share", "q", 9)
     assert "(t-0: 6 here, 9 there)" in (await mirror()).err
-    assert 6 == await offset_of(target, "share", "q")
+    assert await offset_of(target, "share", "q") == 6
 
 
 @pytest.mark.ci
@@ -86,7 +86,7 @@ async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mir
     await source.commit("g", 3)
     await mirror()
     monkeypatch.setattr(groups.GroupCopier, "_read_all", read_too_early)
-    assert ("", 2) == ((await mirror("-q")).err, len(readings))
+    assert ((await mirror("-q")).err, len(readings)) == ("", 2)
 
 
 @pytest.mark.ci
@@ -96,7 +96,7 @@ async def test_m4_a_cluster_that_does_not_mark_its_own_offsets_says_so(mirror, s
     await source.fill(3)
     await source.commit("g", 2)
     assert "a group that was set back here is moved forward again" in (await mirror("-q")).err
-    assert 2 == await offset_of(target, "consumer", "g")
+    assert await offset_of(target, "consumer", "g") == 2
 
 
 @pytest.mark.ci
@@ -115,13 +115,13 @@ async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offs
         await source.http("POST", f"/share-groups/{name}/offsets:reset", json=started)
     await source.http("PUT", "/groups/daily/configs/share.auto.offset.reset", json={"value": "by_duration:P1D"})
     assert "daily" not in (await mirror("-q")).err
-    assert {"share.auto.offset.reset": "by_duration:P1D"} == target.node.image.group_configs["daily"]
+    assert target.node.image.group_configs["daily"] == {"share.auto.offset.reset": "by_duration:P1D"}
     for partition in (1, 2):
         await source.fill(3, partition=partition)
     said = (await mirror("-q")).err
     assert "group q has no start offset at the source in t-2. Here it begins at the end that the mirror first" in said
     assert "`kraft group seek q -t t:2 --to WHERE`" in said
-    assert [0, 0, 4] == [view.start_offset for view in await target.node.shares.coordinator.inspect("q")]
+    assert [view.start_offset for view in await target.node.shares.coordinator.inspect("q")] == [0, 0, 4]
     monkeypatch.setattr(target_module, "read_version", lambda _: {"version": 4})
     assert "in t-1, t-2. Here it begins by share.auto.offset.reset" in (await mirror("-q")).err
 
@@ -140,8 +140,8 @@ async def test_a_group_that_cannot_be_copied_is_named_with_the_option_that_leave
     said = (await promote("t", *option, code=1)).err
     assert "kraft: group a.b: " in said
     await promote("t", *shlex.split(said.rpartition("copied, give ")[2]))
-    assert 0 == target.node.groups.group("a-b").offsets.get(T0).offset
-    assert bool(option) == (target.node.groups.group("unwanted") is None)
+    assert target.node.groups.group("a-b").offsets.get(T0).offset == 0
+    assert (target.node.groups.group("unwanted") is None) == bool(option)
 
 
 def set_mirror(group, *, is_mirror, metadata_version=5):
@@ -160,10 +160,10 @@ def test_m5_offsets_last_while_their_topic_is_a_mirror_and_for_their_retention_a
     group = Conversation()
     set_mirror(group, is_mirror=True)
     group.commit(6)
-    assert [6, 6] == [wait(3), wait(0.5)]
+    assert [wait(3), wait(0.5)] == [6, 6]
     set_mirror(group, is_mirror=False)
     group = group.successor()
-    assert [6, None] == [wait(0.85), wait(0.2)]
+    assert [wait(0.85), wait(0.2)] == [6, None]
 
 
 @pytest.mark.parametrize(("is_mirror", "metadata_version"), [(True, 5), (True, 4), (False, 5)])
@@ -172,11 +172,11 @@ def test_m4_only_a_commit_in_a_mirror_is_marked_and_only_when_all_nodes_keep_the
     set_mirror(group, is_mirror=is_mirror, metadata_version=metadata_version)
     group.commit(6)
     committed = group.successor().core.offsets.stable_offsets("g", [T0])[T0]
-    assert (is_mirror and metadata_version == 5) == committed.is_own
-    assert committed.is_own == offset_record("g", T0, committed).value.startswith(b"\0\4")
+    assert committed.is_own == (is_mirror and metadata_version == 5)
+    assert offset_record("g", T0, committed).value.startswith(b"\0\4") == committed.is_own
 
 
 def test_an_offset_of_release_0_2_0_counts_as_a_copy():
     key = b"\0\1\0\1g\0\1t\0\0\0\0"
     value = b"\0\3" + (6).to_bytes(8) + b"\xff\xff\xff\xff\0\0" + (9).to_bytes(8)
-    assert CommittedOffset(6, commit_timestamp_ms=9, is_own=False) == read_record(key, value).committed
+    assert read_record(key, value).committed == CommittedOffset(6, commit_timestamp_ms=9, is_own=False)

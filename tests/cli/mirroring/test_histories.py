@@ -28,7 +28,7 @@ def run(seeds):
 
 @pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 1000), marks=pytest.mark.long)], ids=str)
 def test_m1_m3_m4_a_copy_has_the_committed_records_of_one_history_whatever_happens(seeds):
-    assert {"records", "stops", "losses", "markers", "promotions", "refused promotions"} == run(seeds).keys()
+    assert run(seeds).keys() == {"records", "stops", "losses", "markers", "promotions", "refused promotions"}
 
 
 def aborts_ignored(real):
@@ -101,7 +101,7 @@ def test_a_planted_bug_is_found(monkeypatch, bug, owner, name, invariant):
     monkeypatch.setattr(owner, name, bug(getattr(owner, name)))
     with pytest.raises(ViolationError) as raised:
         run(range(HUNTED_SEEDS))
-    assert invariant == raised.value.name, raised.value
+    assert raised.value.name == invariant, raised.value
 
 
 def test_an_old_message_format_stops_the_partition_after_the_batches_before_it():
@@ -113,4 +113,4 @@ def test_an_old_message_format_stops_the_partition_after_the_batches_before_it()
     mirror.on_fetch(answer(build_batch([(None, b"new", (), 0)]) + old))
     with pytest.raises(StoppedError, match=r"at offset 1 .* use MirrorMaker 2"):
         mirror.on_fetch(answer(old))
-    assert 1 == mirror.next_write().records_count
+    assert mirror.next_write().records_count == 1

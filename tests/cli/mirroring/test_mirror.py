@@ -49,9 +49,9 @@ async def join(site, group):
     """Make the group's only member."""
     instance = site.cluster.url(f"/consumers/{group}")
     async with site.cluster.client.post(instance, json={"name": "one", "auto.commit.enable": "false"}) as answer:
-        assert 200 == answer.status
+        assert answer.status == 200
     async with site.cluster.client.post(f"{instance}/instances/one/subscription", json={"topics": ["t"]}) as answer:
-        assert 204 == answer.status
+        assert answer.status == 204
     await until(lambda: (found := site.node.groups.group(group)) is not None and found.members)
 
 
@@ -71,18 +71,18 @@ async def test_m1_m3_committed_records_keep_their_offsets_and_lose_their_produce
     await source.commit("h", 5, partition=1)
 
     facts = json.loads((await mirror("--format", "json")).out)
-    assert (2, 36, 0, {}) == (facts["groups_count"], facts["records_count"], facts["lag"], facts["troubles"])
-    assert (1, 9, (await source.read())[2]) == await target.read()
-    assert await source.read(partition=1) == await target.read(partition=1)
-    assert {("g", "t", 0): (9, "mine", None), ("h", "t", 1): (5, "", None)} == await target.offsets()
+    assert (facts["groups_count"], facts["records_count"], facts["lag"], facts["troubles"]) == (2, 36, 0, {})
+    assert await target.read() == (1, 9, (await source.read())[2])
+    assert await target.read(partition=1) == await source.read(partition=1)
+    assert await target.offsets() == {("g", "t", 0): (9, "mine", None), ("h", "t", 1): (5, "", None)}
     batches = list(iterate_batches(target.replica().fetch_now(1, max_bytes=1 << 20).slice.data))
-    assert {(-1, False)} == {(one.producer_id, one.is_transactional) for one in batches}
-    assert [0, 4, 3, 0] == [one.compression for one in batches]
+    assert {(one.producer_id, one.is_transactional) for one in batches} == {(-1, False)}
+    assert [one.compression for one in batches] == [0, 4, 3, 0]
     assert "0 new records" in (await mirror()).out
 
-    assert "Promoted topic t.\n" == (await promote("t")).out
-    assert await source.read() == await target.read()
-    assert 13 == (await target.offsets())["g", "t", 0][0]
+    assert (await promote("t")).out == "Promoted topic t.\n"
+    assert await target.read() == await source.read()
+    assert (await target.offsets())["g", "t", 0][0] == 13
 
 
 @pytest.mark.ci
@@ -94,17 +94,17 @@ async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_
     assert "The setting flush.messages is not copied: t." in said
     assert "set compression.type in those producers too: t." in said
     configs, there = target.node.image.topic("t").configs, source.node.image.topic("t")
-    assert f"{source.cluster.cluster_id}:{uuid_to_text(there.topic_id)}" == configs["mirror.source"]
+    assert configs["mirror.source"] == f"{source.cluster.cluster_id}:{uuid_to_text(there.topic_id)}"
     expected = [str(30 * DAY_MS), "5000", "100000", None, str(7 * DAY_MS)]
     keys = "retention.ms", "max.message.bytes", "segment.bytes", "flush.messages", "segment.ms"
-    assert expected == [configs.get(key) for key in keys]
+    assert [configs.get(key) for key in keys] == expected
     await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": "-1"})
     await source.http("PATCH", "/topics/t", json={"partitions_count": 3})
     await source.cluster.led("t", 3)
     await source.fill(2, partition=2)
     await mirror()
-    assert "-1" == target.node.image.topic("t").configs["retention.ms"]
-    assert await source.read(partition=2) == await target.read(partition=2)
+    assert target.node.image.topic("t").configs["retention.ms"] == "-1"
+    assert await target.read(partition=2) == await source.read(partition=2)
 
 
 @pytest.mark.ci
@@ -115,7 +115,7 @@ async def test_patterns_match_whole_names_and_a_mirror_shows_as_one(mirror, kraf
             await source.commit(group, 0, name)
     assert "has no such topic" in (await mirror("--topics", "2", code=3)).err
     await mirror("--topics", "t|__.*", "--groups", "g")
-    assert (["t"], [("g", "t", 0)]) == (target.topic_names, list(await target.offsets()))
+    assert (target.topic_names, list(await target.offsets())) == (["t"], [("g", "t", 0)])
     described = await kraft(target, "topic", "describe", "t")
     assert f"MirrorOf: {source.cluster.cluster_id}" in described.out
     assert "read-only until `kraft mirror promote`" in described.err
@@ -140,7 +140,7 @@ async def test_m4_offsets_move_only_forward_to_the_end_of_the_copy_and_not_under
     await source.commit("running", 5)
     assert "Group running has members here" in (await mirror()).err
     found = {key[0]: one[0] for key, one in (await target.offsets()).items()}
-    assert {"ahead": 10, "rewound": 8, "moved": 9, "running": 3} == found
+    assert found == {"ahead": 10, "rewound": 8, "moved": 9, "running": 3}
 
 
 @pytest.mark.ci
@@ -156,11 +156,11 @@ async def test_m4_a_share_group_gets_its_start_offsets_and_never_goes_back(mirro
     await source.fill(10)
     await move(source, 4)
     await mirror()
-    assert 4 == await start_here()
+    assert await start_here() == 4
     for there, expected in ((8, 8), (6, 8), (9, 9)):
         await move(source, there)
         await mirror()
-        assert expected == await start_here()
+        assert await start_here() == expected
 
 
 async def test_m4_of_commits_that_go_only_forward_and_overlap_the_highest_stays(source):
@@ -173,8 +173,8 @@ async def test_m4_of_commits_that_go_only_forward_and_overlap_the_highest_stays(
             row["offset"] for row in (await source.http("POST", "/consumer-groups/g/offsets:commit", json=body))["data"]
         ]
 
-    assert [9] == (await asyncio.gather(*map(commit, (9, 8, 7, 6))))[0]
-    assert ([], 9) == (await commit(9), (await source.offsets())["g", "t", 0][0])
+    assert (await asyncio.gather(*map(commit, (9, 8, 7, 6))))[0] == [9]
+    assert (await commit(9), (await source.offsets())["g", "t", 0][0]) == ([], 9)
 
 
 @pytest.mark.ci
@@ -189,12 +189,12 @@ async def test_the_start_follows_and_a_loss_to_retention_is_named(mirror, source
     await source.fill(5)
     await trim(8)
     assert "t-0: the source has deleted offsets 5 to 7 before they were copied" in (await mirror("-q")).err
-    assert await source.read() == await target.read()
+    assert await target.read() == await source.read()
     await source.fill(5)
     await trim(15)
     await source.commit("g", 15)
     await mirror()
-    assert ((15, 15, []), 15) == (await target.read(), (await target.offsets())["g", "t", 0][0])
+    assert (await target.read(), (await target.offsets())["g", "t", 0][0]) == ((15, 15, []), 15)
     assert "deleted" not in (await mirror()).err
 
 
@@ -222,8 +222,8 @@ async def test_records_of_a_remote_tier_come_although_the_source_cancels_a_read_
         await source.fill(3)
         waits_ms.clear()
         await mirror("--timeout", "10")
-        assert await source.read() == await target.read()
-        assert ([50, 100], {200}) == (waits_ms[:2], set(waits_ms[2:]))
+        assert await target.read() == await source.read()
+        assert (waits_ms[:2], set(waits_ms[2:])) == ([50, 100], {200})
 
 
 @pytest.mark.ci
@@ -239,9 +239,9 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
     assert "The source has no access control" in (await mirror("--acls")).err
     await source.http("PUT", "/access-control", json={"control": "report"})
     await mirror()
-    assert {own} == set(target.node.image.access.acls)
+    assert set(target.node.image.access.acls) == {own}
     ended = await mirror("--acls")
-    assert acls | {own} == set(target.node.image.access.acls)
+    assert set(target.node.image.access.acls) == acls | {own}
     assert "(`kraft user create`): alice.\n" in ended.err
     assert "apply after `kraft acl enforce on`" in ended.err
 
@@ -260,8 +260,8 @@ async def test_the_rights_that_the_manual_names_are_enough_here(mirror, promote,
     await mirror(*(login := ("--user", "bob", "--password-file", "password")))
     await source.http("PATCH", "/topics/t", json={"partitions_count": 2})
     await promote("t", *login)
-    assert (1, 13) == (target.replica().earliest_offset, end_of(target))
-    assert [13] == [one.offset for _, one in target.node.groups.group("g").offsets]
+    assert (target.replica().earliest_offset, end_of(target)) == (1, 13)
+    assert [one.offset for _, one in target.node.groups.group("g").offsets] == [13]
 
 
 async def register(site, subject, field):
@@ -298,7 +298,8 @@ async def test_schemas_are_followed_with_their_ids_and_a_conflict_keeps_a_topic_
         for subject, field in (("t-value", "b"), ("other", "a")):  # a new id, and a new subject with an old one
             await register(source, subject, field)
             await are_followed()
-    assert await register(source, "t-value", "c") == await register(target, "own", "d")
+    source_id = await register(source, "t-value", "c")
+    assert await register(target, "own", "d") == source_id
     assert "kraft: the schemas: " in (await promote("t", *registry, code=1)).err
     await target.http("POST", "/topics/t/records", json=RECORD, status=409)
 
@@ -320,7 +321,7 @@ async def test_a_schema_that_is_left_out_fails_the_copy_and_keeps_a_topic_from_p
     async with RawTestServer(answer) as server:
         registry = "--schemas", f"http://127.0.0.1:{server.port}"
         assert "Version 1 of :.test:other is left out" in (await mirror("-q", *registry, code=1)).err
-        assert [("good", 1, 1, '"string"')] == await schemas_of(target)
+        assert await schemas_of(target) == [("good", 1, 1, '"string"')]
         assert "leave out --schemas" in (await promote("t", *registry, code=1)).err
     await promote("t")
 
@@ -351,16 +352,16 @@ async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
     await target.http("POST", "/topics/other/records", json=RECORD, status=409)
 
     await promote("t")
-    assert await source.read() == await target.read()
-    assert "Topic t is already writable.\nPromoted topic other.\n" == (await promote("t", "other")).out
+    assert await target.read() == await source.read()
+    assert (await promote("t", "other")).out == "Topic t is already writable.\nPromoted topic other.\n"
     await target.http("POST", "/topics/t/records", json=RECORD)
     promoted = await target.read()
     await source.fill(5)
     await source.commit("g", 2)
     await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": "1000000"})
     assert "Skipped, since" in (await mirror()).err
-    assert (promoted, {}) == (await target.read(), await target.offsets())
-    assert "1000000" != target.node.image.topic("t").configs["retention.ms"]
+    assert (await target.read(), await target.offsets()) == (promoted, {})
+    assert target.node.image.topic("t").configs["retention.ms"] != "1000000"
     assert "t-0 ends at offset 5, at the source at 9" in (await promote("t", code=4)).err
 
 
@@ -380,7 +381,7 @@ async def test_a_lost_source_is_promoted_by_force_and_a_restore_never(mirror, pr
         await target.create(name, mirror_source=f"{mark}:{'A' * 22}")
         assert "is being restored" in (await kraft(target, "mirror", "promote", "--force", name, code=4)).err
     await kraft(target, "mirror", "promote", "--force", "t")
-    assert 3 == (await target.http("POST", "/topics/t/records", json=RECORD))["offset"]
+    assert (await target.http("POST", "/topics/t/records", json=RECORD))["offset"] == 3
 
 
 @pytest.mark.long
@@ -390,7 +391,7 @@ async def test_a_running_mirror_follows_topics_groups_leaders_and_a_promotion(kr
         async with running_mirror(source, target, tmp_path, "--format", "ndjson") as running:
             await running.says("Fewer replicas than at the source, as this cluster has 1 broker: t.")
             await write_history(source)
-            await until(lambda: 9 == end_of(target), "the history is copied")
+            await until(lambda: end_of(target) == 9, "the history is copied")
             await source.cluster.leader(topic).leave()
             await source.cluster.led("t", 1)
             await source.create("new", 1, 2)
@@ -401,17 +402,17 @@ async def test_a_running_mirror_follows_topics_groups_leaders_and_a_promotion(kr
             await source.fill(3, "new", 1)
             await source.fill(2)
             await source.commit("g", 14)
-            await until(lambda: (15, 3) == (end_of(target), end_of(target, "new", 1)), timeout_s=20)
+            await until(lambda: (end_of(target), end_of(target, "new", 1)) == (15, 3), timeout_s=20)
             await until(lambda: target.node.groups.has_topic and '"groups_count": 1' in running.out.read_text())
             await until(lambda: (group := target.node.groups.group("g")) is not None and group.offsets)
             await kraft(target, "mirror", "promote", "--from", source.cluster.bootstrap, "t")
             await source.fill(2)
             await running.says("Promoted, and not mirrored any more: t.")
             await source.fill(1, "new", 1)
-            await until(lambda: 4 == end_of(target, "new", 1))
-            assert 0 == await running.end(signal.SIGTERM), running.err.read_text()
+            await until(lambda: end_of(target, "new", 1) == 4)
+            assert await running.end(signal.SIGTERM) == 0, running.err.read_text()
         last = json.loads(running.out.read_text().splitlines()[-1])
-        assert (1, 2, {}, 15) == (last["topics_count"], last["partitions_count"], last["troubles"], end_of(target))
+        assert (last["topics_count"], last["partitions_count"], last["troubles"], end_of(target)) == (1, 2, {}, 15)
 
 
 @pytest.mark.long
@@ -422,6 +423,6 @@ async def test_m1_a_mirror_that_is_killed_goes_on_and_ctrl_c_ends_it(mirror, sou
             await source.fill(20)
             await until(lambda: end_of(target) == end_of(source))
             await source.fill(20)
-            assert (130 if ending is signal.SIGINT else -ending) == await running.end(ending)
+            assert await running.end(ending) == (130 if ending is signal.SIGINT else -ending)
     await mirror()
-    assert await source.read() == await target.read()
+    assert await target.read() == await source.read()

@@ -31,4 +31,4 @@ async def test_m5_a_restarted_mirror_keeps_following_a_declared_setting(tmp_path
             first, restarted = (GroupSettingsFollower(None, target, None, bool) for _ in range(2))
             for follower, rate in [(first, "1/s"), (restarted, "1/s"), (restarted, "2/s")]:
                 await follower._follow(declared_queue(rate), is_share=True)
-                assert {SHARE_RATE_LIMIT: rate} == api.cluster.running_nodes[0].image.group_configs["q"]
+                assert api.cluster.running_nodes[0].image.group_configs["q"] == {SHARE_RATE_LIMIT: rate}

@@ -34,8 +34,8 @@ def described(values, config_source):
 
 def test_m5_every_setting_of_kafka_and_of_kraft_has_a_rule():
     """For a new setting, decide in `followed_settings.py` whether it changes which records are kept, taken or got."""
-    assert TOPIC_KEYS_2_8 | TOPIC_KEYS_4_3 | TOPIC_CONFIGS.keys() == TOPIC_RULES.keys()
-    assert GROUP_KEYS_4_3 | GROUP_CONFIGS.keys() == GROUP_RULES.keys()
+    assert TOPIC_RULES.keys() == TOPIC_KEYS_2_8 | TOPIC_KEYS_4_3 | TOPIC_CONFIGS.keys()
+    assert GROUP_RULES.keys() == GROUP_KEYS_4_3 | GROUP_CONFIGS.keys()
     for rules, configs in ((TOPIC_RULES, TOPIC_CONFIGS), (GROUP_RULES, GROUP_CONFIGS)):
         assert all(configs[key].has_effect for key, rule in rules.items() if rule in (Rule.IN_FORCE, Rule.SWITCH))
 
@@ -55,7 +55,7 @@ def test_m5_every_setting_of_kafka_and_of_kraft_has_a_rule():
 @pytest.mark.parametrize("config_source", [OF_TOPIC, OF_BROKERS, BUILT_IN])
 def test_m5_a_value_in_force_is_copied_in_a_form_that_this_cluster_takes(there, here, config_source):
     followed = followed_topic_settings(described(there, config_source))
-    assert (here or there, []) == (followed.values, followed.left_out)
+    assert (followed.values, followed.left_out) == (here or there, [])
     for key, value in followed.values.items():
         validate(key, value)
 
@@ -64,8 +64,8 @@ def test_m5_a_setting_that_is_not_copied_is_named_if_the_topic_or_the_brokers_ha
     changed = {"min.insync.replicas": "2", "segment.jitter.ms": "9", "of.a.later.kafka": "1"}
     for config_source, expected in ((OF_TOPIC, list(changed)), (OF_BROKERS, list(changed)), (BUILT_IN, [])):
         followed = followed_topic_settings(described(changed, config_source))
-        assert ({}, expected) == (followed.values, followed.left_out)
-    assert [] == followed_topic_settings(described({"min.insync.replicas": "1"}, OF_BROKERS)).left_out
+        assert (followed.values, followed.left_out) == ({}, expected)
+    assert followed_topic_settings(described({"min.insync.replicas": "1"}, OF_BROKERS)).left_out == []
 
 
 def test_m5_only_a_share_group_gets_the_brokers_defaults_and_what_it_cannot_get_is_named():
@@ -75,9 +75,9 @@ def test_m5_only_a_share_group_gets_the_brokers_defaults_and_what_it_cannot_get_
         *described({START: "by_duration:P1D", **refused}, OF_GROUP),
     ]
     share, other = (followed_group_settings(entries, is_share=is_share) for is_share in (True, False))
-    assert {LOCK: "60000", START: "by_duration:P1D"} == share.values
-    assert ["share.of.a.later.kafka", *refused] == share.left_out
-    assert ({START: "by_duration:P1D"}, list(refused)) == (other.values, other.left_out)
+    assert share.values == {LOCK: "60000", START: "by_duration:P1D"}
+    assert share.left_out == ["share.of.a.later.kafka", *refused]
+    assert (other.values, other.left_out) == ({START: "by_duration:P1D"}, list(refused))
 
 
 @pytest.mark.ci
@@ -108,15 +108,15 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         assert "group jobs keeps share.isolation.level=read_committed" in said
         assert f"group tuned keeps {LOCK}=90000, which it has here already, but at the source it has {LOCK}=6" in said
         assert "jobs that they have finished may run again: jobs, tuned." in said
-        assert {
+        assert dict(target.node.image.group_configs) == {
             "jobs": {START: "earliest", LOCK: "60000", "share.paused": "true"},
             "not-begun": {START: "earliest"},
             "tuned": {LOCK: "90000"},
-        } == dict(target.node.image.group_configs)
+        }
         configs = target.node.image.topic("t").configs
         keys = "segment.ms", "min.cleanable.dirty.ratio", BEFORE, "confluent.value.schema.validation"
-        assert ["31536000000", "1e-05", "1000", "true"] == [configs[key] for key in keys]
-        assert await source.read() == await target.read()
+        assert [configs[key] for key in keys] == ["31536000000", "1e-05", "1000", "true"]
+        assert await target.read() == await source.read()
 
         await source.http("DELETE", "/topics/t/configs/confluent.value.schema.validation")
         await mirror()
@@ -136,7 +136,7 @@ async def test_m5_settings_that_the_user_may_not_give_a_group_are_named_also_wit
     await source.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": 0})
     said = (await mirror("-q", "--user", "bob", "--password-file", "password")).err
     assert "kraft: the settings of group q are not copied: User:bob needs DESCRIBE_CONFIGS" in said
-    assert [0] == [view.start_offset for view in await target.node.shares.coordinator.inspect("q")]
+    assert [view.start_offset for view in await target.node.shares.coordinator.inspect("q")] == [0]
 
 
 def test_the_way_back_sends_kafka_no_setting_that_it_refuses_and_all_that_decide_what_it_keeps():
@@ -145,8 +145,9 @@ def test_the_way_back_sends_kafka_no_setting_that_it_refuses_and_all_that_decide
     sent = {key for key in TOPIC_CONFIGS if not re.fullmatch(patterns.replace(", ", "|"), key)}
     assert sent <= TOPIC_KEYS_4_3
     # With these two, Kafka would replace the time of the copied records, or refuse the old ones.
-    assert {"message.timestamp.type", BEFORE} == {
-        key for key, rule in TOPIC_RULES.items() if rule is Rule.IN_FORCE and key not in sent
+    assert {key for key, rule in TOPIC_RULES.items() if rule is Rule.IN_FORCE and key not in sent} == {
+        "message.timestamp.type",
+        BEFORE,
     }
 
 
@@ -156,7 +157,7 @@ async def test_a_mirror_gets_the_protection_of_its_source_only_when_it_is_promot
     assert "deletion.protection is copied only by `kraft mirror promote --from`: t." in (await mirror()).err
     assert "deletion.protection" not in target.node.image.topic("t").configs
     await promote("t", "plain")
-    assert ["true", None] == [target.node.image.topic(one).configs.get("deletion.protection") for one in ("t", "plain")]
+    assert [target.node.image.topic(one).configs.get("deletion.protection") for one in ("t", "plain")] == ["true", None]
 
 
 @pytest.mark.ci
@@ -172,7 +173,7 @@ async def test_q10_a_mirror_copies_retention_queue_which_deletes_only_after_the_
     await source.fill(5)
     await source.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": 3})
     await mirror()
-    assert 0 == await trim()
+    assert await trim() == 0
     await promote("t", "-y")
     await until(lambda: not target.replica().log.config.mirror_source)
-    assert 3 == await trim()
+    assert await trim() == 3

@@ -39,7 +39,7 @@ async def test_only_a_given_timeout_ends_a_slow_restore(source, target, kraft, t
     with slow_link(target.cluster.nodes[0].http.port) as link:
         await kraft(link, "restore", tmp_path / "backup")
         assert link.passed_bytes < 1.3 * SIZE_BYTES
-        assert await source.read() == await target.read()
+        assert await target.read() == await source.read()
         limited = "--topics", "t", "--prefix", "second-", "--timeout", TIMEOUT_S
         assert (
             "kB/s) of a request of 400 kB" in (await kraft(link, "restore", tmp_path / "backup", *limited, code=5)).err
@@ -59,8 +59,8 @@ async def test_a_restore_sends_less_at_once_to_a_node_that_does_not_wait(source,
     await kraft(source, "backup", tmp_path / "backup", "--timeout", 30)
     monkeypatch.setattr(Requester, "_send", send_if_small)
     await kraft(target, "restore", tmp_path / "backup", "--timeout", 30)
-    assert 1 == len(refusals)
-    assert await source.read() == await target.read()
+    assert len(refusals) == 1
+    assert await target.read() == await source.read()
 
 
 @pytest.mark.usefixtures("mirror")
@@ -71,7 +71,7 @@ async def test_a_mirror_waits_for_a_slow_fetch_and_a_slow_write(source, target, 
     ):
         monkeypatch.setattr("cli.mirroring.source.Address", lambda host, _: Address(host, front.port))
         await kraft(back, "mirror", "--from", source.cluster.bootstrap, "--once")
-    assert await source.read() == await target.read()
+    assert await target.read() == await source.read()
     assert SIZE_BYTES < front.passed_bytes < 1.3 * SIZE_BYTES
     assert SIZE_BYTES < back.passed_bytes < 1.7 * SIZE_BYTES  # with the responses about topics and settings
 

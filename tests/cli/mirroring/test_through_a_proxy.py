@@ -30,7 +30,7 @@ async def fill(source):
         async with source.cluster.client.post(
             source.cluster.url(f"/subjects/s{index}/versions"), json=schema
         ) as answer:
-            assert 200 == answer.status
+            assert answer.status == 200
 
 
 async def copy_through(front, back, command, source, kraft, folder, code=0):
@@ -53,11 +53,11 @@ async def test_a_copy_is_exact(source, target, kraft, tmp_path, command, fault):
         back.body_bytes_max = LIMIT_BYTES
         await copy_through(front, back, command, source, kraft, tmp_path / "backup")
     assert back.hits["bodies refused"]
-    assert await source.read() == await target.read()
-    assert 3 == len((await target.http("GET", "/consumer-groups/g/offsets"))["data"])
+    assert await target.read() == await source.read()
+    assert len((await target.http("GET", "/consumer-groups/g/offsets"))["data"]) == 3
     if command == "restore":
-        assert 6 == len((await target.http("GET", "/topics/t/schedules"))["data"])
-        assert 6 == len((await kraft(target, "schema", "list")).out.splitlines()[1:])
+        assert len((await target.http("GET", "/topics/t/schedules"))["data"]) == 6
+        assert len((await kraft(target, "schema", "list")).out.splitlines()[1:]) == 6
 
 
 @pytest.mark.usefixtures("mirror")

@@ -21,21 +21,22 @@ def test_a_report_has_rates_groups_and_topics(kraft, cluster):
     cluster.add_topic("orders", 1)
     serve(cluster, cluster.port, groups=["billing", EVIL])
     ended = kraft("top", "--interval", "0.5", "--format", "ndjson", "-n", "2")
-    assert (0, "") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (0, "")
     assert "\x9b" not in ended.out
     first, _ = map(json.loads, ended.out.splitlines())
     (node,), (topic,) = first["nodes"], first["topics"]
-    assert (True, "ready", 70_000_000, 1_000_000_000) == (
+    assert (
         first["healthy"], node["state"], node["memory_bytes"], node["free_bytes"]
-    )  # fmt: skip
+    ) == (True, "ready", 70_000_000, 1_000_000_000)  # fmt: skip
     assert first["records_in_per_s"] == node["requests_per_s"] == topic["records_in_per_s"] > 0
-    assert [("billing", 7), (EVIL, 7)] == sorted(
-        ((one["consumer_group_id"], one["lag"]) for one in first["groups"]), reverse=True
-    )
+    assert sorted(((one["consumer_group_id"], one["lag"]) for one in first["groups"]), reverse=True) == [
+        ("billing", 7),
+        (EVIL, 7),
+    ]
     text = kraft("top", "--interval", "0.5")
     assert text.out.startswith("All well: 1 node, 1 topic with 1 partition\n"), text
     assert r"a\x1b]0;title\x07\nb\x9b31m\u202e" in text.out
-    assert 2 == (refused := kraft("top", "--format", "json", "-n", "2")).code
+    assert (refused := kraft("top", "--format", "json", "-n", "2")).code == 2
     assert "ndjson" in refused.err
 
 
@@ -45,13 +46,13 @@ def test_a_node_that_goes_away_is_named_and_another_one_answers(cluster, away):
             serve(one, second.port, cluster.port)
         view = ClusterView(Invocation(bootstrap_servers=second.address), 0.5, internal=False)
         view.wait(2)
-        assert ["ready", "ready"] == [node["state"] for node in view.report()["nodes"]]
+        assert [node["state"] for node in view.report()["nodes"]] == ["ready", "ready"]
         second.rules.insert(0, lambda *_: "drop")
         deadline = time.monotonic() + 30
         while "no answer" not in (states := [node["state"] for node in view.report()["nodes"]]):
             assert time.monotonic() < deadline
             time.sleep(0.02)  # sleeps: until the next reading
-        assert ["no answer", "ready"] == states
+        assert states == ["no answer", "ready"]
         report = view.report()
         view.close()
     assert report["healthy"] is False
@@ -62,14 +63,14 @@ def test_a_node_that_goes_away_is_named_and_another_one_answers(cluster, away):
 def test_a_node_that_started_again_counts_from_zero():
     before, after = (parse_counts(METRICS.format(records=records, seconds=s)) for records, s in ((5000, 9), (300, 1)))
     found = rates_between(Reading(10.0, before), Reading(12.0, after))
-    assert (50.0, 150.0, Traffic(150.0, 1500.0, 0.0)) == (found.cpu_percent, found.requests, found.traffic)
-    assert {"orders": found.traffic} == found.topics
+    assert (found.cpu_percent, found.requests, found.traffic) == (50.0, 150.0, Traffic(150.0, 1500.0, 0.0))
+    assert found.topics == {"orders": found.traffic}
 
 
 def test_a_core_is_as_full_as_its_loop_was_busy_and_an_older_node_does_not_say():
     older = METRICS.format(records=1, seconds=1)
     before, after = (parse_counts(f"{older}\nkraft_event_loop_busy_seconds_total {busy_s}") for busy_s in (3, 4.5))
-    assert 75.0 == rates_between(Reading(10.0, before), Reading(12.0, after)).busy_percent
+    assert rates_between(Reading(10.0, before), Reading(12.0, after)).busy_percent == 75.0
     assert None is rates_between(Reading(10.0, parse_counts(older)), Reading(12.0, parse_counts(older))).busy_percent
 
 
@@ -96,7 +97,7 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
     groups = GroupLags()
     for _ in range(40):
         stuck, busy = groups.read(client)
-    assert [("stuck", 100.0), ("busy", 0.0)] == [(one.group_id, one.growth_per_s) for one in (stuck, busy)]
+    assert [(one.group_id, one.growth_per_s) for one in (stuck, busy)] == [("stuck", 100.0), ("busy", 0.0)]
 
 
 @pytest.mark.parametrize("space", [Space(80, 22), Space(60, 12), Space(40, 8), Space(200, 60)])
@@ -125,8 +126,8 @@ def test_a_report_fits_the_screen(space):
     }
     shown = lines(report, space=space)
     assert len(shown) <= space.rows
-    assert [] == [line for line in shown[1:] if width_of(line) > space.columns and not line.startswith("1,234")]
-    assert "NOT WELL: 29 nodes, 999 topics with 9,950 partitions, 50 internal partitions" == shown[0]
+    assert [line for line in shown[1:] if width_of(line) > space.columns and not line.startswith("1,234")] == []
+    assert shown[0] == "NOT WELL: 29 nodes, 999 topics with 9,950 partitions, 50 internal partitions"
     assert "  - 0 reason" in shown[1]
     assert any(line.startswith("NODE (") for line in shown)
     assert space.rows < 20 or ["1", "offline"] in [line.split()[:2] for line in shown]
@@ -140,17 +141,17 @@ def test_a_queue_shows_its_rates_in_80_columns_unless_it_has_lost_jobs():
         traffic = dict.fromkeys(("records_in_per_s", "bytes_in_per_s", "bytes_out_per_s", "requests_per_s"))
         report = {"reasons": [], "nodes": [], "topics": [], "topics_count": None, "groups_count": 1, **traffic}
         report["groups"] = [group | {"queue": zeros | {"oldest_age_ms": None} | counts}]
-        assert 1 == sum("mail-senders" in line for line in lines(report, space=space))
+        assert sum("mail-senders" in line for line in lines(report, space=space)) == 1
         return dict(zip(*map(str.split, lines(report, space=space)[-2:]), strict=True))
 
     narrow = table(Space(80, 22), finished_per_s=1200.0, failed_per_s=0.5)
-    assert ("1,200", "0.5") == (narrow["FINISHED/S"], narrow["FAILED/S"])
-    assert "3" == table(Space(80, 22), dropped_count=3)["DROPPED"]
+    assert (narrow["FINISHED/S"], narrow["FAILED/S"]) == ("1,200", "0.5")
+    assert table(Space(80, 22), dropped_count=3)["DROPPED"] == "3"
     of_older_node = table(None)
-    assert ("0", "-") == (of_older_node["EXPIRED"], of_older_node["FINISHED/S"])
+    assert (of_older_node["EXPIRED"], of_older_node["FINISHED/S"]) == ("0", "-")
 
 
 def test_text_is_shortened_by_the_columns_that_it_takes():
-    assert ["ab..", "ab  ", "日..", "e\u0301   "] == [fit(text, 4) for text in ("abcde", "ab", "日本語", "e\u0301")]
-    assert ["\x1b[31mab\x1b[0m", "日\x1b[0m"] == [clip("\x1b[31mabcd\x1b[0m", 2), clip("日本\x1b[0m", 3)]
-    assert r"\udcff\t" == printable("\udcff\t")
+    assert [fit(text, 4) for text in ("abcde", "ab", "日本語", "e\u0301")] == ["ab..", "ab  ", "日..", "e\u0301   "]
+    assert [clip("\x1b[31mabcd\x1b[0m", 2), clip("日本\x1b[0m", 3)] == ["\x1b[31mab\x1b[0m", "日\x1b[0m"]
+    assert printable("\udcff\t") == r"\udcff\t"

@@ -49,7 +49,7 @@ async def test_the_measured_load_is_evened_out_and_the_json_is_a_plan(site, kraf
         plan.write_text((await kraft(site, *balance, "--dry-run", "--format", "json")).out)
         return json.loads((await kraft(site, "partition", "move", f"--plan={plan}", "--dry-run", "--format=json")).out)
 
-    assert [3] * 4 == [broker for move in await planned_moves() for broker in move["copied_to"]]
+    assert [broker for move in await planned_moves() for broker in move["copied_to"]] == [3] * 4
     with monkeypatch.context() as filling:
         left = iter([10**9, 30_000])
 
@@ -61,10 +61,10 @@ async def test_the_measured_load_is_evened_out_and_the_json_is_a_plan(site, kraf
         assert "no space for the plan" in (await kraft(site, *balance, "-y", code=4)).err
     shown = (await kraft(site, *balance, "-y", "--throttle", "50MB")).out
     assert "copies 4 replicas" in shown
-    assert 4 == len(re.findall(r"(?m)^t-\d +\d,\d +\d,\d +3$", shown))
+    assert len(re.findall(r"(?m)^t-\d +\d,\d +\d,\d +3$", shown)) == 4
     assert "overrides a leader that you have kept" in shown
-    await until(lambda: [1, 1, 2, 2, 3, 3] == sorted(state.leader for state in states(site)))
-    assert [] == await planned_moves()
+    await until(lambda: sorted(state.leader for state in states(site)) == [1, 1, 2, 2, 3, 3])
+    assert await planned_moves() == []
 
 
 async def test_a_leader_is_kept_and_a_disk_past_the_mark_is_spared(site, kraft, monkeypatch):
@@ -73,10 +73,10 @@ async def test_a_leader_is_kept_and_a_disk_past_the_mark_is_spared(site, kraft, 
     assert advice in (await kraft(site, "partition", "transfer-leader", "t-0", "--to", "2")).err
     await kraft(site, *advice.split()[1:])
     await kraft(site, "partition", "transfer-leader", "--preferred")
-    await until(lambda: (2, (2, 1)) == (states(site)[0].leader, states(site)[0].replicas))
+    await until(lambda: (states(site)[0].leader, states(site)[0].replicas) == (2, (2, 1)))
 
     read = disk_space.read_spaces
     monkeypatch.setattr(disk_space, "read_spaces", lambda *given: {3: read(*given)[3]._replace(space_bytes=-1)})
     for options, copies in ((("--to", "1,2,3"), 0), (("-r", "3"), 6)):
         shown = await kraft(site, "partition", "move", "--all", *options, "--dry-run", "--format", "json")
-        assert copies == sum(len(move["copied_to"]) for move in json.loads(shown.out))
+        assert sum(len(move["copied_to"]) for move in json.loads(shown.out)) == copies

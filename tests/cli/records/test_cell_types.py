@@ -56,13 +56,18 @@ def spelled(cell, kinds, decimal=None, *, doubts_points=False, time_numbers=None
 def test_each_kind_of_schema_gives_its_types(schema_type, text):
     cells = {"id": " 007.0", "zip": "01234", "price": "+.50", "paid": "TRUE", "tags": "[1, 2]", "day": "2024-01-31"}
     fields = cell_types(schema_type, text).fields
-    assert ["7", '"01234"', "0.50", "true", "[1,2]", '"2024-01-31"'] == [
-        spelled(cells[name], fields[name]) for name in cells
+    assert [spelled(cells[name], fields[name]) for name in cells] == [
+        "7",
+        '"01234"',
+        "0.50",
+        "true",
+        "[1,2]",
+        '"2024-01-31"',
     ]
 
 
 def test_an_empty_cell_is_null_or_empty_or_left_to_the_default():
-    assert ["null", '""', None] == [spelled("", kinds) for kinds in (["null", "string"], ["string"], ["integer"])]
+    assert [spelled("", kinds) for kinds in (["null", "string"], ["string"], ["integer"])] == ["null", '""', None]
 
 
 def test_a_number_that_countries_read_differently_needs_its_decimal_mark():
@@ -71,11 +76,14 @@ def test_a_number_that_countries_read_differently_needs_its_decimal_mark():
             spelled(cell, ["number"], doubts_points=True)
     with pytest.raises(ValueError, match="--decimal"):
         spelled("1.000", ["integer"])
-    assert ["1.5", "1234", "-1234.50", '"1.5"'] == [
-        spelled(cell, ["number"], ",") for cell in ("1,5", "1.234", "-1 234,50", "1.5")
+    assert [spelled(cell, ["number"], ",") for cell in ("1,5", "1.234", "-1 234,50", "1.5")] == [
+        "1.5",
+        "1234",
+        "-1234.50",
+        '"1.5"',
     ]
-    assert ["1234", "1.234", '"1,5"'] == [spelled(cell, ["number"], ".") for cell in ("1,234", "1.234", "1,5")]
-    assert ["1.234", "0", '"-"', '"1_000"'] == [spelled(cell, ["number"]) for cell in ("1.234", "0", "-", "1_000")]
+    assert [spelled(cell, ["number"], ".") for cell in ("1,234", "1.234", "1,5")] == ["1234", "1.234", '"1,5"']
+    assert [spelled(cell, ["number"]) for cell in ("1.234", "0", "-", "1_000")] == ["1.234", "0", '"-"', '"1_000"']
 
 
 def avro_time(logical_type):
@@ -88,7 +96,7 @@ def test_a_number_is_never_guessed_to_be_a_time(logical_type):
     for cell in cells if logical_type == "date" else [*cells, "20250131"]:
         with pytest.raises(ValueError, match="--time-numbers"):
             spelled(cell, avro_time(logical_type))
-    assert '"2025-01-31T08:00:00Z"' == spelled("2025-01-31T08:00:00Z", avro_time(logical_type))
+    assert spelled("2025-01-31T08:00:00Z", avro_time(logical_type)) == '"2025-01-31T08:00:00Z"'
 
 
 @pytest.mark.parametrize(
@@ -106,7 +114,7 @@ def test_a_number_is_never_guessed_to_be_a_time(logical_type):
     ],
 )
 def test_a_number_whose_meaning_is_known_becomes_that_time(cell, logical_type, meaning, stored):
-    assert str(stored) == spelled(cell, avro_time(logical_type), time_numbers=meaning)
+    assert spelled(cell, avro_time(logical_type), time_numbers=meaning) == str(stored)
 
 
 @pytest.mark.parametrize(

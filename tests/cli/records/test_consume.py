@@ -20,9 +20,9 @@ def fill(cluster, name="a", partitions=2, records=10):
 def test_from_the_beginning_prints_existing_records_and_ends(kraft, cluster):
     fill(cluster)
     ended = kraft("consume", "a", "--from-beginning")
-    assert 0 == ended.code
-    assert sorted(f"v{i}" for i in range(10)) == sorted(ended.out.split())
-    assert "" == ended.err
+    assert ended.code == 0
+    assert sorted(ended.out.split()) == sorted(f"v{i}" for i in range(10))
+    assert ended.err == ""
 
 
 @pytest.mark.sampled(3)
@@ -50,7 +50,7 @@ def test_offsets_set_the_start_and_the_end(kraft, cluster, span, expected):
     for i in range(4):
         cluster.add_record("a", 0, f"v{i}")
     ended = kraft("consume", "a", "-o", span)
-    assert (0, expected) == (ended.code, ended.out.split())
+    assert (ended.code, ended.out.split()) == (0, expected)
 
 
 @pytest.mark.sampled(5)
@@ -72,7 +72,7 @@ def test_a_range_without_records_is_an_error(kraft, cluster, span, code, reason,
     for i in range(4):
         cluster.add_record("a", 0, f"v{i}")
     ended = kraft("consume", "a", "-o", span, *more)
-    assert (code, "") == (ended.code, ended.out)
+    assert (ended.code, ended.out) == (code, "")
     assert reason in ended.err
     assert f"-o {span}" in ended.err
 
@@ -81,19 +81,19 @@ def test_an_offset_is_read_from_the_partitions_that_have_it(kraft, cluster):
     cluster.add_topic("a", 2)
     for i in range(4):
         cluster.add_record("a", 1, f"v{i}")
-    assert (0, "v3\n", "") == kraft("consume", "a", "-o", "3")
-    assert 1 == kraft("consume", "a", "-o", "3", "-p", "0").code
+    assert kraft("consume", "a", "-o", "3") == (0, "v3\n", "")
+    assert kraft("consume", "a", "-o", "3", "-p", "0").code == 1
 
 
 def test_num_waits_for_records_and_then_ends(kraft, cluster):
     fill(cluster, records=3)
-    assert 2 == len(kraft("consume", "a", "--from-beginning", "-n", "2").out.split())
+    assert len(kraft("consume", "a", "--from-beginning", "-n", "2").out.split()) == 2
     timer = threading.Timer(0.2, lambda: cluster.add_record("a", 0, "late"))
     timer.start()
     ended = kraft("consume", "a", "--from-beginning", "-n", "4")
     timer.join()
     assert "late" in ended.out.split()
-    assert 4 == len(ended.out.split())
+    assert len(ended.out.split()) == 4
 
 
 def test_without_options_new_records_are_printed(kraft, cluster):
@@ -107,52 +107,52 @@ def test_without_options_new_records_are_printed(kraft, cluster):
                 cluster.add_record("a", 1, "new")
 
     cluster.rules.append(once_it_waits)
-    assert ["new"] == kraft("consume", "a", "-n", "1").out.split()
+    assert kraft("consume", "a", "-n", "1").out.split() == ["new"]
 
 
 @pytest.mark.ci
 def test_a_timeout_without_records_ends_with_5(kraft, cluster):
     fill(cluster)
     ended = kraft("consume", "a", "--timeout", "2")
-    assert (5, "kraft: no record arrived for 2 s\n") == (ended.code, ended.err)
+    assert (ended.code, ended.err) == (5, "kraft: no record arrived for 2 s\n")
 
 
 def test_a_template_prints_its_fields(kraft, cluster):
     fill(cluster, records=1)
     ended = kraft("consume", "a", "-o", "start", "-f", r"%t %p %o %k %v %T %K %%\t\x41\n")
-    assert "a 0 0 k0 v0 0 2 %\tA\n" == ended.out
+    assert ended.out == "a 0 0 k0 v0 0 2 %\tA\n"
 
 
 def test_values_are_printed_as_bytes():
     record = ConsumedRecords("t", 1, [2], [3], [None], [b"\xff\0"], [(("h", b"\xfe"), ("n", None))])
-    assert b"\xff\0|-1|h=\xfe,n=\n" == template(r"%v|%K|%h\n")(record)
-    assert b"\xff\0\n" == template(r"%v\n")(record)
+    assert template(r"%v|%K|%h\n")(record) == b"\xff\0|-1|h=\xfe,n=\n"
+    assert template(r"%v\n")(record) == b"\xff\0\n"
 
 
 @pytest.mark.parametrize("text", ["%x", "%", "\\q", "\\"])
 def test_a_wrong_template_is_a_usage_error(kraft, cluster, text):
     fill(cluster)
     ended = kraft("consume", "a", "-f", text)
-    assert 2 == ended.code
+    assert ended.code == 2
     assert "-f:" in ended.err
 
 
 def test_json_is_one_array_and_ndjson_one_document_per_line(kraft, cluster):
     fill(cluster, records=3)
     found = json.loads(kraft("consume", "a", "-o", "start", "--format", "json").out)
-    assert {"v0", "v1", "v2"} == {record["value"] for record in found}
+    assert {record["value"] for record in found} == {"v0", "v1", "v2"}
     lines = kraft("consume", "a", "-o", "start", "--format", "ndjson").out.splitlines()
-    assert {"k0", "k1", "k2"} == {json.loads(line)["key"] for line in lines}
-    assert [] == json.loads(kraft("consume", "a", "-o", "end:end", "--format", "json").out)
+    assert {json.loads(line)["key"] for line in lines} == {"k0", "k1", "k2"}
+    assert json.loads(kraft("consume", "a", "-o", "end:end", "--format", "json").out) == []
 
 
 def test_several_topics_and_some_partitions(kraft, cluster):
     fill(cluster, "a", 2, 4)
     fill(cluster, "b", 2, 4)
     ended = kraft("consume", "a", "b", "a", "-p", "1", "--from-beginning", "-f", "%t%p%v\n")
-    assert ["a1v1", "a1v3", "b1v1", "b1v3"] == ended.out.split()
-    assert 3 == kraft("consume", "a", "-p", "2", "--from-beginning").code
-    assert 2 == kraft("consume", "a", "-p", "one").code
+    assert ended.out.split() == ["a1v1", "a1v3", "b1v1", "b1v3"]
+    assert kraft("consume", "a", "-p", "2", "--from-beginning").code == 3
+    assert kraft("consume", "a", "-p", "one").code == 2
 
 
 def test_records_deleted_by_retention_are_reported_and_skipped(kraft, cluster):
@@ -168,7 +168,7 @@ def test_records_deleted_by_retention_are_reported_and_skipped(kraft, cluster):
 
     cluster._consume = retention_first
     ended = kraft("consume", "a", "--from-beginning")
-    assert ["v4", "v5"] == ended.out.split()
+    assert ended.out.split() == ["v4", "v5"]
     assert "offset 0 does not exist, continuing at 4" in ended.err
 
 
@@ -177,8 +177,8 @@ def test_partitions_without_a_leader_delay_no_other_and_are_reported_at_the_end(
     fill(cluster, partitions=2, records=4)
     cluster.leaderless = {1}
     ended = kraft("consume", "a", "--from-beginning")
-    assert 5 == ended.code
-    assert ["v0", "v2"] == ended.out.split()
+    assert ended.code == 5
+    assert ended.out.split() == ["v0", "v2"]
     assert "partition 1" in ended.err
 
 
@@ -189,7 +189,7 @@ def test_a_partition_is_read_once_its_leader_returns(kraft, cluster):
     timer.start()
     ended = kraft("consume", "a", "--from-beginning")
     timer.join()
-    assert (0, ["v0", "v1", "v2", "v3"]) == (ended.code, sorted(ended.out.split()))
+    assert (ended.code, sorted(ended.out.split())) == (0, ["v0", "v1", "v2", "v3"])
 
 
 @pytest.mark.parametrize(
@@ -214,14 +214,14 @@ def test_a_partition_is_read_once_its_leader_returns(kraft, cluster):
     ],
 )
 def test_all_formats_of_times_are_parsed(text, expected):
-    assert expected == parse_span(text, now_ms=NOW_MS)
+    assert parse_span(text, now_ms=NOW_MS) == expected
 
 
 @pytest.mark.parametrize("text", ["", "x", "1:x", "@", "@x", "@1h:x", "+", "--1", "1.5"])
 def test_an_invalid_offset_is_refused_with_the_grammar(kraft, cluster, text):
     fill(cluster)
     ended = kraft("consume", "a", "-o", text)
-    assert 2 == ended.code
+    assert ended.code == 2
     assert "-o" in ended.err
 
 
@@ -277,7 +277,7 @@ def test_a_trim_by_time_skips_its_check_only_if_reads_are_denied(kraft, cluster,
 
 def test_two_start_options_are_a_usage_error(kraft, cluster):
     fill(cluster)
-    assert 2 == kraft("consume", "a", "-o", "1", "--from-beginning").code
+    assert kraft("consume", "a", "-o", "1", "--from-beginning").code == 2
 
 
 @pytest.mark.parametrize("partitions", [1, 2])
@@ -285,10 +285,10 @@ def test_damaged_records_are_reported_and_skipped_with_exit_code_1(kraft, cluste
     fill(cluster, partitions=partitions, records=5 * partitions)
     cluster.damaged = {0: (1, 3)}
     ended = kraft("consume", "a", "--from-beginning", "-p", "0", "-f", "%o\\n")
-    assert (1, ["0", "3", "4"]) == (ended.code, ended.out.split())
+    assert (ended.code, ended.out.split()) == (1, ["0", "3", "4"])
     assert "offsets 1 to 2 are damaged on its disk, continuing at 3" in ended.err
     assert "2 records of a are lost" in ended.err
-    assert 1 == kraft("consume", "a", "--from-beginning").code
+    assert kraft("consume", "a", "--from-beginning").code == 1
 
 
 def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twice(kraft, cluster):
@@ -312,7 +312,7 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
 
     cluster.rules.append(behind_for_a_while)
     ended = kraft("consume", "a", "--from-beginning", "-n", "4")
-    assert (0, ["v0", "v1", "v2", "v3"]) == (ended.code, ended.out.split())
+    assert (ended.code, ended.out.split()) == (0, ["v0", "v1", "v2", "v3"])
     assert "offset 3 does not exist yet; retrying" in ended.err
 
 
@@ -334,6 +334,6 @@ def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, clu
 
     cluster.rules.append(give_up)
     ended = kraft("consume", "a", "--from-beginning", "--follow", "--timeout", "3")
-    assert 5 == ended.code
-    assert ["v0", "v1", "v2"] == ended.out.split()[:3]
+    assert ended.code == 5
+    assert ended.out.split()[:3] == ["v0", "v1", "v2"]
     assert "offset 3 does not exist, continuing at 2" in ended.err

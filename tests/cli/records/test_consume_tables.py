@@ -30,10 +30,10 @@ def test_formulas_stay_text_and_numbers_are_unchanged(kraft, cluster):
     for options, mark in (((), "'"), (("--exact-cells",), "")):
         ended = kraft("consume", "a", "--from-beginning", "--format", "csv", *options)
         cells = [row["value"] for row in csv.DictReader(io.StringIO(ended.out, newline=""))]
-        assert [mark + formula for formula in formulas] + [text.replace("\r", "") for text in others] == [
-            cell.replace("\r", "") for cell in cells
+        assert [cell.replace("\r", "") for cell in cells] == [mark + formula for formula in formulas] + [
+            text.replace("\r", "") for text in others
         ]
-        assert bool(mark) == ("Put a ' before 8 cells" in ended.err)
+        assert ("Put a ' before 8 cells" in ended.err) == bool(mark)
 
 
 def test_fields_become_columns_and_later_fields_stay_in_the_value():
@@ -43,7 +43,7 @@ def test_fields_become_columns_and_later_fields_stay_in_the_value():
     printed = table.format(with_json_values(first)) + table.format(with_json_values(later))
     printed += b"".join(table.finish(said.append))
     headers = '"[{""name"": ""h"", ""value"": ""v""}]"'
-    assert [
+    assert printed.decode().splitlines() == [
         f"{HEADER},n,value.Key,'=x,deep",
         't,0,0,5,,,,1.50,"",\'=y,',
         't,0,1,5,,,,,,,"{""a"":[1]}"',
@@ -52,7 +52,7 @@ def test_fields_become_columns_and_later_fields_stay_in_the_value():
         f't,0,0,5,,"{{""new"":1e400}}",{headers},-5,,,',
         f't,0,1,5,,"{{""base64"": ""/w==""}}",{headers},,,,',
         f't,0,2,5,,"{{""base64"": ""YQA=""}}",{headers},,,,',
-    ] == printed.decode().splitlines()
+    ]
     assert "2 cells" in said[0]
     assert "fields of 1 record" in said[1]
 
@@ -64,9 +64,9 @@ def test_an_export_that_ends_has_the_columns_of_all_its_records(kraft, cluster):
     for span in (("--from-beginning",), ("-o", "start", "-n", "2")):
         ended = kraft("consume", "a", *span, "--format", "csv", "--json-values", "--bom")
         assert ended.out.startswith("\ufefftopic_name,")
-        assert "" == ended.err
+        assert ended.err == ""
         rows = csv.DictReader(io.StringIO(ended.out[1:], newline=""))
-        assert {("Müller\nKöln", "", ""), ("", "1", "")} == {(row["name"], row["late"], row["value"]) for row in rows}
+        assert {(row["name"], row["late"], row["value"]) for row in rows} == {("Müller\nKöln", "", ""), ("", "1", "")}
 
 
 @pytest.mark.ci
@@ -75,12 +75,12 @@ def test_a_whole_table_keeps_its_rows_out_of_memory():
     tracemalloc.start()
     try:
         for number in range(100):
-            assert b"" == table.format(with_json_values(records_of(b'{"f%d":"%b"}' % (number, b"x" * 200_000))))
+            assert table.format(with_json_values(records_of(b'{"f%d":"%b"}' % (number, b"x" * 200_000)))) == b""
         widths = {line.count(b",") for piece in table.finish(print) for line in piece.splitlines()}
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert {len(RECORD_COLUMNS) + 99} == widths
+    assert widths == {len(RECORD_COLUMNS) + 99}
     assert peak_bytes < 5_000_000
 
 
@@ -90,12 +90,12 @@ def test_json_values_are_printed_as_json_on_one_line(kraft, cluster):
     printed = [
         line.partition('"key": "7", "value": ')[2].rpartition(', "headers"')[0] for line in ended.out.splitlines()
     ]
-    assert ['{"n":1.50}', '"no JSON"', r'"{\"a\":1} {\"b\":2}"', r'"\"\\ud800\""'] == printed
+    assert printed == ['{"n":1.50}', '"no JSON"', r'"{\"a\":1} {\"b\":2}"', r'"\"\\ud800\""']
 
 
 def test_an_empty_topic_has_a_header_and_options_without_effect_are_refused(kraft, cluster):
     fill(cluster)
-    assert f"{HEADER}\n" == kraft("consume", "a", "--from-beginning", "--format", "csv").out
+    assert kraft("consume", "a", "--from-beginning", "--format", "csv").out == f"{HEADER}\n"
     for options in (("--json-values",), ("--exact-cells",), ("--bom",), ("--format", "csv", "-f", "%v")):
-        assert 2 == kraft("consume", "a", "--from-beginning", *options).code
-    assert 2 == kraft("topic", "list", "--format", "csv").code
+        assert kraft("consume", "a", "--from-beginning", *options).code == 2
+    assert kraft("topic", "list", "--format", "csv").code == 2

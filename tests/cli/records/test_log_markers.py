@@ -18,6 +18,6 @@ def test_markers_and_open_transactions_are_shown(kraft, tmp_path):
     dump = ("log", "dump", "access", "--records", "--log-dir", folder)
     assert "headerKeys: [] endTxnMarker: ABORT coordinatorEpoch: 3\n" in kraft(*dump).out
     batches = json.loads(kraft(*dump, "--format", "json").out)
-    assert [None, "ABORT", None, "COMMIT", None] == [one.get("endTxnMarker") for one in batches]
+    assert [one.get("endTxnMarker") for one in batches] == [None, "ABORT", None, "COMMIT", None]
     (found,) = json.loads(kraft("log", "verify", "--log-dir", folder, "--format", "json").out)
-    assert ("ok", [{"producer_id": 7, "first_offset": 4}]) == (found["verdict"], found["open_transactions"])
+    assert (found["verdict"], found["open_transactions"]) == ("ok", [{"producer_id": 7, "first_offset": 4}])

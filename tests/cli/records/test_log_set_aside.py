@@ -61,12 +61,12 @@ def test_every_folder_is_listed_with_its_state(kraft, log):
     expected = [("late", "set-aside"), ("pay", "live"), ("pay", "set-aside"), ("pay", "cut-tail")]
     for command in ("dirs", "verify"):
         ended = log(command, "--format", "json")
-        assert (0, expected) == (ended.code, [(row["topic_name"], row["state"]) for row in json.loads(ended.out)])
+        assert (ended.code, [(row["topic_name"], row["state"]) for row in json.loads(ended.out)]) == (0, expected)
         states = [line.split()[-2] for line in log(command).out.splitlines()[1:]]
-        assert ["set-aside", "ok", "set-aside", "cut-tail"] == states
+        assert states == ["set-aside", "ok", "set-aside", "cut-tail"]
     for folder, found in ((f"one/{ASIDE}", 1), ("one/set-aside", 2)):
         rows = json.loads(kraft("log", "dirs", "--log-dir", folder, "--format", "json").out)
-        assert ["set-aside"] * found == [row["state"] for row in rows]
+        assert [row["state"] for row in rows] == ["set-aside"] * found
 
 
 def test_a_dump_keeps_the_states_apart(log):
@@ -80,13 +80,13 @@ def test_a_dump_keeps_the_states_apart(log):
     ended = log("dump", "pay", "--records", "--set-aside")
     assert "served" not in ended.out
     assert ".log (set-aside)\n" in ended.out
-    assert ["set-aside"] == [
-        one["state"] for one in json.loads(log("dump", "pay", "--set-aside", "--format", "json").out)
+    assert [one["state"] for one in json.loads(log("dump", "pay", "--set-aside", "--format", "json").out)] == [
+        "set-aside"
     ]
     ended = log("dump", "late")
-    assert 3 == ended.code
+    assert ended.code == 3
     assert "--set-aside reads them" in ended.err
-    assert 3 == log("export", "pay", "--cut-tails").code
+    assert log("export", "pay", "--cut-tails").code == 3
 
 
 def test_exported_records_are_those_that_produce_writes(log):
@@ -94,9 +94,9 @@ def test_exported_records_are_those_that_produce_writes(log):
     segment = put(ASIDE, 40, build_batch(records, compression=Compression.GZIP))
     for target in (("pay", "--set-aside"), (str(segment.parent),)):
         lines = [DocumentFormat().parse(1, line.encode()) for line in log("export", *target).out.splitlines()]
-        assert records == [(line.key, line.value, line.headers, line.timestamp_ms) for line in lines]
-    assert [None, ""] == values(log("export", "pay", "--set-aside", "-o", "41"))
-    assert 3 == log("export", f"one/{ASIDE}").code
+        assert [(line.key, line.value, line.headers, line.timestamp_ms) for line in lines] == records
+    assert values(log("export", "pay", "--set-aside", "-o", "41")) == [None, ""]
+    assert log("export", f"one/{ASIDE}").code == 3
 
 
 def test_only_committed_records_are_exported(log):
@@ -106,10 +106,10 @@ def test_only_committed_records_are_exported(log):
         marker(2, commits=True), transactional(1, "open"),
     )  # fmt: skip
     ended = log("export", "pay", "--set-aside")
-    assert ["committed", "plain", "committed later"] == values(ended)
+    assert values(ended) == ["committed", "plain", "committed later"]
     assert "Left out 1 record of transactions" in ended.err
     with_open = values(log("export", "pay", "--set-aside", "--open-transactions"))
-    assert ["committed", "plain", "committed later", "open"] == with_open
+    assert with_open == ["committed", "plain", "committed later", "open"]
 
 
 def test_a_record_of_several_replicas_is_exported_once_by_the_one_that_knows_its_outcome(log):
@@ -118,9 +118,9 @@ def test_a_record_of_several_replicas_is_exported_once_by_the_one_that_knows_its
     put(ASIDE, 5, plain("b"), transactional(1, "committed"), transactional(2, "aborted"), *ends, node="two")
     put(LATER_ASIDE, 5, plain("another history"))
     ended = log("export", "pay", "--set-aside", "--open-transactions")
-    assert ["a", "b", "committed", "c", "another history"] == values(ended)
+    assert values(ended) == ["a", "b", "committed", "c", "another history"]
     shutil.rmtree(f"one/{LATER_ASIDE}")
-    assert "" == log("export", "pay", "--set-aside").err
+    assert log("export", "pay", "--set-aside").err == ""
 
 
 def test_damage_is_skipped_and_reported_and_hides_no_abort(log):
@@ -130,5 +130,5 @@ def test_damage_is_skipped_and_reported_and_hides_no_abort(log):
     content[len(batches[0]) + len(batches[1]) - 2] ^= 1
     segment.write_bytes(content)
     ended = log("export", "pay", "--set-aside")
-    assert (1, ["good"]) == (ended.code, values(ended))
+    assert (ended.code, values(ended)) == (1, ["good"])
     assert "skipped 1 place of damage" in ended.err

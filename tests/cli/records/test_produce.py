@@ -19,45 +19,45 @@ def unavailable(outcome: str):
 def test_each_line_becomes_a_record_byte_for_byte(kraft, cluster):
     cluster.add_topic("a", 1)
     ended = kraft("produce", "a", stdin=b"one\n\n two \r\nthree\tx\nlast without newline")
-    assert 0 == ended.code
-    assert ["one", "", " two \r", "three\tx", "last without newline"] == cluster.values("a")
+    assert ended.code == 0
+    assert cluster.values("a") == ["one", "", " two \r", "three\tx", "last without newline"]
     assert ended.out.startswith("Wrote 5 records (")
 
 
 def test_keys_go_to_the_partitions_that_kafka_clients_choose(kraft, cluster):
     cluster.add_topic("a", 6)
     stdin = b"".join(b"key-%d:value:%d\n" % (i % 20, i) for i in range(200))
-    assert 0 == kraft("produce", "a", "-K", ":", stdin=stdin).code
+    assert kraft("produce", "a", "-K", ":", stdin=stdin).code == 0
     for partition, log in enumerate(cluster.topics["a"]):
         for record in log:
-            assert partition == partition_for_key(record["key"]["data"].encode(), 6)
-    assert {f"value:{i}" for i in range(200)} == set(cluster.values("a"))
+            assert partition_for_key(record["key"]["data"].encode(), 6) == partition
+    assert set(cluster.values("a")) == {f"value:{i}" for i in range(200)}
 
 
 def test_one_key_and_one_partition_for_all(kraft, cluster):
     cluster.add_topic("a", 3)
-    assert 0 == kraft("produce", "a", "-k", "same", "-p", "2", stdin=b"x\ny\n").code
-    assert ["same", "same"] == [record["key"]["data"] for record in cluster.topics["a"][2]]
-    assert 3 == kraft("produce", "a", "-p", "3", stdin=b"x\n").code
-    assert 2 == kraft("produce", "a", "-k", "x", "-K", ":", stdin=b"x\n").code
+    assert kraft("produce", "a", "-k", "same", "-p", "2", stdin=b"x\ny\n").code == 0
+    assert [record["key"]["data"] for record in cluster.topics["a"][2]] == ["same", "same"]
+    assert kraft("produce", "a", "-p", "3", stdin=b"x\n").code == 3
+    assert kraft("produce", "a", "-k", "x", "-K", ":", stdin=b"x\n").code == 2
 
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("codec", ["gzip", "snappy", "lz4", "zstd"])
 def test_batches_are_compressed(kraft, cluster, codec):
     cluster.add_topic("a", 1)
-    assert 0 == kraft("produce", "a", "-z", codec, stdin=b"x\n" * 1000).code
-    assert 1000 == len(cluster.values("a"))
+    assert kraft("produce", "a", "-z", codec, stdin=b"x\n" * 1000).code == 0
+    assert len(cluster.values("a")) == 1000
 
 
 def test_a_script_gets_the_offsets(kraft, cluster):
     cluster.add_topic("a", 1)
     cluster.add_record("a", 0, "before")
     ended = kraft("produce", "a", "--format", "json", stdin=b"x\ny\n")
-    assert [{"partition_id": 0, "records": 2, "first_offset": 1, "last_offset": 2}] == json.loads(ended.out)[
-        "partitions"
+    assert json.loads(ended.out)["partitions"] == [
+        {"partition_id": 0, "records": 2, "first_offset": 1, "last_offset": 2}
     ]
-    assert "" == kraft("produce", "a", "-q", stdin=b"x\n").out
+    assert kraft("produce", "a", "-q", stdin=b"x\n").out == ""
 
 
 def test_acks_are_passed_on(kraft, cluster):
@@ -80,12 +80,12 @@ def test_a_failure_reports_the_acknowledged_records_and_where_to_resume(kraft, c
     cluster.rules.append(third_write_fails)
     stdin = b"".join(b"%d\n" % i for i in range(3 * RUN_RECORDS))
     ended = kraft("produce", "a", "--acks", "1", "--timeout", "4", stdin=stdin)
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "the leader is gone" in ended.err
     assert "20,000 records acknowledged. To write what is missing from line 20001 on" in ended.err
     cluster.rules.clear()
-    assert 0 == kraft("produce", "a", "--resume-at", "20001", stdin=stdin).code
-    assert [str(i) for i in range(3 * RUN_RECORDS)] == cluster.values("a")
+    assert kraft("produce", "a", "--resume-at", "20001", stdin=stdin).code == 0
+    assert cluster.values("a") == [str(i) for i in range(3 * RUN_RECORDS)]
 
 
 def test_without_a_producer_id_a_batch_in_doubt_is_not_sent_again(kraft, cluster):
@@ -96,19 +96,19 @@ def test_without_a_producer_id_a_batch_in_doubt_is_not_sent_again(kraft, cluster
         cluster.gives_producer_ids = gives_producer_ids
         cluster.requests.clear()
         ended = kraft("produce", "a", *arguments, stdin=b"x\ny\n")
-        assert 5 == ended.code
+        assert ended.code == 5
         assert "lines 1 to 2" in ended.err
         assert "may or may not have been written" in ended.err
-        assert 1 == sum("/records" in target for _, target in cluster.requests)
+        assert sum("/records" in target for _, target in cluster.requests) == 1
 
 
 def test_without_a_producer_id_a_batch_is_not_sent_again_after_a_broken_connection(kraft, cluster):
     cluster.add_topic("a", 1)
     cluster.rules.append(lambda method, _: "drop" if method == "POST" else None)
     ended = kraft("produce", "a", "--acks", "1", stdin=b"x\ny\n")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "0 records acknowledged" in ended.err
-    assert 1 == sum(method == "POST" for method, _ in cluster.requests)
+    assert sum(method == "POST" for method, _ in cluster.requests) == 1
 
 
 @pytest.mark.ci
@@ -117,10 +117,10 @@ def test_a_lost_answer_loses_and_duplicates_no_record(kraft, cluster):
     cluster.hang_up_after = [True, False, True, True]
     stdin = b"".join(b"%d\n" % i for i in range(3 * RUN_RECORDS))
     ended = kraft("produce", "a", "--format", "json", stdin=stdin)
-    assert 0 == ended.code
-    assert [str(i) for i in range(3 * RUN_RECORDS)] == cluster.values("a")
+    assert ended.code == 0
+    assert cluster.values("a") == [str(i) for i in range(3 * RUN_RECORDS)]
     (receipt,) = json.loads(ended.out)["partitions"]
-    assert (0, 3 * RUN_RECORDS - 1) == (receipt["first_offset"], receipt["last_offset"])
+    assert (receipt["first_offset"], receipt["last_offset"]) == (0, 3 * RUN_RECORDS - 1)
 
 
 def test_during_a_failover_a_batch_in_doubt_stays_with_its_partition(kraft, cluster):
@@ -133,24 +133,24 @@ def test_during_a_failover_a_batch_in_doubt_stays_with_its_partition(kraft, clus
         return left.pop() if "/records" in target and sum(map(len, cluster.topics["a"])) and left else None
 
     cluster.rules.append(leaderless_afterwards)
-    assert 0 == kraft("produce", "a", stdin=b"x\n").code
-    assert ["x"] == cluster.values("a")
-    assert [] == left
+    assert kraft("produce", "a", stdin=b"x\n").code == 0
+    assert cluster.values("a") == ["x"]
+    assert left == []
 
 
 def test_the_producer_waits_for_a_server_that_is_away_for_a_moment(kraft, cluster):
     cluster.add_topic("a", 1)
     left = ["drop"] * 5
     cluster.rules.append(lambda _, target: left.pop() if "/records" in target and left else None)
-    assert 0 == kraft("produce", "a", stdin=b"x\n").code
-    assert ["x"] == cluster.values("a")
+    assert kraft("produce", "a", stdin=b"x\n").code == 0
+    assert cluster.values("a") == ["x"]
 
 
 def test_an_unknown_outcome_is_reported(kraft, cluster):
     cluster.add_topic("a", 1)
     cluster.rules.append(lambda _, target: unavailable("unknown") if "/records" in target else None)
     ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "the leader is gone" in ended.err
     assert "0 records acknowledged, 2 with an unknown outcome" in ended.err
 
@@ -162,7 +162,7 @@ def test_a_producer_whose_topic_was_restored_gets_another_id(kraft, cluster):
     left = [(409, unknown), None, (413, too_large)]  # the two halves are two batches
     cluster.rules.append(lambda _, target: left.pop() if "/records" in target and left else None)
     assert "Wrote 2 records" in kraft("produce", "a", stdin=b"x\ny\n").out
-    assert 2 == sum(target.endswith("/producers") for _, target in cluster.requests)
+    assert sum(target.endswith("/producers") for _, target in cluster.requests) == 2
 
 
 def test_a_duplicate_counts_as_written(kraft, cluster):
@@ -176,8 +176,8 @@ def test_a_duplicate_counts_as_written(kraft, cluster):
 def test_partitions_without_a_leader_get_no_records(kraft, cluster):
     cluster.add_topic("a", 3)
     cluster.leaderless = {0, 1}
-    assert 0 == kraft("produce", "a", stdin=b"x\n").code
-    assert ["x"] == [record["value"]["data"] for record in cluster.topics["a"][2]]
+    assert kraft("produce", "a", stdin=b"x\n").code == 0
+    assert [record["value"]["data"] for record in cluster.topics["a"][2]] == ["x"]
 
 
 @pytest.mark.sampled(1)
@@ -187,9 +187,9 @@ def test_partitions_that_lose_their_leader_get_no_more_records(kraft, cluster, m
     monkeypatch.setattr("cli.records.producing.producer.LEADERS_AGE_S_MAX", 0)
     cluster.add_topic("a", 3)
     cluster.rules.append(lambda _, target: cluster.leaderless.update({0, 1}) if "/records" in target else None)
-    assert 0 == kraft("produce", "a", "--acks", acks, stdin=b"x\n" * (2 * RUN_RECORDS + 1)).code
+    assert kraft("produce", "a", "--acks", acks, stdin=b"x\n" * (2 * RUN_RECORDS + 1)).code == 0
     writes = [target for _, target in cluster.requests if "/records" in target]
-    assert [True, True] == ["/partitions/2/" in target for target in writes[1:]]
+    assert ["/partitions/2/" in target for target in writes[1:]] == [True, True]
 
 
 def test_a_batch_stays_with_the_partition_that_has_refused_a_copy_of_it(kraft, cluster):
@@ -202,8 +202,8 @@ def test_a_batch_stays_with_the_partition_that_has_refused_a_copy_of_it(kraft, c
         return left.pop() if "/records" in target and left else answer
 
     cluster.answer = hide_first_answer
-    assert 0 == kraft("produce", "a", stdin=b"x\n").code
-    assert ["x"] == cluster.values("a")
+    assert kraft("produce", "a", stdin=b"x\n").code == 0
+    assert cluster.values("a") == ["x"]
 
 
 def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
@@ -213,10 +213,10 @@ def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
         lambda _, target: None if "/records" not in target else left.pop() if left else unavailable("not_written")
     )
     ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
-    assert 5 == ended.code
+    assert ended.code == 5
     assert "missing from line 2 on" in ended.err
     assert "may or may not" not in ended.err
-    assert 1 == len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target})
+    assert len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target}) == 1
 
 
 @pytest.mark.ci
@@ -232,10 +232,10 @@ def test_a_batch_that_is_too_large_is_halved_and_a_record_is_refused(kraft, clus
 
     cluster.answer = small_only
     lines = [b"%d" % i for i in range(500)]
-    assert 0 == kraft("produce", "a", stdin=b"\n".join(lines)).code
-    assert [line.decode() for line in lines] == cluster.values("a")
+    assert kraft("produce", "a", stdin=b"\n".join(lines)).code == 0
+    assert cluster.values("a") == [line.decode() for line in lines]
     ended = kraft("produce", "a", stdin=b"small\n" + b"x" * 1000)
-    assert 1 == ended.code
+    assert ended.code == 1
     assert "line 2: the record is above 400 bytes" in ended.err
     assert "1 record acknowledged. To write what is missing from line 2 on" in ended.err
 
@@ -243,23 +243,23 @@ def test_a_batch_that_is_too_large_is_halved_and_a_record_is_refused(kraft, clus
 def test_a_line_without_a_key_ends_the_command_and_is_named(kraft, cluster):
     cluster.add_topic("a", 1)
     ended = kraft("produce", "a", "-K", "=", stdin=b"k=v\nnothing here\n")
-    assert 1 == ended.code
+    assert ended.code == 1
     assert "line 2 has no key separator '='" in ended.err
 
 
 def test_a_missing_topic_ends_with_3(kraft):
-    assert 3 == kraft("produce", "nothing", stdin=b"x\n").code
+    assert kraft("produce", "nothing", stdin=b"x\n").code == 3
 
 
 def test_lines_of_a_slow_writer_are_sent_at_once():
     reader, writer = os.pipe()
     found = runs(reader, LineFormat())
     os.write(writer, b"one\ntwo\nthr")
-    assert [b"one", b"two"] == [line.value for line in next(found)]
+    assert [line.value for line in next(found)] == [b"one", b"two"]
     os.write(writer, b"ee\n")
-    assert [(3, b"three")] == [(line.number, line.value) for line in next(found)]
+    assert [(line.number, line.value) for line in next(found)] == [(3, b"three")]
     os.close(writer)
-    assert [] == list(found)
+    assert list(found) == []
     os.close(reader)
 
 
@@ -285,8 +285,8 @@ def test_a_line_without_an_end_is_refused_before_it_fills_the_memory():
 
 def test_tombstones_are_written_on_request():
     line_format = LineFormat(key_separator=b":", null_marker=b"NULL")
-    assert (1, b"k", None) == line_format.parse(1, b"k:NULL")[:3]
-    assert (1, None, b"v") == line_format.parse(1, b"NULL:v")[:3]
+    assert line_format.parse(1, b"k:NULL")[:3] == (1, b"k", None)
+    assert line_format.parse(1, b"NULL:v")[:3] == (1, None, b"v")
 
 
 @pytest.mark.parametrize("partitions", [1, 3])
@@ -295,5 +295,5 @@ def test_above_a_quota_it_waits_and_goes_on(kraft, cluster, partitions):
     left = [429, 429]
     refusal = {"error_code": 42901, "message": "above the quota", "outcome": "not_written", "retry_after_s": 0.01}
     cluster.rules.append(lambda _, target: (left.pop(), refusal) if left and "/records" in target else None)
-    assert 0 == kraft("produce", "slow", stdin=b"a\nb\n").code
-    assert ["a", "b"] == cluster.values("slow")
+    assert kraft("produce", "slow", stdin=b"a\nb\n").code == 0
+    assert cluster.values("slow") == ["a", "b"]

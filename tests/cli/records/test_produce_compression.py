@@ -21,7 +21,7 @@ def test_produce_defaults_to_the_codec_of_its_topic(
     run, send, codecs = partial(kraft, "-b", kraft_cluster.http_servers), Requester._send, set()
     for words in (("config", kraft_topic), ("create", f"{kraft_topic}-2", "--validate-only")):
         ended = run("topic", *words, "-c", f"compression.type={setting}")
-        assert (0, setting == "zstd") == (ended.code, "do not compress the batches of Kafka producers" in ended.err)
+        assert (ended.code, "do not compress the batches of Kafka producers" in ended.err) == (0, setting == "zstd")
 
     async def watch(requester, attempt):
         if attempt.call.content_type.endswith("recordbatch"):
@@ -31,5 +31,5 @@ def test_produce_defaults_to_the_codec_of_its_topic(
         return await send(requester, attempt)
 
     monkeypatch.setattr(Requester, "_send", watch)
-    assert 0 == run("produce", kraft_topic, *options, "tea " * 100).code
-    assert ({codec}, "tea " * 100 + "\n") == (codecs, run("consume", kraft_topic, "--from-beginning").out)
+    assert run("produce", kraft_topic, *options, "tea " * 100).code == 0
+    assert (codecs, run("consume", kraft_topic, "--from-beginning").out) == ({codec}, "tea " * 100 + "\n")

@@ -72,11 +72,11 @@ def test_csv_is_read_as_spreadsheets_save_it(read):
         semicolons.replace(";", "; "),
     ):
         lines, said = read("csv", content)
-        assert (ROWS, "") == (values(lines), said), content
-    assert ROWS == values(read("csv", TABLE.encode("cp1252"), "cp1252")[0])
-    assert [{"a": "1,5", "b": " 2,5"}] == values(read("csv", "a;b\n1,5; 2,5\n")[0])
-    assert [{"a": "x"}, {"a": "y;z"}, {"a": "a"}] == values(read("csv", "a\nx\ny;z\na\n")[0])
-    assert [{"a": None, "b": ""}] == values(read("csv", "a,b\nNA,\n", null_marker="NA")[0])
+        assert (values(lines), said) == (ROWS, ""), content
+    assert values(read("csv", TABLE.encode("cp1252"), "cp1252")[0]) == ROWS
+    assert values(read("csv", "a;b\n1,5; 2,5\n")[0]) == [{"a": "1,5", "b": " 2,5"}]
+    assert values(read("csv", "a\nx\ny;z\na\n")[0]) == [{"a": "x"}, {"a": "y;z"}, {"a": "a"}]
+    assert values(read("csv", "a,b\nNA,\n", null_marker="NA")[0]) == [{"a": None, "b": ""}]
 
 
 def test_what_is_assumed_about_a_csv_file_is_said(read):
@@ -87,7 +87,7 @@ def test_what_is_assumed_about_a_csv_file_is_said(read):
         ("1,x\n2,y\n", [{"1": "2", "x": "y"}], "line 1 is taken for the header"),
     ):
         lines, said = read("csv", content)
-        assert rows == values(lines), said
+        assert values(lines) == rows, said
         assert notice in said, said
 
 
@@ -95,11 +95,11 @@ def test_what_is_assumed_about_a_csv_file_is_said(read):
 def test_a_title_is_refused_with_the_option_that_skips_it(read, title):
     lines, said = read("csv", title + TABLE)
     skipped = title.count("\n")
-    assert [] == lines, said
+    assert lines == [], said
     assert f"add --skip-lines {skipped}." in said, said
     lines, _ = read("csv", title + TABLE, skip_lines=skipped, key_field="id")
-    assert (ROWS, [b"007", b"8"]) == (values(lines), [line.key for line in lines])
-    assert [skipped + 2, skipped + 4] == [line.number for line in lines]
+    assert (values(lines), [line.key for line in lines]) == (ROWS, [b"007", b"8"])
+    assert [line.number for line in lines] == [skipped + 2, skipped + 4]
 
 
 @pytest.mark.parametrize("separator", "\t|,;")
@@ -109,16 +109,16 @@ def test_stray_quotes_never_join_rows_in_silence(read, separator):
     lines, said = read("csv", content)
     assert "line 2: a quote joins the lines up to 4" in said, said
     assert "--no-quotes" in said, said
-    assert (0 if separator in "\t|" else 2) == len(lines)
+    assert len(lines) == (0 if separator in "\t|" else 2)
     lines, said = read("csv", content, quotes=False)
-    assert (rows, "") == ([tuple(row.values()) for row in values(lines)], said)
+    assert ([tuple(row.values()) for row in values(lines)], said) == (rows, "")
     lines, said = read("csv", content, quotes=True)
-    assert (2, "") == (len(lines), said)
+    assert (len(lines), said) == (2, "")
 
 
 def test_quotes_that_a_cell_between_tabs_does_not_need_are_reported_once(read):
-    assert 1 == read("csv", 'id\ttitle\n1\t"Heroes"\n2\t"Low"\n')[1].count("the quotes around a cell are removed")
-    assert "" == read("csv", '"id"\t"title"\n1\t"Heroes"\n')[1], "R puts quotes around all text"
+    assert read("csv", 'id\ttitle\n1\t"Heroes"\n2\t"Low"\n')[1].count("the quotes around a cell are removed") == 1
+    assert read("csv", '"id"\t"title"\n1\t"Heroes"\n')[1] == "", "R puts quotes around all text"
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_quotes_that_a_cell_between_tabs_does_not_need_are_reported_once(read):
 )
 def test_commas_that_may_belong_to_cells_are_not_taken_for_the_separator(read, content):
     lines, said = read("csv", content)
-    assert [] == lines, said
+    assert lines == [], said
     assert said.startswith("line "), said
     assert "say which with --separator" in said, said
 
@@ -140,13 +140,15 @@ def test_commas_that_may_belong_to_cells_are_not_taken_for_the_separator(read, c
 def test_commas_separate_a_file_whose_cells_have_other_separators(read):
     for cell in ("a;b", '"1;2"', "a|b"):
         lines, said = read("csv", f"id,tags\n1,{cell}\n2,{cell}\n3,{cell}\n")
-        assert ([cell.strip('"')] * 3, "") == ([row["tags"] for row in values(lines)], said)
+        assert ([row["tags"] for row in values(lines)], said) == ([cell.strip('"')] * 3, "")
 
 
 def test_the_rows_of_a_joined_file_follow_its_own_order_of_columns(read):
     lines, said = read("csv", 'id,name\n1,tea\n\ufeff"name","id"\ncake,2\nid,name\n3,soup\n', key_field="id")
-    assert [(b"1", "tea"), (b"2", "cake"), (b"3", "soup")] == [
-        (one.key, json.loads(one.value)["name"]) for one in lines
+    assert [(one.key, json.loads(one.value)["name"]) for one in lines] == [
+        (b"1", "tea"),
+        (b"2", "cake"),
+        (b"3", "soup"),
     ]
     assert "line 3 repeats the header, in another order" in said
 
@@ -169,17 +171,17 @@ def test_another_header_never_becomes_a_record_in_silence(read, second, is_refus
     lines, said = read("csv", content)
     assert said.startswith("line 3 "), said
     assert "--header-at 3" in said, said
-    assert (1 if is_refused else 3) == len(lines)
+    assert len(lines) == (1 if is_refused else 3)
     lines, said = read("csv", content, header_lines={3})
     header, *rows = (line.split(",") for line in second.removeprefix("\ufeff").splitlines())
-    assert ([dict(zip(header, row, strict=True)) for row in rows], "") == (values(lines[1:]), said)
+    assert (values(lines[1:]), said) == ([dict(zip(header, row, strict=True)) for row in rows], "")
 
 
 def test_rows_that_only_resemble_a_header_are_read(read):
-    assert "" == read("csv", "id,size,note\n1,2,x\nNA,NA,y\nA7,3,z\n2,,id\n")[1]
-    assert "" == read("csv", "city,country\nBonn,Germany\nLyon,France\n")[1]
+    assert read("csv", "id,size,note\n1,2,x\nNA,NA,y\nA7,3,z\n2,,id\n")[1] == ""
+    assert read("csv", "city,country\nBonn,Germany\nLyon,France\n")[1] == ""
     lines, said = read("csv", "name,type,note\nid,int,key\nname,type,other\n", has_one_header=True)
-    assert (2, "") == (len(lines), said)
+    assert (len(lines), said) == (2, "")
     assert "a line break may be missing" in read("csv", "id,name\n1,tea\n2,cakeid,name\n3,soup\n4,rice\n")[1]
 
 
@@ -189,11 +191,11 @@ def test_an_export_is_not_read_back_without_its_keys(kraft, cluster):
     cluster.add_record("a", 0, "tea", key="k1")
     export = kraft("consume", "a", "--from-beginning", "--format", "csv").out.encode()
     refused = kraft("produce", "b", "--input", "csv", stdin=export)
-    assert 1 == refused.code
+    assert refused.code == 1
     assert "--input ndjson" in refused.err
     assert "--key-field key" in refused.err
     assert "becomes a new value" in kraft("produce", "b", "--input", "csv", "--key-field", "key", stdin=export).err
-    assert ["k1"] == [record["key"]["data"] for record in cluster.topics["b"][0]]
+    assert [record["key"]["data"] for record in cluster.topics["b"][0]] == ["k1"]
 
 
 def test_json_keeps_its_spelling_as_an_array_or_as_lines(read):
@@ -204,9 +206,9 @@ def test_json_keeps_its_spelling_as_an_array_or_as_lines(read):
         "\r\n".join(ELEMENTS).encode("utf-16"),
     ):
         lines, said = read("json", content)
-        assert (ELEMENTS, "") == ([line.value.decode() for line in lines], said), content
+        assert ([line.value.decode() for line in lines], said) == (ELEMENTS, ""), content
     lines, _ = read("json", '{"k":"\\u00e9"}{"k":1.50} {"k":null}\n{"k":[1, 2]}', key_field="k")
-    assert ["é".encode(), b"1.50", None, b"[1,2]"] == [line.key for line in lines]
+    assert [line.key for line in lines] == ["é".encode(), b"1.50", None, b"[1,2]"]
     assert "jq '.[\"data\"]'" in read("json", '{"data": [{"a":1}]}')[1]
     assert "several arrays" in read("json", "[1]\n[2]")[1]
 
@@ -240,7 +242,7 @@ def test_a_fault_is_named_and_only_the_records_before_it_are_read(read, monkeypa
         ("json", '{"k":1}\n{"a":2}', {"key_field": "k"}, 1, "has no field 'k' for --key-field: it has a"),
     ):
         lines, said = read(kind, content, **options)
-        assert records == len(lines), (content, said)
+        assert len(lines) == records, (content, said)
         assert cause in said, (content, said)
 
 
@@ -254,7 +256,7 @@ def test_a_record_of_a_pipe_does_not_wait_for_the_next_one(kind, content):
         source = TextInput(reading, None)
         first = next(runs_of(reader_of(kind, source, []).records(), source))
         giving_up.cancel()
-        assert ([{"a": "1"}], False) == (values(first), pipe.closed)
+        assert (values(first), pipe.closed) == ([{"a": "1"}], False)
 
 
 @pytest.mark.parametrize(
@@ -273,10 +275,10 @@ def test_a_refusal_says_what_was_written_and_how_to_go_on(kraft, cluster, kind, 
     cluster.add_topic("a", 1)
     command = ("produce", "a", "--input", kind, "--key-field", "n")
     ended = kraft(*command, stdin=broken)
-    assert 1 == ended.code, ended
+    assert ended.code == 1, ended
     assert f"2 records acknowledged. To write what is missing from {position} on" in ended.err, ended
-    assert 0 == kraft(*command, "--resume-at", position[-1], stdin=whole).code
-    assert ["1", "2", "3", "4"] == [record["key"]["data"] for record in cluster.topics["a"][0]]
+    assert kraft(*command, "--resume-at", position[-1], stdin=whole).code == 0
+    assert [record["key"]["data"] for record in cluster.topics["a"][0]] == ["1", "2", "3", "4"]
 
 
 def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, cluster, away):
@@ -285,7 +287,7 @@ def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, clu
     (away / "copy.ndjson").write_text('{"topic_name": "a"}\n')
     assert "kraft produce a --input json < 'my data.ndjson'" in kraft("produce", "a", "my data.ndjson").err
     assert "--input ndjson < copy.ndjson" in kraft("produce", "a", "copy.ndjson").err
-    assert "" == kraft("produce", "a", "x" * 5000).err
+    assert kraft("produce", "a", "x" * 5000).err == ""
     assert "Parquet file" in kraft("produce", "a", stdin=b"PAR1\x15\x04\nPAR1").err
     written = cluster.values("a")
     for arguments, said in (
@@ -295,9 +297,9 @@ def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, clu
         (("--input", "csv", "--decimal", ","), "--decimal is for --schema"),
     ):
         ended = kraft("produce", "a", *arguments, stdin=b"a\n1\n")
-        assert 2 == ended.code, ended
+        assert ended.code == 2, ended
         assert said in ended.err, ended
-    assert written == cluster.values("a")
+    assert cluster.values("a") == written
 
 
 @pytest.mark.parametrize(
@@ -312,24 +314,26 @@ def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, clu
 )
 def test_ordinary_files_that_resemble_a_doubtful_one_are_read(read, content, last):
     lines, said = read("csv", content)
-    assert [last] == values(lines[-1:]), said
+    assert values(lines[-1:]) == [last], said
 
 
 def test_a_harmless_notice_does_not_hide_a_later_one(read):
     assert "line 5 becomes a record" in read("csv", "id,size\n1,2\n2,3\nNA,x\nid,weight\n")[1]
     assert "line 3: a quote joins" in read("csv", 'a\n"x"\n"y\nz"\n', separator="\t")[1]
-    assert 5 == read("csv", "word,kind\n" + "word,noun\n" * 50)[1].count("may be another header")
+    assert read("csv", "word,kind\n" + "word,noun\n" * 50)[1].count("may be another header") == 5
 
 
 def test_columns_name_the_cells_of_a_file_without_a_header(read):
     columns, body = ("id", "name", "total"), TABLE.partition("\n")[2]
     for content, options in ((body, {}), ("\ufeff" + body, {}), ("a,b,c\n" + body, {"skip_lines": 1})):
         lines, said = read("csv", content, columns=columns, key_field="id", **options)
-        assert (ROWS, [b"007", b"8"], "") == (values(lines), [line.key for line in lines], said)
+        assert (values(lines), [line.key for line in lines], said) == (ROWS, [b"007", b"8"], "")
     lines, said = read("csv", TABLE, columns=columns)
-    assert (ROWS, "line 1 repeats the header, and is skipped") == (values(lines), said)
-    assert [["1", "", ""], ["2", "b", "5"], ["2", "2", "2"]] == [
-        list(row.values()) for row in values(read("csv", "1;;\n2;b;5\n2;2;2\n", columns=columns)[0])
+    assert (values(lines), said) == (ROWS, "line 1 repeats the header, and is skipped")
+    assert [list(row.values()) for row in values(read("csv", "1;;\n2;b;5\n2;2;2\n", columns=columns)[0])] == [
+        ["1", "", ""],
+        ["2", "b", "5"],
+        ["2", "2", "2"],
     ]
     for content in ("1,a\n", "1,a,5,6\n"):
         lines, said = read("csv", content, columns=columns)
@@ -342,7 +346,7 @@ def test_columns_name_the_cells_of_a_file_without_a_header(read):
 
 def test_a_blank_in_the_first_row_of_a_file_without_a_header_changes_no_cell(read):
     lines, _ = read("csv", "1, indented\n2,  more\n3,plain\n", columns=("id", "text"))
-    assert [" indented", "  more", "plain"] == [row["text"] for row in values(lines)]
+    assert [row["text"] for row in values(lines)] == [" indented", "  more", "plain"]
 
 
 @pytest.mark.parametrize("columns", ["", "a,,b", "a, a"])
@@ -370,22 +374,22 @@ def tar_of(content):
 def test_compressed_input_is_refused_with_a_command_that_works(kraft, cluster, pack, words, content, value):
     cluster.add_topic("t", 1)
     ended = kraft("produce", "t", *words, stdin=pack(content))
-    assert (1, []) == (ended.code, cluster.values("t"))
+    assert (ended.code, cluster.values("t")) == (1, [])
     *_, unpacking, command = ended.err.splitlines()[0].partition("its records: ")[2].split(" | ")
     program = shlex.split(unpacking.partition(" < ")[0])
     skip_without(program[0])
     unpacked = subprocess.run(program, input=pack(content), capture_output=True, check=True).stdout
-    assert 0 == kraft(*shlex.split(command)[1:], stdin=unpacked).code
-    assert [value] == cluster.values("t")
+    assert kraft(*shlex.split(command)[1:], stdin=unpacked).code == 0
+    assert cluster.values("t") == [value]
 
 
 def test_binary_records_between_long_delimiters_are_written_as_they_are(kraft, cluster):
     cluster.add_topic("t", 1)
     packed = gzip.compress(b"a\r\nb\r\n")
-    assert (1, []) == (kraft("produce", "t", "-D", r"\r\n", stdin=packed).code, cluster.values("t"))
+    assert (kraft("produce", "t", "-D", r"\r\n", stdin=packed).code, cluster.values("t")) == (1, [])
     records = ["PK\x03\x04\n1", "PK\x03\x04\n2"]
     ended = kraft("produce", "t", "-D", "-END", stdin="-END".join(records).encode())
-    assert (0, records) == (ended.code, cluster.values("t"))
+    assert (ended.code, cluster.values("t")) == (0, records)
     assert "the first record is a compressed or binary file" in ended.err
 
 
@@ -393,4 +397,4 @@ def test_compression_is_recognised_in_a_pipe_that_delivers_single_bytes(kraft, c
     monkeypatch.setattr(line_source, "READ_BYTES", 1)
     cluster.add_topic("t", 1)
     assert "compressed with bzip2" in kraft("produce", "t", stdin=bz2.compress(b"a\n")).err
-    assert (0, ["BZh9"]) == (kraft("produce", "t", stdin=b"BZh9").code, cluster.values("t"))
+    assert (kraft("produce", "t", stdin=b"BZh9").code, cluster.values("t")) == (0, ["BZh9"])

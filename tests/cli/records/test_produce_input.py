@@ -31,10 +31,10 @@ def test_a_printed_record_is_parsed_to_the_same_record(records):
         printed = json_document(ConsumedRecord("t", partition, 7, timestamp_ms, key, value, headers))
         assert b"\n" not in printed
         lines.append(DocumentFormat().parse(number, printed))
-    assert [record[4] for record in records] == [line.partition for line in lines]
+    assert [line.partition for line in lines] == [record[4] for record in records]
     (batch,) = iterate_batches(build_batch([(line.key, line.value, line.headers, line.timestamp_ms) for line in lines]))
     found = [(record.key, record.value, record.headers, record.timestamp_ms) for record in batch.records()]
-    assert [record[:4] for record in records] == found
+    assert found == [record[:4] for record in records]
 
 
 def test_documents_keep_their_partitions_and_fields(kraft, cluster):
@@ -47,22 +47,22 @@ def test_documents_keep_their_partitions_and_fields(kraft, cluster):
         )
     )
     ended = kraft("produce", "a", "--input", "ndjson", stdin=stdin)
-    assert (0, "") == (ended.code, ended.err)
-    assert ["x"] == [record["value"]["data"] for record in cluster.topics["a"][2]][:1]
-    assert ["k"] == [record["key"]["data"] for record in cluster.topics["a"][1]][:1]
-    assert 3 == len(cluster.values("a"))
+    assert (ended.code, ended.err) == (0, "")
+    assert [record["value"]["data"] for record in cluster.topics["a"][2]][:1] == ["x"]
+    assert [record["key"]["data"] for record in cluster.topics["a"][1]][:1] == ["k"]
+    assert len(cluster.values("a")) == 3
 
 
 def test_partitions_missing_in_the_topic_are_replaced_by_key_on_request(kraft, cluster):
     cluster.add_topic("a", 1)
     stdin = b"\n".join(document(value=str(number), key="k", partition_id=number) for number in range(3))
     ended = kraft("produce", "a", "--input", "ndjson", stdin=stdin)
-    assert 3 == ended.code
+    assert ended.code == 3
     assert "line 2 is of partition 1, but topic a has only 0 to 0: --by-key" in ended.err
-    assert [] == cluster.values("a")
-    assert 0 == kraft("produce", "a", "--input", "ndjson", "--by-key", stdin=stdin).code
-    assert 0 == kraft("produce", "a", "--input", "ndjson", "-p", "0", stdin=stdin).code
-    assert ["0", "1", "2"] * 2 == cluster.values("a")
+    assert cluster.values("a") == []
+    assert kraft("produce", "a", "--input", "ndjson", "--by-key", stdin=stdin).code == 0
+    assert kraft("produce", "a", "--input", "ndjson", "-p", "0", stdin=stdin).code == 0
+    assert cluster.values("a") == ["0", "1", "2"] * 2
 
 
 @pytest.mark.parametrize(
@@ -103,12 +103,12 @@ def test_a_value_or_whole_files_are_a_record_each(kraft, cluster, away):
     cluster.add_topic("a", 1)
     (away / "one").write_bytes(b"first\nsecond\n")
     (away / "two").write_bytes(b"")
-    assert 0 == kraft("produce", "a", "hello wörld", "-k", "k", stdin=b"not read\n").code
-    assert 0 == kraft("produce", "a", "-f", "one", "-f", "two", "-f", "-", stdin=b"a\nb").code
-    assert ["hello wörld", "first\nsecond\n", "", "a\nb"] == cluster.values("a")
-    assert "k" == cluster.topics["a"][0][0]["key"]["data"]
+    assert kraft("produce", "a", "hello wörld", "-k", "k", stdin=b"not read\n").code == 0
+    assert kraft("produce", "a", "-f", "one", "-f", "two", "-f", "-", stdin=b"a\nb").code == 0
+    assert cluster.values("a") == ["hello wörld", "first\nsecond\n", "", "a\nb"]
+    assert cluster.topics["a"][0][0]["key"]["data"] == "k"
     absent = kraft("produce", "a", "-f", "one", "-f", "absent")
-    assert 2 == absent.code
+    assert absent.code == 2
     assert "-f absent: No such file" in absent.err
     assert "1 record acknowledged. To write what is missing from file 2 on" in absent.err
     for arguments in (
@@ -118,22 +118,22 @@ def test_a_value_or_whole_files_are_a_record_each(kraft, cluster, away):
         ("--input", "ndjson", "-k", "k"),
         ("--encoding", "hex"),
     ):
-        assert 2 == kraft("produce", "a", *arguments).code, arguments
+        assert kraft("produce", "a", *arguments).code == 2, arguments
 
 
 def test_a_file_of_ndjson_is_not_one_record(kraft, cluster, away):
     cluster.add_topic("a", 1)
     (away / "dump").write_text('{"value":"v"}\n{"value":"w"}\n')
     ended = kraft("produce", "a", "--input", "ndjson", "-f", "dump")
-    assert 2 == ended.code
+    assert ended.code == 2
     assert "read a file of ndjson with < FILE" in ended.err
-    assert [] == cluster.values("a")
+    assert cluster.values("a") == []
 
 
 def test_another_delimiter(kraft, cluster):
     cluster.add_topic("a", 1)
-    assert 0 == kraft("produce", "a", "-D", r"\0", stdin=b"a\nb\0c\0").code
-    assert ["a\nb", "c"] == cluster.values("a")
+    assert kraft("produce", "a", "-D", r"\0", stdin=b"a\nb\0c\0").code == 0
+    assert cluster.values("a") == ["a\nb", "c"]
 
 
 @given(
@@ -144,8 +144,8 @@ def test_a_delimiter_is_found_across_pieces_of_input(pieces, delimiter):
     cutter = Splitter(delimiter)
     found = [text for piece in pieces for text in cutter.feed(piece)]
     expected = b"".join(pieces).split(delimiter)
-    assert expected[:-1] == found
-    assert [text for text in expected[-1:] if text] == cutter.finish()
+    assert found == expected[:-1]
+    assert cutter.finish() == [text for text in expected[-1:] if text]
 
 
 @pytest.mark.sampled(2)
@@ -170,13 +170,13 @@ def test_marks_of_windows_are_kept_with_a_hint(kraft, cluster, stdin, said, opti
     cluster.add_topic("kept", 1)
     cluster.add_topic("dropped", 1)
     ended = kraft("produce", "kept", stdin=stdin)
-    assert (0, 1) == (ended.code, len(ended.err.splitlines()))
+    assert (ended.code, len(ended.err.splitlines())) == (0, 1)
     assert said in ended.err
     assert all(option in ended.err for option in options)
-    assert values != cluster.values("kept")
+    assert cluster.values("kept") != values
     ended = kraft("produce", "dropped", *options, stdin=stdin)
-    assert (0, "") == (ended.code, ended.err)
-    assert values == cluster.values("dropped")
+    assert (ended.code, ended.err) == (0, "")
+    assert cluster.values("dropped") == values
 
 
 def test_documents_without_the_option_give_a_hint(kraft, cluster):
@@ -191,10 +191,10 @@ def test_documents_without_the_option_give_a_hint(kraft, cluster):
 def test_undecodable_text_stops_before_its_line(kraft, cluster, text, encoding):
     cluster.add_topic("a", 1)
     ended = kraft("produce", "a", "--encoding", encoding, stdin=text)
-    assert 1 == ended.code
+    assert ended.code == 1
     assert f"line 2 is not text in {encoding}" in ended.err
     assert "1 record acknowledged. To write what is missing from line 2 on" in ended.err
-    assert ["good"] == cluster.values("a")
+    assert cluster.values("a") == ["good"]
 
 
 def test_a_character_may_come_in_two_pieces():
@@ -203,10 +203,10 @@ def test_a_character_may_come_in_two_pieces():
     encoded = "ü\ny\n".encode("utf-16")
     os.write(writer, encoded[:3])
     os.write(writer, encoded[3:7])
-    assert ["ü".encode()] == [line.value for line in next(found)]
+    assert [line.value for line in next(found)] == ["ü".encode()]
     os.write(writer, encoded[7:])
     os.close(writer)
-    assert [(2, b"y")] == [(line.number, line.value) for run in found for line in run]
+    assert [(line.number, line.value) for run in found for line in run] == [(2, b"y")]
     os.close(reader)
 
 
@@ -236,21 +236,21 @@ def test_a_character_may_come_in_two_pieces():
     ],
 )
 def test_json_and_the_lines_of_kcat_and_of_streams_are_records(line, record):
-    assert Line(1, *record) == DocumentFormat().parse(1, line)
+    assert DocumentFormat().parse(1, line) == Line(1, *record)
 
 
 def test_the_events_of_a_stream_are_no_records_and_a_gap_is_reported(kraft, cluster):
     cluster.add_topic("a", 1)
     record = b'{"timestamp_type":"CREATE_TIME","value":{"type":"STRING","data":"v"}}'
     lines = b'{"event":"start","id":"0,0"}\n%b\n\n{"event":"end","id":"1,0","reason":"finished"}\n' % record
-    assert (0, "") == kraft("produce", "a", "--input", "ndjson", stdin=lines)[::2]
+    assert kraft("produce", "a", "--input", "ndjson", stdin=lines)[::2] == (0, "")
     events = b'retry: 1000\nid: 0\n\nevent: gap\nid: 1\ndata: {"message":"too large"}\n\ndata: %b\n\n' % record
     ended = kraft("produce", "a", "--input", "ndjson", stdin=events)
-    assert (0, "line 6: the stream lacks records: too large\n") == ended[::2]
-    assert ["v", "v"] == cluster.values("a")
+    assert ended[::2] == (0, "line 6: the stream lacks records: too large\n")
+    assert cluster.values("a") == ["v", "v"]
 
 
 def test_blank_lines_among_keys_and_values_are_no_records(kraft, cluster):
     cluster.add_topic("a", 1)
-    assert 0 == kraft("produce", "a", "-K", ":", stdin=b"a:1\n\nb:2\n \r\n\n").code
-    assert ["1", "2"] == cluster.values("a")
+    assert kraft("produce", "a", "-K", ":", stdin=b"a:1\n\nb:2\n \r\n\n").code == 0
+    assert cluster.values("a") == ["1", "2"]

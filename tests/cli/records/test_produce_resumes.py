@@ -121,17 +121,17 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
         resume = follow_advice(ended.err, resume, accidents.written_doubts)
         if accidents.written_doubts:
             acknowledged = len(cluster.values("a"))
-        assert acknowledged == len(cluster.values("a")), ended.err
+        assert len(cluster.values("a")) == acknowledged, ended.err
         if "too large" in ended.err:
             mended = oversized.pop(0)
             assert set(range(mended)) <= {int(json.loads(value)["id"]) for value in cluster.values("a")}
             rows[mended][1:] = f"mended-{chance.random()}", "tea"  # another key, so perhaps another partition
-    assert 0 == ended.code, ended.err
+    assert ended.code == 0, ended.err
     written = [json.loads(value) for value in cluster.values("a")]
-    assert list(range(len(rows))) == sorted(int(row["id"]) for row in written)
+    assert sorted(int(row["id"]) for row in written) == list(range(len(rows)))
     for key in {row["key"] for row in written} if has_keys else ():
         ids = [int(row["id"]) for row in written if row["key"] == key]
-        assert sorted(ids) == ids
+        assert ids == sorted(ids)
 
 
 @pytest.mark.parametrize("written_doubts", [{0, 2}, {1, 2, 3}])
@@ -150,21 +150,21 @@ def test_an_import_with_several_doubtful_batches_resumes_exactly(kraft, cluster,
     cluster.answer = lose_outcomes
     stdin = b"".join(b"k%d:%d\n" % (number, number) for number in range(60))
     ended = kraft("produce", "a", "-K", ":", stdin=stdin)
-    assert 4 == ended.err.count("add --also-written")
+    assert ended.err.count("add --also-written") == 4
     assert f"{len(cluster.topics['a'][4])} records acknowledged" in ended.err
     cluster.answer = real
-    assert 0 == kraft("produce", "a", "-K", ":", *follow_advice(ended.err, (), written_doubts), stdin=stdin).code
-    assert list(range(60)) == sorted(map(int, cluster.values("a")))
-    assert 2 == kraft("produce", "a", "--also-written", "7").code
+    assert kraft("produce", "a", "-K", ":", *follow_advice(ended.err, (), written_doubts), stdin=stdin).code == 0
+    assert sorted(map(int, cluster.values("a"))) == list(range(60))
+    assert kraft("produce", "a", "--also-written", "7").code == 2
 
 
 def test_a_resume_point_that_was_copied_in_part_is_refused(kraft):
     point = ResumePoint(7, frozenset(random.Random(SEED).sample(range(8, 10_008), 5_000)), checksum=1)
     text = str(point)
-    assert point == ResumePoint.parse(text)
+    assert ResumePoint.parse(text) == point
     assert len(text) < 1_800
     for damaged in (text[:-3], text[:900] + text[904:], "7:", "0", "x"):
-        assert 2 == kraft("produce", "a", "--resume-at", damaged).code
+        assert kraft("produce", "a", "--resume-at", damaged).code == 2
 
 
 @pytest.mark.sampled(1)
@@ -183,12 +183,12 @@ def test_a_resume_point_does_not_count_for_rows_that_have_moved(kraft, cluster, 
     written = cluster.values("a")
     for moved in (rows[:15] + rows[16:], [*rows[:15], (15, "k3", "te"), (15, "k3", "a"), *rows[16:]], rows[:15]):
         ended = produce(moved, *resume)
-        assert 1 == ended.code
+        assert ended.code == 1
         assert "without adding or removing" in ended.err
-        assert written == cluster.values("a")
+        assert cluster.values("a") == written
         assert " ".join(resume) in ended.err
-    assert 0 == produce([*rows[:15], (15, "k3", "tea"), *rows[16:]], *resume).code
-    assert list(range(40)) == sorted(int(json.loads(value)["id"]) for value in cluster.values("a"))
+    assert produce([*rows[:15], (15, "k3", "tea"), *rows[16:]], *resume).code == 0
+    assert sorted(int(json.loads(value)["id"]) for value in cluster.values("a")) == list(range(40))
 
 
 @pytest.mark.sampled(1)
@@ -212,12 +212,12 @@ def test_a_resume_file_allows_repairs_but_no_change_of_any_written_row(kraft, cl
             monkeypatch.setattr(module, "RUN_RECORDS", 3)
         for n in (int(json.loads(value)["id"]) for value in cluster.values("a")[::2]):
             assert "the input has changed" in produce([*rows[:n], (99, *rows[n][1:]), *rows[n + 1 :]]).err
-    assert 0 == produce(rows).code
-    assert list(range(20)) == sorted(int(json.loads(value)["id"]) for value in cluster.values("a"))
+    assert produce(rows).code == 0
+    assert sorted(int(json.loads(value)["id"]) for value in cluster.values("a")) == list(range(20))
 
 
 def test_many_scattered_lines_are_named_in_a_bounded_text():
-    assert "lines 2 to 4, 9" == numbers_text([2, 3, 4, 9], "line")
+    assert numbers_text([2, 3, 4, 9], "line") == "lines 2 to 4, 9"
     assert numbers_text(range(2, 10_001, 2), "line").endswith("58, 60 and 4,970 more up to 10000")
 
 
@@ -237,7 +237,7 @@ def test_a_signal_ends_a_waiting_import_with_its_report(cluster, away, number):
         wait_until(lambda: len(cluster.values("a")) == 2, "both lines are written")
         process.send_signal(number)
         assert b"2 records acknowledged; resume at line 3 (--resume-at 3)" in process.stderr.read()
-    assert 130 == process.returncode
+    assert process.returncode == 130
 
 
 def test_p7_a_resume_skips_no_row_that_has_moved_into_the_place_of_blank_lines(kraft, cluster, monkeypatch, tmp_path):
@@ -248,5 +248,5 @@ def test_p7_a_resume_skips_no_row_that_has_moved_into_the_place_of_blank_lines(k
     (path,) = tmp_path.glob("kraft/resume/*")
     resume = ("produce", "a", "--input", "csv", f"--resume={path}")
     assert "the input has changed" in kraft(*resume, stdin=b"id,item\n1,soup\n2,tea\n").err
-    assert 0 == kraft(*resume, stdin=b"id,item\n\n\n1,soup\n2,tea\n").code
-    assert 2 == len(cluster.values("a"))
+    assert kraft(*resume, stdin=b"id,item\n\n\n1,soup\n2,tea\n").code == 0
+    assert len(cluster.values("a")) == 2

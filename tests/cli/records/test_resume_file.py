@@ -80,9 +80,9 @@ def test_the_printed_command_resumes_exactly_after_repeated_failures(load, parti
     for _ in range(len(fates) + 2):
         assert len(ended.err) < 700
         ended = load.resume() if ended.code else ended
-    assert 0 == ended.code, ended.err
+    assert ended.code == 0, ended.err
     assert "works once" in load.resume().err
-    assert list(range(COUNT)) == load.stored()
+    assert load.stored() == list(range(COUNT))
 
 
 @pytest.mark.ci
@@ -93,16 +93,16 @@ def test_grown_runs_with_several_batches_for_a_partition_resume_exactly(load, mo
     ended = load.begin(*["fine", "fine", "written", "fine", "lost"] * 2, partitions=partitions)
     for _ in range(4):
         ended = load.resume() if ended.code else ended
-    assert (0, []) == (ended.code, load.fates), ended.err
-    assert list(range(COUNT)) == load.stored()
+    assert (ended.code, load.fates) == (0, []), ended.err
+    assert load.stored() == list(range(COUNT))
 
 
 @pytest.mark.ci
 def test_the_printed_command_keeps_an_option_whose_value_is_two_dashes(load):
     load.begin("written", "lost", options=("-k", "--"))
-    assert [1, 0] == [load.resume().code, load.resume().code]
+    assert [load.resume().code, load.resume().code] == [1, 0]
     printed = load.kraft("consume", load.topic, "--from-beginning", "-f", r"%k %v\n").out
-    assert [f"-- {line}" for line in LINES.decode().splitlines()] == printed.splitlines()
+    assert printed.splitlines() == [f"-- {line}" for line in LINES.decode().splitlines()]
 
 
 @pytest.mark.ci
@@ -121,7 +121,7 @@ def test_the_search_does_not_trust_a_leader_that_is_not_confirmed(load, monkeypa
     send = Requester._send
     monkeypatch.setattr(Requester, "_send", send_unconfirmed)
     assert "Retry the same command" in load.resume("--timeout", "1").err
-    assert [] == load.stored()
+    assert load.stored() == []
 
 
 @pytest.mark.sampled(1)
@@ -130,8 +130,8 @@ def test_the_search_waits_until_the_batch_is_committed(load):
     load.on_fetch = lambda answer: answer._replace(body=b"", headers={**answer.headers, "stream-next-offset": "40"})
     assert "not committed yet. Retry the same command" in load.resume("--timeout", "1").err
     load.on_fetch = lambda answer: answer
-    assert 0 == load.resume().code
-    assert list(range(COUNT)) == load.stored()
+    assert load.resume().code == 0
+    assert load.stored() == list(range(COUNT))
 
 
 @pytest.mark.ci
@@ -140,8 +140,8 @@ def test_the_search_passes_over_other_producers_and_their_transactions(load, kra
     kraft_client.send_many(load.topic, range(40))  # the same epoch, sequence and size
     with kraft_client.atomic() as batch:
         batch.send(load.topic, "other")
-    assert 0 == load.resume().code
-    assert list(range(COUNT)) == load.stored()
+    assert load.resume().code == 0
+    assert load.stored() == list(range(COUNT))
 
 
 @pytest.mark.sampled(1)
@@ -152,16 +152,16 @@ def test_a_resume_that_can_not_be_sure_lists_the_batches_and_writes_nothing(load
         change, load.on_fetch
     )
     if change == "trim":
-        assert 0 == load.kraft("topic", "trim", load.topic, "-o", "end", "-y").code
+        assert load.kraft("topic", "trim", load.topic, "-o", "end", "-y").code == 0
     if change == "topic":
-        assert [0, 0] == [load.kraft("topic", verb, load.topic, "-y").code for verb in ("delete", "create")]
+        assert [load.kraft("topic", verb, load.topic, "-y").code for verb in ("delete", "create")] == [0, 0]
     before, ended = load.stored(), load.resume()
     assert "lines 41 to 80 may or may not have been written to partition 0" in ended.err
     assert "continue with --resume-at 81" in ended.err
-    assert (change == "topic") == ("write the whole input" in ended.err)
+    assert ("write the whole input" in ended.err) == (change == "topic")
     assert "--resume-at does not check the lines that it skips" in ended.err
     assert ended.code
-    assert before == load.stored()
+    assert load.stored() == before
     assert Path(load.words[-1]).exists()
 
 
@@ -172,10 +172,10 @@ def test_a_changed_input_is_refused_without_advice_to_skip_it_unchecked(load, fa
     reordered = b"".join(LINES.splitlines(keepends=True)[::-1])
     for stdin in (LINES.replace(b":3\n", b":4\n"), LINES.replace(b":50\n", b":51\n"), reordered, b""):
         ended = load.resume(stdin=stdin)
-        assert (1, True, False) == (ended.code, "the input has changed" in ended.err, "--resume-at" in ended.err)
-    assert list(range(80)) == load.stored()
-    assert 0 == load.resume(stdin=LINES + b"appended:%d\n" % COUNT).code
-    assert list(range(COUNT + 1)) == load.stored()
+        assert (ended.code, "the input has changed" in ended.err, "--resume-at" in ended.err) == (1, True, False)
+    assert load.stored() == list(range(80))
+    assert load.resume(stdin=LINES + b"appended:%d\n" % COUNT).code == 0
+    assert load.stored() == list(range(COUNT + 1))
 
 
 @pytest.mark.ci
@@ -184,14 +184,14 @@ def test_a_file_of_release_0_9_still_checks_its_input_and_resumes(load):
     keys, values = zip(*(line.split(b":") for line in LINES.splitlines()[:80]), strict=True)
     path, digest = Path(load.words[-1]), [80, zlib.crc32(b"".join(keys)), zlib.crc32(b"\n" + b"\n".join(values))]
     path.write_text(json.dumps(json.loads(path.read_text()) | {"digest": digest}))
-    assert [1, 0] == [load.resume(stdin=b"other" + LINES).code, load.resume().code]
-    assert list(range(COUNT)) == load.stored()
+    assert [load.resume(stdin=b"other" + LINES).code, load.resume().code] == [1, 0]
+    assert load.stored() == list(range(COUNT))
 
 
 def test_a_digest_tells_records_with_the_same_key_and_value_apart():
     changes = [{}, {"value": None}, {"partition": 0}, {"partition": 1}, {"timestamp_ms": 0}, {"headers": (("a", b""),)}]
-    assert len(changes) == len(
-        {InputDigest().after(InputRun.of([Line(1, b"k", b"")._replace(**one)])) for one in changes}
+    assert len({InputDigest().after(InputRun.of([Line(1, b"k", b"")._replace(**one)])) for one in changes}) == len(
+        changes
     )
 
 
@@ -201,7 +201,7 @@ def test_saving_a_file_deletes_those_older_than_30_days():
     for days, path in paths.items():
         os.utime(path, (time.time() - days * 86_400,) * 2)
     saved.save()
-    assert [29] == [days for days, path in paths.items() if path.exists()]
+    assert [days for days, path in paths.items() if path.exists()] == [29]
 
 
 def test_an_oversized_line_gets_the_command_that_raises_the_limit(load, kraft_topic):
@@ -213,7 +213,7 @@ def test_a_digest_does_not_depend_on_the_runs():
     chance = random.Random(SEED)
     run = InputRun(range(1, 31), *([chance.randbytes(chance.randrange(3)) for _ in range(30)] for _ in range(2)))
     point = ResumePoint(20, frozenset({22, 25}))
-    assert 1 == len({InputDigest().after(run[:at], point).after(InputRun.of([*run[at:]]), point) for at in range(31)})
+    assert len({InputDigest().after(run[:at], point).after(InputRun.of([*run[at:]]), point) for at in range(31)}) == 1
 
 
 def test_a_damaged_file_is_refused():
@@ -230,7 +230,7 @@ def test_the_printed_command_gives_the_shell_the_same_arguments():
     line = resume_command(words, "a b", None)
     assert line.isprintable()
     printed = subprocess.check_output(["bash", "-c", f"printf '%s|' {line}"], text=True)
-    assert "kraft|produce|--resume|a b|-K|\t|-H|a='$HOME'|--|t|" == printed
+    assert printed == "kraft|produce|--resume|a b|-K|\t|-H|a='$HOME'|--|t|"
 
 
 @pytest.mark.parametrize("other", [["--resume-at", "3"], ["--also-written", str(ResumePoint(1, frozenset({2}), 0))]])
@@ -238,5 +238,5 @@ def test_resume_is_refused_beside_an_option_that_it_would_ignore(load, other):
     load.begin("lost")
     before = load.stored()
     ended = load.resume(*other)
-    assert (2, before) == (ended.code, load.stored())
+    assert (ended.code, load.stored()) == (2, before)
     assert "use one way to resume" in ended.err

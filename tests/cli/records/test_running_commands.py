@@ -51,7 +51,7 @@ def growing(cluster, monkeypatch):
     ],
 )
 def test_consume_reads_an_added_partition_from_its_start_unless_its_range_is_fixed(kraft, growing, options, printed):
-    assert (0, printed.replace(" ", "\n") + "\n", "") == kraft("consume", "a", "--timeout", "20", *options.split())
+    assert kraft("consume", "a", "--timeout", "20", *options.split()) == (0, printed.replace(" ", "\n") + "\n", "")
 
 
 @pytest.mark.parametrize("has_keys", [True, False])
@@ -67,8 +67,8 @@ def test_produce_uses_added_partitions(away, cluster, monkeypatch, has_keys):
         for number, key in enumerate(keys, 1):
             producer.write(InputRun.of([Line(number, key if has_keys else None, key)]))
     found = {one["value"]["data"].encode(): one["partition_id"] for log in cluster.topics["a"] for one in log}
-    assert {0, 1, 2} == set(found.values())
-    assert not has_keys or {key: partition_for_key(key, 3) for key in keys} == found
+    assert set(found.values()) == {0, 1, 2}
+    assert not has_keys or found == {key: partition_for_key(key, 3) for key in keys}
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_consume_names_why_a_partition_has_no_end(kraft, cluster, monkeypatch, f
     entry = cluster._partition("a", 0) | {"high_watermark": None, "min_in_sync_replicas": 2} | fields
     cluster.rules.append(lambda _, target: (200, {"data": [entry]}) if target.endswith("/partitions") else None)
     ended = kraft("consume", "a", "--from-beginning")
-    assert 5 == ended.code, ended.err
+    assert ended.code == 5, ended.err
     assert cause in ended.err, ended.err
 
 
@@ -106,7 +106,7 @@ def test_ctrl_c_in_the_middle_of_a_write_leaves_a_valid_array(kraft, cluster, mo
         ended = kraft("consume", "a", "--from-beginning", "--follow", "--format", "json")
     finally:
         signal.signal(signal.SIGINT, former)
-    assert (130, 2) == (ended.code, len(json.loads(ended.out)))
+    assert (ended.code, len(json.loads(ended.out))) == (130, 2)
 
 
 @pytest.mark.long
@@ -124,5 +124,5 @@ def test_sigterm_completes_the_output_and_still_ends_the_process(away, cluster, 
         finally:
             process.kill()
     rows = json.loads(out) if form == "json" else [*csv.DictReader(io.StringIO(out))]
-    assert (-signal.SIGTERM, 1) == (process.returncode, len(rows))
+    assert (process.returncode, len(rows)) == (-signal.SIGTERM, 1)
     assert "lamps" in out

@@ -52,7 +52,7 @@ def test_runs_and_failures_are_those_of_reading_line_by_line(tmp_path, monkeypat
         (tmp_path / "lines").write_bytes(b"".join(text + b"\n" for text in texts))
         with (tmp_path / "lines").open("rb") as file:
             found = until_failure(runs(file.fileno(), parser))
-        assert until_failure(runs_line_by_line(texts, parser, records_max, bytes_max)) == found
+        assert found == until_failure(runs_line_by_line(texts, parser, records_max, bytes_max))
 
 
 def some_records(chance):
@@ -70,7 +70,7 @@ def test_documents_are_those_of_single_records():
     chance = random.Random(2)
     for _ in range(300):
         singles, records = some_records(chance)
-        assert b",\n".join(map(json_document, singles)) == json_documents(records, ",\n")
+        assert json_documents(records, ",\n") == b",\n".join(map(json_document, singles))
 
 
 @pytest.mark.parametrize("show", [bytes, printable_lines])
@@ -85,7 +85,7 @@ def test_a_template_prints_the_fields_of_each_record(show):
             pairs = show(b",".join(name.encode() + b"=" + (content or b"") for name, content in headers))
             contents = show(key or b"") + show(value or b"")
             expected += b"t 3 %d %d %b %d %d %b%%\n" % (offset, timestamp_ms, contents, *lengths, pairs)
-        assert expected == formatter(records)
+        assert formatter(records) == expected
 
 
 def test_batches_of_all_sizes_give_their_records_in_order_up_to_an_invalid_one():
@@ -102,7 +102,7 @@ def test_batches_of_all_sizes_give_their_records_in_order_up_to_an_invalid_one()
         found.extend(
             pair for some in records_in(data + invalid, "t", 0) for pair in zip(some.offsets, some.values, strict=True)
         )
-    assert [(record.offset, record.value) for batch in iterate_batches(data) for record in batch.records()] == found
+    assert found == [(record.offset, record.value) for batch in iterate_batches(data) for record in batch.records()]
 
 
 @pytest.fixture
@@ -117,7 +117,7 @@ def backlog(cluster, monkeypatch):
 
 def offsets_by_partition(ended):
     documents = [json.loads(line) for line in ended.out.splitlines()]
-    assert all(f"v{2 * one['offset'] + one['partition_id']}" == one["value"] for one in documents)
+    assert all(one["value"] == f"v{2 * one['offset'] + one['partition_id']}" for one in documents)
     return [[one["offset"] for one in documents if one["partition_id"] == partition] for partition in (0, 1)]
 
 
@@ -129,21 +129,21 @@ def fetches_of_batches(cluster):
 @pytest.mark.parametrize(("span", "expected"), [("start", range(1000)), ("150:777", range(150, 777))])
 def test_a_backlog_is_fetched_as_batches(kraft, backlog, span, expected):
     ended = kraft("consume", "a", "-o", span, "--format", "ndjson")
-    assert (0, [list(expected)] * 2, "") == (ended.code, offsets_by_partition(ended), ended.err)
+    assert (ended.code, offsets_by_partition(ended), ended.err) == (0, [list(expected)] * 2, "")
     assert fetches_of_batches(backlog) >= 4
 
 
 @pytest.mark.parametrize(("limit", "fetches"), [(299, 0), (450, 2)])
 def test_a_limit_ends_a_backlog_and_a_low_one_needs_no_batches(kraft, backlog, limit, fetches):
     ended = kraft("consume", "a", "-o", "start", "-n", str(limit), "--format", "json")
-    assert (limit, fetches) == (len(json.loads(ended.out)), fetches_of_batches(backlog))
+    assert (len(json.loads(ended.out)), fetches_of_batches(backlog)) == (limit, fetches)
 
 
 def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
     backlog.damaged = {0: (400, 500)}
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
-    assert (1, [[*range(400), *range(500, 1000)], list(range(1000))]) == (ended.code, offsets_by_partition(ended))
-    assert 1 == ended.err.count("offsets 400 to 499 are damaged on its disk, continuing at 500")
+    assert (ended.code, offsets_by_partition(ended)) == (1, [[*range(400), *range(500, 1000)], list(range(1000))])
+    assert ended.err.count("offsets 400 to 499 are damaged on its disk, continuing at 500") == 1
 
 
 @pytest.mark.ci
@@ -158,8 +158,8 @@ def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, mon
 
     backlog.rules.append(lose_the_leader_meanwhile)
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
-    assert (0, [list(range(1000))] * 2) == (ended.code, offsets_by_partition(ended))
-    assert "kraft: a partition 1: no leader at the moment; retrying\n" == ended.err
+    assert (ended.code, offsets_by_partition(ended)) == (0, [list(range(1000))] * 2)
+    assert ended.err == "kraft: a partition 1: no leader at the moment; retrying\n"
 
 
 @pytest.mark.ci
@@ -167,4 +167,4 @@ def test_a_read_of_a_backlog_outlasts_the_failures_of_a_proxy(kraft, backlog):
     left = [(502, None)] * 6
     backlog.rules.append(lambda _, target: left.pop() if left and ("/records?" in target or len(left) < 6) else None)
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
-    assert (0, [list(range(1000))] * 2, []) == (ended.code, offsets_by_partition(ended), left)
+    assert (ended.code, offsets_by_partition(ended), left) == (0, [list(range(1000))] * 2, [])

@@ -22,8 +22,8 @@ def authority():
 def test_a_certificate_has_the_nodes_name_and_its_hosts(authority):
     found = x509.load_pem_x509_certificates(authority.certify_node(3, HOSTS).chain)
     names = found[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    assert ["node-3", "localhost", "kafka1.example.com"] == names.get_values_for_type(x509.DNSName)
-    assert ["127.0.0.1", "10.0.0.5"] == [str(address) for address in names.get_values_for_type(x509.IPAddress)]
+    assert names.get_values_for_type(x509.DNSName) == ["node-3", "localhost", "kafka1.example.com"]
+    assert [str(address) for address in names.get_values_for_type(x509.IPAddress)] == ["127.0.0.1", "10.0.0.5"]
     found[0].verify_directly_issued_by(found[1])
 
 
@@ -51,7 +51,7 @@ def test_an_authority_is_read_again(authority, tmp_path):
     certificate, key = tmp_path / "ca.pem", tmp_path / "ca.key"
     write_file(certificate, authority.certificate)
     write_file(key, authority.key, mode=PRIVATE)
-    assert 0o600 == stat.S_IMODE(key.stat().st_mode)
+    assert stat.S_IMODE(key.stat().st_mode) == 0o600
     signed = Authority.read(certificate, key).certify_node(1, HOSTS).chain
     (tmp_path / "signed.pem").write_bytes(signed)
     assert not authority.must_renew(tmp_path / "signed.pem", HOSTS)
@@ -62,5 +62,5 @@ def test_an_authority_is_read_again(authority, tmp_path):
 
 def test_this_machine_has_at_least_its_loopback_names():
     assert {*LOOPBACK_HOSTS} <= {*machine_hosts()}
-    assert [True] * 4 == [is_host(text) for text in ("10.0.0.5", "fd00::2", "kafka1", "kafka1.example.com")]
-    assert [False] * 4 == [is_host(text) for text in ("", "10.0.0.5:9092", "https://kafka1", "a b")]
+    assert [is_host(text) for text in ("10.0.0.5", "fd00::2", "kafka1", "kafka1.example.com")] == [True] * 4
+    assert [is_host(text) for text in ("", "10.0.0.5:9092", "https://kafka1", "a b")] == [False] * 4

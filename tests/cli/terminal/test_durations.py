@@ -36,14 +36,14 @@ def test_every_option_for_a_duration_has_the_type_duration():
     found = {name: option for name, option in options_of(root) if sounds_like_a_duration(option)}
     del found["kraft backup --keep"]  # its plain number counts checkpoints
     assert {"kraft work --time-limit", "kraft top --interval", "kraft produce --delay"} <= found.keys()
-    assert [] == [name for name, option in found.items() if not isinstance(option.type, Duration)]
+    assert [name for name, option in found.items() if not isinstance(option.type, Duration)] == []
     for option in found.values():
-        assert [90, 90, 300] == [option.type(text) for text in ("90", "1m30s", "5m")]
+        assert [option.type(text) for text in ("90", "1m30s", "5m")] == [90, 90, 300]
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("0.5", 0.5), ("1e3", 1000), ("1h30m", 5400), ("50MS", 0.05)])
 def test_a_duration_is_a_number_of_seconds_or_has_units(text, seconds):
-    assert seconds == Duration()(text)
+    assert Duration()(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "0", "0s", "-1", "-1s", "nan", "inf", "1y", "1m1h", "1h30", "9999w"])
@@ -53,7 +53,7 @@ def test_a_duration_must_be_well_formed_positive_and_finite(text):
 
 
 def test_a_duration_has_the_limits_of_its_option():
-    assert (0, 3600) == (Duration(seconds_min=0)("0"), Duration(seconds_max=3600)("1h"))
+    assert (Duration(seconds_min=0)("0"), Duration(seconds_max=3600)("1h")) == (0, 3600)
     with pytest.raises(click.BadParameter, match="at most 3,600 seconds"):
         Duration(seconds_max=3600)("1h1s")
 
@@ -73,20 +73,20 @@ def test_a_duration_has_the_limits_of_its_option():
 )
 def test_commands_refuse_the_unit_that_may_mean_months(kraft, command):
     ended = kraft(*command.split())
-    assert 2 == ended.code, ended.err
+    assert ended.code == 2, ended.err
     assert "m for minutes or d for days" in ended.err, ended.err
 
 
 def test_sizes_and_milliseconds_keep_their_capital_letters():
-    assert "retention.ms=6" == parse_setting("retention.ms=6MS")
-    assert "retention.bytes=6000000" == parse_setting("retention.bytes=6M")
+    assert parse_setting("retention.ms=6MS") == "retention.ms=6"
+    assert parse_setting("retention.bytes=6M") == "retention.bytes=6000000"
 
 
 def test_a_node_whose_file_has_the_unit_starts_with_a_warning(tmp_path):
     file = tmp_path / "server.properties"
     file.write_text(f"node.directory={tmp_path}\nlog.retention.ms=6M\n")
     config, _ = load_config(file, {}, [])
-    assert "360000" == config.stated["log.retention.ms"]
+    assert config.stated["log.retention.ms"] == "360000"
     finding = next(file_findings(file, config, starts_from_here=False))
     assert finding.problem.startswith("log.retention.ms=6M")
-    assert "write m for minutes or d for days" == finding.advice
+    assert finding.advice == "write m for minutes or d for days"

@@ -33,12 +33,12 @@ def without_reader(away, cluster, monkeypatch):
 
 
 def test_a_command_that_changes_something_finishes_without_a_reader(without_reader, cluster, capfd):
-    assert 0 == without_reader("topic", "create", "a", "b", "c")
-    assert {"a", "b", "c"} == set(cluster.topics)
-    assert 4 == without_reader("topic", "create", "a"), "how it ended is still to be seen"
-    assert 0 == without_reader("topic", "delete", "a", "b", "c", "--format", "ndjson")
-    assert {} == cluster.topics
-    assert "kraft: topic a exists already\n" == capfd.readouterr().err
+    assert without_reader("topic", "create", "a", "b", "c") == 0
+    assert set(cluster.topics) == {"a", "b", "c"}
+    assert without_reader("topic", "create", "a") == 4, "how it ended is still to be seen"
+    assert without_reader("topic", "delete", "a", "b", "c", "--format", "ndjson") == 0
+    assert cluster.topics == {}
+    assert capfd.readouterr().err == "kraft: topic a exists already\n"
 
 
 @pytest.mark.ci
@@ -46,15 +46,15 @@ def test_a_command_that_only_prints_ends_with_its_reader(without_reader, cluster
     cluster.add_topic("a", 1)
     for number in range(40_000):
         cluster.add_record("a", 0, f"{number}")
-    assert 0 == without_reader("consume", "a", "--from-beginning")
-    assert 1 == sum("/records" in target for _, target in cluster.requests)
-    assert "" == capfd.readouterr().err
+    assert without_reader("consume", "a", "--from-beginning") == 0
+    assert sum("/records" in target for _, target in cluster.requests) == 1
+    assert capfd.readouterr().err == ""
 
 
 def test_describing_many_topics_ends_when_the_reader_leaves(without_reader, cluster):
     for number in range(50):
         cluster.add_topic(f"topic-{number}", 1)
-    assert 0 == without_reader("topic", "describe")
+    assert without_reader("topic", "describe") == 0
     assert 1 <= sum(target.endswith("/configs") for _, target in cluster.requests) <= 16  # those that began together
 
 
@@ -67,9 +67,9 @@ def test_a_consumer_that_waits_notices_that_its_reader_has_left(away, cluster, m
     cluster.rules.append(lambda _, target: answered.wait(60) and "drop" if "timeout=5000" in target else None)
     command = [*KRAFT, "consume", "a", "--from-beginning", "--follow"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as consumer:
-        assert b"first\n" == consumer.stdout.readline()
+        assert consumer.stdout.readline() == b"first\n"
         consumer.stdout.close()
-        assert (0, b"") == (consumer.wait(30), consumer.stderr.read())
+        assert (consumer.wait(30), consumer.stderr.read()) == (0, b"")
     answered.set()
 
 
@@ -79,16 +79,16 @@ def test_output_that_can_not_be_written_is_a_failure_after_the_work_is_done(kraf
         monkeypatch.setattr(sys, "stdout", full)
         ended = kraft("topic", "create", "a", "b")
         monkeypatch.undo()
-    assert (1, "kraft: stdout: No space left on device\n") == (ended.code, ended.err)
-    assert {"a", "b"} == set(cluster.topics)
+    assert (ended.code, ended.err) == (1, "kraft: stdout: No space left on device\n")
+    assert set(cluster.topics) == {"a", "b"}
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("closed", [">&-", "2>&-", ">&- 2>&-", "<&- >&- 2>&-"])
 def test_an_output_closed_at_the_start_does_no_harm(away, cluster, closed):
     command = ["sh", "-c", f'"$@" {closed}', "sh", *KRAFT, "-b", cluster.address, "topic", "create", "a", "b"]
-    assert 0 == subprocess.run(command, capture_output=True, check=False).returncode
-    assert {"a", "b"} == set(cluster.topics)
+    assert subprocess.run(command, capture_output=True, check=False).returncode == 0
+    assert set(cluster.topics) == {"a", "b"}
 
 
 @pytest.mark.ci
@@ -100,8 +100,8 @@ def test_writes_to_a_non_blocking_pipe_wait(away, cluster):
     with subprocess.Popen([*KRAFT, "-b", cluster.address, "topic", "list", "-q"], stdout=writing) as lister:
         os.close(writing)
         with os.fdopen(reading) as printed:
-            assert 3_000 == len(printed.readlines())
-        assert 0 == lister.wait(30)
+            assert len(printed.readlines()) == 3_000
+        assert lister.wait(30) == 0
 
 
 def test_a_reader_that_has_left_is_noticed_where_poll_reports_only_what_was_asked_for(monkeypatch):

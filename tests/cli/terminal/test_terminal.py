@@ -54,10 +54,10 @@ def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     record = "\x1b]0;title\x07 Zoë\tone\ntwo \x9b\u202e"
     cluster.add_record("a", 0, record)
     arguments = ("consume", "a", "--from-beginning")
-    assert (0, "\\x1b]0;title\\x07 Zoë\tone\ntwo \\x9b\\u202e\n") == terminal(*arguments)
+    assert terminal(*arguments) == (0, "\\x1b]0;title\\x07 Zoë\tone\ntwo \\x9b\\u202e\n")
     assert "\x1b[1m\\x1b]0" in terminal(*arguments, "-f", r"\x1b[1m%v\n")[1]
     assert "\x9b" not in terminal(*arguments, "--format", "json")[1]
-    assert f"{record}\n" == kraft(*arguments).out
+    assert kraft(*arguments).out == f"{record}\n"
 
 
 @pytest.mark.ci
@@ -85,8 +85,8 @@ def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(enc
     environment = os.environ | {"PYTHONIOENCODING": encoding}
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, env=environment, check=True)
     escaped = rb"a\x1b]0;title\x07\r\x9b\u202e\u2066"
-    assert escaped + b"\n" == ended.stderr
-    assert b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\u202e\u2066\n".encode() == ended.stdout
+    assert ended.stderr == escaped + b"\n"
+    assert ended.stdout == b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\u202e\u2066\n".encode()
 
 
 @pytest.mark.ci
@@ -95,18 +95,18 @@ def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
         cluster.add_topic(name, 2)
         cluster.add_record(name, 1, "x")
     code, screen = terminal("topic", "delete", "a", "b", typed="n\n")
-    assert (1, {"a", "b"}) == (code, set(cluster.topics))
+    assert (code, set(cluster.topics)) == (1, {"a", "b"})
     assert re.search(
         r"These 2 topics have up to 2 records.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen
     )
-    assert 3 == terminal("topic", "delete", "a", "c")[0], "what is missing comes first"
-    assert 130 == terminal("topic", "delete", "a", typed="\x04")[0]
-    assert {"a", "b"} == set(cluster.topics)
+    assert terminal("topic", "delete", "a", "c")[0] == 3, "what is missing comes first"
+    assert terminal("topic", "delete", "a", typed="\x04")[0] == 130
+    assert set(cluster.topics) == {"a", "b"}
     code, screen = terminal("topic", "delete", "a", "c", "--if-exists", typed="y\n")
-    assert (0, {"b"}) == (code, set(cluster.topics))
+    assert (code, set(cluster.topics)) == (0, {"b"})
     assert re.search(r"Topic a has up to 1 record.\n(.*\n)?Delete topic a on cluster ", screen)
-    assert 0 == terminal("topic", "delete", "b", "-y")[0]
-    assert {} == cluster.topics
+    assert terminal("topic", "delete", "b", "-y")[0] == 0
+    assert cluster.topics == {}
 
 
 @pytest.mark.ci
@@ -115,25 +115,25 @@ def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     for _ in range(3):
         cluster.add_record("a", 0, "x")
     code, screen = terminal("topic", "trim", "a", "-o", "-1", typed="\n")
-    assert 1 == code
+    assert code == 1
     assert "Delete up to 2 records from the start of topic a on cluster " in screen
-    assert [] == [target for _, target in cluster.requests if ":trim" in target]
+    assert [target for _, target in cluster.requests if ":trim" in target] == []
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("on_terminal", [("stdin", "stdout"), ("stdout", "stderr"), ()])
 def test_a_script_is_not_asked(terminal, cluster, on_terminal):
     cluster.add_topic("a", 1)
-    assert 0 == terminal("topic", "delete", "a", on_terminal=on_terminal)[0]
-    assert {} == cluster.topics
+    assert terminal("topic", "delete", "a", on_terminal=on_terminal)[0] == 0
+    assert cluster.topics == {}
 
 
 @pytest.mark.ci
 def test_kafkas_command_names_never_ask(terminal, cluster):
     cluster.add_topic("a", 1)
     address = f"http://{cluster.address}"
-    assert 0 == terminal("shims", "kafka-topics", "--bootstrap-server", address, "--delete", "--topic", "a")[0]
-    assert {} == cluster.topics
+    assert terminal("shims", "kafka-topics", "--bootstrap-server", address, "--delete", "--topic", "a")[0] == 0
+    assert cluster.topics == {}
 
 
 @pytest.mark.ci
@@ -143,7 +143,7 @@ def test_no_progress_is_shown_where_a_person_is_typing(terminal, cluster):
     cluster.rules.append(lambda method, _: time.sleep(0.6) if method == "POST" else None)  # sleeps: a slow cluster
     typed = "".join(f"line {number}\n" for number in range(3)) + "\x04"
     code, screen = terminal("produce", "a", typed=typed)
-    assert (0, ["line 0", "line 1", "line 2"]) == (code, cluster.values("a"))
+    assert (code, cluster.values("a")) == (0, ["line 0", "line 1", "line 2"])
     assert "\r\x1b[K" not in screen
     assert "Wrote 3 records" in screen
 
@@ -168,6 +168,6 @@ def test_tables_fit_the_terminal_and_are_whole_without_one(terminal, kraft, clus
         assert [line for line in lines if len(line) > 80] == [], arguments
     lines = terminal("partition", "list", columns=70)[1].splitlines()
     assert lines[1].endswith("below min ISR"), "it goes on below itself"
-    assert "(1 of 2)" == lines[2].strip(), "it goes on below itself"
+    assert lines[2].strip() == "(1 of 2)", "it goes on below itself"
     assert "Left out: KAFKA; --format wide shows all." in terminal("broker", "list")[1]
     assert "KAFKA" in kraft("broker", "list").out

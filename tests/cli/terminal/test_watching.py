@@ -56,7 +56,7 @@ class Display:
         """Wait until it has left the screen; returns the exit code."""
         self.wait_for(LEFT)
         code = self.process.wait(30)
-        assert self.modes == termios.tcgetattr(self.ours), "the terminal is as before"
+        assert termios.tcgetattr(self.ours) == self.modes, "the terminal is as before"
         return code
 
 
@@ -75,7 +75,7 @@ def test_top_shows_names_as_text_and_takes_keys(watched):
         os.write(display.ours, b"s")
         display.wait_for(b"topics by records")
         os.write(display.ours, b"q")
-        assert 0 == display.end()
+        assert display.end() == 0
     assert display.screen.index(ENTERED) < display.screen.index(rb"a\x1b]0;title")
     assert b"\x1b]0;" not in display.screen
     assert b"\x1b[1m" not in display.screen
@@ -87,7 +87,7 @@ def test_a_signal_gives_the_terminal_back(watched, number, code):
     with Display(watched, "status", "--watch", "0.5") as display:
         display.wait_for(b"q quits")
         display.process.send_signal(number)
-        assert code == display.end()
+        assert display.end() == code
 
 
 @pytest.mark.ci
@@ -103,7 +103,7 @@ def test_a_watched_report_is_refreshed_until_its_end(watched):
         display.screen = b""
         display.wait_for(b"All well")
         os.write(display.ours, b"q")
-        assert 0 == display.end()
+        assert display.end() == 0
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_a_watched_report_is_refreshed_until_its_end(watched):
 )
 def test_the_time_between_reports_may_be_left_out(typed, names, watch_s):
     found = describe.make_context("describe", typed).params
-    assert (names, watch_s) == (found["names"], found["watch_s"])
+    assert (found["names"], found["watch_s"]) == (names, watch_s)
 
 
 def test_the_console_of_a_secure_cluster_has_the_address_for_other_machines(away, monkeypatch, capfd):
@@ -126,8 +126,8 @@ def test_the_console_of_a_secure_cluster_has_the_address_for_other_machines(away
     secure = plan(away / "kraft-data", 1, any_port=False).reached_by(SecureAccess("kafka1.example.com"))
     write_cluster(secure)
     monkeypatch.setattr(HttpClient, "ask", lambda *_, **__: None)
-    assert 0 == run(["open", "--print"])
-    assert "https://kafka1.example.com:8082/console\n" == capfd.readouterr().out
+    assert run(["open", "--print"]) == 0
+    assert capfd.readouterr().out == "https://kafka1.example.com:8082/console\n"
 
 
 def test_the_console_is_opened_in_a_browser_or_its_address_printed(kraft, cluster, monkeypatch):
@@ -137,13 +137,13 @@ def test_the_console_is_opened_in_a_browser_or_its_address_printed(kraft, cluste
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("cli.open.IS_MACOS", False)
     missing = kraft("open")
-    assert 3 == missing.code
+    assert missing.code == 3
     assert "has no console: upgrade it" in missing.err
     cluster.rules.append(lambda _, path: (200, {}) if path == "/console" else None)
     address = f"http://{cluster.address}/console"
-    assert (0, f"{address}\n", "") == kraft("open")
+    assert kraft("open") == (0, f"{address}\n", "")
     monkeypatch.setenv("BROWSER", "a-browser")
-    assert (0, f"{address}\n", "") == kraft("open", "--print")
-    assert [] == opened
-    assert (0, "", f"Opened {address}\n") == kraft("open")
-    assert [address] == opened
+    assert kraft("open", "--print") == (0, f"{address}\n", "")
+    assert opened == []
+    assert kraft("open") == (0, "", f"Opened {address}\n")
+    assert opened == [address]

@@ -25,7 +25,7 @@ def flood(world: World) -> None:
     with _overloaded(world, acks=world.chance.choice(("1", "all"))):
         pass
     assert not (fenced := fences_of(world.nodes) - fences), f"the flood alone has fenced nodes {[*fenced]} (L9)"
-    assert term == world.nodes[0].quorum()["term"], "the flood alone has caused an election in the quorum (L9)"
+    assert world.nodes[0].quorum()["term"] == term, "the flood alone has caused an election in the quorum (L9)"
     lost = [
         name for name, row in _partitions(world).items() if name in leaders and _has_lost_leader(leaders[name], row)
     ]

@@ -23,7 +23,7 @@ def faulty_proxy(world: World) -> None:
             violations = Ledger(kraft, direct, name).run(_deaths(world))
         assert not violations, f"behind the proxy: {violations}"
         result = world.backups.attempt(at=front.servers)
-        assert 0 == result.code, f"a backup through the proxy: {result}"
+        assert result.code == 0, f"a backup through the proxy: {result}"
         _move_clients(world, None)
         world.evidence.counts.update({f"proxy: {fault}": count for fault, count in front.hits.items()})
     world.wait_well()

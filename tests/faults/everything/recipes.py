@@ -368,18 +368,18 @@ def twin(world: World) -> None:
             def run(*words: str) -> commands.Result:
                 return commands.run(f"{node.host}:{node.port}", *words, journal=world.advisor.journal)
 
-            assert 0 == run("topic", "create", *TOPICS).code
+            assert run("topic", "create", *TOPICS).code == 0
             with contextlib.suppress(Unavailable):
                 receipt = client.send(EVENTS, "stray")
                 raise AssertionError(f"the twin has acknowledged a record of the stopped cluster: {receipt} (N1)")
-            assert 4 == (refused := run(*nightly)).code, f"the twin's backup is not refused: {refused} (R8)"
+            assert (refused := run(*nightly)).code == 4, f"the twin's backup is not refused: {refused} (R8)"
             # An operator overrules the refusal by mistake. The checker restores the cluster's last checkpoint later.
             for options in (("--take-over",), ()):
-                assert 0 == (result := run(*nightly, *options)).code, str(result)
+                assert (result := run(*nightly, *options)).code == 0, str(result)
         world.start(*world.nodes)
         world.wait_ready()
     world.wait_well()
-    assert 4 == (refused := world.backups.attempt()).code, f"the twin's URL is not refused: {refused} (R8)"
+    assert (refused := world.backups.attempt()).code == 4, f"the twin's URL is not refused: {refused} (R8)"
     world.backups.complete("--take-over")
 
 

@@ -56,22 +56,22 @@ def treat(monkeypatch, tmp_path):
 def test_the_advised_command_is_run_exactly_and_counts_as_a_destructive_step(treat):
     node = SickNode(TAKE_OVER, ("restore", "/a store", "--take-over"))
     is_well, evidence = treat(node)
-    assert (True, [node.cure], 1, []) == (is_well, node.commands, len(evidence.steps), evidence.advice)
+    assert (is_well, node.commands, len(evidence.steps), evidence.advice) == (True, [node.cure], 1, [])
 
 
 def test_advice_that_outlasts_its_command_is_reported(treat):
     is_well, evidence = treat(SickNode("run `kraft cluster upgrade`", ()))
-    assert (False, ["kraft cluster upgrade"]) == (is_well, [advice.command for advice in evidence.advice])
+    assert (is_well, [advice.command for advice in evidence.advice]) == (False, ["kraft cluster upgrade"])
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("reason", [MAJORITY, "see `kraft transaction list --hanging`"])
 def test_advice_is_not_run_if_its_condition_does_not_hold_or_it_only_shows(treat, reason):
     node = SickNode(reason, ())
-    assert (False, []) == (treat(node)[0], node.commands)
+    assert (treat(node)[0], node.commands) == (False, [])
 
 
 def test_the_line_that_a_dry_run_prints_is_typed(treat):
     node = SickNode(MAJORITY, ("quorum", "recover", "--lost", "2,3"))
     is_well, evidence = treat(node, "nodes are lost")
-    assert (True, ["quorum recover --lost 2,3"]) == (is_well, [step.name for step in evidence.steps])
+    assert (is_well, [step.name for step in evidence.steps]) == (True, ["quorum recover --lost 2,3"])

@@ -85,13 +85,13 @@ def without(text):
 
 
 def test_a_recovery_that_sets_aside_and_names_what_it_truncates_is_clean():
-    assert [] == names_after()
+    assert names_after() == []
 
 
 def test_the_evidence_is_the_same_after_it_was_saved(tmp_path):
     evidence = replace(clean(), jobs={NEW: Job(16)})
     evidence.save(tmp_path / "evidence.json")
-    assert evidence == load(tmp_path / "evidence.json")
+    assert load(tmp_path / "evidence.json") == evidence
 
 
 PLANTED = {
@@ -173,38 +173,38 @@ def test_a_planted_defect_is_found(defect):
 
 def test_a_reader_of_uncommitted_records_may_get_an_aborted_one():
     deliveries = [*clean().deliveries, Delivery("other", EVENTS, 2, ABORTED, 15, may_be_aborted=True)]
-    assert [] == names_after(deliveries=deliveries)
+    assert names_after(deliveries=deliveries) == []
 
 
 def test_a_high_watermark_counts_neither_for_later_reads_nor_for_records_from_before_a_step():
-    assert [] == names_after(watermarks=[Watermark(EVENTS, 1, 16.5), Watermark(EVENTS, 2, 18)])
+    assert names_after(watermarks=[Watermark(EVENTS, 1, 16.5), Watermark(EVENTS, 2, 18)]) == []
 
 
 def test_a_removal_that_no_node_can_know_of_needs_neither_a_folder_nor_a_notice():
     removals = [Removal(9, frozenset({OLD}), needs_notice=False)]
-    assert [] == names_after(surveys=surveys(set_aside=frozenset(), notices=()), removals=removals)
+    assert names_after(surveys=surveys(set_aside=frozenset(), notices=()), removals=removals) == []
 
 
 def test_the_notice_of_set_aside_records_names_the_loss_too():
-    assert [] == names_after(surveys=surveys(notices=("node 1 has set aside 0.1 MiB of records",)))
+    assert names_after(surveys=surveys(notices=("node 1 has set aside 0.1 MiB of records",))) == []
 
 
 def test_a_file_that_a_recovery_has_left_in_the_store_counts_as_set_aside_if_a_notice_names_it():
     notices = (NOTICE, "the store has 2 files; no reader gets their records")
-    assert [] == names_after(surveys=surveys(set_aside=frozenset(), in_store=frozenset({OLD}), notices=notices))
+    assert names_after(surveys=surveys(set_aside=frozenset(), in_store=frozenset({OLD}), notices=notices)) == []
 
 
 @pytest.mark.parametrize(("offset", "began_s", "names"), [(2, 9, []), (1, 9, ["skipped"]), (2, 12, ["skipped"])])
 def test_only_a_position_that_a_client_carried_over_a_step_excuses_records_before_it(offset, began_s, names):
     held_positions = [HeldPosition("group", EVENTS, offset, began_s, 13)]
-    assert names == names_after(deliveries=without(NEW), held_positions=held_positions)
+    assert names_after(deliveries=without(NEW), held_positions=held_positions) == names
 
 
 def test_an_id_may_come_again_after_the_steps_that_the_manual_names():
     registrations = [Registration(100_001, "first", 1, 2), Registration(100_001, "second", 12, 13)]
     steps = [Step("restore everything", 10, 11, may_reuse_schema_ids=True)]
-    assert [] == names_after(registrations=registrations, steps=steps)
+    assert names_after(registrations=registrations, steps=steps) == []
 
 
 def test_replicas_that_differ_are_found():
-    assert ["replica-divergence"] == names_after(differences=[(STATE, "replica 1 and replica 2 differ at offset 0")])
+    assert names_after(differences=[(STATE, "replica 1 and replica 2 differ at offset 0")]) == ["replica-divergence"]

@@ -31,7 +31,7 @@ if "kraft_bundle.server" in sys.orig_argv:
 
 def test_the_page_names_every_recipe():
     page = (Path(__file__).parents[1] / "README.md").read_text(encoding="utf-8")
-    assert [] == [name for name in RECIPES if f"`{name}`" not in page]
+    assert [name for name in RECIPES if f"`{name}`" not in page] == []
 
 
 @pytest.mark.long
@@ -39,7 +39,7 @@ def test_the_page_names_every_recipe():
 def test_a_round_with_a_lost_majority_finds_nothing(tmp_path):
     campaign = EverythingCampaign(5, tmp_path, print, ("lost-majority",))
     campaign.run(0)
-    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert (campaign.violations, campaign.counts["rounds judged"]) == ([], 1)
     assert campaign.counts["advice: kraft quorum recover --dry-run"] >= 1
     assert campaign.counts["records read by python"]
     assert campaign.counts["records read by python-async"]
@@ -51,7 +51,7 @@ def test_a_round_with_a_lost_majority_finds_nothing(tmp_path):
 def test_s31_followers_serve_only_committed_records_while_a_node_stands_still(tmp_path):
     campaign = EverythingCampaign(4, tmp_path, print, ("frozen-follower",))
     campaign.run(0)
-    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert (campaign.violations, campaign.counts["rounds judged"]) == ([], 1)
     assert campaign.counts[FOLLOWER_BYTES]
     assert campaign.counts["high watermarks seen below the log's end"]
 
@@ -65,7 +65,7 @@ def test_s31_a_follower_that_serves_beyond_its_high_watermark_is_found(tmp_path,
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "planted"))
     campaign = EverythingCampaign(4, tmp_path, print, ("frozen-follower",))
     campaign.run(0)
-    assert {"read-beyond-high-watermark"} == {violation.name for violation in campaign.violations}
+    assert {violation.name for violation in campaign.violations} == {"read-beyond-high-watermark"}
 
 
 @pytest.mark.long
@@ -73,8 +73,8 @@ def test_s31_a_follower_that_serves_beyond_its_high_watermark_is_found(tmp_path,
 def test_a_copy_from_before_the_first_tiered_topic_gets_the_store_back(tmp_path):
     campaign = EverythingCampaign(1, tmp_path, print, ("restore-everything",))
     campaign.run(0)
-    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
-    assert 1 == campaign.counts["take-overs that only the manual advises"]
+    assert (campaign.violations, campaign.counts["rounds judged"]) == ([], 1)
+    assert campaign.counts["take-overs that only the manual advises"] == 1
 
 
 @pytest.mark.long
@@ -83,8 +83,8 @@ def test_a_copy_from_before_the_first_tiered_topic_gets_the_store_back(tmp_path)
 def test_power_failures_and_a_lost_redo_log_lose_nothing(tmp_path):
     campaign = EverythingCampaign(3, tmp_path, print, ("power-failure", "lost-redo-log"), ROOMY_BYTES)
     campaign.run(0)
-    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
-    assert (1, 0) == (campaign.counts["redo logs lost"], campaign.counts["destructive steps"])
+    assert (campaign.violations, campaign.counts["rounds judged"]) == ([], 1)
+    assert (campaign.counts["redo logs lost"], campaign.counts["destructive steps"]) == (1, 0)
     assert campaign.counts["writes taken back"]
 
 
@@ -93,7 +93,7 @@ def test_power_failures_and_a_lost_redo_log_lose_nothing(tmp_path):
 def test_s25_compaction_before_a_log_loss_leaves_all_replicas_the_same(tmp_path):
     campaign = EverythingCampaign(2, tmp_path, print, ("compacted-election", "compacted-recovery"))
     campaign.run(0)
-    assert ([], 2) == (campaign.violations, campaign.counts["comparisons of all replicas"])
+    assert (campaign.violations, campaign.counts["comparisons of all replicas"]) == ([], 2)
 
 
 @pytest.mark.long
@@ -101,8 +101,8 @@ def test_s25_compaction_before_a_log_loss_leaves_all_replicas_the_same(tmp_path)
 def test_a_faulty_proxy_and_broken_links_lose_nothing_while_nodes_die(tmp_path):
     campaign = EverythingCampaign(1, tmp_path, print, ("faulty-proxy",))
     campaign.run(0)
-    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
-    assert 0 == campaign.counts["destructive steps"]
+    assert (campaign.violations, campaign.counts["rounds judged"]) == ([], 1)
+    assert campaign.counts["destructive steps"] == 0
     assert campaign.counts["HTTP connections broken between nodes"]
     assert campaign.counts["proxy: requests sent twice"]
 
@@ -112,6 +112,6 @@ def test_a_faulty_proxy_and_broken_links_lose_nothing_while_nodes_die(tmp_path):
 def test_l9_a_flood_fences_no_node_and_loses_nothing(tmp_path):
     campaign = EverythingCampaign(1, tmp_path, print, ("flood",))
     campaign.run(0)
-    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
-    assert 1 == campaign.counts["floods without a fence or a lost leader"]
+    assert (campaign.violations, campaign.counts["rounds judged"]) == ([], 1)
+    assert campaign.counts["floods without a fence or a lost leader"] == 1
     assert campaign.counts["flood: useful requests"]

@@ -218,7 +218,7 @@ class Cluster:
                     return False
                 for partition in range(partitions):
                     replicas = node.ask(f"{path}/{partition}/replicas")["data"]
-                    is_led = 1 == sum(replica["is_leader"] for replica in replicas)
+                    is_led = sum(replica["is_leader"] for replica in replicas) == 1
                     if not is_led or not all(replica["is_in_sync"] for replica in replicas):
                         return False
             return True

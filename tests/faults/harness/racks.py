@@ -26,6 +26,6 @@ def served_bytes(node: Node, metric: str, topics: Iterable[str]) -> int:
     """Return the sum of a counter over these topics. It starts at 0 with each process of the node."""
     with node.client() as client:
         answer = client.get("/metrics")
-    assert 200 == answer.status, (answer.status, answer.body[:500])
+    assert answer.status == 200, (answer.status, answer.body[:500])
     series = tuple(f'{metric}{{topic="{topic}"}} ' for topic in topics)
     return sum(int(float(line.split()[-1])) for line in answer.body.decode().splitlines() if line.startswith(series))

@@ -26,6 +26,6 @@ def end(cluster: Cluster, workload: ReplicatedWorkload, summary: str = "") -> No
     sends = [operation for operation in workload.history if isinstance(operation, Send)]
     longest_s = longest_silence_s(sends, 0, float("inf"))
     print(f"{counts(workload.history)}; {workload.retried} retries; no write for {longest_s:.1f} s at most; {summary}")  # noqa: T201 - how much the run proved
-    assert [] == judgement.violations, (judgement.violations[:10], judgement.failures)
+    assert judgement.violations == [], (judgement.violations[:10], judgement.failures)
     judgement.raise_first()
     assert judgement.is_judged

@@ -86,7 +86,7 @@ class Upgrade(RollingRestarts):
         partitions = [{"topic_name": TOPIC, "partition_id": partition} for partition in range(PARTITIONS)]
         body = {"election": "DESIGNATED", "leader_id": node.node_id, "partitions": partitions}
         answer = ask(node, "POST", "/partitions:elect-leaders", body)
-        assert [] == answer["failures"], answer
+        assert answer["failures"] == [], answer
         self.workload.wait_for_more(200)
 
     def send_snapshot(self, node: Node) -> None:

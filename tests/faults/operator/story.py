@@ -101,7 +101,7 @@ class Story:
         steps = self.operator.steps.total()
         backups.stop(*self.nodes)
         self.start()
-        assert steps == self.operator.steps.total(), f"a plain restart needed the operator: {self.operator.steps}"
+        assert self.operator.steps.total() == steps, f"a plain restart needed the operator: {self.operator.steps}"
         self.evidence = checker.Evidence(
             before=self._before,
             meanwhile=meanwhile,

@@ -27,4 +27,4 @@ CLEAN = Evidence(
     ],
 )
 def test_a_planted_loss_is_found(change, names):
-    assert names == [violation.name for violation in check(replace(CLEAN, **change))]
+    assert [violation.name for violation in check(replace(CLEAN, **change))] == names

@@ -84,9 +84,9 @@ class Shell:
     def expect(self, *days: str, topic: str = "orders") -> None:
         """The cluster gets well, takes writes in each partition, and serves exactly these days' records."""
         self.await_status()
-        assert sorted(record for name in days for record in day(name)) == self.read(topic)
+        assert self.read(topic) == sorted(record for name in days for record in day(name))
         self(*(f"kraft produce {topic} -p {partition} later" for partition in range(3)))
-        assert 3 == self.read(topic).count("later")
+        assert self.read(topic).count("later") == 3
 
 
 @pytest.fixture
@@ -103,7 +103,7 @@ def test_a_killed_node_comes_back_and_leads_again(shell):
     shell(quoted("A node is killed", "kraft up"))
     shell.expect("monday", "tuesday")
     shell(quoted("A node is killed", "kraft partition transfer-leader"))
-    assert {1, 2, 3} == {row["leader_id"] for row in json.loads(shell("kraft partition list --format json"))}
+    assert {row["leader_id"] for row in json.loads(shell("kraft partition list --format json"))} == {1, 2, 3}
 
 
 def open_transaction(shell):
@@ -114,7 +114,7 @@ def open_transaction(shell):
     producer.init_transactions(60)
     producer.begin_transaction()
     producer.produce("orders", b"open", partition=0)
-    assert 0 == producer.flush(30)
+    assert producer.flush(30) == 0
     shell.write("orders", "monday", "-p 0")
     return producer
 
@@ -125,9 +125,9 @@ def test_readers_go_on_after_the_abort_of_a_dead_producers_transaction(shell):
     shell(quoted("A producer has died", "kraft transaction abort ID"))
     wait_until(lambda: shell.read("orders"), "the abort marker is written")
     shell.expect("monday")
-    assert sorted(day("monday")) == sorted(
+    assert sorted(
         {json.loads(line)["value"] for line in shell("kraft log export orders").splitlines()} - {"later"}
-    )
+    ) == sorted(day("monday"))
 
 
 def test_a_transaction_that_its_coordinator_has_lost_is_aborted_by_hand(shell):
@@ -169,13 +169,13 @@ def test_after_a_disk_error_others_lead_until_the_disk_is_repaired_and_the_node_
     shell.await_status("node 2")
     url = json.loads(shell("kraft status --format json", may_fail=True))["nodes"][0]["http"]
     with Client("127.0.0.1", int(url.rpartition(":")[2]), timeout_s=60) as client:
-        assert 503 == client.get("/v3/clusters/-/topics/single/partitions/0/records?offset=0").status
+        assert client.get("/v3/clusters/-/topics/single/partitions/0/records?offset=0").status == 503
     disk_of_node_2.heal()
     files = "find kraft-data/node-2/data -type f | sort | xargs md5sum"
     before = shell(files)
     shell.write("orders", "thursday")
     shell("kraft topic create later -p 3 -r 2", "kraft down --node 2")
-    assert before == shell(files), "it never writes there again"
+    assert shell(files) == before, "it never writes there again"
     shell("kraft up")
     shell.expect("monday", "tuesday", "wednesday", "thursday")
     shell.expect("monday", topic="single")
@@ -185,7 +185,7 @@ def test_a_node_whose_metadata_disk_fails_stops_with_exit_code_1(shell, disk_of_
     disk_of_node_2.fail_syncs(METADATA, errno.EIO)
     node = with_faults(disk_of_node_2, "kraft node -c kraft-data/node-2/server.properties")
     ended = shell(f"{node} 2>&1 || echo exit code $?")
-    assert "exit code 1" == ended.splitlines()[-1], ended
+    assert ended.splitlines()[-1] == "exit code 1", ended
     assert "node-2/metadata" in ended, ended
     shell.write("orders", "wednesday")
     shell("kraft up")
@@ -228,7 +228,7 @@ def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_write
     shell.await_status()
     export, produce = quoted(heading, "kraft log export"), quoted(heading, "kraft produce")
     shell(f"({export} || [ $? = 1 ]) | {produce}")
-    assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
+    assert shell.read("access") == sorted([*map(str, range(1, 101)), *day("tuesday")])
 
 
 def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
@@ -240,7 +240,7 @@ def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
     shell(recipe("Accept the loss of a batch"), "kraft down", "kraft up")
     shell.await_status()
     shell.write("access", "tuesday", "-p 2")
-    assert sorted(day("monday") + day("tuesday")) == shell.read("access")
+    assert shell.read("access") == sorted(day("monday") + day("tuesday"))
 
 
 @pytest.mark.parametrize("block", [0, 1], ids=["one command", "the steps of 0.10.0"])
@@ -260,7 +260,7 @@ def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_wri
     shell(*re.sub(r"(?m) 2$", f" {chosen}", recipes("Accept the loss of a log's end")[block]).splitlines())
     shell.await_status()
     shell.write("access", "tuesday")
-    assert sorted(day("monday") + day("tuesday")) == shell.read("access")
+    assert shell.read("access") == sorted(day("monday") + day("tuesday"))
 
 
 def test_all_directories_of_a_cluster_are_restored(shell):
@@ -307,7 +307,7 @@ def test_metadata_is_restored_and_a_later_topic_is_brought_back(shell):
     shell.expect("tuesday", topic="old")
     shell.await_status("set aside")
     assert "set-aside" in shell("kraft topic create orders -p 3", recipe("Write the records again"))
-    assert before == sorted(shell(consume).splitlines())
+    assert sorted(shell(consume).splitlines()) == before
     shell(recipe("Delete the records"))
     wait_until(lambda: "set aside" not in shell("kraft status"), "the notice ends", timeout_s=90)
 

@@ -77,8 +77,8 @@ def test_one_nodes_older_data_never_leads(begin, version, victim, others_run):
     backups.put_back(node, copies[victim], "data")
     story.note_step()
     story.start()
-    assert [] == story.judge(must_serve_all=True)
-    assert ({}, False) == (story.operator.steps, has_set_aside(story.cluster))
+    assert story.judge(must_serve_all=True) == []
+    assert (story.operator.steps, has_set_aside(story.cluster)) == ({}, False)
 
 
 @VERSIONS
@@ -99,7 +99,7 @@ def test_two_restored_machines_leave_the_survivor_its_records(begin, version, or
         for node in restored:
             node.wait_ready()
     story.start()
-    assert [] == story.judge()
+    assert story.judge() == []
     assert unserved_topics(story) <= {"new"}, "the longest log leads"
 
 
@@ -112,8 +112,8 @@ def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version, req
     story.note_step()
     with story.writing():
         story.start()
-    assert [] == story.judge()
-    assert ({"kraft quorum recover": 1}, {"new"}) == (story.operator.steps, unserved_topics(story))
+    assert story.judge() == []
+    assert (story.operator.steps, unserved_topics(story)) == ({"kraft quorum recover": 1}, {"new"})
     if version == 3:
         install(story, request.getfixturevalue("release"))
         story.write()
@@ -147,7 +147,7 @@ def test_the_only_voter_that_is_formatted_again_waits_for_a_recovery_from_its_br
     story.cluster.kraft("quorum", "recover", "--yes")
     story.cluster.wait_ready()
     assert records
-    assert (records, []) == (checker.listed_records(broker), list(checker.crashes(story.nodes)))
+    assert (checker.listed_records(broker), list(checker.crashes(story.nodes))) == (records, [])
 
 
 def test_before_version_4_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin, tmp_path):
@@ -167,7 +167,7 @@ def test_before_version_4_a_broker_keeps_its_records_when_the_only_voter_is_form
     )
     assert not broker.is_ready()
     assert records
-    assert (records, []) == (checker.listed_records(broker), list(checker.crashes(story.nodes)))
+    assert (checker.listed_records(broker), list(checker.crashes(story.nodes))) == (records, [])
 
 
 @VERSIONS
@@ -187,16 +187,16 @@ def test_other_voters_in_a_voters_file_change_nothing(begin, version, line):
     before = files()
     node.start()
     if version == 3:
-        assert 2 == node.exit_code()
+        assert node.exit_code() == 2
         assert "controller.quorum.voters" in node.log_tail()
-        assert before == files()
+        assert files() == before
     else:  # its log has the voters
         node.wait_ready()
-        assert 3 == len(node.ask("/v3/clusters/-/quorum")["voters"])
+        assert len(node.ask("/v3/clusters/-/quorum")["voters"]) == 3
         backups.stop(node)
     node.config_file.write_text(good)
     story.start()
-    assert [] == story.judge(must_serve_all=True)
+    assert story.judge(must_serve_all=True) == []
 
 
 def test_a_damaged_replica_keeps_what_an_unclean_leader_lacks(begin):
@@ -209,7 +209,7 @@ def test_a_damaged_replica_keeps_what_an_unclean_leader_lacks(begin):
         (node.directory / "data").mkdir()
     story.note_step()
     story.start()
-    assert [] == story.judge()
+    assert story.judge() == []
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
@@ -220,11 +220,11 @@ def test_an_upgrade_a_roll_back_and_another_upgrade_need_no_operator(begin, rele
         story.write()
         install(story, installed)
     story.note_step()
-    assert [] == story.judge(must_serve_all=True)
-    assert ({}, False) == (story.operator.steps, has_set_aside(story.cluster))
+    assert story.judge(must_serve_all=True) == []
+    assert (story.operator.steps, has_set_aside(story.cluster)) == ({}, False)
 
 
 def test_a_round_of_the_campaign_finds_nothing(tmp_path):
     campaign = OperatorCampaign(1, tmp_path, 3, print)
     campaign.run(0)
-    assert ([], 1) == (campaign.found, campaign.counts["rounds judged"])
+    assert (campaign.found, campaign.counts["rounds judged"]) == ([], 1)

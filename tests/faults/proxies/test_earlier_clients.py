@@ -25,7 +25,7 @@ def use(node, name, environment):
         ended = subprocess.run(
             command, env=os.environ | environment, input=text, capture_output=True, text=True, timeout=300, check=False
         )
-        assert 0 == ended.returncode, (name, command, ended.stderr)
+        assert ended.returncode == 0, (name, command, ended.stderr)
         return ended.stdout + ended.stderr
 
     def kraft(*words, text=""):
@@ -43,7 +43,7 @@ def use(node, name, environment):
         for words in ((), ("--discard",)):
             client.work(name, reject, group=f"{name}-queue", drain=True)
             assert "3 dead letters. Still waiting: 0" in kraft("group", "retry", f"{name}-queue", *words)
-        assert 3 == client.api.trim_partition(name, 0, {"before_offset": None})["log_start_offset"]
+        assert client.api.trim_partition(name, 0, {"before_offset": None})["log_start_offset"] == 3
     kraft("topic", "delete", name)
 
 
@@ -61,7 +61,7 @@ def test_each_client_works_at_each_step_of_an_upgrade(form, tmp_path, monkeypatc
         node.start()
         cluster.wait_well("new-at-old-ledger", ledger.PARTITIONS)
 
-    assert 6 == cluster[1].ask("/v3/clusters/-/metadata-version")["version"]
+    assert cluster[1].ask("/v3/clusters/-/metadata-version")["version"] == 6
     use(cluster[1], "new-at-old", {})
     install(cluster[1])
     use(cluster[1], "new-at-mixed", {})

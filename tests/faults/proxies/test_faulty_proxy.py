@@ -38,7 +38,7 @@ def violations(kraft_cluster, kraft_topic):
 @pytest.mark.parametrize("kind", ["blocking", "async"])
 @pytest.mark.parametrize("waves", [3, pytest.param(20, marks=[pytest.mark.long, pytest.mark.timeout(600)])])
 def test_a_faulty_proxy_makes_clients_lose_skip_or_double_nothing(violations, chance, kind, waves):
-    assert {} == violations(at_random(chance.random()), waves, kind)
+    assert violations(at_random(chance.random()), waves, kind) == {}
 
 
 def test_a_consumer_outlasts_a_refusal_that_lost_answers_follow(kraft_cluster, kraft_topic):
@@ -50,7 +50,7 @@ def test_a_consumer_outlasts_a_refusal_that_lost_answers_follow(kraft_cluster, k
     with FaultyProxy(ports_of(kraft_cluster), plan) as proxy, Client(proxy.servers) as kraft:
         kraft.send(kraft_topic, "a")
         with kraft.consume(kraft_topic, group=kraft_topic) as records:
-            assert "a" == next(records).text
+            assert next(records).text == "a"
 
 
 def p1_a_page_counts_as_a_refusal(patch):

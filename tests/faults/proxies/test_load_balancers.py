@@ -89,7 +89,7 @@ def test_one_address_outlasts_a_node(program, form, blow):
         def waves():
             yield
             created = kraft.api.create_consumer_instance("a/b", {"name": "i"})
-            assert f"{url}/consumers/a%2Fb/instances/i" == created["base_uri"]
+            assert created["base_uri"] == f"{url}/consumers/a%2Fb/instances/i"
             # nginx refuses a body of this size by default.
             kraft.create_topic("large", partitions=1, configs={"max.message.bytes": 3_000_000})
             kraft.send("large", os.urandom(2_000_000))
@@ -98,7 +98,7 @@ def test_one_address_outlasts_a_node(program, form, blow):
             yield from range(2)
 
         check_forgotten_scheme(url)
-        assert {} == Ledger(kraft, direct, "ledger").run(waves())
+        assert Ledger(kraft, direct, "ledger").run(waves()) == {}
         command = [KRAFT, "-b", url, "--user", "admin", "--password-file", password_file, "topic", "list"]
         trusting = os.environ | {"SSL_CERT_FILE": str(public_ca)}
         assert b"ledger" in subprocess.check_output(command, env=trusting, timeout=TIMEOUT_S)

@@ -103,4 +103,4 @@ def test_clients_outlast_a_restart(configure, form, caplog):
         direct = stack.enter_context(Client(cluster.servers, ca_file=folder / "security/ca.pem", **login))
         wait_until(has_routes, "the proxy has its routes")
         check_forgotten_scheme(url)
-        assert {} == Ledger(kraft, direct, "ledger").run(waves())
+        assert Ledger(kraft, direct, "ledger").run(waves()) == {}

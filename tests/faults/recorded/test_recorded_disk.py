@@ -23,9 +23,9 @@ def run_round(*options: str) -> subprocess.CompletedProcess[str]:
 
 def test_every_partition_has_its_records_and_accepts_writes_after_a_power_failure(chance: random.Random):
     ran = run_round("--states", "6", "--seed", str(chance.randrange(1 << 30)))
-    assert (0, 6) == (ran.returncode, ran.stdout.count(": right")), ran.stdout + ran.stderr
+    assert (ran.returncode, ran.stdout.count(": right")) == (0, 6), ran.stdout + ran.stderr
 
 
 def test_a_node_without_fsync_loses_records_on_the_recording_disk():
     ran = run_round("--control")
-    assert (1, True) == (ran.returncode, "WRONG: orders-0 has lost" in ran.stdout), ran.stdout + ran.stderr
+    assert (ran.returncode, "WRONG: orders-0 has lost" in ran.stdout) == (1, True), ran.stdout + ran.stderr

@@ -50,7 +50,7 @@ def write_records(cluster: Cluster, now: Callable[[], int], seed: int) -> list[A
         producer = Producer({"bootstrap.servers": cluster.kafka_servers, "enable.idempotence": True, "linger.ms": 0})
         for value in values(writer):
             producer.produce(TOPIC, value, partition=writer % PARTITIONS, on_delivery=on_delivery)
-            assert 0 == producer.flush(OPERATION_S)
+            assert producer.flush(OPERATION_S) == 0
 
     writers = [over_kafka] * KAFKA_WRITERS + [over_http] * HTTP_WRITERS
     with ThreadPoolExecutor(len(writers)) as threads:

@@ -100,4 +100,4 @@ def test_a_fault_of_each_kind_loses_nothing_and_heals(field: Battlefield, chance
         with field.cluster[1].client() as client:
             history.append(client.read_all(TOPIC, partition))
         history += settled_replicas(field.nodes, TOPIC, partition, replicas=3, deadline=Deadline(HEALED_S))
-    assert [] == check(history)
+    assert check(history) == []

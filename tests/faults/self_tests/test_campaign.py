@@ -26,18 +26,18 @@ def run(*arguments: str, timeout_s: float = 60) -> subprocess.CompletedProcess[s
 @pytest.mark.ci
 def test_every_kind_is_listed_with_what_it_does():
     listed = run("--list").stdout.splitlines()
-    assert list(SUMMARIES) == [line.split()[0] for line in listed]
+    assert [line.split()[0] for line in listed] == list(SUMMARIES)
 
 
 def test_the_page_names_every_kind():
     page = (PROJECT / "tests" / "faults" / "README.md").read_text(encoding="utf-8")
-    assert [] == [name for name in SUMMARIES if f"`{name}`" not in page]
+    assert [name for name in SUMMARIES if f"`{name}`" not in page] == []
 
 
 @pytest.mark.ci
 def test_a_kind_that_does_not_exist_is_refused_with_those_that_do():
     refused = run("--only", "kill,flood")
-    assert 2 == refused.returncode
+    assert refused.returncode == 2
     assert "there is no flood; there are kill" in refused.stderr
 
 
@@ -58,15 +58,15 @@ def descendants(folder: Path) -> list[str]:
 @pytest.mark.timeout(400)
 def test_a_short_campaign_prints_its_table_and_finds_nothing(tmp_path: Path):
     ran = run("--minutes", "0.3", "--seed", "1", "--only", "kill,partition", "--keep", str(tmp_path), timeout_s=390)
-    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    assert ran.returncode == 0, ran.stdout + ran.stderr
     total = next(line.split() for line in ran.stdout.splitlines() if line.startswith("all "))
     assert int(total[1]) >= 1
-    assert ["0", "0", "0"] == total[5:8]
+    assert total[5:8] == ["0", "0", "0"]
     for client in CLIENTS:
         assert re.search(rf"^{client} +[1-9]", ran.stdout, re.MULTILINE), "it has committed transactions"
     assert re.search(r"[1-9]\d* x keyed records$", ran.stdout, re.MULTILINE)
     assert re.search(r"again: scripts/faults .*--seed 1 ", ran.stdout)
-    assert [] == descendants(tmp_path)
+    assert descendants(tmp_path) == []
 
 
 @pytest.mark.long
@@ -80,9 +80,9 @@ def test_an_interrupted_campaign_leaves_nothing_behind(tmp_path: Path, number: s
             assert campaign.poll() is None
         campaign.send_signal(number)
         printed = campaign.stdout.read()
-        assert 130 == campaign.wait(120)
+        assert campaign.wait(120) == 130
     assert "interrupted: all nodes are stopped" in printed
     deadline_s = time.monotonic() + 10
     while descendants(tmp_path) and time.monotonic() < deadline_s:
         time.sleep(0.1)  # sleeps: processes that were killed need a moment to be gone
-    assert [] == descendants(tmp_path)
+    assert descendants(tmp_path) == []

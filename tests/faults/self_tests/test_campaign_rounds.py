@@ -153,7 +153,7 @@ def test_a_seed_draws_the_same_faults_however_much_each_of_them_draws(field, tmp
 
     monkeypatch.setattr(campaigning, "CYCLES_A_ROUND", 12)
     unlike = random.Random(5)
-    assert drawn(lambda: 3) == drawn(lambda: unlike.randrange(50))
+    assert drawn(lambda: unlike.randrange(50)) == drawn(lambda: 3)
 
 
 # --- L1 --------------------------------------------------------------------------------------------------------------
@@ -163,8 +163,8 @@ def test_all_waits_after_a_fault_share_one_deadline_that_begins_before_anything_
     field.slow_s = 0.01
     cycle = round_of(field, tmp_path, ["kill"], monkeypatch).cycles[0]
     steps = field.steps[: 3 + campaigning.PARTITIONS]
-    assert ["heal", "start_dead", "wait_well", "write 0"] == [name for name, _ in steps[:4]]
-    assert 1 == len({within for _, within in steps[1:]})
+    assert [name for name, _ in steps[:4]] == ["heal", "start_dead", "wait_well", "write 0"]
+    assert len({within for _, within in steps[1:]}) == 1
     assert cycle.heal_s >= 0.01 * len(steps)
 
 
@@ -173,7 +173,7 @@ def test_waits_that_are_each_short_enough_and_too_long_together_are_found(field,
     field.slow_s = 0.1
     made = Campaign(field, ["kill"], 1, tmp_path)
     made.run(1)
-    assert ["AssertionError"] == found(made)
+    assert found(made) == ["AssertionError"]
     assert "later than 0.3 s" in made.found[0].what
     assert made.tally.rows["kill"].heal_s > 0.3
 
@@ -181,12 +181,12 @@ def test_waits_that_are_each_short_enough_and_too_long_together_are_found(field,
 def test_requests_after_a_fault_that_never_healed_are_not_outside_of_faults(field, tmp_path, monkeypatch):
     monkeypatch.setattr(campaigning, "HEALED_S", 0.0)
     (cycle,) = round_of(field, tmp_path, ["kill"], monkeypatch).cycles
-    assert float("inf") == cycle.ended_s
+    assert cycle.ended_s == float("inf")
 
 
 def test_a_cycle_without_a_fault_hits_no_leader(field, tmp_path, monkeypatch):
-    assert [True] * 3 == [one.hit_leader for one in round_of(field, tmp_path, ["kill"], monkeypatch).cycles]
-    assert [False] * 3 == [one.hit_leader for one in round_of(field, tmp_path, ["nothing"], monkeypatch).cycles]
+    assert [one.hit_leader for one in round_of(field, tmp_path, ["kill"], monkeypatch).cycles] == [True] * 3
+    assert [one.hit_leader for one in round_of(field, tmp_path, ["nothing"], monkeypatch).cycles] == [False] * 3
 
 
 # --- what ends a campaign --------------------------------------------------------------------------------------------
@@ -197,7 +197,7 @@ def test_writes_refused_outside_of_faults_are_a_finding(field, tmp_path, monkeyp
     monkeypatch.setattr(Clients, "seen", tuple(sends))
     made = Campaign(field, ["nothing"], 1, tmp_path)
     made.run(0.0001)
-    assert ["unavailable"] == found(made)
+    assert found(made) == ["unavailable"]
     assert "outside of faults 33.3% of" in made.found[0].what
 
 
@@ -217,7 +217,7 @@ def test_a_round_that_ends_with_an_error_is_judged_all_the_same_and_its_requests
     made.run(60)
     assert {"aborted-read", "inconsistent-offset", "AssertionError"} <= set(found(made))
     total = made.tally.rows["all"]
-    assert (0, 0, 2) == (total.acknowledged, total.refused, made.tally.unjudged)
+    assert (total.acknowledged, total.refused, made.tally.unjudged) == (0, 0, 2)
     assert total.diverged >= 2
     assert made.ran_minutes < 1
     assert (tmp_path / "round-0.jsonl").exists()

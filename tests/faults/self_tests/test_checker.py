@@ -33,14 +33,14 @@ def names(history: dict[str, Operation]) -> set[str]:
 
 
 def test_a_clean_history_is_clean():
-    assert set() == names(clean())
+    assert names(clean()) == set()
 
 
 def test_records_below_the_log_start_may_be_gone():
     history = clean()
     history["final"] = Final("t-0", ((2, C), (3, D), (4, "e")), log_start_offset=2)
-    assert [] == check(history.values(), deleted_to=2)
-    assert {"lost-beginning"} == {violation.name for violation in check(history.values(), deleted_to=1)}
+    assert check(history.values(), deleted_to=2) == []
+    assert {violation.name for violation in check(history.values(), deleted_to=1)} == {"lost-beginning"}
 
 
 def test_a_log_that_lost_everything_does_not_count_as_deleted():
@@ -52,7 +52,7 @@ def test_a_log_that_lost_everything_does_not_count_as_deleted():
 def test_a_partition_without_a_final_read_is_a_violation():
     history = clean()
     history["final"] = Final("t-0", history["final"].records, source="replica 2")
-    assert {"never-read"} == names(history)
+    assert names(history) == {"never-read"}
 
 
 @pytest.mark.parametrize(("asked_offset", "name"), [(2, "nonmonotonic-poll"), (4, "poll-skip")])
@@ -60,9 +60,9 @@ def test_a_reader_that_does_not_continue_at_its_position_is_named(asked_offset, 
     history = clean()
     history["reader"] = Poll("t-0", 4.5, 5.0, 0, ((0, A), (1, B), (2, C)), 3, "reader")
     history["reader again"] = Poll("t-0", 5.5, 6.0, 3, (), 3, "reader")
-    assert set() == names(history)
+    assert names(history) == set()
     history["reader again"] = Poll("t-0", 5.5, 6.0, asked_offset, (), 3, "reader")
-    assert {name} == names(history)
+    assert names(history) == {name}
 
 
 def with_final(*records: tuple[int, str]) -> Callable[[dict[str, Operation]], None]:
@@ -109,7 +109,7 @@ def test_a_replica_that_lacks_what_was_acknowledged_is_named():
     history = clean()
     history["replica"] = Final("t-0", ((0, A), (1, B)), source="replica 2")
     lost = [violation for violation in check(history.values()) if violation.name == "acked-not-on-replica"]
-    assert ["c was acknowledged at 2, where replica 2 has nothing"] == [violation.what for violation in lost]
+    assert [violation.what for violation in lost] == ["c was acknowledged at 2, where replica 2 has nothing"]
 
 
 def test_replicas_that_differ_are_inconsistent_also_where_nothing_was_acknowledged():
@@ -123,21 +123,21 @@ def test_replicas_that_differ_are_named_also_when_no_reader_saw_either():
     whole = history["final"]
     history["one"] = replace(whole, source="replica 1", epochs=((0, 1), (3, 2)))
     history["two"] = replace(whole, source="replica 2", epochs=((0, 1), (3, 3)))
-    assert {"replica-divergence"} == names(history)
+    assert names(history) == {"replica-divergence"}
     history["two"] = replace(whole, source="replica 2", records=whole.records[:-1], epochs=((0, 1), (3, 2)))
-    assert {"replica-divergence", "torn-send"} == names(history)
+    assert names(history) == {"replica-divergence", "torn-send"}
 
 
 def test_an_epoch_that_falls_along_a_log_is_named():
     history = clean()
     history["replica"] = replace(history["final"], source="replica 1", epochs=((0, 2), (3, 1)))
-    assert {"epoch-regression"} == names(history)
+    assert names(history) == {"epoch-regression"}
 
 
 def test_a_replica_of_which_something_could_not_be_read_is_named():
     history = clean()
     history["replica"] = replace(history["final"], source="replica 1", damage="the batch at offset 3 is broken")
-    assert {"damaged-replica"} == names(history)
+    assert names(history) == {"damaged-replica"}
 
 
 def test_a_record_of_an_unhealed_cluster_is_lost_only_if_no_replica_has_it():
@@ -145,22 +145,22 @@ def test_a_record_of_an_unhealed_cluster_is_lost_only_if_no_replica_has_it():
     whole = history.pop("final")
     history["behind"] = Final("t-0", ((0, A), (1, "g")), source="replica 1", is_settled=False)
     history["whole"] = replace(whole, source="replica 2", is_settled=False)
-    assert set() == names(history)
+    assert names(history) == set()
     history["whole"] = replace(history["whole"], records=whole.records[:2])
-    assert {"lost-write", "lost-read"} == names(history)
+    assert names(history) == {"lost-write", "lost-read"}
 
 
 def test_epochs_must_not_fall_in_an_unhealed_cluster():
     history = clean()
     history["final"] = replace(history["final"], source="replica 1", epochs=((0, 2), (3, 1)), is_settled=False)
-    assert {"epoch-regression"} == names(history)
+    assert names(history) == {"epoch-regression"}
 
 
 def test_a_history_is_kept_as_lines_and_judged_again(tmp_path):
     unsettled = Final("t-0", ((0, A),), source="replica 1", damage="rotten", is_settled=False)
     history = [*clean().values(), unsettled, Creation("x", Outcome.ACKNOWLEDGED, "1")]
     save(history, tmp_path / "history.jsonl")
-    assert history == list(load(tmp_path / "history.jsonl"))
+    assert list(load(tmp_path / "history.jsonl")) == history
 
 
 def long_history(operations: int, partitions: int = 6) -> list[Operation]:
@@ -186,7 +186,7 @@ def long_history(operations: int, partitions: int = 6) -> list[Operation]:
 
 
 def test_a_long_history_without_a_fault_has_no_finding():
-    assert [] == check(long_history(2_000))
+    assert check(long_history(2_000)) == []
 
 
 @pytest.mark.long
@@ -196,7 +196,7 @@ def test_the_time_to_judge_a_history_grows_with_its_length_and_not_with_the_squa
     for operations in (20_000, 400_000):
         history = long_history(operations)
         began_s = time.process_time()
-        assert [] == check(history)
+        assert check(history) == []
         took_s.append(time.process_time() - began_s)
     short_s, long_s = took_s
     assert long_s < 100 * short_s  # linear growth gives 20 times as long, and quadratic growth 400 times
@@ -226,9 +226,9 @@ def test_a_value_in_reversed_order_within_its_batch_is_torn():
 def test_a_send_acknowledged_without_an_offset_must_be_in_the_log():
     history = clean()
     history["first"] = replace(history["first"], offsets=())
-    assert set() == names(history)
+    assert names(history) == set()
     history["vanished"] = replace(history["vanished"], outcome=Outcome.ACKNOWLEDGED)
-    assert {"lost-write"} == names(history)
+    assert names(history) == {"lost-write"}
 
 
 def test_an_offset_acknowledged_twice_is_inconsistent():
@@ -246,15 +246,16 @@ def test_an_offset_acknowledged_twice_is_inconsistent():
     ],
 )
 def test_a_planted_defect_of_topics_is_named(creation, found, name):
-    assert [name] == [violation.name for violation in check_topics([creation], found)]
+    assert [violation.name for violation in check_topics([creation], found)] == [name]
 
 
 def test_topics_with_the_expected_ids_are_fine():
     history = [Creation("x", Outcome.ACKNOWLEDGED, "1"), Creation("y", Outcome.UNKNOWN), Creation("z", Outcome.REFUSED)]
-    assert [] == check_topics(history, {"x": "1", "y": "7"})
+    assert check_topics(history, {"x": "1", "y": "7"}) == []
 
 
 def test_a_run_says_how_much_it_proves():
-    assert "1 records acknowledged, 1 records at the end" == counts(
-        [Send("t-0", (A,), 0, 1, Outcome.ACKNOWLEDGED, (0,)), Final("t-0", ((0, A),))]
+    assert (
+        counts([Send("t-0", (A,), 0, 1, Outcome.ACKNOWLEDGED, (0,)), Final("t-0", ((0, A),))])
+        == "1 records acknowledged, 1 records at the end"
     )

@@ -28,7 +28,7 @@ def test_several_waits_share_one_deadline(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("time.sleep", lambda _: None)
     with pytest.raises(AssertionError, match=r"after 10.0 s still not: the second \(within 30 s for all\)"):
         within.wait_until(never, "the second")
-    assert 31.0 == asked[-1]
+    assert asked[-1] == 31.0
 
 
 def test_a_condition_that_holds_after_the_deadline_is_a_failure(monkeypatch: pytest.MonkeyPatch):
@@ -71,4 +71,4 @@ LED = ((True, True), (False, True), (False, True))
 def test_a_cluster_is_well_if_every_node_sees_a_leader_and_all_replicas_in_sync(replicas, is_well):
     cluster = Cluster.__new__(Cluster)
     cluster.nodes = {1: Asked(*LED), 2: Asked(*replicas)}
-    assert is_well == cluster.is_well("t", 2)
+    assert cluster.is_well("t", 2) == is_well

@@ -40,19 +40,19 @@ def test_one_file_of_the_topic_changes_and_comes_back(node: Path, kind: str, see
     damage = corrupt(node, "pay", random.Random(seed), kind)
     after = contents(node)
     changed = [file for file in before if after.get(file) != before[file]]
-    assert [damage.file] == changed
-    assert kind == damage.kind
+    assert changed == [damage.file]
+    assert damage.kind == kind
     damage.take_back()
-    assert before == contents(node)
+    assert contents(node) == before
     damage.close()
-    assert ["node-1"] == [path.name for path in node.parent.iterdir()]
+    assert [path.name for path in node.parent.iterdir()] == ["node-1"]
 
 
 @pytest.mark.ci
 def test_identity_and_other_topics_are_never_touched(node: Path):
     for seed in range(40):
         damage = corrupt(node, "pay", random.Random(seed))
-        assert "other-0.id" != damage.file.parent.name
-        assert "meta.properties" != damage.file.name
+        assert damage.file.parent.name != "other-0.id"
+        assert damage.file.name != "meta.properties"
         damage.take_back()
         damage.close()

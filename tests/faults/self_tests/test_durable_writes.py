@@ -99,17 +99,17 @@ def test_the_faults_of_writes_and_of_syncs_both_hit_a_durable_write(node: Path, 
     calls, ring = FailingCalls(node), node / "data" / REDO_LOG
     body = f"print({write}(b'n' * {3 * PAGE_BYTES}, 0))"
     calls.fail_writes(DATA, errno.EIO)
-    assert (str(-errno.EIO), OLD) == (run(calls, node, body), ring.read_bytes())
+    assert (run(calls, node, body), ring.read_bytes()) == (str(-errno.EIO), OLD)
     calls.fail_writes(DATA, errno.ENOSPC, short=True)
-    assert (str(PAGE_BYTES), PAGE_BYTES) == (run(calls, node, body), ring.read_bytes().count(b"n"))
+    assert (run(calls, node, body), ring.read_bytes().count(b"n")) == (str(PAGE_BYTES), PAGE_BYTES)
     calls.heal()
     calls.fail_syncs(DATA, errno.EIO)
-    assert str(-errno.EIO) == run(calls, node, body)
+    assert run(calls, node, body) == str(-errno.EIO)
     calls.heal()
     calls.delay_syncs(DATA, 0.001)
     before = calls.failures
     expected = (str(3 * PAGE_BYTES), 1) if write == "by_thread" else (str(-errno.EAGAIN), 0)
-    assert expected == (run(calls, node, body), calls.failures - before)
+    assert (run(calls, node, body), calls.failures - before) == expected
 
 
 @pytest.mark.sampled(1)
@@ -118,7 +118,7 @@ def test_a_write_that_has_ended_stays_and_one_in_flight_keeps_any_of_its_blocks(
     calls = FailingCalls(node)
     run(calls, node, f"{write}(b'e' * {PAGE_BYTES}, 0); by_kernel(b'f' * {3 * PAGE_BYTES}, {PAGE_BYTES}, False)")
     found = after_power_failures(calls, node, REDO_LOG)
-    assert {b"e" * PAGE_BYTES} == {content[:PAGE_BYTES] for content in found}
+    assert {content[:PAGE_BYTES] for content in found} == {b"e" * PAGE_BYTES}
     assert {b"...", b"f.f", b".ff", b"fff"} <= {content[PAGE_BYTES::PAGE_BYTES] for content in found}
     assert any(len(set(content[-PAGE_BYTES::SECTOR_BYTES])) == 2 for content in found), "a block may be torn too"
 
@@ -131,7 +131,7 @@ def test_a_failed_write_may_be_lost_after_a_restart_but_takes_no_later_write_wit
     run(calls, node, f"by_kernel(b'f' * {2 * PAGE_BYTES}, 0)")
     calls.heal()
     run(calls, node, f"by_kernel(b'l' * {PAGE_BYTES}, 0)")
-    assert {b"l.k.", b"lfk."} == {content[::PAGE_BYTES] for content in after_power_failures(calls, node, REDO_LOG)}
+    assert {content[::PAGE_BYTES] for content in after_power_failures(calls, node, REDO_LOG)} == {b"l.k.", b"lfk."}
 
 
 APPENDS = f"""
@@ -151,11 +151,11 @@ def test_holes_appear_in_any_unsynced_page_but_in_a_spared_segment_only_where_th
     (node / "data/pay-0.id/0.log").touch()
     run(calls, node, APPENDS)
     found = {content[::PAGE_BYTES] for content in after_power_failures(calls, node, "pay-0.id/0.log")}
-    assert {b"s"} == {pages[:1] for pages in found}
+    assert {pages[:1] for pages in found} == {b"s"}
     assert any(pages.endswith(b"\0v") for pages in found)
     spared = after_power_failures(calls, node, "pay-0.id/0.log", spares_segments=True)
     found = {content[::PAGE_BYTES] for content in spared}
     whole = {pages for pages in found if pages.endswith(b"v")}
-    assert {b"s"} == {pages[:1] for pages in found}
-    assert {b"uv"} == {pages[3:] for pages in whole}, "the copy of u was in flight"
+    assert {pages[:1] for pages in found} == {b"s"}
+    assert {pages[3:] for pages in whole} == {b"uv"}, "the copy of u was in flight"
     assert any(b"\0" in pages for pages in whole)

@@ -66,14 +66,14 @@ def test_all_killed_nodes_are_started_at_the_end_without_waiting(monkeypatch, na
     blow = strike(seed)
     with KINDS[name](blow):
         assert {node.state for node in blow.field.nodes} <= {"down", "starting"}
-    assert ["starting"] * 3 == [node.state for node in blow.field.nodes]
+    assert [node.state for node in blow.field.nodes] == ["starting"] * 3
 
 
 def test_a_rolling_restart_waits_for_each_but_the_last():
     blow = strike()
     with KINDS["rolling"](blow):
         pass
-    assert ["ready", "ready", "starting"] == sorted(node.state for node in blow.field.nodes)
+    assert sorted(node.state for node in blow.field.nodes) == ["ready", "ready", "starting"]
 
 
 def test_corruption_ends_when_the_victim_refuses_the_file_or_starts(monkeypatch):
@@ -87,8 +87,8 @@ def test_corruption_ends_when_the_victim_refuses_the_file_or_starts(monkeypatch)
     with KINDS["corruption"](blow):
         blow.victim.state = "down"  # it refuses
         blow.victim.is_ready = lambda: False
-    assert [1] == taken_back
-    assert "starting" == blow.victim.state
+    assert taken_back == [1]
+    assert blow.victim.state == "starting"
 
 
 def test_the_numbers_drawn_for_a_victim_do_not_depend_on_the_leader():
@@ -108,6 +108,6 @@ def test_the_numbers_drawn_for_a_victim_do_not_depend_on_the_leader():
 def test_a_cycle_mixes_no_kinds_that_would_stop_two_nodes():
     for seed in range(300):
         chosen = choose(list(KINDS), random.Random(seed))
-        assert len(chosen) == len(set(chosen))
+        assert len(set(chosen)) == len(chosen)
         assert len({"kill", "power", "pause", "disk-error", "descriptors"} & set(chosen)) <= 1
         assert len(chosen) == 1 or not {"growth", "corruption", "kill-all", "power-all"} & set(chosen)

@@ -12,4 +12,4 @@ def test_all_well_is_a_finding_only_in_the_middle_of_a_long_stall(well_s, is_fou
     history += [Send("t-0", ("v",), 25, 25, Outcome.REFUSED)]
     history += [Send("t-1", ("v",), at_s, at_s, Outcome.ACKNOWLEDGED) for at_s in range(100)]
     found = silent_stalls(history, [(well_s, 1)], until_s=100)
-    assert [("silent-stall", "t-0")] * is_found == [(one.name, one.partition) for one in found]
+    assert [(one.name, one.partition) for one in found] == [("silent-stall", "t-0")] * is_found

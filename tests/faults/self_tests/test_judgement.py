@@ -73,18 +73,18 @@ def names(made: Judgement) -> set[str]:
 
 def test_a_clean_round_is_judged_and_clean(tmp_path: Path):
     made = judged(Clients([A, B]), whole(tmp_path))
-    assert ([], [], True) == (made.violations, made.failures, made.is_judged)
+    assert (made.violations, made.failures, made.is_judged) == ([], [], True)
 
 
 def test_a_replica_that_stays_behind_is_a_lost_record_not_only_a_missed_deadline(tmp_path: Path):
     made = judged(Clients([A, B]), [*whole(tmp_path, 2), write(tmp_path, 3, batch("a"))])
-    assert {"acked-not-on-replica", "replica-divergence"} == names(made)
+    assert names(made) == {"acked-not-on-replica", "replica-divergence"}
     assert made.is_judged
 
 
 def test_a_batch_with_a_broken_crc_is_a_lost_record_on_that_replica(tmp_path: Path):
     made = judged(Clients([A, B]), [*whole(tmp_path, 2), write(tmp_path, 3, batch("a"), broken(batch("b")))])
-    assert {"damaged-replica", "acked-not-on-replica", "replica-divergence"} == names(made)
+    assert names(made) == {"damaged-replica", "acked-not-on-replica", "replica-divergence"}
 
 
 def test_a_missing_replica_leaves_the_round_unjudged_and_is_reported(tmp_path: Path):
@@ -106,14 +106,14 @@ def test_the_checker_runs_before_any_failure_of_the_judgement_is_raised(tmp_path
 def test_a_partition_that_could_not_be_read_leaves_the_round_unjudged(tmp_path: Path):
     clients = Clients([A, B], finals=[], errors={"read_everything": ValueError("the batch at offset 1 is broken")})
     made = judged(clients, whole(tmp_path))
-    assert {"never-read"} == names(made)
+    assert names(made) == {"never-read"}
     assert not made.is_judged
 
 
 def test_a_record_lost_on_every_disk_is_found_in_an_unhealed_cluster(tmp_path: Path):
     nodes = [write(tmp_path, node_id, batch("a")) for node_id in (1, 2, 3)]
     made = judged(Clients([A, B]), nodes, is_well=False)
-    assert ["b... was acknowledged at (1,): no replica has it there"] == [one.what for one in made.violations]
+    assert [one.what for one in made.violations] == ["b... was acknowledged at (1,): no replica has it there"]
     assert not made.is_judged
     with pytest.raises(AssertionError, match="not whole again"):
         made.raise_first()
@@ -123,14 +123,14 @@ def test_a_record_that_was_read_must_be_on_some_disk_of_an_unhealed_cluster(tmp_
     nodes = [write(tmp_path, node_id, batch("a")) for node_id in (1, 2, 3)]
     doubtful = Send("t-0", ("b",), 2, 3, Outcome.UNKNOWN)
     made = judged(Clients([A, doubtful, Poll("t-0", 3, 4, 0, LOG, 2)]), nodes, is_well=False)
-    assert {"lost-read"} == names(made)
+    assert names(made) == {"lost-read"}
 
 
 def test_a_follower_that_is_behind_is_no_defect_where_the_cluster_never_healed(tmp_path: Path):
     """It lacks what was acknowledged, and holds what its leader never got round to acknowledging."""
     nodes = [*whole(tmp_path, 2), write(tmp_path, 3, batch("a"), batch("x"), batch("y"))]
     never = [Send("t-0", (value,), 1, 9, Outcome.UNKNOWN) for value in ("x", "y")]
-    assert set() == names(judged(Clients([A, B, *never]), nodes, is_well=False))
+    assert names(judged(Clients([A, B, *never]), nodes, is_well=False)) == set()
 
 
 def test_polls_and_sends_are_judged_without_any_final_read(tmp_path: Path):
@@ -144,7 +144,7 @@ def test_records_of_a_client_that_failed_are_no_phantoms(tmp_path: Path):
     clients = Clients([A], errors={"stop_writing": AssertionError("409")})
     clients.under_way.append(Send("t-0", ("b",), 2, 3, Outcome.UNKNOWN))
     made = judged(clients, whole(tmp_path))
-    assert [] == made.violations
+    assert made.violations == []
 
 
 def test_all_failures_are_notes_of_the_first_one():
@@ -154,4 +154,4 @@ def test_all_failures_are_notes_of_the_first_one():
             raise AssertionError(text)
     with pytest.raises(AssertionError, match="first") as raised:
         made.raise_first()
-    assert ["and then: AssertionError: second"] == raised.value.__notes__
+    assert raised.value.__notes__ == ["and then: AssertionError: second"]

@@ -30,4 +30,4 @@ LOST = "the group's coordinator has changed"
 def test_only_a_failure_of_its_member_lets_a_record_come_again(history, failures, faults, names):
     handlings = [Handling(step[0], "k", int(step[1]), 90 + at, 100 + at) for at, step in enumerate(history.split())]
     found = check_key_order(handlings, [MemberFailure(*one) for one in failures], faults, {"k": 3})
-    assert names == [name for name, _ in found]
+    assert [name for name, _ in found] == names

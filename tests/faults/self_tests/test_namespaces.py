@@ -54,23 +54,23 @@ def test_packets_do_what_a_network_does(own: None, tmp_path: Path):
     """The sentences of test_networks.py, and those about packets only."""
     options = ["-v", "-p", "no:cacheprovider", "-k", "namespaces", "--basetemp", str(tmp_path / "there")]
     ran = run(sys.executable, "-m", "pytest", *options, str(Path(__file__).with_name("test_networks.py")))
-    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    assert ran.returncode == 0, ran.stdout + ran.stderr
     assert "test_a_namespace_is_gone_with_its_network[namespaces] PASSED" in ran.stdout
 
 
 def test_without_namespaces_the_reason_is_reported(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(network_choice, "why_not", lambda: "there is no nft here")
     choice = network_choice.choose()
-    assert ("proxies", "there is no nft here; faults are on bytes") == (choice.kind, choice.why)
+    assert (choice.kind, choice.why) == ("proxies", "there is no nft here; faults are on bytes")
     with pytest.raises(NoNamespacesError, match="there is no nft here"):
         network_choice.choose("namespaces")
 
 
 def test_namespaces_are_used_if_available_unless_proxies_are_requested(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(network_choice, "why_not", lambda: None)
-    assert "namespaces" == network_choice.choose().kind
-    assert "namespaces" == network_choice.choose("namespaces").kind
-    assert "proxies" == network_choice.choose("proxies").kind
+    assert network_choice.choose().kind == "namespaces"
+    assert network_choice.choose("namespaces").kind == "namespaces"
+    assert network_choice.choose("proxies").kind == "proxies"
 
 
 def test_a_tool_that_is_missing_is_named_with_its_package(monkeypatch: pytest.MonkeyPatch):
@@ -84,7 +84,7 @@ def test_a_tool_that_is_missing_is_named_with_its_package(monkeypatch: pytest.Mo
 def test_a_campaign_runs_in_namespaces_and_a_broker_joins_there(own: None, tmp_path: Path):
     options = ["--minutes", "0.5", "--seed", "1", "--only", "partition,loss,growth", "--network", "namespaces"]
     ran = run(sys.executable, "-m", "tests.faults.harness.campaign", *options, "--keep", str(tmp_path), timeout_s=590)
-    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    assert ran.returncode == 0, ran.stdout + ran.stderr
     assert "network between the nodes: namespaces: " in ran.stdout
 
 
@@ -96,5 +96,5 @@ def test_a_cluster_with_one_blocked_link_takes_writes(own: None, tmp_path: Path)
     ran = run(
         sys.executable, "-m", "pytest", *options, str(PROJECT / "tests/faults/test_blocked_link.py"), timeout_s=290
     )
-    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    assert ran.returncode == 0, ran.stdout + ran.stderr
     assert re.search(r"= \d+ passed in ", ran.stdout), ran.stdout  # and none was skipped

@@ -54,7 +54,7 @@ class Spaced:
 
         def make() -> None:
             with Path(self.network.namespace(node_id).file).open("rb") as namespace:
-                assert 0 == ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET)
+                assert ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) == 0
             made.append(socket.socket(socket.AF_INET, kind))
 
         thread = threading.Thread(target=make)  # only this thread is elsewhere
@@ -149,43 +149,43 @@ def packets(test: Callable[..., None]) -> Callable[..., None] | None:
 def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
     wire.network.block_port([(HERE, THERE)], "listeners", rejects=False)
     wire.say(b"a")
-    assert b"a" == wire.receive()
+    assert wire.receive() == b"a"
     wire.network.block_port([(HERE, THERE)], "http.listeners", rejects=False)
     wire.say(b"b")
-    assert b"silence" == wire.receive(SILENCE_S)
+    assert wire.receive(SILENCE_S) == b"silence"
     wire.network.heal()
-    assert b"b" == wire.receive()
+    assert wire.receive() == b"b"
 
 
 @pytest.mark.ci
 def test_bytes_arrive_over_a_link_without_faults(wire: Wire):
     wire.say(b"hello")
-    assert b"hello" == wire.receive()
+    assert wire.receive() == b"hello"
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("direction", [(HERE, THERE), (THERE, HERE)])
 def test_a_blocked_direction_is_silent_and_delivers_the_held_bytes_when_healed(wire: Wire, direction: tuple[int, int]):
     wire.say(b"before")
-    assert b"before" == wire.receive()
+    assert wire.receive() == b"before"
     wire.network.block([direction])
     wire.say(b"during")
-    assert b"silence" == wire.receive(SILENCE_S)
+    assert wire.receive(SILENCE_S) == b"silence"
     wire.network.heal()
-    assert b"during" == wire.receive()
+    assert wire.receive() == b"during"
 
 
 @pytest.mark.ci
 def test_blocked_links_between_other_nodes_do_not_affect_a_connection(wire: Wire):
     wire.network.block([(HERE, ELSEWHERE), (ELSEWHERE, THERE), (THERE, ELSEWHERE)])
     wire.say(b"hello")
-    assert b"hello" == wire.receive()
+    assert wire.receive() == b"hello"
 
 
 @pytest.mark.ci
 def test_a_reset_ends_the_connections_of_the_link(wire: Wire):
     wire.say(b"before")
-    assert b"before" == wire.receive()
+    assert wire.receive() == b"before"
     wire.network.reset([(HERE, THERE)])
 
     def is_over() -> bool:
@@ -210,11 +210,11 @@ def test_a_rejecting_node_refuses_connections_to_its_peer_port_until_it_is_heale
         listener.bind((there.host, int(setting(there, "peer.listeners").rsplit(":", 1)[1])))
         listener.listen()
         wire.network.reject([(THERE, HERE), (THERE, ELSEWHERE)])
-        assert 0 == error_number(), "the other direction"
+        assert error_number() == 0, "the other direction"
         wire.network.reject([(HERE, THERE), (ELSEWHERE, THERE)])
-        assert errno.ECONNREFUSED == error_number()
+        assert error_number() == errno.ECONNREFUSED
         wire.network.heal()
-        assert 0 == error_number()
+        assert error_number() == 0
 
 
 @pytest.mark.ci
@@ -222,22 +222,22 @@ def test_a_connection_survives_a_reset_of_the_other_direction(wire: Wire):
     """A connection belongs to who opened it."""
     wire.network.reset([(THERE, HERE)])
     wire.say(b"still")
-    assert b"still" == wire.receive()
+    assert wire.receive() == b"still"
 
 
 @pytest.mark.ci
 def test_a_slow_link_is_slow_until_it_is_whole(wire: Wire):
     text = bytes(16384)
     wire.say(text)
-    assert text == wire.receive(size=len(text))
+    assert wire.receive(size=len(text)) == text
     wire.network.slow(0.2)
     began_s = time.monotonic()
     wire.say(text)
-    assert text == wire.receive(size=len(text))
+    assert wire.receive(size=len(text)) == text
     assert time.monotonic() - began_s > 0.2
     wire.network.heal()
     wire.say(b"quick")
-    assert b"quick" == wire.receive()
+    assert wire.receive() == b"quick"
 
 
 @pytest.mark.ci
@@ -246,7 +246,7 @@ def test_a_link_carries_so_many_bytes_a_second(wire: Wire):
     wire.network.slow(0.0, 50_000)
     began_s = time.monotonic()
     wire.say(text)
-    assert text == wire.receive(size=len(text))
+    assert wire.receive(size=len(text)) == text
     assert time.monotonic() - began_s > 0.3
 
 
@@ -254,9 +254,9 @@ def test_a_link_carries_so_many_bytes_a_second(wire: Wire):
 def test_packets_that_are_lost_come_when_they_are_sent_again(wire: Wire):
     wire.network.lose(1.0)
     wire.say(b"lost")
-    assert b"silence" == wire.receive(SILENCE_S)
+    assert wire.receive(SILENCE_S) == b"silence"
     wire.network.heal()
-    assert b"lost" == wire.receive()
+    assert wire.receive() == b"lost"
 
 
 @pytest.mark.ci
@@ -264,9 +264,9 @@ def test_faults_come_together_and_go_together(wire: Wire):
     wire.network.slow(0.05)
     wire.network.block([(THERE, HERE)])
     wire.say(b"during")
-    assert b"silence" == wire.receive(SILENCE_S)
+    assert wire.receive(SILENCE_S) == b"silence"
     wire.network.block([])
-    assert b"during" == wire.receive()
+    assert wire.receive() == b"during"
 
 
 # --- packets only ----------------------------------------------------------------------------------------------------
@@ -302,7 +302,7 @@ def test_clients_are_not_affected_by_faults_between_nodes(wire: Wire):
         client.settimeout(ANSWERED_S)
         client.connect(wire.address)
         wire.say(text)
-        assert text == wire.receive(size=len(text))
+        assert wire.receive(size=len(text)) == text
     assert time.monotonic() - began_s < 16.0, "16 KiB at 1000 bytes a second"
 
 
@@ -311,5 +311,5 @@ def test_a_namespace_is_gone_with_its_network(wire: Wire):
     holder = wire.network.namespace(HERE).file
     wire.close()
     assert not Path(holder).exists()
-    assert [] == connected()
+    assert connected() == []
     Namespaces(SimpleNamespace(nodes={})).close()

@@ -57,17 +57,17 @@ print(result(os.pwrite, file, b"12345678", 0), result(os.fdatasync, file))
 def test_errors_hit_the_directory_that_was_named_and_no_other(node: Path):
     calls = FailingCalls(node)
     for folder in ("data", "metadata", "elsewhere"):
-        assert "8 None" == run(calls, node, WRITE.format(folder=folder))
+        assert run(calls, node, WRITE.format(folder=folder)) == "8 None"
     calls.fail_writes(DATA, errno.ENOSPC)
     calls.fail_syncs(METADATA, errno.EIO)
-    assert "ENOSPC None" == run(calls, node, WRITE.format(folder="data"))
-    assert "8 EIO" == run(calls, node, WRITE.format(folder="metadata"))
-    assert "8 None" == run(calls, node, WRITE.format(folder="elsewhere"))
-    assert 2 == calls.failures
+    assert run(calls, node, WRITE.format(folder="data")) == "ENOSPC None"
+    assert run(calls, node, WRITE.format(folder="metadata")) == "8 EIO"
+    assert run(calls, node, WRITE.format(folder="elsewhere")) == "8 None"
+    assert calls.failures == 2
     calls.fail_writes(DATA, errno.ENOSPC, short=True)
-    assert "4 None" == run(calls, node, WRITE.format(folder="data")), "a full disk writes some of it first"
+    assert run(calls, node, WRITE.format(folder="data")) == "4 None", "a full disk writes some of it first"
     calls.heal()
-    assert "8 None" == run(calls, node, WRITE.format(folder="data"))
+    assert run(calls, node, WRITE.format(folder="data")) == "8 None"
 
 
 def test_syncs_are_delayed_and_a_full_disk_reports_no_space(node: Path):
@@ -75,9 +75,9 @@ def test_syncs_are_delayed_and_a_full_disk_reports_no_space(node: Path):
     calls.delay_syncs(DATA, 0.3)
     calls.report_full(DATA)
     began_s = time.monotonic()
-    assert "8 None" == run(calls, node, WRITE.format(folder="data"))
+    assert run(calls, node, WRITE.format(folder="data")) == "8 None"
     assert time.monotonic() - began_s > 0.3
-    assert "0 True" == run(calls, node, "print(os.statvfs('data').f_bavail, os.statvfs('metadata').f_bavail > 0)")
+    assert run(calls, node, "print(os.statvfs('data').f_bavail, os.statvfs('metadata').f_bavail > 0)") == "0 True"
 
 
 def test_s20_only_the_wall_clock_jumps(node: Path):
@@ -108,9 +108,9 @@ def test_synced_data_survives_a_power_failure_and_the_rest_may_go(node: Path):
     calls = FailingCalls(node)
     run(calls, node, CHANGES, with_journal=True)
     taken = power_failure.undo_unsynced(calls.journal, node, AllLost())
-    assert (4, 3, 0) == (taken.writes, taken.names, taken.torn)
-    assert ["log"] == sorted(path.name for path in (node / "data").iterdir())
-    assert b"synced--" == (node / "data" / "log").read_bytes()
+    assert (taken.writes, taken.names, taken.torn) == (4, 3, 0)
+    assert sorted(path.name for path in (node / "data").iterdir()) == ["log"]
+    assert (node / "data" / "log").read_bytes() == b"synced--"
 
 
 class AllLost(random.Random):
@@ -142,9 +142,9 @@ def test_a_power_failure_leaves_a_prefix_of_the_unsynced_data(node: Path, seed: 
     power_failure.undo_unsynced(calls.journal, node, random.Random(seed))
     left = (node / "data" / "log").read_bytes()
     whole = b"".join(b"%04d" % number for number in range(20))
-    assert whole[:40] == left[:40]
+    assert left[:40] == whole[:40]
     assert whole.startswith(left.rstrip(b"\0"))
-    assert [] == list(power_failure.read(calls.journal / "journal")), "a second cut takes nothing back again"
+    assert list(power_failure.read(calls.journal / "journal")) == [], "a second cut takes nothing back again"
 
 
 def test_a_name_that_was_not_synced_takes_back_what_it_replaced(node: Path):
@@ -160,10 +160,10 @@ os.unlink("data/gone")
 """
     (node / "data" / "gone").write_text("still here")
     run(calls, node, body, with_journal=True)
-    assert "new" == (node / "data" / "checkpoint").read_text()
+    assert (node / "data" / "checkpoint").read_text() == "new"
     power_failure.undo_unsynced(calls.journal, node, AllLost())
-    assert "old" == (node / "data" / "checkpoint").read_text()
-    assert "still here" == (node / "data" / "gone").read_text()
+    assert (node / "data" / "checkpoint").read_text() == "old"
+    assert (node / "data" / "gone").read_text() == "still here"
 
 
 def test_the_modules_that_use_a_disk_make_no_call_that_the_library_does_not_see():
@@ -210,6 +210,6 @@ def test_s19_the_syncs_that_the_kernel_runs_are_seen_and_can_fail_too(node: Path
     if (error_number := run(calls, node, body, with_journal=True)) == "refused":
         pytest.skip("this system runs no syncs itself")
     power_failure.undo_unsynced(calls.journal, node, AllLost())
-    assert ("0", b"synced") == (error_number, (node / "data/log").read_bytes())
+    assert (error_number, (node / "data/log").read_bytes()) == ("0", b"synced")
     calls.fail_syncs(DATA, errno.EIO)
-    assert str(errno.EIO) == run(calls, node, body)
+    assert run(calls, node, body) == str(errno.EIO)

@@ -19,4 +19,4 @@ DONE = Job(last_asked_s=1, finished_s=2, was_accepted=True)
 )
 def test_a_job_ends_once_and_in_one_of_three_ways(job, dead, expired_count, names):
     found = check_jobs({(0, 0): DONE, (0, 1): job}, [(0, 0), (0, 1)], dead, expired_count)
-    assert names == [name for name, _ in found]
+    assert [name for name, _ in found] == names

@@ -33,4 +33,4 @@ def without(*offsets: int) -> dict[int, tuple[bytes, bytes]]:
     ],
 )
 def test_replicas_differ_only_in_what_readers_get(other, is_compacted, expected):
-    assert expected == "".join(differences({1: replica(WHOLE), 2: other}, is_compacted=is_compacted))
+    assert "".join(differences({1: replica(WHOLE), 2: other}, is_compacted=is_compacted)) == expected

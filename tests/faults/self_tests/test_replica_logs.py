@@ -13,14 +13,14 @@ from tests.faults.harness.cluster import Deadline
 def test_a_broken_batch_is_reported_and_the_next_ones_are_read(tmp_path: Path):
     node = write(tmp_path, 1, batch("a"), broken(batch("b")), batch("c"))
     final = read_replica(node.directory, 1, "t", 0)
-    assert ((0, "a"), (2, "c")) == final.records
-    assert f"{0:020}.log: the batch at offset 1 is broken" == final.damage
+    assert final.records == ((0, "a"), (2, "c"))
+    assert final.damage == f"{0:020}.log: the batch at offset 1 is broken"
 
 
 def test_a_batch_that_is_still_being_written_is_no_damage(tmp_path: Path):
     node = write(tmp_path, 1, batch("a"), batch("b")[:-1])
     final = read_replica(node.directory, 1, "t", 0)
-    assert (((0, "a"),), "") == (final.records, final.damage)
+    assert (final.records, final.damage) == (((0, "a"),), "")
 
 
 def test_bytes_that_are_too_few_for_a_batch_are_refused_as_such():
@@ -31,11 +31,11 @@ def test_bytes_that_are_too_few_for_a_batch_are_refused_as_such():
 def test_replicas_that_stay_different_are_returned_as_they_are(tmp_path: Path):
     nodes = [write(tmp_path, 1, batch("a")), write(tmp_path, 2, batch("a")), write(tmp_path, 3)]
     finals = settled_replicas(nodes, "t", 0, replicas=3, deadline=Deadline(0.1))
-    assert [((0, "a"),), ((0, "a"),), ()] == [final.records for final in finals]
+    assert [final.records for final in finals] == [((0, "a"),), ((0, "a"),), ()]
 
 
 def test_a_second_folder_of_the_same_partition_is_reported(tmp_path: Path):
     node = write(tmp_path, 1, batch("a"))
     (node.directory / "data" / "t-0.zzz").mkdir()
     final = read_replica(node.directory, 1, "t", 0)
-    assert (((0, "a"),), "there is t-0.zzz too") == (final.records, final.damage)
+    assert (final.records, final.damage) == (((0, "a"),), "there is t-0.zzz too")

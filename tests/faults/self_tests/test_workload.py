@@ -27,10 +27,10 @@ def test_sends_of_a_client_that_ended_with_an_error_have_an_unknown_outcome(monk
     wait_until(lambda: made._errors, "the client has ended")
     with pytest.raises(AssertionError, match="several outcomes"):
         made.stop()
-    assert [] == made.history
+    assert made.history == []
     made.note_unanswered()
     (sent,) = made.history
-    assert (Outcome.UNKNOWN, "t-0", "0/produce-0/0") == (sent.outcome, sent.partition, sent.values[0])
+    assert (sent.outcome, sent.partition, sent.values[0]) == (Outcome.UNKNOWN, "t-0", "0/produce-0/0")
 
 
 def test_a_late_answer_is_not_noted_twice():
@@ -38,7 +38,7 @@ def test_a_late_answer_is_not_noted_twice():
     made._send_off(0, ("a",))
     made.note_unanswered()
     made._add([Send("t-0", ("a",), 0, 1, Outcome.ACKNOWLEDGED, (0,))])
-    assert [Outcome.UNKNOWN] == [sent.outcome for sent in made.history]
+    assert [sent.outcome for sent in made.history] == [Outcome.UNKNOWN]
 
 
 def test_a_partition_that_cannot_be_read_keeps_no_other_from_being_read(monkeypatch: pytest.MonkeyPatch):
@@ -52,4 +52,4 @@ def test_a_partition_that_cannot_be_read_keeps_no_other_from_being_read(monkeypa
     made = workload(partitions=2)
     with pytest.raises(ValueError, match="is broken"):
         made.read_everything(Deadline(60.0))
-    assert ["t-1"] == [final.partition for final in made.history]
+    assert [final.partition for final in made.history] == ["t-1"]

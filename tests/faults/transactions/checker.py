@@ -30,7 +30,7 @@ class _Facts:
         self.dues: list[Due] = events[Due]
         self.end: End | None = next(iter(events[End]), None)
         self.writes = {write.value: write for one in self.transactions for write in one.writes}
-        assert len(self.writes) == sum(len(one.writes) for one in self.transactions), "the history sends a value twice"
+        assert sum(len(one.writes) for one in self.transactions) == len(self.writes), "the history sends a value twice"
         self.views: dict[tuple[str, int], list[tuple[int, str]]] = defaultdict(list)
         """What each reader saw of each partition, in its order."""
         self.seen_s: dict[str, dict[str, float]] = defaultdict(dict)

@@ -32,7 +32,7 @@ def under_load(cluster: Cluster, chance: random.Random) -> Iterator[tuple[Replic
         wait_until_healed(cluster, transactions, time.monotonic())
         judgement = Judgement()
         judge_transactions(judgement, cluster, transactions)
-        assert [] == judgement.violations
+        assert judgement.violations == []
         judgement.raise_first()
         end(cluster, workload)
     finally:

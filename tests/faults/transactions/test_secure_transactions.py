@@ -55,7 +55,7 @@ def begin(producer: Producer, consumer: Consumer, value: str, offset: int) -> No
         producer.produce("out", value, partition=partition)
     offsets = [TopicPartition("in", 0, offset)]
     producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), OPERATION_S)
-    assert 0 == producer.flush(OPERATION_S)
+    assert producer.flush(OPERATION_S) == 0
 
 
 def post(cluster: SecureCluster, node: dict[str, Any], value: str, *topics: str) -> dict[str, Any]:
@@ -89,9 +89,9 @@ def read_up_to(consumer: Consumer, partition: int, last: str) -> list[str]:
 def test_a_user_commits_what_is_allowed_while_each_node_is_killed_once(cluster: SecureCluster):
     settings = dict(line.split("=", 1) for line in cluster.settings("librdkafka", *AS_APP).splitlines())
     settings |= {"log_level": 0, "reconnect.backoff.max.ms": 500}
-    assert "app" == settings["sasl.username"]
+    assert settings["sasl.username"] == "app"
     foreign = Producer(settings | {"transactional.id": "other"})
-    assert KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED == refusal_of(foreign.init_transactions)
+    assert refusal_of(foreign.init_transactions) == KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     producer = start_producer(settings)
     with contextlib.closing(Consumer(settings | {"group.id": "app", "enable.auto.commit": False})) as consumer:
         for number, node in enumerate(json.loads(cluster.run("status", "--format", "json"))["nodes"], 1):
@@ -106,13 +106,13 @@ def test_a_user_commits_what_is_allowed_while_each_node_is_killed_once(cluster: 
 
         begin(producer, consumer, "partly forbidden", 200)
         producer.produce("in", "forbidden", partition=0)
-        assert KafkaError.TOPIC_AUTHORIZATION_FAILED == refusal_of(producer.commit_transaction)
+        assert refusal_of(producer.commit_transaction) == KafkaError.TOPIC_AUTHORIZATION_FAILED
         producer.abort_transaction(OPERATION_S)
-        assert 40301 == post(cluster, cluster.nodes[0], "forbidden", "out", "in")["error_code"]
-        assert [False, True, True] == [post(cluster, node, "batch", "out")["duplicate"] for node in cluster.nodes]
+        assert post(cluster, cluster.nodes[0], "forbidden", "out", "in")["error_code"] == 40301
+        assert [post(cluster, node, "batch", "out")["duplicate"] for node in cluster.nodes] == [False, True, True]
         post(cluster, cluster.nodes[0], "last", "out")
 
         for partition in PARTITIONS:
             expected = ["committed-1", "committed-2", "committed-3", "batch", "last"]
-            assert expected == read_up_to(consumer, partition, "last")
-        assert [3] == [one.offset for one in consumer.committed([TopicPartition("in", 0)], OPERATION_S)]
+            assert read_up_to(consumer, partition, "last") == expected
+        assert [one.offset for one in consumer.committed([TopicPartition("in", 0)], OPERATION_S)] == [3]

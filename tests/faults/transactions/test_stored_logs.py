@@ -24,7 +24,7 @@ def stored(text: str) -> StoredLog:
 
 
 def test_a_marker_decides_for_the_open_transaction_of_its_producer_only():
-    assert [1, 3] == [record.offset for record in stored("a b a- a b+ a+ a+ b").committed]
+    assert [record.offset for record in stored("a b a- a b+ a+ a+ b").committed] == [1, 3]
 
 
 @pytest.mark.parametrize(
@@ -41,11 +41,11 @@ def test_a_marker_decides_for_the_open_transaction_of_its_producer_only():
     ],
 )
 def test_comparison_of_two_replicas_names_their_defects(topic: str, one: str, other: str, names: set[str]):
-    assert names == {found.name for found in compare(f"{topic}-0", [stored(one), stored(other)], replicas=2)}
+    assert {found.name for found in compare(f"{topic}-0", [stored(one), stored(other)], replicas=2)} == names
 
 
 def test_a_defect_that_is_still_on_disk_at_the_deadline_is_reported(tmp_path: Path):
     undecided = encode(("a",), timestamp_ms=0, producer=Producer(7, 0, 0), attributes=TRANSACTIONAL)
     nodes = [write(tmp_path, 1, undecided, broken(batch("b")))]
     _, violations = settled_logs(nodes, "t", 0, replicas=3, deadline=Deadline(0))
-    assert ["replica-divergence", "damaged-replica", "hanging-transaction"] == [one.name for one in violations]
+    assert [one.name for one in violations] == ["replica-divergence", "damaged-replica", "hanging-transaction"]

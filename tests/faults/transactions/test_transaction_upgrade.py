@@ -26,11 +26,11 @@ def assert_refused(cluster: Cluster, node: Node, transactions: TransactionWorklo
     entry = {"topic_name": transactions.topic, "value": {"type": "STRING", "data": "too early"}}
     refusal = ask(node, "POST", "/records:batch", {"atomic": True, "entries": [entry]}, status=(400,))
     assert ADVICE in refusal["message"]
-    assert [] == [one for one in transactions.transactions if one.committed_s]
-    assert [] == list(cluster.directory.glob("node-*/data/__transaction_state-*"))
+    assert [one for one in transactions.transactions if one.committed_s] == []
+    assert list(cluster.directory.glob("node-*/data/__transaction_state-*")) == []
     nodes = cluster.nodes.values()
     for partition in range(transactions.partitions):
-        assert [0, 0, 0] == [log.end for log in read_logs(nodes, transactions.topic, partition)]
+        assert [log.end for log in read_logs(nodes, transactions.topic, partition)] == [0, 0, 0]
         assert not any(log.markers or log.undecided for log in read_logs(nodes, "__consumer_offsets", partition))
 
 
@@ -57,7 +57,7 @@ def test_transactions_begin_with_the_upgrade_and_outlast_restarts(
         with pytest.raises(confluent_kafka.KafkaException, match=ADVICE):
             confluent_kafka.Producer(settings).init_transactions(HEALED_S)
         assert_refused(cluster, cluster[1], transactions)
-        assert metadata_version == ask(cluster[1], "GET", "/metadata-version")["version"]
+        assert ask(cluster[1], "GET", "/metadata-version")["version"] == metadata_version
 
         cluster.kraft("cluster", "upgrade")
         transactions.wait_for_progress(Deadline(ENDED_S))

@@ -49,8 +49,8 @@ def test_s18_a_rollback_and_another_upgrade_show_no_false_gap(
         work("old" if release else "new")
     assert not [*node.directory.glob("data/*/damaged-ranges")]
     assert "damage" not in node.log_file.read_text()
-    assert ["new" * 100] * 3 == cluster.kraft("consume", "compacted", "--from-beginning").split()[-3:]
-    assert "new" * 100 == cluster.kraft("consume", "limited", "--from-beginning").split()[-1]
+    assert cluster.kraft("consume", "compacted", "--from-beginning").split()[-3:] == ["new" * 100] * 3
+    assert cluster.kraft("consume", "limited", "--from-beginning").split()[-1] == "new" * 100
 
 
 @pytest.mark.long

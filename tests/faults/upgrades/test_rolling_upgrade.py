@@ -69,11 +69,11 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
         upgrade.install(three)
         upgrade.install(three, older.path)  # the way back, which ends with the next step
         upgrade.install(three)
-        assert older.metadata_version == ask(one, "GET", "/metadata-version")["version"]
+        assert ask(one, "GET", "/metadata-version")["version"] == older.metadata_version
         cluster.kraft("cluster", "upgrade")
         for node in cluster.nodes.values():
             wait_until(
-                lambda node=node: LATEST_METADATA_VERSION == ask(node, "GET", "/metadata-version")["version"],
+                lambda node=node: ask(node, "GET", "/metadata-version")["version"] == LATEST_METADATA_VERSION,
                 "every node knows it",
             )
         upgrade.restart(cluster.quorum_leader())
@@ -130,12 +130,12 @@ def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
                     verdicts["release" if job["offset"] % 2 else "accept"].append(job["receipt"])
                 if jobs.get("records"):
                     body = {**verdicts, "delay_ms": 3_600_000, "reason": "no response"}
-                    assert [] == ask(one, "POST", f"{path}/records:acknowledge", body)["failures"]
+                    assert ask(one, "POST", f"{path}/records:acknowledge", body)["failures"] == []
                 return not left
 
             wait_until(is_done, f"the jobs of {path} are done")
             shown = ask(one, "GET", path)
-            assert (sum(ends) // 2, sum(ends) // 2) == (shown["lag"], shown["delayed_count"])
+            assert (shown["lag"], shown["delayed_count"]) == (sum(ends) // 2, sum(ends) // 2)
 
     def restart(node: Node, release: str | None = None, *, how: int = signal.SIGTERM) -> None:
         node.environment = {} if release is None else {"PYTHONPATH": release}

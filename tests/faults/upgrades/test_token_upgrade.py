@@ -41,14 +41,14 @@ def test_tokens_for_other_applications_log_in_until_the_upgrade(
         node.kill()
         node.start()
         cluster.wait_ready()
-        assert [200] * 3 == statuses(cluster, "another-application")
+        assert statuses(cluster, "another-application") == [200] * 3
         assert "token accepted until the upgrade" in node.log_file.read_text()
     command = [str(KRAFT), "-b", cluster.servers, "--yes", "cluster", "upgrade"]
     upgrade = subprocess.run(command, capture_output=True, text=True, check=True)
-    assert 3 == upgrade.stderr.count("sasl.oauthbearer.expected.audience is not set")
+    assert upgrade.stderr.count("sasl.oauthbearer.expected.audience is not set") == 3
     wait_until(lambda: statuses(cluster, "another-application") == [401] * 3, "every node refuses it")
-    assert [200] * 3 == statuses(cluster, None)
+    assert statuses(cluster, None) == [200] * 3
     cluster[1].kill()
     cluster[1].start()
     cluster.wait_ready()
-    assert [401] * 3 == statuses(cluster, "another-application")
+    assert statuses(cluster, "another-application") == [401] * 3

@@ -41,12 +41,12 @@ def compacted_leader():
     send(log, keyed(0, b"stays"))
     send(log, keyed(1))
     send(log, keyed(2))
-    assert 1 == log.known_producers().expire(2**60)
+    assert log.known_producers().expire(2**60) == 1
     append_keyed(log, [(b"k", b"newer")])
     log.roll()
     commit(owner, log)
     clean(log)
-    assert [0, 3] == [batch.base_offset for batch in read_batches(log)]
+    assert [batch.base_offset for batch in read_batches(log)] == [0, 3]
     return storage, owner, log
 
 
@@ -62,35 +62,35 @@ def copy_of(leader, how="no restart"):
 def test_forgotten_producer_skips_ahead_once_at_a_new_replica(how, epoch):
     log = copy_of(compacted_leader()[2], how)
     assert send(log, keyed(0, b"stays")).is_duplicate
-    assert OUT_OF_ORDER == code_of(log, keyed(3, epoch=epoch), keyed(5, epoch=epoch))
-    assert 4 == send(log, keyed(3, epoch=epoch)).base_offset
+    assert code_of(log, keyed(3, epoch=epoch), keyed(5, epoch=epoch)) == OUT_OF_ORDER
+    assert send(log, keyed(3, epoch=epoch)).base_offset == 4
     assert send(log, keyed(3, epoch=epoch)).is_duplicate
-    assert [OUT_OF_ORDER] * 2 == [code_of(log, keyed(sequence, epoch=epoch)) for sequence in (2, 5)]
+    assert [code_of(log, keyed(sequence, epoch=epoch)) for sequence in (2, 5)] == [OUT_OF_ORDER] * 2
 
 
 def test_s1_skipping_producer_overtakes_no_refused_batch():
     log = copy_of(compacted_leader()[2])
     log.known_producers().note_refused(RecordBatch(keyed(3), 0))
-    assert ErrorCode.NOT_ENOUGH_REPLICAS == code_of(log, keyed(4))
-    assert [4, 5] == [send(log, keyed(sequence)).base_offset for sequence in (3, 4)]
+    assert code_of(log, keyed(4)) == ErrorCode.NOT_ENOUGH_REPLICAS
+    assert [send(log, keyed(sequence)).base_offset for sequence in (3, 4)] == [4, 5]
 
 
 @pytest.mark.parametrize("how", ["no restart", "scan", "replay"])
 def test_s1_producer_that_has_written_after_the_last_hole_skips_nothing(how):
     leader = compacted_leader()[2]
     send(leader, keyed(0, producer_id=8))
-    assert OUT_OF_ORDER == code_of(copy_of(leader, how), keyed(2, producer_id=8))
+    assert code_of(copy_of(leader, how), keyed(2, producer_id=8)) == OUT_OF_ORDER
 
 
 @pytest.mark.parametrize("how", ["no restart", "snapshot"])
 def test_s1_producer_skips_nothing_at_a_replica_that_has_seen_every_batch(how):
     storage, owner, log = compacted_leader()
     send(log, keyed(0, producer_id=6))
-    assert OUT_OF_ORDER == code_of(restarted(storage, owner, log, how), keyed(2, producer_id=6))
+    assert code_of(restarted(storage, owner, log, how), keyed(2, producer_id=6)) == OUT_OF_ORDER
 
 
 def test_s1_producer_skips_nothing_in_a_log_that_only_lacks_its_beginning():
     storage, owner, log = new_log(LogConfig())
     log.truncate_fully_and_start_at(500)
     send(log, idempotent(77))
-    assert OUT_OF_ORDER == code_of(restarted(storage, owner, log, "snapshot", LogConfig()), idempotent(79))
+    assert code_of(restarted(storage, owner, log, "snapshot", LogConfig()), idempotent(79)) == OUT_OF_ORDER

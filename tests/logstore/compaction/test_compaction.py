@@ -43,12 +43,12 @@ def test_only_the_last_value_of_each_key_stays_and_at_its_offset(owner):
     before = read_keyed(log)
     size_bytes = log.size_bytes
     clean(log)
-    assert before[-5:] == read_keyed(log)
-    assert (31, 0) == (log.log_end_offset, log.log_start_offset)
+    assert read_keyed(log) == before[-5:]
+    assert (log.log_end_offset, log.log_start_offset) == (31, 0)
     assert log.size_bytes < size_bytes / 2
-    assert 30 == log.compaction.clean_end_offset
+    assert log.compaction.clean_end_offset == 30
     for offset in range(31):
-        assert [record for record in before[-5:] if record[0] >= offset] == read_keyed(log, offset)
+        assert read_keyed(log, offset) == [record for record in before[-5:] if record[0] >= offset]
 
 
 def test_cleaning_leaves_no_file_open():
@@ -57,9 +57,9 @@ def test_cleaning_leaves_no_file_open():
     owner = Owner(storage).open(COMPACT)
     log = filled(owner)
     clean(log)
-    assert 5 == len(read_keyed(log))
+    assert len(read_keyed(log)) == 5
     owner.close()
-    assert 0 == storage.open_handles
+    assert storage.open_handles == 0
 
 
 @pytest.mark.parametrize("compression", Compression)
@@ -71,8 +71,8 @@ def test_a_batch_that_loses_records_keeps_its_codec_and_its_position(owner, comp
     commit(owner, log)
     clean(log)
     first = read_batches(log)[0]
-    assert (compression, 0, 2, 2) == (first.compression, first.base_offset, first.last_offset, first.record_count)
-    assert [(0, b"a", b"1" * 90), (2, b"c", b"3" * 90), (3, b"b", b"4")] == read_keyed(log)
+    assert (first.compression, first.base_offset, first.last_offset, first.record_count) == (compression, 0, 2, 2)
+    assert read_keyed(log) == [(0, b"a", b"1" * 90), (2, b"c", b"3" * 90), (3, b"b", b"4")]
     assert first.crc_is_valid()
 
 
@@ -90,8 +90,8 @@ def test_a_batch_that_is_too_large_stays_whole_and_its_deleted_keys_do_not_come_
         for now_ms in 0, 2000:
             clean(log, now_ms=now_ms)
         assert not find_cleanable(log, 4000, drops_tombstones=True).is_due
-    assert [2, 3, 4, 6] == [offset for offset, _, _ in read_keyed(log)]
-    assert {b"other": b"4"} == as_map(read_keyed(log))
+    assert [offset for offset, _, _ in read_keyed(log)] == [2, 3, 4, 6]
+    assert as_map(read_keyed(log)) == {b"other": b"4"}
 
 
 def test_a_tombstone_stays_for_delete_retention_ms_and_is_then_removed(owner):
@@ -104,10 +104,13 @@ def test_a_tombstone_stays_for_delete_retention_ms_and_is_then_removed(owner):
     log.roll()
     commit(owner, log)
     clean(log, now_ms=10_000)
-    assert [(1, b"here", b"2"), (2, b"gone", None), (3, b"also", b"3"), (4, b"x", b"4")] == read_keyed(log)
-    assert 11_000 == delete_horizon_ms(read_batches(log)[1])
-    assert [1001, 1000, 1001, 1000] == [
-        record.timestamp_ms for batch in read_batches(log) for record in batch.records()
+    assert read_keyed(log) == [(1, b"here", b"2"), (2, b"gone", None), (3, b"also", b"3"), (4, b"x", b"4")]
+    assert delete_horizon_ms(read_batches(log)[1]) == 11_000
+    assert [record.timestamp_ms for batch in read_batches(log) for record in batch.records()] == [
+        1001,
+        1000,
+        1001,
+        1000,
     ]
     assert not find_cleanable(log, 10_999, drops_tombstones=True).is_due
     clean(log, now_ms=10_999)
@@ -117,8 +120,8 @@ def test_a_tombstone_stays_for_delete_retention_ms_and_is_then_removed(owner):
     clean(log, now_ms=11_000, drops_tombstones=False)
     assert (2, b"gone", None) in read_keyed(log)
     clean(log, now_ms=11_000)
-    assert [(1, b"here", b"2"), (3, b"also", b"3"), (4, b"x", b"4")] == read_keyed(log)
-    assert {} == log.compaction.tombstones_due_ms
+    assert read_keyed(log) == [(1, b"here", b"2"), (3, b"also", b"3"), (4, b"x", b"4")]
+    assert log.compaction.tombstones_due_ms == {}
 
 
 def test_nothing_is_touched_above_the_high_watermark_or_younger_than_the_lag(owner):
@@ -144,10 +147,10 @@ def test_a_small_map_cleans_a_part_and_the_next_cleaning_continues_there(owner):
     while log.compaction.clean_end_offset < 40:
         clean(log, buffer_bytes=24 * 8)
         ends.append(log.compaction.clean_end_offset)
-        assert expected == as_map(read_keyed(log))
-    assert ends == sorted(set(ends))
+        assert as_map(read_keyed(log)) == expected
+    assert sorted(set(ends)) == ends
     assert len(ends) > 3
-    assert 20 == len(read_keyed(log))
+    assert len(read_keyed(log)) == 20
 
 
 def test_a_cleaning_survives_a_restart(owner):
@@ -159,10 +162,10 @@ def test_a_cleaning_survives_a_restart(owner):
     owner.directory.storage.kill()
     again = Owner(owner.directory.storage).open(COMPACT)
     log = again.log(config=COMPACT)
-    assert expected == read_keyed(log)
+    assert read_keyed(log) == expected
     assert log.damaged_from is None
-    assert 30 == log.compaction.clean_end_offset
-    assert (29, 1029) == log.offset_for_timestamp(1029, upper_offset=31)[:2]
+    assert log.compaction.clean_end_offset == 30
+    assert log.offset_for_timestamp(1029, upper_offset=31)[:2] == (29, 1029)
 
 
 def test_a_reader_comes_to_the_end_also_where_the_last_record_was_a_deletion(owner):
@@ -173,10 +176,10 @@ def test_a_reader_comes_to_the_end_also_where_the_last_record_was_a_deletion(own
     log.roll()
     commit(owner, log)
     clean_before_a_truncation(log, now_ms=1)
-    assert [(0, b"a", b"1"), (1, b"b", None)] == read_keyed(log)
+    assert read_keyed(log) == [(0, b"a", b"1"), (1, b"b", None)]
     clean(log, now_ms=1)
-    assert [(0, b"a", b"1")] == read_keyed(log)
-    assert [0, 1] == [batch.last_offset for batch in read_batches(log)]
+    assert read_keyed(log) == [(0, b"a", b"1")]
+    assert [batch.last_offset for batch in read_batches(log)] == [0, 1]
 
 
 def test_a_tombstone_is_not_dropped_by_the_cleaning_that_drops_what_it_deletes(owner):
@@ -190,8 +193,8 @@ def test_a_tombstone_is_not_dropped_by_the_cleaning_that_drops_what_it_deletes(o
     clean(log, now_ms=0)
     log.compaction.clean_end_offset = 0
     clean(log, now_ms=5000)
-    assert [(1, b"a", None), (2, b"last", b"1")] == read_keyed(log)
-    assert 6000 == delete_horizon_ms(read_batches(log)[0])
+    assert read_keyed(log) == [(1, b"a", None), (2, b"last", b"1")]
+    assert delete_horizon_ms(read_batches(log)[0]) == 6000
 
 
 def test_nothing_is_cleaned_that_a_restart_would_read_again(owner):
@@ -208,7 +211,7 @@ def test_nothing_is_cleaned_that_a_restart_would_read_again(owner):
     assert found.segments < len(log.segments) - 1
     owner.directory.checkpoint()
     owner.settle()
-    assert len(log.segments) - 1 == find_cleanable(log, 0, drops_tombstones=True).segments
+    assert find_cleanable(log, 0, drops_tombstones=True).segments == len(log.segments) - 1
 
 
 def test_records_older_than_the_maximum_lag_are_due_however_few_they_are(owner):
@@ -248,7 +251,7 @@ def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
     clean(log, buffer_bytes=1 << 20, rest=lambda: works.append(0))
     assert sum(works) > 14_000
     assert max(works) <= 2 * rests.REST_RECORDS
-    assert 3001 == len(read_keyed(log))
+    assert len(read_keyed(log)) == 3001
 
 
 def test_many_small_segments_are_merged_a_few_at_a_time(owner, monkeypatch):
@@ -260,4 +263,4 @@ def test_many_small_segments_are_merged_a_few_at_a_time(owner, monkeypatch):
     commit(owner, log)
     for expected in [0, 3, 6, 7], [0, 7]:
         clean(log)
-        assert expected == [segment.base_offset for segment in log.segments]
+        assert [segment.base_offset for segment in log.segments] == expected

@@ -34,12 +34,12 @@ def after_a_power_failure(storage, seed=0):
 @pytest.mark.parametrize("seed", range(10))
 def test_s25_the_basis_is_durable_before_the_first_record_is_removed(seed):
     storage, _, log = a_log()
-    assert 0 == log.basis.end_offset
+    assert log.basis.end_offset == 0
     cleaning = begin(log)
     while not isinstance(done := cleaning.step(), CleanedSegment):
         pass
     assert replace_segments(log, cleaning.plan, done)
-    assert 8 == after_a_power_failure(storage, seed).basis.end_offset
+    assert after_a_power_failure(storage, seed).basis.end_offset == 8
 
 
 def test_s25_a_marker_beyond_the_cleaned_segments_belongs_to_the_basis():
@@ -67,9 +67,9 @@ def test_s25_a_follower_that_copies_compacted_batches_depends_on_records_that_it
     owner.settle()
     follower = after_a_power_failure(storage)
     assert 0 < follower.log_end_offset < 9
-    assert ((9, 3) if is_compacted else (0, -1)) == follower.basis
+    assert follower.basis == ((9, 3) if is_compacted else (0, -1))
     follower.limit_basis()
-    assert (follower.log_end_offset if is_compacted else 0) == follower.basis.end_offset
+    assert follower.basis.end_offset == (follower.log_end_offset if is_compacted else 0)
 
 
 def as_an_earlier_release_left_it():
@@ -83,7 +83,7 @@ def as_an_earlier_release_left_it():
 
 
 def test_s25_a_log_that_an_earlier_release_has_compacted_has_a_basis():
-    assert 8 == as_an_earlier_release_left_it()[1].basis.end_offset
+    assert as_an_earlier_release_left_it()[1].basis.end_offset == 8
 
 
 @pytest.mark.sampled(1)
@@ -94,6 +94,6 @@ def test_s25_a_log_keeps_its_basis_until_its_last_segment_is_gone(operation):
         storage.fail(operation, errno.EIO, after=after)
         with contextlib.suppress(OSError):
             log.truncate_fully_and_start_at(0, destination="set-aside/now-cut")
-            assert 0 == log.basis.end_offset
+            assert log.basis.end_offset == 0
         log = after_a_power_failure(storage, after)
         assert log.basis.end_offset == 8 or not log.size_bytes

@@ -37,9 +37,9 @@ def test_the_active_segment_of_a_quiet_log_is_closed_at_its_age_and_only_once():
     owner, log = new_log(LAGGING)
     append_keyed(log, [(b"key", b"secret")])
     append_keyed(log, [(b"key", None)])
-    assert [1, 1, 2, 2] == [segments_after_check(owner, log, now_ms) for now_ms in (0, 6000, 6001, 10**9)]
+    assert [segments_after_check(owner, log, now_ms) for now_ms in (0, 6000, 6001, 10**9)] == [1, 1, 2, 2]
     clean(log)
-    assert [(1, b"key", None)] == read_keyed(log)
+    assert read_keyed(log) == [(1, b"key", None)]
 
 
 def test_records_with_old_timestamps_do_not_get_a_segment_at_each_check():
@@ -48,7 +48,7 @@ def test_records_with_old_timestamps_do_not_get_a_segment_at_each_check():
     for now_ms in (100_000, 101_000, 105_000, 105_001):
         append_keyed(log, [(b"key", b"value")])
         counts.append(segments_after_check(owner, log, now_ms))
-    assert [2, 2, 2, 3] == counts
+    assert counts == [2, 2, 2, 3]
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_segments_that_retention_will_delete_are_merged_only_if_close_in_time(po
         append_keyed(log, [(b"%d" % number, b"value")], timestamp_ms=now_ms)
     commit(owner, log)
     clean(log, now_ms=now_ms)
-    assert first_offsets == [segment.base_offset for segment in log.segments]
+    assert [segment.base_offset for segment in log.segments] == first_offsets
 
 
 def test_a_cleaned_copy_whose_segments_were_trimmed_meanwhile_is_deleted():
@@ -76,7 +76,7 @@ def test_a_cleaned_copy_whose_segments_were_trimmed_meanwhile_is_deleted():
     log.delete_records_before(30)
     assert not replace_segments(log, cleaning.plan, cleaned)
     cleaning.discard()
-    assert [] == owner.directory.storage.paths(".cleaned")
+    assert owner.directory.storage.paths(".cleaned") == []
 
 
 def test_the_last_batch_keeps_its_crc_and_its_tombstone_until_a_record_follows():
@@ -85,8 +85,8 @@ def test_the_last_batch_keeps_its_crc_and_its_tombstone_until_a_record_follows()
     (written,) = read_batches(log)
     for day in range(1, 5):
         if day == 3:
-            assert [written.crc] == [batch.crc for batch in read_batches(log)]
+            assert [batch.crc for batch in read_batches(log)] == [written.crc]
             append_keyed(log, [(b"other", b"value")])
         segments_after_check(owner, log, day * DAY_MS)
         clean(log, now_ms=day * DAY_MS)
-    assert [(1, b"other", b"value")] == read_keyed(log)
+    assert read_keyed(log) == [(1, b"other", b"value")]

@@ -62,11 +62,11 @@ def test_power_may_fail_at_every_step_of_a_cleaning(seed):
         found = read_keyed(log)
         assert log.damaged_from is None, f"step {left}"
         assert set(found) <= set(expected), f"step {left}"
-        assert as_map(expected) == as_map(found), f"step {left}"
-        assert 25 == log.log_end_offset
+        assert as_map(found) == as_map(expected), f"step {left}"
+        assert log.log_end_offset == 25
         commit(owner, log)
         clean(log, now_ms=10_000)
-        assert as_map(expected) == as_map(read_keyed(log))
+        assert as_map(read_keyed(log)) == as_map(expected)
         assert not storage.paths(".cleaned")
         assert not storage.paths(".swap")
         if is_over:
@@ -83,7 +83,7 @@ def test_a_full_disk_leaves_the_log_as_it_was():
     storage.fail("pwrite", errno.ENOSPC, path=".cleaned")
     with pytest.raises(OSError, match="No space"):
         clean(log)
-    assert expected == read_keyed(log)
+    assert read_keyed(log) == expected
     assert not storage.paths(".cleaned")
     storage.capacity_bytes = storage.capacity_bytes - storage.free_bytes("")
     with pytest.raises(RefusedError, match=r"below log\.dir\.reserved\.bytes"):
@@ -102,10 +102,10 @@ def test_a_broken_batch_stops_the_cleaning_and_nothing_is_removed(position):
     with pytest.raises(DamagedSegmentError) as caught:
         list(iter(cleaning.step, None))
     note_damage_found(log, cleaning.plan, caught.value)
-    assert log.segments[1].base_offset == log.damaged_from
-    assert size_bytes == log.size_bytes
+    assert log.damaged_from == log.segments[1].base_offset
+    assert log.size_bytes == size_bytes
     assert find_cleanable(log, 0, drops_tombstones=True) is None
-    assert b"active" == read_keyed(log, log.damaged_from + 1)[-1][1]
+    assert read_keyed(log, log.damaged_from + 1)[-1][1] == b"active"
 
 
 def test_a_log_that_changed_meanwhile_keeps_what_it_has():
@@ -118,7 +118,7 @@ def test_a_log_that_changed_meanwhile_keeps_what_it_has():
     expected = read_keyed(log)
     assert not replace_segments(log, cleaning.plan, found)
     cleaning.discard()
-    assert expected == read_keyed(log)
+    assert read_keyed(log) == expected
 
 
 @pytest.mark.parametrize("is_checkpoint_lost", [False, True])
@@ -132,12 +132,12 @@ def test_holes_are_no_damage_in_a_log_that_is_compacted_no_more(is_checkpoint_lo
     commit(owner, log)
     owner.close()
     storage.kill()
-    assert [[]] == [verified.findings for verified in verify_directory(storage, "data")]
+    assert [verified.findings for verified in verify_directory(storage, "data")] == [[]]
     if is_checkpoint_lost:
         storage.unlink("data/cleaner-offset-checkpoint")
     config = replace(COMPACT, cleanup_policy="delete")
     log = Owner(storage).open(config).log(config=config)
-    assert expected == read_keyed(log)
+    assert read_keyed(log) == expected
     assert log.damaged_from is None
 
 
@@ -162,7 +162,7 @@ def test_holes_are_no_damage_in_a_log_that_was_compacted_for_a_while_and_copied_
     storage.kill()
     log = Owner(storage).open(delete).log(config=delete)
     assert log.damaged_from is None
-    assert read_keyed(leader) == read_keyed(log)
+    assert read_keyed(log) == read_keyed(leader)
 
 
 def test_compact_and_delete_does_both():
@@ -172,8 +172,8 @@ def test_compact_and_delete_does_both():
     clean(log)
     assert len(read_keyed(log)) < 10
     assert owner.expire(5500) > 0
-    assert [(24, b"active", b"1")] == read_keyed(log)
-    assert 24 == log.log_start_offset
+    assert read_keyed(log) == [(24, b"active", b"1")]
+    assert log.log_start_offset == 24
 
 
 # ---- followers
@@ -190,12 +190,12 @@ def test_a_follower_takes_a_compacted_log_with_its_holes_and_epochs():
     leader = filled(Owner(SimulatedStorage()).open(COMPACT), epochs=4)
     starts = list(leader.leader_epochs._entries)
     clean(leader)
-    assert starts == list(leader.leader_epochs._entries)
+    assert list(leader.leader_epochs._entries) == starts
     storage = SimulatedStorage()
     owner = Owner(storage).open(COMPACT)
     follower = owner.log(config=COMPACT)
     copied(leader, follower)
-    assert read_keyed(leader) == read_keyed(follower)
+    assert read_keyed(follower) == read_keyed(leader)
     for start in starts:
         end_offset = leader.leader_epochs.end_offset_for(start.epoch, 25)[1]
         assert follower.leader_epochs.end_offset_for(start.epoch, 25)[1] <= end_offset
@@ -203,8 +203,8 @@ def test_a_follower_takes_a_compacted_log_with_its_holes_and_epochs():
     owner.settle()
     storage.kill()
     again = Owner(storage).open(COMPACT).log(config=COMPACT)
-    assert read_keyed(leader) == read_keyed(again)
-    assert known[1:] == again.leader_epochs._entries[1:]
+    assert read_keyed(again) == read_keyed(leader)
+    assert again.leader_epochs._entries[1:] == known[1:]
 
 
 def test_a_hole_in_a_topic_that_is_not_compacted_is_accepted_the_second_time():
@@ -216,15 +216,15 @@ def test_a_hole_in_a_topic_that_is_not_compacted_is_accepted_the_second_time():
     follower = owner.log(config=config)
     with pytest.raises(RefusedError) as caught:
         copied(leader, follower)
-    assert ErrorCode.CORRUPT_MESSAGE == caught.value.code
+    assert caught.value.code == ErrorCode.CORRUPT_MESSAGE
     assert follower.log_end_offset < leader.log_end_offset
     copied(leader, follower)
-    assert read_keyed(leader) == read_keyed(follower)
+    assert read_keyed(follower) == read_keyed(leader)
     owner.settle()
     storage.crash(Random(1))
     again = Owner(storage).open(config).log(config=config)
     assert again.damaged_from is None
-    assert read_keyed(leader) == read_keyed(again)
+    assert read_keyed(again) == read_keyed(leader)
 
 
 def test_a_follower_accepts_many_holes_in_one_fetch_the_second_time_and_keeps_its_start():
@@ -239,7 +239,7 @@ def test_a_follower_accepts_many_holes_in_one_fetch_the_second_time_and_keeps_it
     owner.settle()
     storage.crash(Random(1))
     again = Owner(storage).open(config).log(config=config)
-    assert (0, 10, None) == (again.log_start_offset, again.log_end_offset, again.damaged_from)
+    assert (again.log_start_offset, again.log_end_offset, again.damaged_from) == (0, 10, None)
 
 
 def test_the_last_batches_of_a_producer_stay_without_their_records():
@@ -253,13 +253,13 @@ def test_the_last_batches_of_a_producer_stay_without_their_records():
     append_keyed(log, [(b"other", b"1")])
     commit(leader, log)
     clean(log)
-    assert [(8, b"k", b"last"), (9, b"other", b"1")] == read_keyed(log)
-    assert [3, 4, 5, 6, 7, 8, 9] == [batch.base_offset for batch in read_batches(log)]
+    assert read_keyed(log) == [(8, b"k", b"last"), (9, b"other", b"1")]
+    assert [batch.base_offset for batch in read_batches(log)] == [3, 4, 5, 6, 7, 8, 9]
     follower = Owner(SimulatedStorage()).open(COMPACT).log(config=COMPACT)
     copied(log, follower)
     for number in range(3, 8):
         retried = append_keyed(follower, [(b"k", b"x")], producer_id=5, producer_epoch=0, base_sequence=number)
-        assert (True, number) == (retried.is_duplicate, retried.base_offset)
-    assert 10 == append_keyed(follower, [(b"k", b"8")], producer_id=5, producer_epoch=0, base_sequence=8).base_offset
+        assert (retried.is_duplicate, retried.base_offset) == (True, number)
+    assert append_keyed(follower, [(b"k", b"8")], producer_id=5, producer_epoch=0, base_sequence=8).base_offset == 10
     unknown = append_keyed(follower, [(b"k", b"9")], producer_id=4, producer_epoch=0, base_sequence=77)
-    assert 11 == unknown.base_offset  # all its earlier records may have been superseded
+    assert unknown.base_offset == 11  # all its earlier records may have been superseded

@@ -162,7 +162,7 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
         end = self.log.log_end_offset
         self.storage.kill()
         self.open()
-        assert end == self.log.log_end_offset
+        assert self.log.log_end_offset == end
 
     @rule(seed=st.integers(0, 2**32))
     def lose_power(self, seed):
@@ -188,17 +188,17 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
         assert not self.is_damaged
         found = read_keyed(self.log, 0, max_bytes=1 << 20)
         assert set(found) <= set(self.records)
-        assert as_map(self.records) == as_map(found)
+        assert as_map(found) == as_map(self.records)
         clean_end_offset = self.log.compaction.clean_end_offset
         assert clean_end_offset <= self.log.log_end_offset
         clean = [key for offset, key, _ in found if offset < clean_end_offset]
-        assert len(set(clean)) == len(clean)
+        assert len(clean) == len(set(clean))
 
     @rule(part=st.floats(0, 1), max_bytes=st.integers(1, 600))
     def read_from_anywhere(self, part, max_bytes):
         start = int(self.log.log_end_offset * part)
         found = read_keyed(self.log, start, max_bytes=max_bytes)
-        assert as_map([record for record in self.records if record[0] >= start]) == as_map(found)
+        assert as_map(found) == as_map([record for record in self.records if record[0] >= start])
 
     @invariant()
     def retries_are_known(self):
@@ -211,7 +211,7 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
         found = [] if known is None else [(batch.base_sequence, batch.base_offset) for batch in known.batches]
         due = [batch for batch in self.batches[-5:] if batch not in self.settled]
         expected = [(sequence, offset) for sequence, _, offset in due]
-        assert expected == [one for one in found if one in expected]
+        assert [one for one in found if one in expected] == expected
 
 
 TestCompactedLogAgainstList = CompactedLogAgainstList.TestCase

@@ -55,8 +55,8 @@ def test_from_every_offset_a_consumer_gets_the_next_records_and_no_empty_batch(o
     for offset in range(log.log_end_offset):
         found = read_for_consumer(log, offset, max_bytes=max_bytes)
         batches = list(iterate_batches(found.data))
-        assert [one for one in stored if offset <= one < found.next_offset] == [one.base_offset for one in batches]
-        assert batches[0].base_offset == found.base_offset
+        assert [one.base_offset for one in batches] == [one for one in stored if offset <= one < found.next_offset]
+        assert found.base_offset == batches[0].base_offset
         assert len(batches) == 1 or len(found.data) <= max_bytes
         bounded = read_for_consumer(log, offset, max_bytes=max_bytes, at_least_one=False)
         assert len(bounded.data) <= max_bytes
@@ -79,4 +79,4 @@ def test_an_empty_batch_leads_a_consumer_to_the_end_of_the_log(owner):
     clean_before_a_truncation(log, now_ms=1)
     clean(log, now_ms=1)
     [last] = iterate_batches(read_for_consumer(log, 0).data)
-    assert (0, log.log_end_offset) == (last.record_count, last.next_offset)
+    assert (last.record_count, last.next_offset) == (0, log.log_end_offset)

@@ -71,8 +71,8 @@ def test_each_tombstone_goes_on_time_and_costs_only_its_segment():
         clean(table.log, now_ms=now_ms)
     for now_ms, base_offset, left in (1000, 4, [b"b", b"c"]), (1100, 7, [b"c"]), (1200, 10, []):
         assert not table.is_due(now_ms - 1)
-        assert [base_offset] == table.clean_partly(now_ms)
-        assert left == table.tombstones()
+        assert table.clean_partly(now_ms) == [base_offset]
+        assert table.tombstones() == left
     assert not {b"a", b"b", b"c"} & as_map(read_keyed(table.log)).keys()
     assert not table.is_due(10**9)
 
@@ -85,11 +85,11 @@ def test_a_later_tombstone_of_the_same_segment_stays_until_its_own_time():
     append_keyed(table.log, [(b"last", b"1")])
     table.seal()
     clean(table.log, now_ms=500)
-    assert 2 == len(table.log.segments), "merged"
+    assert len(table.log.segments) == 2, "merged"
     table.clean_partly(1000)
-    assert ([b"b"], False) == (table.tombstones(), table.is_due(1499))
+    assert (table.tombstones(), table.is_due(1499)) == ([b"b"], False)
     table.clean_partly(1500)
-    assert ([], b"1") == (table.tombstones(), as_map(read_keyed(table.log))[b"kept"])
+    assert (table.tombstones(), as_map(read_keyed(table.log))[b"kept"]) == ([], b"1")
 
 
 def test_the_dirty_part_stays_as_it_is():
@@ -99,9 +99,9 @@ def test_the_dirty_part_stays_as_it_is():
     clean(table.log, now_ms=0)
     table.add_segment((b"new", None))
     before = table.log.compaction.clean_end_offset, table.log.basis
-    assert [0] == table.clean_partly(5000)
-    assert before == (table.log.compaction.clean_end_offset, table.log.basis)
-    assert [b"1", None] == [value for _, key, value in read_keyed(table.log) if key == b"new"]
+    assert table.clean_partly(5000) == [0]
+    assert (table.log.compaction.clean_end_offset, table.log.basis) == before
+    assert [value for _, key, value in read_keyed(table.log) if key == b"new"] == [b"1", None]
     assert delete_horizon_ms(read_batches(table.log)[-1]) is None
 
 
@@ -112,7 +112,7 @@ def test_a_tombstone_beyond_the_clean_end_stays_although_its_leader_has_dated_it
     table.log.config = replace(CONFIG, min_cleanable_dirty_ratio=1.0)
     table.log.compaction.clean_end_offset = 2
     table.clean_partly(1000)
-    assert [b"b"] == table.tombstones()
+    assert table.tombstones() == [b"b"]
 
 
 def test_tombstones_stay_if_a_replica_has_left_the_in_sync_set_since_they_were_found():
@@ -123,7 +123,7 @@ def test_tombstones_stay_if_a_replica_has_left_the_in_sync_set_since_they_were_f
     cleaning = begin(table.log, now_ms=1000)
     cleaning.plan = cleaning.plan._replace(drops_tombstones=False)
     assert not any(isinstance(done, CleanedSegment) for done in iter(cleaning.step, None))
-    assert {2: 1000} == cleaning.tombstones_due_ms
+    assert cleaning.tombstones_due_ms == {2: 1000}
 
 
 def test_tombstones_are_found_after_a_cleaning_that_merged_their_segment_and_was_given_up():
@@ -137,8 +137,8 @@ def test_tombstones_are_found_after_a_cleaning_that_merged_their_segment_and_was
     cleaning = begin(table.log, now_ms=1)
     assert replace_segments(table.log, cleaning.plan, cleaning.step())
     cleaning.discard()
-    assert [0] == table.clean_partly(1000)
-    assert [] == table.tombstones()
+    assert table.clean_partly(1000) == [0]
+    assert table.tombstones() == []
 
 
 def test_tombstones_that_a_trim_has_deleted_call_for_no_cleaning():
@@ -162,7 +162,7 @@ def test_tombstones_after_a_batch_that_is_too_large_stay_although_they_are_dated
     clean(table.log, now_ms=1)
     table.clean_partly(1000)
     monkeypatch.undo()
-    assert [b"late", b"later"] == table.tombstones()
+    assert table.tombstones() == [b"late", b"later"]
 
 
 def test_s13_the_last_batches_of_a_producer_and_of_the_log_stay():
@@ -174,8 +174,8 @@ def test_s13_the_last_batches_of_a_producer_and_of_the_log_stay():
     table.seal()
     clean_before_a_truncation(table.log, now_ms=0)
     table.clean_partly(1000)
-    assert [] == read_keyed(table.log)
-    assert [2, 3, 4, 5, 6, 8] == [batch.base_offset for batch in read_batches(table.log)]
+    assert read_keyed(table.log) == []
+    assert [batch.base_offset for batch in read_batches(table.log)] == [2, 3, 4, 5, 6, 8]
 
 
 def with_transactions():
@@ -210,9 +210,9 @@ def test_t1_all_markers_and_their_index_entries_stay():
         return batches, log.aborted_ranges(0, log.log_end_offset)
 
     before = transactions()
-    assert 2 == len(table.clean_partly(1000))
-    assert before == transactions()
-    assert (3, []) == (len(before[1]), table.tombstones())
+    assert len(table.clean_partly(1000)) == 2
+    assert transactions() == before
+    assert (len(before[1]), table.tombstones()) == (3, [])
 
 
 def test_markers_cause_one_full_cleaning_when_the_last_of_them_is_due():
@@ -226,7 +226,7 @@ def test_markers_cause_one_full_cleaning_when_the_last_of_them_is_due():
     assert not table.is_due(1399)
     assert table.is_due(1400)
     assert not clean(table.log, now_ms=1400).plan.is_partial
-    assert 1 == sum(batch.is_control for batch in read_batches(table.log)), "the producer's last"
+    assert sum(batch.is_control for batch in read_batches(table.log)) == 1, "the producer's last"
 
 
 @pytest.mark.parametrize("is_power_failure", [True, pytest.param(False, marks=pytest.mark.ci)])
@@ -246,7 +246,7 @@ def test_a_crash_at_any_step_brings_no_deleted_key_and_no_aborted_record_back(is
         found = read_committed(log)
         assert log.damaged_from is None, f"step {left}"
         assert set(found) <= set(before), f"step {left}"
-        assert as_map(before) == as_map(found), f"step {left}"
+        assert as_map(found) == as_map(before), f"step {left}"
         assert not {b"a", b"b"} & as_map(found).keys()
         if is_over:
             assert None not in [value for _, _, value in found]

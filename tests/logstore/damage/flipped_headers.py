@@ -299,7 +299,7 @@ def accept_loss(subject, owner, log):
         log.append_marker(Marker(6, 0, commits=False, coordinator_epoch=0), leader_epoch=3, now_ms=subject.times[-1])
         for _ in range(2):
             commit(owner, log)
-            assert subject.end + 1 == log.last_stable_offset
+            assert log.last_stable_offset == subject.end + 1
             assert REFUSED not in dict(read_committed(subject, owner, log)).values()
             owner.close()
             owner, log = subject.reopened(owner.directory.storage)
@@ -321,4 +321,4 @@ def check(subject: Subject, operation, flip: Flip) -> None:
             # A gap may hide the start of the open transaction, so that the records of others are read early.
             if question[0] == "visible" and question[1] > subject.intact.last_stable_offset:
                 continue
-        assert expected[question] == result, f"{operation.__name__} {question} after {flip}"
+        assert result == expected[question], f"{operation.__name__} {question} after {flip}"

@@ -57,12 +57,12 @@ def test_s18_swapped_sectors_cost_only_their_own_batches(seed):
     spans = {offset: slice(at, at + BATCH_BYTES) for offset, at in damaged.positions.items()}
     if seed % 2:
         scrub_log(damaged.log)
-    assert [one for one, span in spans.items() if now[span] == damaged.intact[span]] == records_around_damage(
-        damaged.log
-    )
+    assert records_around_damage(damaged.log) == [
+        one for one, span in spans.items() if now[span] == damaged.intact[span]
+    ]
     assert damaged.repair()
     assert damaged.repair()
-    assert list(range(100)) == records_around_damage(damaged.log)
+    assert records_around_damage(damaged.log) == list(range(100))
 
 
 def test_s18_a_compacted_batch_fits_if_it_differs_only_in_zeroed_sectors():
@@ -81,7 +81,7 @@ def test_s18_a_compacted_batch_fits_if_it_differs_only_in_zeroed_sectors():
     overwrite(damaged, 1024, bytes(512))
     scrub_log(damaged.log)
     span = slice(damaged.log.gaps[0].position, damaged.log.gaps[0].end_position)
-    assert (False, True) == (damaged.repair(other[span]), damaged.repair(own[span]))
+    assert (damaged.repair(other[span]), damaged.repair(own[span])) == (False, True)
 
 
 def test_s18_a_refill_survives_a_power_failure_at_any_step_and_leaves_only_what_the_donor_lacks():
@@ -97,8 +97,8 @@ def test_s18_a_refill_survives_a_power_failure_at_any_step_and_leaves_only_what_
         scrub_log(damaged.log)
         if not is_done and len(damaged.log.gaps) == 1:
             refill(damaged, donor.log)
-        assert [(3, 4), (6, 7)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
-        assert [0, 1, 2, 4, 5, *range(7, 12)] == records_around_damage(damaged.log)
+        assert [(gap.offset, gap.next_offset) for gap in damaged.log.gaps] == [(3, 4), (6, 7)]
+        assert records_around_damage(damaged.log) == [0, 1, 2, 4, 5, *range(7, 12)]
         if is_done:
             break
     assert is_done
@@ -148,7 +148,7 @@ def test_t1_a_version_with_all_markers_takes_the_place_of_any_batch(offset):
     assert passes(damaged, donor)
     refill(damaged, donor.log)
     damaged.restart()
-    assert [b"committed", b"z"] == committed_values(damaged.log)
+    assert committed_values(damaged.log) == [b"committed", b"z"]
 
 
 def test_t1_a_version_without_the_marker_of_an_open_transaction_is_not_used():
@@ -174,10 +174,10 @@ def test_a_less_compacted_version_is_cleaned_again():
     clean(damaged.log)
     damaged.flip(0)
     refill(damaged, Damaged(fill, COMPACTED).log)
-    assert [0, 1, 2, 3] == [one[0] for one in read_keyed(damaged.log)]
+    assert [one[0] for one in read_keyed(damaged.log)] == [0, 1, 2, 3]
     commit(damaged.owner, damaged.log)
     clean(damaged.log)
-    assert [1, 2, 3] == [one[0] for one in read_keyed(damaged.log)]
+    assert [one[0] for one in read_keyed(damaged.log)] == [1, 2, 3]
 
 
 def uncleaned_and_cleaned():
@@ -201,7 +201,7 @@ def test_s25_another_version_is_readable_in_a_log_that_has_only_just_become_comp
     assert not damaged.repair(donor.read(1, max_bytes=1 << 20, upper_offset=4).data)
     refill(damaged, donor)
     scrub_log(damaged.log)
-    assert ([0, 1, 3, 4, 5, 6], None) == (records_around_damage(damaged.log), damaged.log.damaged_from)
+    assert (records_around_damage(damaged.log), damaged.log.damaged_from) == ([0, 1, 3, 4, 5, 6], None)
     assert damaged.log.basis.end_offset == 7
 
 
@@ -209,8 +209,8 @@ def test_s18_a_hole_of_the_donor_stays_a_gap_in_a_log_without_holes():
     damaged, donor = uncleaned_and_cleaned()
     refill(damaged, donor)
     scrub_log(damaged.log)
-    assert [(2, 3)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
-    assert [0, 1, 3, 4, 5, 6] == records_around_damage(damaged.log)
+    assert [(gap.offset, gap.next_offset) for gap in damaged.log.gaps] == [(2, 3)]
+    assert records_around_damage(damaged.log) == [0, 1, 3, 4, 5, 6]
 
 
 @pytest.mark.parametrize("kept_bytes", [0, 8 * BATCH_BYTES, 8 * BATCH_BYTES + 30])
@@ -223,14 +223,14 @@ def test_s21_a_log_without_its_end_is_patched_while_stopped_and_takes_appends_on
     damaged.restart()
     count = kept_bytes // BATCH_BYTES
     assert not kept_bytes or damaged.repair()
-    assert count == damaged.log.stopped_from == damaged.log.damaged_from
+    assert damaged.log.stopped_from == damaged.log.damaged_from == count
     truncate_damaged_end(damaged.log, "set-aside/damaged")
-    assert count == append(damaged.log, [b"later"], epoch=2).base_offset
+    assert append(damaged.log, [b"later"], epoch=2).base_offset == count
     damaged.owner.settle()
     damaged.restart()
-    assert (list(range(count + 1)), None) == (records_around_damage(damaged.log), damaged.log.damaged_from)
+    assert (records_around_damage(damaged.log), damaged.log.damaged_from) == (list(range(count + 1)), None)
     kept = [len(damaged.storage.file(path).live) for path in damaged.storage.paths(".log") if "set-aside" in path]
-    assert kept_bytes % BATCH_BYTES == sum(kept)
+    assert sum(kept) == kept_bytes % BATCH_BYTES
 
 
 @pytest.mark.parametrize("offset", [0, 5, 11])
@@ -238,4 +238,4 @@ def test_the_scrub_corrects_a_flipped_leader_epoch(offset):
     damaged = Damaged(twelve)
     flip(damaged.storage, damaged.path, damaged.positions[offset] + 15, 2)
     scrub_log(damaged.log)
-    assert damaged.intact == damaged.storage.file(damaged.path).live
+    assert damaged.storage.file(damaged.path).live == damaged.intact

@@ -77,12 +77,12 @@ def test_t1_the_outcome_of_a_transaction_that_is_open_at_a_gap(history, later, v
     storage, owner, log = restarted_with_damage(history, stop)
     assert set(values(log).split()) <= set(visible.split())
     if not later:
-        assert visible == values(log)
+        assert values(log) == visible
     give_up(owner, log)
     play(log, later)
     for _ in range(2):
         commit(owner, log)
-        assert (visible, log.log_end_offset) == (values(log), log.last_stable_offset)
+        assert (values(log), log.last_stable_offset) == (visible, log.log_end_offset)
         owner.close()
         owner, log = reopen(storage)
 
@@ -90,7 +90,7 @@ def test_t1_the_outcome_of_a_transaction_that_is_open_at_a_gap(history, later, v
 def test_t1_a_marker_whose_id_has_flipped_into_that_of_another_producer_still_aborts_its_own():
     _, owner, log = restarted_with_damage("2:a 3:b !3:abort 2:commit 3:c 3:commit", "crash", at=50, bit=0)
     give_up(owner, log)
-    assert "a c" == values(log)
+    assert values(log) == "a c"
 
 
 @pytest.mark.parametrize(("later", "visible"), [("", "a"), ("1:abort", "a"), ("1:commit", "a b")])
@@ -108,7 +108,7 @@ def test_t1_a_compacted_log_keeps_a_transaction_open_whose_only_batch_is_damaged
     owner, log = reopen(storage, COMPACT)
     play(log, later)
     patch_gaps(log, intact)
-    assert ((), visible) == (log.gaps, values(log))
+    assert (log.gaps, values(log)) == ((), visible)
 
 
 @settings(max_examples=40)
@@ -134,7 +134,7 @@ def test_t1_no_gap_reveals_an_uncommitted_record(steps, damaged, is_indexed):
     for _ in range(2):
         commit(owner, log)
         assert set(values(log).split()) <= committed
-        assert log.log_end_offset == log.last_stable_offset
+        assert log.last_stable_offset == log.log_end_offset
         owner.close()
         owner, log = reopen(storage)
 
@@ -154,7 +154,7 @@ def test_a_checkpoint_takes_a_snapshot_after_16_mib_so_that_a_replay_reads_littl
     commit(owner, log)
     send(log, 1, b"small", sequence=count, is_transactional=False)
     commit(owner, log)
-    assert snapshots_count == len(storage.paths(".snapshot"))
+    assert len(storage.paths(".snapshot")) == snapshots_count
 
 
 def test_a_replay_of_large_batches_yields_by_its_bytes():

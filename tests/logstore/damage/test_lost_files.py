@@ -45,9 +45,9 @@ def test_s18_lost_offsets_are_a_gap_for_every_later_start(config, stop, how, ind
     lost = four.damage(how, index)
     for next_stop in ("crash", "clean stop", "crash"):
         four.start()
-        assert (0, None) == (four.log.log_start_offset, four.log.stopped_from)
-        assert [offset for offset in range(20) if offset not in lost] == records_around_damage(four.log)
-        assert [*lost] == four.lost_offsets()
+        assert (four.log.log_start_offset, four.log.stopped_from) == (0, None)
+        assert records_around_damage(four.log) == [offset for offset in range(20) if offset not in lost]
+        assert four.lost_offsets() == [*lost]
         four.stop(next_stop)
 
 
@@ -78,7 +78,7 @@ def test_s21_lost_offsets_do_not_count_as_trimmed_after_a_scan_of_the_whole_log(
     four.force_scan(reason)
     four.start()
     four.owner.expire(four.storage.now_ms)
-    assert (start_offset, [*lost]) == (four.log.log_start_offset, four.lost_offsets())
+    assert (four.log.log_start_offset, four.lost_offsets()) == (start_offset, [*lost])
     with pytest.raises((AwaitedRepairError, DamagedRangeError)):
         four.log.read(lost[-1], max_bytes=1000, upper_offset=15)
 
@@ -97,7 +97,7 @@ def test_s18_lost_offsets_keep_the_leader_epochs_by_which_a_repair_knows_their_b
         for _ in range(2):
             four.start()
             epochs = [four.log.leader_epochs.epoch_for(offset) for offset in range(15)]
-            assert [offset // epoch_batches for offset in range(15)] == epochs
+            assert epochs == [offset // epoch_batches for offset in range(15)]
             four.stop("crash")
 
 
@@ -110,7 +110,7 @@ def test_s4_the_batches_around_lost_offsets_overrule_a_stale_file_of_epochs(stal
     four.force_scan("no recovery points")
     four.start()
     intact = [offset for offset in range(20) if offset not in lost]
-    assert [offset // 4 for offset in intact] == [*map(four.log.leader_epochs.epoch_for, intact)]
+    assert [*map(four.log.leader_epochs.epoch_for, intact)] == [offset // 4 for offset in intact]
 
 
 @each_config
@@ -125,7 +125,7 @@ def test_s18_a_crash_after_a_scan_has_rebuilt_the_indexes_does_not_lose_the_evid
         four.start()
     four.storage.kill()
     four.start()
-    assert [*lost] == four.lost_offsets()
+    assert four.lost_offsets() == [*lost]
 
 
 @each_config
@@ -139,7 +139,7 @@ def test_retention_leaves_an_emptied_segment_alone_that_has_become_the_last(conf
         four.damage("removed", index)
     four.start()
     four.owner.expire(four.storage.now_ms)
-    assert (0, 0) == (four.log.log_start_offset, four.log.stopped_from)
+    assert (four.log.log_start_offset, four.log.stopped_from) == (0, 0)
 
 
 @each_config
@@ -151,7 +151,7 @@ def test_a_full_disk_neither_stops_the_start_nor_loses_the_evidence(config, how)
     four.storage.free = 0
     for _ in range(2):
         four.start()
-        assert [*lost] == four.lost_offsets()
+        assert four.lost_offsets() == [*lost]
         four.stop("crash")
 
 
@@ -163,7 +163,7 @@ def test_a_power_failure_after_the_start_does_not_lose_the_evidence():
     four.stop("crash")
     four.damage("emptied", 0)  # the byte that replaces the file was not synced
     four.start()
-    assert [*lost] == four.lost_offsets()
+    assert four.lost_offsets() == [*lost]
 
 
 @each_config
@@ -179,9 +179,9 @@ def test_a_file_that_is_put_back_is_read_again(config, how, batches):
     four.put_back(four.paths[1], content[: batches * four.batch_bytes])
     for _ in range(2):
         four.start()
-        assert [*range(5 + batches), *range(10, 20)] == records_around_damage(four.log)
-        assert [*range(5 + batches, 10)] == four.lost_offsets()
-        assert (batches < 5) == bool(four.storage.paths("damaged-ranges"))
+        assert records_around_damage(four.log) == [*range(5 + batches), *range(10, 20)]
+        assert four.lost_offsets() == [*range(5 + batches, 10)]
+        assert bool(four.storage.paths("damaged-ranges")) == (batches < 5)
         four.stop("crash")
 
 
@@ -198,7 +198,7 @@ def test_t1_a_file_that_is_put_back_without_its_indexes_reveals_no_aborted_recor
     four.stop("clean stop")
     four.put_back(four.paths[3], content)
     four.start()
-    assert [b"value"] * 20 == committed_values(four.log)
+    assert committed_values(four.log) == [b"value"] * 20
 
 
 def test_a_sole_replica_takes_writes_without_its_oldest_files_and_can_accept_the_loss():
@@ -210,9 +210,9 @@ def test_a_sole_replica_takes_writes_without_its_oldest_files_and_can_accept_the
     four.append(20)
     while four.log.gaps:
         give_up(four.owner, four.log)
-    assert [*range(10, 21)] == [offset for offset, _, _ in read_keyed(four.log)]
+    assert [offset for offset, _, _ in read_keyed(four.log)] == [*range(10, 21)]
     four.owner.expire(14_001 + RETENTION_MS)
-    assert 15 == four.log.log_start_offset
+    assert four.log.log_start_offset == 15
 
 
 @each_stop
@@ -222,7 +222,7 @@ def test_a_removed_first_segment_is_missed_only_from_the_logs_start_on(stop):
     four.stop(stop)
     four.damage("removed", 1)
     four.start()
-    assert (7, [*range(10, 20)]) == (four.log.log_start_offset, records_around_damage(four.log))
+    assert (four.log.log_start_offset, records_around_damage(four.log)) == (7, [*range(10, 20)])
     assert four.log.damaged_from is not None
 
 
@@ -234,7 +234,7 @@ def test_an_index_that_an_earlier_release_has_left_behind_is_no_evidence(config,
     four.stop(stop)
     four.storage.close(four.storage.open(f"{four.log.folder}/{base_offset:020d}.timeindex", create=True))
     four.start()
-    assert ([*range(20)], ()) == (records_around_damage(four.log), four.log.gaps)
+    assert (records_around_damage(four.log), four.log.gaps) == ([*range(20)], ())
 
 
 @each_stop
@@ -248,7 +248,7 @@ def test_segments_that_compaction_has_emptied_or_shortened_are_no_damage(stop):
     four.stop(stop)
     four.start()
     scrub_log(four.log)
-    assert (kept, ()) == (read_keyed(four.log), four.log.gaps)
+    assert (read_keyed(four.log), four.log.gaps) == (kept, ())
 
 
 def test_index_entries_of_batches_that_were_never_synced_are_no_evidence():
@@ -264,7 +264,7 @@ def test_index_entries_of_batches_that_were_never_synced_are_no_evidence():
     four.log.append_replicated(copied(range(30, 31)), now_ms=0)
     four.stop("crash")
     four.start()
-    assert (5, ()) == (len(four.log.segments), four.log.gaps)
+    assert (len(four.log.segments), four.log.gaps) == (5, ())
 
 
 def test_a_list_from_before_a_crash_is_no_evidence():
@@ -276,7 +276,7 @@ def test_a_list_from_before_a_crash_is_no_evidence():
     four.owner.expire(9_001 + RETENTION_MS)
     four.stop("crash")
     four.start()
-    assert (10, ()) == (four.log.log_start_offset, four.log.gaps)
+    assert (four.log.log_start_offset, four.log.gaps) == (10, ())
 
 
 @each_config
@@ -286,11 +286,11 @@ def test_s18_a_running_log_stops_within_a_second_of_a_write_into_a_removed_file(
     four.append(20)
     four.owner.directory.tick(1000)
     four.owner.settle()
-    assert (15, 20) == (four.log.stopped_from, four.log.durable_end_offset)
+    assert (four.log.stopped_from, four.log.durable_end_offset) == (15, 20)
     with pytest.raises(RefusedError, match="damaged from offset 15"):
         four.append(21)
     four.log.truncate_fully_and_start_at(0, destination="cut-tails/copy")  # as before a whole copy
-    assert (None, []) == (four.log.stopped_from, four.owner.failures)
+    assert (four.log.stopped_from, four.owner.failures) == (None, [])
 
 
 @each_config
@@ -309,7 +309,7 @@ def test_s18_a_closed_segment_that_is_removed_from_a_running_log_becomes_a_gap(c
     four.append(20)
     four.stop("crash")
     four.start()
-    assert (0, [*lost]) == (four.log.log_start_offset, four.lost_offsets())
+    assert (four.log.log_start_offset, four.lost_offsets()) == (0, [*lost])
 
 
 @pytest.mark.parametrize("passed_by", ["retention", "an accepted loss"])
@@ -326,7 +326,7 @@ def test_a_running_log_gets_past_removed_files_whose_indexes_it_has_read(passed_
     else:
         for _ in range(2):
             give_up(four.owner, four.log)
-    assert ((), []) == (four.log.gaps, four.owner.failures)
+    assert (four.log.gaps, four.owner.failures) == ((), [])
 
 
 @pytest.mark.parametrize("first", ["intact", "lost before"])
@@ -340,14 +340,14 @@ def test_retention_neither_fails_the_disk_nor_moves_the_start_of_a_log_without_a
         four.damage("removed", index)
     list(four.owner.directory.prepare_retention(0))
     four.owner.expire(1 + RETENTION_MS)
-    assert (0, 15, []) == (four.log.log_start_offset, four.log.stopped_from, four.owner.failures)
+    assert (four.log.log_start_offset, four.log.stopped_from, four.owner.failures) == (0, 15, [])
 
 
 def test_a_listing_that_skips_a_file_destroys_nothing(monkeypatch):
     four = Four()
     monkeypatch.setattr(four.storage, "list_directory", lambda _: [])
     list(four.owner.directory.prepare_retention(0))
-    assert [*range(20)] == records_around_damage(four.log)
+    assert records_around_damage(four.log) == [*range(20)]
 
 
 @each_config
@@ -359,12 +359,12 @@ def test_s18_a_running_log_that_gives_up_its_removed_end_writes_into_a_new_file(
         four.log.segments.active.close()
     list(four.owner.directory.prepare_retention(0))
     truncate_damaged_end(four.log, "set-aside/damaged")
-    assert is_open == any("set-aside" in path for path in four.storage.paths(".log"))
+    assert any("set-aside" in path for path in four.storage.paths(".log")) == is_open
     four.append(20)
     commit(four.owner, four.log)
     four.storage.crash(Random(0))
     four.start()
-    assert ([*range(16)], None) == (records_around_damage(four.log), four.log.damaged_from)
+    assert (records_around_damage(four.log), four.log.damaged_from) == ([*range(16)], None)
 
 
 @each_stop
@@ -379,7 +379,7 @@ def test_s28_trimmed_records_stay_deleted_without_the_file_of_starts(stop, how):
     else:
         four.storage.unlink(path) if how == "removed" else truncate_file(four.storage, path, 0)
     four.start()
-    assert 7 == four.log.log_start_offset
+    assert four.log.log_start_offset == 7
 
 
 def test_a_search_by_time_waits_for_a_gap_and_points_at_a_lost_one():
@@ -391,7 +391,7 @@ def test_a_search_by_time_waits_for_a_gap_and_points_at_a_lost_one():
     def search(time_ms: int, **options) -> int:
         return four.log.offset_for_timestamp(time_ms, upper_offset=20, **options).offset
 
-    assert 4 == search(3_500)
+    assert search(3_500) == 4
     with pytest.raises(AwaitedRepairError):
         search(12_000)
-    assert [5, 10, 12] == [search(time_ms, awaits_repair=False) for time_ms in (7_000, 10_000, 11_500)]
+    assert [search(time_ms, awaits_repair=False) for time_ms in (7_000, 10_000, 11_500)] == [5, 10, 12]

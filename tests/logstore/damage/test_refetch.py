@@ -35,7 +35,7 @@ def a_damaged_log(*, position: int = ONE_BATCH + 65, segment: int = 0):
     log = owner.directory.logs[TOPIC_ID, 0]
     with pytest.raises(RefusedError) as refusal:
         read_all(log)
-    assert ErrorCode.CORRUPT_MESSAGE == refusal.value.code
+    assert refusal.value.code == ErrorCode.CORRUPT_MESSAGE
     assert log.damaged_from is not None
     return storage, owner, log
 
@@ -60,7 +60,7 @@ def test_a_damaged_log_that_is_truncated_fully_accepts_the_leaders_copy(start):
     if start < RECORDS:
         log.append_replicated(fetched(start), now_ms=0)
     owner.settle()
-    assert (expected(start), RECORDS) == (read_all(log), log.durable_end_offset)
+    assert (read_all(log), log.durable_end_offset) == (expected(start), RECORDS)
 
 
 def test_s18_a_truncation_can_meet_new_damage():
@@ -74,9 +74,9 @@ def test_s18_a_truncation_can_meet_new_damage():
     segment = log.segments[1]
     storage.file(segment.file.path).live[2 * ONE_BATCH + 7] ^= 1  # the offset of its third batch
     log.truncate_to(segment.base_offset + 2)
-    assert segment.base_offset + 2 == log.log_end_offset
+    assert log.log_end_offset == segment.base_offset + 2
     assert log.damaged_from is None, "the truncation removed it"
-    assert expected(0)[: log.log_end_offset] == read_all(log)
+    assert read_all(log) == expected(0)[: log.log_end_offset]
 
 
 @pytest.mark.sampled(16)
@@ -93,8 +93,8 @@ def test_no_power_failure_brings_the_damage_back(seed, copied, is_synced):
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert log.damaged_from is None
     found = read_all(log)
-    assert expected(0)[: len(found)] == found
-    assert not is_synced or copied == len(found)
+    assert found == expected(0)[: len(found)]
+    assert not is_synced or len(found) == copied
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -110,7 +110,7 @@ def test_damage_that_is_truncated_away_with_the_end_stays_away(seed):
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert log.damaged_from is None
     found = read_all(log)
-    assert expected(0)[: len(found)] == found
+    assert found == expected(0)[: len(found)]
     assert len(found) >= end + seed % 2
 
 
@@ -125,7 +125,7 @@ def test_a_copy_that_a_power_failure_interrupts_is_empty_damaged_or_right_but_ne
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     log.truncate_fully_and_start_at(0)
     log.append_replicated(fetched(0), now_ms=0)
-    assert expected(0) == read_all(log)
+    assert read_all(log) == expected(0)
 
 
 def test_a_log_whose_synced_end_is_lost_can_be_copied_again():
@@ -142,7 +142,7 @@ def test_a_log_whose_synced_end_is_lost_can_be_copied_again():
     log.truncate_fully_and_start_at(0)
     log.append_replicated(fetched(0), now_ms=0)
     owner.settle()
-    assert (None, expected(0)) == (log.damaged_from, read_all(log))
+    assert (log.damaged_from, read_all(log)) == (None, expected(0))
 
 
 def test_after_a_kill_a_follower_reports_as_durable_only_what_a_sync_of_its_own_has_confirmed():
@@ -160,12 +160,12 @@ def test_after_a_kill_a_follower_reports_as_durable_only_what_a_sync_of_its_own_
     owner = Owner(storage)
     owner.directory.open(lambda topic_id, name: CONFIG)
     log = owner.directory.logs[TOPIC_ID, 0]
-    assert (4, RECORDS) == (log.durable_end_offset, log.log_end_offset)
+    assert (log.durable_end_offset, log.log_end_offset) == (4, RECORDS)
     assert log.high_watermark <= 4
     owner.settle()
-    assert RECORDS == log.durable_end_offset
+    assert log.durable_end_offset == RECORDS
     storage.crash(Random(1))
-    assert RECORDS == Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0].log_end_offset
+    assert Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0].log_end_offset == RECORDS
 
 
 def test_a_segment_with_a_damaged_first_batch_accepts_appends():
@@ -179,10 +179,10 @@ def test_a_segment_with_a_damaged_first_batch_accepts_appends():
     storage.kill()
     log = Owner(storage).open().directory.logs[TOPIC_ID, 0]
     storage.file(log.segments[0].file.path).live[4] ^= 128  # its base offset: 2**31
-    assert 1 == append(log, [b"second"]).base_offset
+    assert append(log, [b"second"]).base_offset == 1
     with pytest.raises(RefusedError):
         read_all(log)
-    assert 0 == log.damaged_from
+    assert log.damaged_from == 0
 
 
 def test_a_truncation_without_disk_space_claims_no_lost_records():
@@ -190,10 +190,10 @@ def test_a_truncation_without_disk_space_claims_no_lost_records():
     storage.fail("open", errno.ENOSPC, path="00100.log")
     with pytest.raises(RefusedError, match="no space"):
         log.truncate_fully_and_start_at(100)
-    assert (100, 100, 100) == (log.log_start_offset, log.log_end_offset, log.durable_end_offset)
+    assert (log.log_start_offset, log.log_end_offset, log.durable_end_offset) == (100, 100, 100)
     log.truncate_fully_and_start_at(0)
     log.append_replicated(fetched(0), now_ms=0)
-    assert expected(0) == read_all(log)
+    assert read_all(log) == expected(0)
     assert log.damaged_from is None
 
 
@@ -226,7 +226,7 @@ def test_s18_a_kill_during_a_full_truncation_to_a_lower_offset_is_no_damage(monk
         log.truncate_fully_and_start_at(3)
     storage.kill()
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert (5, 5, None) == (log.log_start_offset, log.log_end_offset, log.damaged_from)  # its stored start (S28)
+    assert (log.log_start_offset, log.log_end_offset, log.damaged_from) == (5, 5, None)  # its stored start (S28)
 
 
 # ---- a folder that comes back
@@ -257,7 +257,7 @@ def test_s18_a_log_that_came_back_is_not_damaged_by_what_its_predecessor_had():
     owner.settle()
     storage.kill()
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert (None, 3) == (log.damaged_from, log.log_end_offset)
+    assert (log.damaged_from, log.log_end_offset) == (None, 3)
 
 
 @pytest.mark.sampled(8)
@@ -269,13 +269,14 @@ def test_s3_an_unsynced_copy_does_not_count_as_durable(seed):
     log.append_replicated(copied(range(3)), now_ms=0)
     owner.settle()
     log.append_replicated(copied(range(3, 6)), now_ms=0)
-    assert 3 == log.durable_end_offset
+    assert log.durable_end_offset == 3
     storage.crash(Random(seed))
     owner = Owner(storage)
     owner.directory.open(lambda _topic_id, _name: CONFIG)
     log = owner.directory.logs[TOPIC_ID, 0]
     assert log.damaged_from is None
-    assert [*range(log.durable_end_offset)] == [offset for offset, _ in read_all(log)][: log.durable_end_offset]
+    durable_offsets = [*range(log.durable_end_offset)]
+    assert [offset for offset, _ in read_all(log)][: log.durable_end_offset] == durable_offsets
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
@@ -297,8 +298,8 @@ def test_s1_a_log_that_came_back_hides_nothing_behind_the_start_of_its_predecess
     owner.settle()
     storage.kill()
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert 0 == log.log_start_offset
-    assert 6 == len(read_all(log))
+    assert log.log_start_offset == 0
+    assert len(read_all(log)) == 6
 
 
 def test_a_log_that_comes_back_is_refused_where_the_old_checkpoints_cannot_be_replaced():
@@ -307,4 +308,4 @@ def test_a_log_that_comes_back_is_refused_where_the_old_checkpoints_cannot_be_re
     with pytest.raises(RefusedError, match="no space"):
         owner.log(config=CONFIG)
     assert not owner.directory.logs
-    assert 0 == owner.log(config=CONFIG).log_end_offset
+    assert owner.log(config=CONFIG).log_end_offset == 0

@@ -44,12 +44,12 @@ def test_any_flipped_bit_costs_one_batch_and_no_write_until_it_is_repaired(offse
     damaged.flip(offset, at=at, bit=bit)
     append(damaged.log, [b"later"])
     damaged.owner.settle()
-    assert 13 == damaged.log.durable_end_offset
+    assert damaged.log.durable_end_offset == 13
     damaged.restart()
-    assert [one for one in range(13) if one != offset] == records_around_damage(damaged.log)
+    assert records_around_damage(damaged.log) == [one for one in range(13) if one != offset]
     assert damaged.repair()
     damaged.restart()
-    assert (list(range(13)), None) == (records_around_damage(damaged.log), damaged.log.damaged_from)
+    assert (records_around_damage(damaged.log), damaged.log.damaged_from) == (list(range(13)), None)
 
 
 @pytest.mark.sampled(1)
@@ -66,7 +66,7 @@ def test_a_reader_finds_damage_without_reading_the_segment_from_its_start(at):
     )[1]
     with pytest.raises(RefusedError, match="offsets 1000 to 1000"):
         damaged.log.read(1_000, max_bytes=1, upper_offset=2_000)
-    assert 1_001 == damaged.log.read(1_001, max_bytes=1, upper_offset=2_000).base_offset
+    assert damaged.log.read(1_001, max_bytes=1, upper_offset=2_000).base_offset == 1_001
     assert damaged.repair()
     assert not [read for read in positions if damaged.positions[500] in read]
 
@@ -79,7 +79,7 @@ def test_the_scrub_finds_what_the_page_cache_hides_and_a_missing_end(monkeypatch
     damaged.restart()
     damaged.storage.file(damaged.path).durable[5 * BATCH_BYTES + 63] ^= 1
     scrub_log(damaged.log, 4)
-    assert [(5, 6), (10, 12)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
+    assert [(gap.offset, gap.next_offset) for gap in damaged.log.gaps] == [(5, 6), (10, 12)]
 
 
 @pytest.mark.parametrize("has_direct_io", [True, False])
@@ -91,14 +91,14 @@ def test_an_uncached_read_returns_any_range_of_a_real_file(tmp_path, monkeypatch
         monkeypatch.setattr(os, "preadv", refuse)
     (tmp_path / "file").write_bytes(data := Random(1).randbytes(200_001))
     for position, size in ((0, 1), (65_530, 70_000), (199_000, 5_000), (300_000, 10)):
-        assert data[position : position + size] == PosixStorage().read_uncached(str(tmp_path / "file"), size, position)
+        assert PosixStorage().read_uncached(str(tmp_path / "file"), size, position) == data[position : position + size]
 
 
 def test_a_gap_does_not_end_at_a_damaged_base_offset():
     damaged = Damaged(twelve)
     flip(damaged.storage, damaged.path, damaged.positions[4] + 7, 1)
     damaged.flip(3)
-    assert [(3, 5)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
+    assert [(gap.offset, gap.next_offset) for gap in damaged.log.gaps] == [(3, 5)]
 
 
 def test_s4_only_intact_batches_of_the_same_epoch_and_size_fit():
@@ -119,9 +119,9 @@ def test_a_gap_shrinks_to_the_batch_that_no_replica_has_and_the_file_keeps_its_a
     assert damaged.repair(copied(range(3, 4)))
     assert damaged.repair(copied(range(5, 6)))
     damaged.restart()
-    assert [0, 1, 2, 3, *range(5, 12)] == records_around_damage(damaged.log)
+    assert records_around_damage(damaged.log) == [0, 1, 2, 3, *range(5, 12)]
     damaged.give_up()
-    assert modified_ms == damaged.log.segments[0].modified_ms
+    assert damaged.log.segments[0].modified_ms == modified_ms
 
 
 def test_a_search_by_time_finds_a_repaired_batch_that_the_indexes_had_left_out():
@@ -129,7 +129,7 @@ def test_a_search_by_time_finds_a_repaired_batch_that_the_indexes_had_left_out()
     damaged.flip(2)
     damaged.log.segments[0].rebuild_indexes()
     assert damaged.repair()
-    assert 2 == damaged.log.offset_for_timestamp(8, upper_offset=7).offset
+    assert damaged.log.offset_for_timestamp(8, upper_offset=7).offset == 2
 
 
 def test_another_version_of_a_compacted_batch_does_not_fit_and_compaction_resumes_after_the_repair():
@@ -146,7 +146,7 @@ def test_another_version_of_a_compacted_batch_does_not_fit_and_compaction_resume
 
     (damaged, own), (_, other) = compacted(b"a"), compacted(b"b")
     damaged.flip(0)
-    assert (len(own), False, None) == (len(other), damaged.repair(other), clean(damaged.log))
+    assert (len(other), damaged.repair(other), clean(damaged.log)) == (len(own), False, None)
     assert damaged.repair(own)
     assert clean(damaged.log) is not None
 
@@ -159,9 +159,9 @@ def test_s2_a_start_with_an_inner_gap_does_not_count_unsynced_records():
     owner = Owner(damaged.storage)
     owner.directory.open()
     (log,) = owner.directory.logs.values()
-    assert (13, 12) == (log.log_end_offset, log.durable_end_offset)
+    assert (log.log_end_offset, log.durable_end_offset) == (13, 12)
     owner.settle()
-    assert 13 == log.durable_end_offset
+    assert log.durable_end_offset == 13
 
 
 def test_a_hole_after_a_power_failure_is_truncated_although_the_log_has_an_inner_gap():
@@ -170,7 +170,7 @@ def test_a_hole_after_a_power_failure_is_truncated_although_the_log_has_an_inner
     damaged.storage.file(damaged.path).live += bytes(1024) + copied(range(30, 31))
     damaged.storage.file(damaged.path).sync()
     damaged.restart()
-    assert (12, 3) == (append(damaged.log, [b"later"]).base_offset, damaged.log.damaged_from)
+    assert (append(damaged.log, [b"later"]).base_offset, damaged.log.damaged_from) == (12, 3)
 
 
 def hidden_batch():
@@ -186,7 +186,7 @@ def test_s13_the_retry_of_a_hidden_batch_waits_for_the_repair_and_is_recognized(
     append(damaged.log, [b"plain"])
     damaged.log.roll()
     commit(damaged.owner, damaged.log)
-    assert [] == idempotent.snapshots(damaged.storage)
+    assert idempotent.snapshots(damaged.storage) == []
     assert damaged.repair()
     assert idempotent.send(damaged.log, idempotent.idempotent(2)).is_duplicate
 
@@ -198,7 +198,7 @@ def test_s13_a_producer_continues_once_its_hidden_batch_is_lost_or_trimmed(is_tr
         damaged.log.delete_records_before(3)
     else:
         damaged.log.note_lost(damaged.log.gaps[0], is_lost=True)
-    assert 3 == idempotent.send(damaged.log, idempotent.idempotent(3)).base_offset
+    assert idempotent.send(damaged.log, idempotent.idempotent(3)).base_offset == 3
 
 
 @pytest.mark.parametrize("offset", range(5))
@@ -215,9 +215,9 @@ def test_t1_a_repair_corrects_what_a_replay_has_guessed(offset, commits, expecte
             append(damaged.log, [b"plain"])
     commit(damaged.owner, damaged.log)
     assert damaged.repair()
-    assert expected == committed_values(damaged.log)
+    assert committed_values(damaged.log) == expected
     damaged.restart()
-    assert expected == committed_values(damaged.log)
+    assert committed_values(damaged.log) == expected
     append(damaged.log, [b"plain"])
 
 
@@ -238,12 +238,12 @@ def test_t1_a_lost_marker_never_joins_two_transactions(offset, commits, has_forg
         for path in damaged.storage.paths(".txnindex"):
             truncate_file(damaged.storage, path, 0)
         damaged.restart()
-    assert guesses == damaged.give_up().guesses
-    assert expected == committed_values(damaged.log)
+    assert damaged.give_up().guesses == guesses
+    assert committed_values(damaged.log) == expected
     fresh = damaged.owner.log(1)
     fresh.append_replicated(bytes(damaged.storage.file(damaged.path).live), now_ms=0)
     fresh.advance_high_watermark(5)
-    assert expected == committed_values(fresh)
+    assert committed_values(fresh) == expected
     append(damaged.log, [b"plain"])
 
 
@@ -259,15 +259,15 @@ def test_t1_an_aborted_transaction_that_begins_in_the_lost_offsets_stays_hidden(
     damaged = Damaged(fill)
     damaged.flip(1, 2)
     damaged.give_up()
-    assert [b"committed"] == committed_values(damaged.log)
+    assert committed_values(damaged.log) == [b"committed"]
 
 
 def test_t1_giving_one_gap_up_keeps_the_known_outcome_at_another():
     damaged = Damaged(lambda log: (transactions(commits=False)(log), transactions(commits=False)(log)))
     damaged.flip(0, 4)
     damaged.give_up()
-    assert () == damaged.give_up().guesses
-    assert [b"c", b"c"] == committed_values(damaged.log)
+    assert damaged.give_up().guesses == ()
+    assert committed_values(damaged.log) == [b"c", b"c"]
 
 
 def test_s13_a_producer_continues_after_its_last_batch_was_given_up_also_on_a_new_replica():
@@ -275,7 +275,7 @@ def test_s13_a_producer_continues_after_its_last_batch_was_given_up_also_on_a_ne
     damaged.give_up()
     fresh = damaged.owner.log(1)
     fresh.append_replicated(bytes(damaged.storage.file(damaged.path).live), now_ms=0)
-    assert [3, 3] == [idempotent.send(log, idempotent.idempotent(3)).base_offset for log in (damaged.log, fresh)]
+    assert [idempotent.send(log, idempotent.idempotent(3)).base_offset for log in (damaged.log, fresh)] == [3, 3]
 
 
 @pytest.mark.parametrize("gives_up", [False, pytest.param(True, marks=pytest.mark.ci)])
@@ -292,8 +292,8 @@ def test_a_power_failure_at_any_step_loses_nothing_and_the_work_can_be_repeated(
             assert not is_done
             assert damaged.give_up() if gives_up else damaged.repair()
         assert damaged.repair(copied(range(8, 9)))
-        assert [one for one in range(12) if not (gives_up and one == 3)] == [one[0] for one in read_keyed(damaged.log)]
-        assert gives_up == any("set-aside" in path for path in damaged.storage.paths(".log"))
+        assert [one[0] for one in read_keyed(damaged.log)] == [one for one in range(12) if not (gives_up and one == 3)]
+        assert any("set-aside" in path for path in damaged.storage.paths(".log")) == gives_up
         assert not damaged.log.may_have_holes
         if is_done:
             break

@@ -48,8 +48,8 @@ def test_s12_no_record_is_served_at_a_flipped_base_offset(policy, bit):
     storage, path = a_log(16, checkpointed=16, config=config)
     flip(storage, path, 8 * BATCH_BYTES + 7 - bit // 8, bit=bit % 8)
     _, log = reopen(storage, config)
-    assert expected(*range(8), *range(9, 16)) == slices(log)
-    assert 8 == log.damaged_from
+    assert slices(log) == expected(*range(8), *range(9, 16))
+    assert log.damaged_from == 8
 
 
 @pytest.mark.parametrize("start", [9, 10, 11])
@@ -58,7 +58,7 @@ def test_s12_a_reader_who_begins_behind_a_flipped_base_offset_skips_nothing(star
     storage, path = a_log(16, checkpointed=16, config=config)
     flip(storage, path, 8 * BATCH_BYTES + 7, bit=2)
     _, log = reopen(storage, config)
-    assert expected(*range(start, 16)) == slices(log, start)
+    assert slices(log, start) == expected(*range(start, 16))
 
 
 def test_s6_no_follower_copies_a_flipped_base_offset():
@@ -72,8 +72,8 @@ def test_s6_no_follower_copies_a_flipped_base_offset():
         with contextlib.suppress(RefusedError):
             data = leader.read(follower.log_end_offset, max_bytes=BATCH_BYTES, upper_offset=16, check_crc=True).data
             follower.append_replicated(bytearray(data), now_ms=0)
-    assert expected(*range(8)) == slices(follower)
-    assert 8 == leader.damaged_from
+    assert slices(follower) == expected(*range(8))
+    assert leader.damaged_from == 8
 
 
 @pytest.mark.sampled(16)
@@ -83,11 +83,11 @@ def test_s18_in_a_compacted_log_the_next_batch_shows_a_flipped_base_offset(bit):
     storage, path = a_log(6, checkpointed=2, config=COMPACTED)
     flip(storage, path, 3 * BATCH_BYTES + 7 - bit // 8, bit=bit % 8)
     owner, log = reopen(storage, COMPACTED)
-    assert (3, 6) == (log.damaged_from, log.log_end_offset)
-    assert [0, 1, 2, 4, 5] == records_around_damage(log)
+    assert (log.damaged_from, log.log_end_offset) == (3, 6)
+    assert records_around_damage(log) == [0, 1, 2, 4, 5]
     owner.close()
     _, log = reopen(storage, COMPACTED)
-    assert [0, 1, 2, 4, 5] == records_around_damage(log)
+    assert records_around_damage(log) == [0, 1, 2, 4, 5]
 
 
 @pytest.mark.parametrize("number", [1, 5])
@@ -99,8 +99,8 @@ def test_s18_a_flipped_base_offset_in_a_compacted_log_is_damage_to_its_readers(n
     with contextlib.suppress(DamagedRangeError):
         log.read(0, max_bytes=1 << 20, upper_offset=6, check_crc=True)
         log.read(number, max_bytes=1 << 20, upper_offset=6, check_crc=True)
-    assert number == log.damaged_from
-    assert [offset for offset in range(6) if offset != number] == records_around_damage(log)
+    assert log.damaged_from == number
+    assert records_around_damage(log) == [offset for offset in range(6) if offset != number]
 
 
 @pytest.mark.parametrize("bit", range(31, 63))
@@ -109,7 +109,7 @@ def test_the_last_base_offset_of_a_compacted_log_is_not_raised_beyond_what_an_in
     storage, path = a_log(6, checkpointed=2, config=COMPACTED)
     flip(storage, path, 5 * BATCH_BYTES + 7 - bit // 8, bit=bit % 8)
     owner, log = reopen(storage, COMPACTED)
-    assert 5 == log.log_end_offset
+    assert log.log_end_offset == 5
     owner.directory.checkpoint()
     owner.settle()
     owner.close()
@@ -123,8 +123,8 @@ def test_the_next_batches_correct_a_flipped_leader_epoch(bit):
     storage, path = a_log(6, checkpointed=1)
     flip(storage, path, 2 * BATCH_BYTES + 15 - bit // 8, bit=bit % 8)
     _, log = reopen(storage)
-    assert 2 == log.leader_epochs.latest
-    assert 2 == log.leader_epochs.epoch_for(5)
+    assert log.leader_epochs.latest == 2
+    assert log.leader_epochs.epoch_for(5) == 2
     append(log, [b"next"], epoch=3)
 
 
@@ -132,7 +132,7 @@ def test_a_flipped_sign_of_a_leader_epoch_does_not_keep_a_node_from_starting():
     storage, path = a_log(6, checkpointed=1)
     flip(storage, path, 3 * BATCH_BYTES + 12, bit=7)
     _, log = reopen(storage)
-    assert [(1, 0), (2, 4)] == log.leader_epochs._entries, "the last one before, until another is borne out"
+    assert log.leader_epochs._entries == [(1, 0), (2, 4)], "the last one before, until another is borne out"
 
 
 @pytest.mark.parametrize("has_file", [True, False])
@@ -150,7 +150,7 @@ def test_s5_a_leader_epoch_that_seems_to_fall_moves_no_epochs_start(has_file):
     storage.kill()
     flip(storage, log.segments[0].file.path, 5 * BATCH_BYTES + 15, bit=1)
     _, log = reopen(storage)
-    assert [(1, 0), (3, 3)] == log.leader_epochs._entries
+    assert log.leader_epochs._entries == [(1, 0), (3, 3)]
     end = EpochEnd(*log.leader_epochs.end_offset_for(1, log.log_end_offset))
     assert has_diverged(end, fetch_offset=5, last_fetched_epoch=1)
 
@@ -179,8 +179,8 @@ def test_s6_a_flipped_leader_epoch_is_repaired_before_a_follower_copies_it(numbe
         _, leader = reopen(storage)
         repaired = []
         leader.on_repaired = repaired.append
-        assert intact == copy_of(leader, max_bytes) == stored(leader), bit
-        assert ([number], None) == (repaired, leader.damaged_from)
+        assert copy_of(leader, max_bytes) == stored(leader) == intact, bit
+        assert (repaired, leader.damaged_from) == ([number], None)
 
 
 @pytest.mark.sampled(2)
@@ -190,14 +190,14 @@ def test_no_leader_epoch_that_flipped_beyond_the_recovery_point_stops_a_follower
         storage, path = a_log(9, checkpointed=1)
         flip(storage, path, number * BATCH_BYTES + 15 - bit // 8, bit=bit % 8)
         _, leader = reopen(storage)
-        assert copy_of(leader, 1) == stored(leader), bit
+        assert stored(leader) == copy_of(leader, 1), bit
 
 
 def test_s5_an_epoch_that_falls_below_the_previous_one_is_the_flipped_one():
     storage, path = a_log(9, checkpointed=1)
     flip(storage, path, 4 * BATCH_BYTES + 15, bit=1)
     _, log = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
+    assert log.leader_epochs._entries == [(1, 0), (2, 3), (3, 6)]
 
 
 @pytest.mark.parametrize("position", [7, 11, 16, 26], ids=["base offset", "length", "magic", "last offset"])
@@ -206,7 +206,7 @@ def test_s5_a_lost_history_of_epochs_is_read_again_past_a_broken_header(position
     storage.unlink(storage.paths("leader-epoch-checkpoint")[0])
     flip(storage, path, BATCH_BYTES + position, bit=2)
     _, log = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
+    assert log.leader_epochs._entries == [(1, 0), (2, 3), (3, 6)]
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
@@ -217,7 +217,7 @@ def test_s19_readers_get_the_right_epoch_if_the_disk_refuses_the_repair(code):
     _, leader = reopen(storage)
     storage.fail("pwrite", code)
     assert intact == bytes(leader.read(0, max_bytes=1 << 20, upper_offset=12).data) != stored(leader)
-    assert (code == errno.EIO) == (leader.disk.failure is not None)
+    assert (leader.disk.failure is not None) == (code == errno.EIO)
 
 
 @pytest.mark.parametrize("max_bytes", [1, 1 << 20])
@@ -229,7 +229,7 @@ def test_s6_an_outdated_history_changes_no_batch(max_bytes):
     history.live[:] = LeaderEpochs([EpochStart(1, 0)]).render()
     history.sync()
     _, leader = reopen(storage)
-    assert intact == copy_of(leader, max_bytes) == stored(leader)
+    assert copy_of(leader, max_bytes) == stored(leader) == intact
 
 
 @pytest.mark.parametrize("checkpointed", [8, 9])
@@ -239,7 +239,7 @@ def test_s5_a_flipped_base_offset_in_a_compacted_log_moves_no_start_of_a_lost_hi
     storage.unlink(storage.paths("leader-epoch-checkpoint")[0])
     flip(storage, path, number * BATCH_BYTES + 7, bit=bit)
     _, log = reopen(storage, COMPACTED)
-    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
+    assert log.leader_epochs._entries == [(1, 0), (2, 3), (3, 6)]
 
 
 def test_s5_of_two_possible_starts_of_an_epoch_the_earlier_one_counts():
@@ -247,12 +247,12 @@ def test_s5_of_two_possible_starts_of_an_epoch_the_earlier_one_counts():
     intact = bytes(storage.file(path).live)
     flip(storage, path, 7 * BATCH_BYTES + 15, bit=0)  # 2, 3, 2, 3
     _, leader = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == leader.leader_epochs._entries
-    assert intact == copy_of(leader, 1)
+    assert leader.leader_epochs._entries == [(1, 0), (2, 3), (3, 6)]
+    assert copy_of(leader, 1) == intact
 
 
 def test_records_stay_readable_while_the_history_is_not():
     storage, path = a_log(9, checkpointed=9)
     _, log = reopen(storage)
     storage.fail("pread", errno.EIO, path="leader-epoch-checkpoint", times=100)
-    assert bytes(storage.file(path).live) == bytes(log.read(0, max_bytes=1 << 20, upper_offset=9).data)
+    assert bytes(log.read(0, max_bytes=1 << 20, upper_offset=9).data) == bytes(storage.file(path).live)

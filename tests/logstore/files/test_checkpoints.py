@@ -10,11 +10,11 @@ from tests.logstore.harness.simulated_storage import SimulatedStorage
 
 def test_a_checkpoint_is_read_as_it_was_written():
     for lines in ([], ["one"], ["1 2 3", "4 5 6"]):
-        assert lines == parse_checkpoint(render_checkpoint(lines))
+        assert parse_checkpoint(render_checkpoint(lines)) == lines
 
 
 def test_a_checkpoint_without_a_checksum_is_read_as_kafka_reads_it():
-    assert ["1 2 3"] == parse_checkpoint(b"0\n1\n1 2 3\n")
+    assert parse_checkpoint(b"0\n1\n1 2 3\n") == ["1 2 3"]
     with pytest.raises(CheckpointError, match="announces 2 lines"):
         parse_checkpoint(b"0\n2\n1 2 3\n")
     with pytest.raises(CheckpointError, match="version 2"):
@@ -43,9 +43,9 @@ def test_s18_a_bit_flipped_in_a_checkpoint_truncates_and_hides_nothing(name):
         before = len(storage.file(log_path).live)
         flip(storage, path, position // 8, position % 8)
         _, log = reopen(storage)
-        assert before == len(storage.file(log_path).live), position
-        assert [*range(12)] == records_around_damage(log), position
-        assert 12 == append(log, [b"another"], epoch=9).base_offset, position
+        assert len(storage.file(log_path).live) == before, position
+        assert records_around_damage(log) == [*range(12)], position
+        assert append(log, [b"another"], epoch=9).base_offset == 12, position
 
 
 @pytest.mark.ci
@@ -67,4 +67,4 @@ def test_s5_a_bit_flipped_in_the_leader_epochs_changes_no_history():
         storage, path = made()
         flip(storage, path, position // 8, position % 8)
         _, log = reopen(storage)
-        assert [(1, 0), (3, 4)] == log.leader_epochs._entries, position
+        assert log.leader_epochs._entries == [(1, 0), (3, 4)], position

@@ -63,22 +63,22 @@ def offsets(log):
 def test_the_start_moves_first_and_the_files_go_in_steps_oldest_first(how):
     storage, owner, log = history()
     DELETE[how](owner, log)
-    assert [8, 9] == offsets(log)
+    assert offsets(log) == [8, 9]
     for first in 2, 4, 6, 8:
-        assert list(range(first, SEGMENTS)) == bases(storage)
-        assert 1 == len(owner.jobs), "the other threads stay free for syncs"
+        assert bases(storage) == list(range(first, SEGMENTS))
+        assert len(owner.jobs) == 1, "the other threads stay free for syncs"
         owner.jobs.popleft().result()
         while owner.posted:
             owner.posted.popleft()()
-    assert ([], False) == (storage.paths(".deleted"), log.is_deleting)
+    assert (storage.paths(".deleted"), log.is_deleting) == ([], False)
 
 
 def test_all_logs_of_a_directory_share_the_steps():
     storage, owner, _ = history(partitions=5)
     owner.expire(1001)
-    assert 4 == bases(storage).count(0)
+    assert bases(storage).count(0) == 4
     owner.settle()
-    assert 0 == bases(storage).count(0)
+    assert bases(storage).count(0) == 0
 
 
 def test_s28_logs_that_are_trimmed_together_share_a_checkpoint_and_its_failure():
@@ -93,14 +93,14 @@ def test_s28_logs_that_are_trimmed_together_share_a_checkpoint_and_its_failure()
         return [error and error.code for error in ended]
 
     storage.fail("pwrite", errno.ENOSPC, path="log-start")
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 3 == trim_all()
-    assert ([0, 0, 0], 3) == ([log.next_start_offset for log in logs], bases(storage).count(0))
+    assert trim_all() == [ErrorCode.KAFKA_STORAGE_ERROR] * 3
+    assert ([log.next_start_offset for log in logs], bases(storage).count(0)) == ([0, 0, 0], 3)
     storage.calls.clear()
-    assert [None] * 3 == trim_all()
-    assert 1 == sum(name == "pwrite" and "log-start" in path for name, path in storage.calls)
+    assert trim_all() == [None] * 3
+    assert sum(name == "pwrite" and "log-start" in path for name, path in storage.calls) == 1
     storage.crash(Random(1))
     owner = Owner(storage).open(CONFIG)
-    assert [START, 1, 3] == [offsets(owner.log(partition, CONFIG))[0] for partition in range(3)]
+    assert [offsets(owner.log(partition, CONFIG))[0] for partition in range(3)] == [START, 1, 3]
 
 
 def run_loop(owner):
@@ -123,12 +123,12 @@ def test_s28_a_start_moves_only_once_a_thread_has_stored_it(how, is_checkpointin
         owner.directory.run_retention(NOW_MS, lambda: seen.append(log.log_start_offset))
     for _ in range(1 + is_checkpointing):
         run_loop(owner)
-        assert [] == [call for call in storage.calls if "sync" in call[0]]
-        assert ([], list(range(SEGMENTS)), 1) == (seen, offsets(log), len(owner.jobs))
+        assert [call for call in storage.calls if "sync" in call[0]] == []
+        assert (seen, offsets(log), len(owner.jobs)) == ([], list(range(SEGMENTS)), 1)
         owner.jobs.popleft().result()
         storage.calls.clear()
     run_loop(owner)
-    assert ([START], []) == (seen, [call for call in storage.calls if "sync" in call[0]])
+    assert (seen, [call for call in storage.calls if "sync" in call[0]]) == ([START], [])
 
 
 def test_s28_a_repeated_trim_waits_and_stores_the_start_that_the_first_one_could_not():
@@ -137,13 +137,13 @@ def test_s28_a_repeated_trim_waits_and_stores_the_start_that_the_first_one_could
     for _ in range(2):
         log.begin_trim(START, ended.append)
         run_loop(owner)
-    assert [] == ended
+    assert ended == []
     storage.fail("pwrite", errno.ENOSPC, path="log-start")
     owner.store_starts()
     run_loop(owner)
-    assert [ErrorCode.KAFKA_STORAGE_ERROR, None] == [error and error.code for error in ended]
+    assert [error and error.code for error in ended] == [ErrorCode.KAFKA_STORAGE_ERROR, None]
     storage.crash(Random(1))
-    assert [8, 9] == offsets(Owner(storage).open(CONFIG).log(0, CONFIG))
+    assert offsets(Owner(storage).open(CONFIG).log(0, CONFIG)) == [8, 9]
 
 
 @pytest.mark.parametrize("is_running", [False, True])
@@ -157,7 +157,7 @@ def test_s28_a_waiting_start_deletes_no_record_that_is_written_after_a_truncatio
     append(log, [b"new"])
     owner.settle()
     storage.crash(Random(1))
-    assert [(5, b"new")] == read_all(Owner(storage).open(CONFIG).log(0, CONFIG))
+    assert read_all(Owner(storage).open(CONFIG).log(0, CONFIG)) == [(5, b"new")]
 
 
 @pytest.mark.parametrize("event", ["deleted", "offline", "failed write"])
@@ -172,17 +172,17 @@ def test_a_waiting_trim_ends_with_an_error_if_its_log_or_disk_is_gone(event):
     else:
         storage.fail("pwrite", errno.EIO, path="log-start")
     owner.settle()
-    assert ([True], 0) == ([error is not None for error in ended], log.log_start_offset)
-    assert (event != "deleted") == owner.directory.is_offline
+    assert ([error is not None for error in ended], log.log_start_offset) == ([True], 0)
+    assert owner.directory.is_offline == (event != "deleted")
 
 
 def test_s19_a_tiered_log_is_freed_without_space_for_its_checkpoint():
     storage, owner, log = history(config=replace(CONFIG, remote_storage_enable=True))
     storage.fail("pwrite", errno.ENOSPC, path="log-start")
     log.begin_trim(START, bool)
-    assert ([8, 9], SEGMENTS) == (offsets(log), len(bases(storage)))
+    assert (offsets(log), len(bases(storage))) == ([8, 9], SEGMENTS)
     owner.settle()
-    assert [8, 9] == bases(storage)
+    assert bases(storage) == [8, 9]
 
 
 def test_a_trim_writes_no_snapshot_of_another_busy_log():
@@ -192,10 +192,10 @@ def test_a_trim_writes_no_snapshot_of_another_busy_log():
     busy.producers._unsaved_batches = 10**6
     log.begin_trim(START, bool)
     owner.settle()
-    assert [] == storage.paths(".snapshot")
+    assert storage.paths(".snapshot") == []
     owner.directory.checkpoint()
     owner.settle()
-    assert 1 == len(storage.paths(".snapshot"))
+    assert len(storage.paths(".snapshot")) == 1
 
 
 @pytest.mark.parametrize("how", DELETE)
@@ -205,13 +205,14 @@ def test_a_new_start_rewrites_no_leader_epochs_and_they_are_the_same_after_a_cra
     storage.calls.clear()
     DELETE[how](owner, log)
     commit(owner, log)
-    assert [] == [path for name, path in storage.calls if name == "pwrite" and "leader-epoch" in path]
+    assert [path for name, path in storage.calls if name == "pwrite" and "leader-epoch" in path] == []
     if has_tail:
         append(log, [b"new"])
         owner.settle()
-    assert [START] == [entry.start_offset for entry in log.leader_epochs._entries]
+    assert [entry.start_offset for entry in log.leader_epochs._entries] == [START]
     storage.crash(Random(1))
-    assert log.leader_epochs._entries == Owner(storage).open(CONFIG).log(0, CONFIG).leader_epochs._entries
+    entries_before = log.leader_epochs._entries
+    assert Owner(storage).open(CONFIG).log(0, CONFIG).leader_epochs._entries == entries_before
 
 
 def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():
@@ -220,10 +221,10 @@ def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():
     for _ in owner.directory.prepare_retention(10**6):
         assert len({path.rpartition(".")[0] for name, path in storage.calls if name == "pread"}) <= 1
         storage.calls.clear()
-    assert (0, SEGMENTS + 1) == (log.log_start_offset, len(log.segments))
+    assert (log.log_start_offset, len(log.segments)) == (0, SEGMENTS + 1)
     owner.expire(10**6)
-    assert SEGMENTS == log.log_start_offset
-    assert [] == [path for name, path in storage.calls if name == "pread"]
+    assert log.log_start_offset == SEGMENTS
+    assert [path for name, path in storage.calls if name == "pread"] == []
 
 
 def test_retention_leaves_a_log_alone_that_is_deleted_between_its_steps():
@@ -233,7 +234,7 @@ def test_retention_leaves_a_log_alone_that_is_deleted_between_its_steps():
     owner.directory.delete_log(TOPIC_ID, 0)
     storage.calls.clear()
     list(steps)
-    assert [] == storage.calls
+    assert storage.calls == []
 
 
 def test_a_tiered_log_reads_the_ages_of_few_segments_in_one_check(monkeypatch):
@@ -242,7 +243,7 @@ def test_a_tiered_log_reads_the_ages_of_few_segments_in_one_check(monkeypatch):
     found = [
         tiered_log.retained_offset(log, Retention(1000, -1), NOW_MS, upper_offset=99, is_full=False) for _ in "123"
     ]
-    assert [3, 6, START] == found
+    assert found == [3, 6, START]
 
 
 def crashes(prepare, change):
@@ -271,8 +272,8 @@ def crashes(prepare, change):
 def test_s28_a_crash_at_any_step_brings_no_deleted_record_back(how):
     for storage, log, has_returned in crashes(history, DELETE[how]):
         assert log.log_start_offset in ({START} if has_returned else {0, START})
-        assert list(range(log.log_start_offset, SEGMENTS)) == offsets(log) == bases(storage)
-        assert (None, []) == (log.damaged_from, storage.paths(".deleted"))
+        assert offsets(log) == bases(storage) == list(range(log.log_start_offset, SEGMENTS))
+        assert (log.damaged_from, storage.paths(".deleted")) == (None, [])
 
 
 @pytest.mark.ci
@@ -294,7 +295,7 @@ def test_s28_a_crash_at_any_step_brings_no_aborted_record_back():
     for _, log, has_returned in crashes(transactions, lambda _, log: log.delete_records_before(9)):
         assert log.log_start_offset == 9 or not has_returned
         expected = [(offset, b"committed") for offset in (1, 4, 7, 10) if offset >= log.log_start_offset]
-        assert expected == [(offset, value) for offset, _, value in read_committed(log)]
+        assert [(offset, value) for offset, _, value in read_committed(log)] == expected
 
 
 @pytest.mark.ci
@@ -305,9 +306,9 @@ def test_a_crash_leaves_no_gap_if_a_full_disk_has_refused_the_new_start():
 
     starts = set()
     for _, log, _ in crashes(history, expire):
-        assert (None, list(range(log.log_start_offset, SEGMENTS))) == (log.damaged_from, offsets(log))
+        assert (log.damaged_from, offsets(log)) == (None, list(range(log.log_start_offset, SEGMENTS)))
         starts.add(log.log_start_offset)
-    assert set(range(START + 1)) == starts
+    assert starts == set(range(START + 1))
 
 
 @pytest.mark.ci
@@ -319,7 +320,7 @@ def test_s28_a_crash_at_any_step_of_the_recovery_is_harmless_too():
         return storage, Owner(storage), None
 
     for storage, log, _ in crashes(interrupted, lambda owner, _: owner.open(CONFIG)):
-        assert [8, 9] == offsets(log) == bases(storage)
+        assert offsets(log) == bases(storage) == [8, 9]
 
 
 @pytest.mark.parametrize("offset", [0, 5, 20])
@@ -330,7 +331,7 @@ def test_s28_a_log_that_starts_again_keeps_its_new_files_and_gets_no_old_record(
     append(log, [b"new"])
     owner.settle()
     storage.crash(Random(offset))
-    assert [(offset, b"new")] == read_all(Owner(storage).open(CONFIG).log(0, CONFIG))
+    assert read_all(Owner(storage).open(CONFIG).log(0, CONFIG)) == [(offset, b"new")]
 
 
 def test_s28_a_new_log_in_the_folder_of_a_deleted_log_keeps_its_files():
@@ -342,7 +343,7 @@ def test_s28_a_new_log_in_the_folder_of_a_deleted_log_keeps_its_files():
         log.roll()
         append(log, [b"new"])
     owner.settle()
-    assert list(range(SEGMENTS)) == bases(storage)
+    assert bases(storage) == list(range(SEGMENTS))
 
 
 @pytest.mark.parametrize(
@@ -358,7 +359,7 @@ def test_s28_the_deletion_is_finished_first(change):
     storage, owner, log = history()
     log.delete_records_before(START)
     change(owner, log)
-    assert [8, 9] == bases(storage)
+    assert bases(storage) == [8, 9]
 
 
 def test_s28_a_log_is_neither_compacted_nor_shortened_during_its_deletion():
@@ -369,7 +370,7 @@ def test_s28_a_log_is_neither_compacted_nor_shortened_during_its_deletion():
     append(log, [b"active"])
     commit(owner, log)
     log.delete_records_before(SEGMENTS)
-    assert (None, None) == (find_cleanable(log, 0, drops_tombstones=True), find_shortening_point(log, 0))
+    assert (find_cleanable(log, 0, drops_tombstones=True), find_shortening_point(log, 0)) == (None, None)
     owner.settle()
     assert None not in (find_cleanable(log, 0, drops_tombstones=True), find_shortening_point(log, 0))
 
@@ -381,8 +382,8 @@ def test_s19_a_failed_step_takes_the_directory_offline_and_the_next_start_finish
     owner.settle()
     assert owner.directory.is_offline
     owner.close()
-    assert list(range(4, SEGMENTS)) == bases(storage)
-    assert [8, 9] == offsets(Owner(storage).open(CONFIG).log(0, CONFIG)) == bases(storage)
+    assert bases(storage) == list(range(4, SEGMENTS))
+    assert offsets(Owner(storage).open(CONFIG).log(0, CONFIG)) == bases(storage) == [8, 9]
 
 
 def test_s25_a_waiting_start_counts_when_a_follower_decides_to_copy_its_leader():
@@ -395,7 +396,7 @@ def test_s25_a_waiting_start_counts_when_a_follower_decides_to_copy_its_leader()
 def test_e1_erasure_does_not_judge_a_tiered_log_by_a_segment_that_is_about_to_go():
     _, _, log = history(config=replace(CONFIG, remote_storage_enable=True))
     log.begin_trim(START, bool)
-    assert (START, False) == (log.log_start_offset, starts_within_segment(log))
+    assert (log.log_start_offset, starts_within_segment(log)) == (START, False)
 
 
 def test_s13_a_first_producer_during_a_trim_does_not_open_the_log_to_any_sequence():

@@ -47,13 +47,13 @@ def test_an_append_that_cannot_open_a_file_never_takes_the_directory_offline(err
     except RefusedError as refused:
         assert ErrorCode.KAFKA_STORAGE_ERROR is refused.code  # noqa: PT017 - either may come
         assert "log.max.open.files" in refused.message  # noqa: PT017 - either may come
-        assert TEN == values(log)
+        assert values(log) == TEN
         append(log, [b"first"])
     owner.settle()
     append(log, [b"second"])
     owner.settle()
-    assert [*TEN, b"first", b"second"] == values(log)
-    assert 12 == log.durable_end_offset
+    assert values(log) == [*TEN, b"first", b"second"]
+    assert log.durable_end_offset == 12
     assert not owner.directory.is_offline
 
 
@@ -64,14 +64,14 @@ def test_an_index_that_cannot_be_opened_or_read_after_the_data_was_written_fails
         owner.directory.checkpoint()
         owner.settle()  # no index entries in memory, so the next one reads the file
         storage.fail(operation, error_number, path=".timeindex", times=3)
-        assert [10, 11, 12] == [append(log, [bytes(90)]).base_offset for _ in range(3)]
+        assert [append(log, [bytes(90)]).base_offset for _ in range(3)] == [10, 11, 12]
         append(log, [b"indexed again"])
         owner.settle()
-        assert 14 == len(values(log))
+        assert len(values(log)) == 14
         owner.close()
         again = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-        assert [(13, b"indexed again")] == read_all(again, 13)
-        assert 13 == again.segments[0].locate(13).base_offset
+        assert read_all(again, 13) == [(13, b"indexed again")]
+        assert again.segments[0].locate(13).base_offset == 13
 
 
 @pytest.mark.parametrize("path", [".log", ".index", ".timeindex"])
@@ -86,8 +86,8 @@ def test_a_roll_without_descriptors_is_refused_and_done_at_the_next_append(path)
     except RefusedError:
         append(log, [b"rolled"])
     owner.settle()
-    assert [0, 10] == [segment.base_offset for segment in log.segments]
-    assert [*TEN, b"rolled"] == values(log)
+    assert [segment.base_offset for segment in log.segments] == [0, 10]
+    assert values(log) == [*TEN, b"rolled"]
     assert not owner.directory.is_offline
 
 
@@ -101,7 +101,7 @@ def test_a_read_without_descriptors_is_refused_and_works_later():
     storage.fail("open", errno.EMFILE)
     with pytest.raises(RefusedError, match="ulimit -n"):
         log.offset_for_timestamp(1000, upper_offset=10)
-    assert TEN == values(log)
+    assert values(log) == TEN
     assert not owner.directory.is_offline
 
 
@@ -117,11 +117,11 @@ def test_the_least_used_files_are_closed_before_anything_is_refused():
     append(log, [b"a file was closed"])
     owner.settle()
     assert owner.directory.open_files < open_before
-    assert b"a file was closed" == values(log)[-1]
+    assert values(log)[-1] == b"a file was closed"
     for other in others:
         append(other, [b"y"])
     owner.settle()
-    assert open_before + 1 == owner.directory.open_files  # the shortage has passed
+    assert owner.directory.open_files == open_before + 1  # the shortage has passed
 
 
 def test_a_sync_without_descriptors_is_done_at_the_next_tick():
@@ -132,11 +132,11 @@ def test_a_sync_without_descriptors_is_done_at_the_next_tick():
     append(log, [b"a"])
     storage.fail("fsync_directory", errno.EMFILE)
     owner.settle()
-    assert 0 == log.durable_end_offset
+    assert log.durable_end_offset == 0
     owner.directory.tick(1)
     owner.settle()
-    assert 1 == log.durable_end_offset
-    assert ("fsync_directory", log.folder) == storage.calls[-2]
+    assert log.durable_end_offset == 1
+    assert storage.calls[-2] == ("fsync_directory", log.folder)
     append(log, [b"b"])
     log.disk.open_files.close_all()
 
@@ -153,7 +153,7 @@ def test_a_sync_whose_segment_cannot_be_opened_is_done_at_the_next_tick():
         owner.settle()
         owner.directory.tick(1)
         owner.settle()
-    assert 1 == finish_sync.call_count
+    assert finish_sync.call_count == 1
     assert not owner.directory.is_offline
 
 
@@ -169,4 +169,4 @@ def test_a_checkpoint_or_a_new_partition_without_descriptors_waits():
     owner.settle()
     assert not owner.directory.is_offline
     owner.close()
-    assert TEN == values(Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0])
+    assert values(Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]) == TEN

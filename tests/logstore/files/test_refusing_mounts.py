@@ -32,7 +32,7 @@ def test_s19_a_denied_rename_of_a_deleted_log_is_retried_before_its_partition_ge
         owner.settle()
     assert storage.status(log.folder) is None
     assert not any(name.endswith(".deleted") for name in storage.list_directory("data"))
-    assert ([], []) == (read_all(owner.log()), owner.failures)
+    assert (read_all(owner.log()), owner.failures) == ([], [])
 
 
 def test_s19_another_error_of_that_rename_takes_the_directory_offline():
@@ -47,11 +47,11 @@ def test_s19_a_denied_rename_of_an_open_log_takes_the_directory_offline():
     storage = SimulatedStorage()
     owner, _ = written(storage)
     storage.fail("rename", errno.EACCES)
-    assert 1 == owner.directory.open_files
+    assert owner.directory.open_files == 1
     with pytest.raises(PermissionError):
         owner.directory.set_log_aside(TOPIC_ID, 0, "set-aside/unknown")
     assert owner.directory.is_offline
-    assert 0 == owner.directory.open_files, "the node's own files were not the cause"
+    assert owner.directory.open_files == 0, "the node's own files were not the cause"
 
 
 @pytest.mark.parametrize(("number", "fails"), [(errno.EPERM, False), (errno.ENOTSUP, False), (errno.EIO, True)])

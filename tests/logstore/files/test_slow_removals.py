@@ -62,9 +62,9 @@ def test_l1_a_write_does_not_wait_for_the_removal_of_another_topic(tmp_path, has
         for log in deleted:
             directory.delete_log(*log.key)
         write(kept)
-        assert has_redo_log == (kept.synced_end_offset < kept.log_end_offset)
+        assert (kept.synced_end_offset < kept.log_end_offset) == has_redo_log
     finally:
         storage.may_remove.set()
         directory.close()
         threads.shutdown()
-    assert [] == list(tmp_path.glob("*.deleted"))
+    assert list(tmp_path.glob("*.deleted")) == []

@@ -40,12 +40,12 @@ def test_a_short_write_leaves_nothing_behind_and_the_next_append_works(written):
     with pytest.raises(RefusedError) as refused:
         append(log, [b"does not fit", b"nor this"])
     assert ErrorCode.KAFKA_STORAGE_ERROR is refused.value.code
-    assert TEN == values(log)
-    assert size_before == log.size_bytes == len(storage.file(log.segments[0].file.path).live)
-    assert 10 == append(log, [b"after"]).base_offset
+    assert values(log) == TEN
+    assert log.size_bytes == len(storage.file(log.segments[0].file.path).live) == size_before
+    assert append(log, [b"after"]).base_offset == 10
     owner.settle()
-    assert [*TEN, b"after"] == values(log)
-    assert [] == owner.failures
+    assert values(log) == [*TEN, b"after"]
+    assert owner.failures == []
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -59,7 +59,7 @@ def test_what_was_refused_for_lack_of_space_is_not_there_after_a_power_failure(s
     storage.crash(Random(seed))
     owner = Owner(storage).open()
     log = owner.directory.logs[TOPIC_ID, 0]
-    assert TEN == values(log)
+    assert values(log) == TEN
     assert log.damaged_from is None
 
 
@@ -69,12 +69,12 @@ def test_a_full_disk_refuses_writes_serves_reads_and_takes_writes_again_when_the
     with pytest.raises(RefusedError) as refused:
         append(log, [bytes(100)], now_ms=10_000)
     assert ErrorCode.KAFKA_STORAGE_ERROR is refused.value.code
-    assert TEN == values(log)
+    assert values(log) == TEN
     storage.capacity_bytes += 1 << 30
     append(log, [b"after"])
     owner.settle()
-    assert [*TEN, b"after"] == values(log)
-    assert 11 == log.durable_end_offset
+    assert values(log) == [*TEN, b"after"]
+    assert log.durable_end_offset == 11
 
 
 def test_retention_frees_a_full_disk_although_no_checkpoint_can_be_written():
@@ -92,7 +92,7 @@ def test_retention_frees_a_full_disk_although_no_checkpoint_can_be_written():
     assert storage.free_bytes("") > 0
     append(log, [b"fits again"], now_ms=5000)
     owner.settle()
-    assert b"fits again" == values(log)[-1]
+    assert values(log)[-1] == b"fits again"
     assert not owner.directory.is_offline
 
 
@@ -108,7 +108,7 @@ def test_a_tiered_log_is_freed_on_a_disk_without_a_free_byte():
     leave_free(storage, 0)
     log.delete_records_before(8)
     owner.settle()
-    assert 8 == log.log_start_offset
+    assert log.log_start_offset == 8
     assert storage.free_bytes("") > 0
 
 
@@ -117,7 +117,7 @@ def test_below_the_reserve_writes_are_refused_and_reads_go_on():
     storage.capacity_bytes = storage.capacity_bytes - storage.free_bytes("") + (1 << 20) - 1
     with pytest.raises(RefusedError, match=r"log\.dir\.reserved\.bytes=1048576"):
         append(log, [b"x"], now_ms=5000)
-    assert TEN == values(log)
+    assert values(log) == TEN
     storage.capacity_bytes += 1 << 20
     append(log, [b"after"], now_ms=5001)
 
@@ -150,7 +150,7 @@ def test_a_disk_is_full_until_the_write_that_it_refused_would_fit():
     assert owner.directory.shortage() is None
     with pytest.raises(RefusedError):
         append(log, [bytes(1000)], now_ms=5000)
-    assert ((64 << 20) + 500, False, False) == owner.directory.shortage()
+    assert owner.directory.shortage() == ((64 << 20) + 500, False, False)
     storage.capacity_bytes += 1000
     assert owner.directory.shortage() is None
 
@@ -173,7 +173,7 @@ def test_a_disk_that_refuses_a_new_file_is_full_for_a_while():
     storage.fail("open", errno.EDQUOT, path=".log")
     with pytest.raises(RefusedError, match=r"no space for a new segment of [^(]*$"):
         log.roll()
-    assert (True, False) == owner.directory.shortage()[1:]
+    assert owner.directory.shortage()[1:] == (True, False)
 
 
 def test_a_disk_without_inodes_is_full_until_it_has_some_and_its_refusals_say_so():
@@ -203,8 +203,8 @@ def test_inodes_are_lacking_only_where_the_file_system_limits_them(
         patch.setattr("os.statvfs", lambda _: SimpleNamespace(f_files=inodes_count, f_favail=free_count))
         if not creates_files:
             patch.setattr("os.open", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
-        assert is_lacking == PosixStorage().lacks_inodes(str(tmp_path))
-    assert [] == [*tmp_path.iterdir()]
+        assert PosixStorage().lacks_inodes(str(tmp_path)) == is_lacking
+    assert [*tmp_path.iterdir()] == []
 
 
 def test_free_space_is_asked_for_seldom():
@@ -231,12 +231,12 @@ def test_an_io_error_on_a_write_takes_the_directory_offline_at_once():
     storage.fail("pwrite", errno.EIO, path=".log")
     with pytest.raises(OSError, match="Input/output"):
         append(log, [b"lost"])
-    assert 1 == len(owner.failures)
+    assert len(owner.failures) == 1
     assert owner.directory.is_offline
     with pytest.raises(RefusedError, match="offline"):
         append(log, [b"never tried"])
-    assert TEN == values(log)
-    assert 10 == log.log_end_offset
+    assert values(log) == TEN
+    assert log.log_end_offset == 10
 
 
 @pytest.mark.parametrize("error_number", [errno.EIO, errno.ENOSPC, errno.EDQUOT])
@@ -246,15 +246,15 @@ def test_a_failed_sync_is_never_retried_and_nothing_becomes_durable(error_number
     append(log, [b"unsynced"])
     storage.fail("fdatasync", error_number, path=".log")
     owner.settle()
-    assert 10 == log.durable_end_offset
+    assert log.durable_end_offset == 10
     assert owner.directory.is_offline
-    assert 1 == len(owner.failures)
+    assert len(owner.failures) == 1
     syncs = len([call for call in storage.calls if call[0] == "fdatasync"])
     owner.flusher.request(log)
     owner.directory.checkpoint()
     owner.settle()
     owner.close()
-    assert syncs == len([call for call in storage.calls if call[0] == "fdatasync"])
+    assert len([call for call in storage.calls if call[0] == "fdatasync"]) == syncs
     assert "data/.kraft_cleanshutdown" not in storage.paths()
 
 
@@ -268,10 +268,10 @@ def test_s3_a_sync_under_way_when_the_directory_fails_makes_nothing_durable():
     storage.fail("fdatasync", errno.EIO, path=".log")
     with pytest.raises(OSError, match="Input/output"):
         append(log, [bytes(300)])  # begins a segment, and syncs the one before
-    assert 1 == len(owner.jobs), "the sync that the first append asked for"
+    assert len(owner.jobs) == 1, "the sync that the first append asked for"
     owner.settle()
-    assert 0 == log.durable_end_offset == log.recovery_point.offset
-    assert 1 == len(owner.failures)
+    assert log.durable_end_offset == log.recovery_point.offset == 0
+    assert len(owner.failures) == 1
 
 
 def test_s19_a_failed_sync_of_what_remembers_damage_takes_the_directory_offline():
@@ -282,7 +282,7 @@ def test_s19_a_failed_sync_of_what_remembers_damage_takes_the_directory_offline(
     with pytest.raises(RefusedError):
         log.read(1, max_bytes=1 << 20, upper_offset=10)
     assert log.damaged_from is not None
-    assert 1 == len(owner.failures)
+    assert len(owner.failures) == 1
     assert owner.directory.is_offline
 
 
@@ -294,7 +294,7 @@ def test_a_directory_that_failed_recovers_what_was_durable_when_it_is_opened_aga
     owner.close()
     storage.crash(Random(0))
     owner = Owner(storage).open()
-    assert TEN == values(owner.directory.logs[TOPIC_ID, 0])
+    assert values(owner.directory.logs[TOPIC_ID, 0]) == TEN
 
 
 def test_what_a_failed_sync_lost_is_not_taken_for_durable_by_the_next_process():
@@ -308,8 +308,8 @@ def test_what_a_failed_sync_lost_is_not_taken_for_durable_by_the_next_process():
     log = Owner(storage).open().directory.logs[TOPIC_ID, 0]
     durable = values(log)[: log.durable_end_offset]
     storage.crash(Random(1))
-    assert durable == values(Owner(storage).open().directory.logs[TOPIC_ID, 0])[: len(durable)]
-    assert TEN == durable
+    assert values(Owner(storage).open().directory.logs[TOPIC_ID, 0])[: len(durable)] == durable
+    assert durable == TEN
 
 
 def test_a_failed_truncation_after_a_short_write_takes_the_directory_offline():
@@ -331,7 +331,7 @@ def test_a_read_error_is_a_refusal_and_other_partitions_go_on():
     assert ErrorCode.KAFKA_STORAGE_ERROR is refused.value.code
     assert not owner.directory.is_offline
     append(other, [b"still"])
-    assert [b"elsewhere", b"still"] == values(other)
+    assert values(other) == [b"elsewhere", b"still"]
 
 
 def test_a_checkpoint_that_cannot_be_written_for_lack_of_space_stops_nothing():
@@ -345,7 +345,7 @@ def test_a_checkpoint_that_cannot_be_written_for_lack_of_space_stops_nothing():
     owner.settle()
     storage.kill()
     owner = Owner(storage).open()
-    assert [*TEN, b"on"] == values(owner.directory.logs[TOPIC_ID, 0])
+    assert values(owner.directory.logs[TOPIC_ID, 0]) == [*TEN, b"on"]
 
 
 def test_a_checkpoint_that_fails_otherwise_takes_the_directory_offline():
@@ -368,8 +368,8 @@ def test_an_index_that_cannot_be_written_for_lack_of_space_stays_in_memory():
     owner.settle()
     owner.directory.checkpoint()
     owner.settle()
-    assert 20 == len(values(log))
-    assert [(15, b"15" + bytes(80))] == read_all(log, 15)[:1]
+    assert len(values(log)) == 20
+    assert read_all(log, 15)[:1] == [(15, b"15" + bytes(80))]
 
 
 @pytest.mark.parametrize(("operation", "path"), [("rename", ".log"), ("open", ".log"), ("pwrite", "checkpoint")])
@@ -390,8 +390,8 @@ def test_retention_that_meets_a_broken_disk_takes_the_directory_offline_and_rais
     owner.expire(10_000_000)
     owner.settle()
     assert owner.directory.is_offline
-    assert 1 == len(owner.failures)
-    assert 0 == owner.expire(10_000_000)
+    assert len(owner.failures) == 1
+    assert owner.expire(10_000_000) == 0
 
 
 def test_retention_without_descriptors_does_it_the_next_time():
@@ -402,7 +402,7 @@ def test_retention_without_descriptors_does_it_the_next_time():
     owner = Owner(storage).open(log.config)
     log = owner.directory.logs[TOPIC_ID, 0]
     storage.fail("open", errno.EMFILE)
-    assert 0 == owner.expire(10_000_000)
+    assert owner.expire(10_000_000) == 0
     assert owner.expire(10_000_000) > 0
     assert not owner.directory.is_offline
 
@@ -438,9 +438,9 @@ def test_s1_the_name_of_a_new_segment_is_synced_by_the_next_process_if_not_by_it
     storage.kill()
     owner = Owner(storage).open(config)
     log = owner.directory.logs[TOPIC_ID, 0]
-    assert 5 == append(log, [b"acknowledged"], epoch=2).base_offset
+    assert append(log, [b"acknowledged"], epoch=2).base_offset == 5
     owner.settle()
-    assert 6 == log.durable_end_offset
+    assert log.durable_end_offset == 6
     storage.crash(Random(seed))
     log = Owner(storage).open(config).directory.logs[TOPIC_ID, 0]
-    assert [(5, b"acknowledged")] == read_all(log)
+    assert read_all(log) == [(5, b"acknowledged")]

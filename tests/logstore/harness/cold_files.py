@@ -25,7 +25,7 @@ class ColdFiles:
 
     def check_and_drop(self) -> None:
         """Check that threads have done all the waiting so far, and empty the cache again."""
-        assert [] == self.loop_reads
+        assert self.loop_reads == []
         assert self.loaded
         self.loaded.clear()
 

@@ -28,15 +28,15 @@ def epochs(*entries):
 )
 def test_an_epoch_ends_where_the_next_one_begins(asked, answer):
     """The rules of OffsetsForLeaderEpoch (KIP-101, KIP-279)."""
-    assert answer == epochs((2, 5), (5, 10), (8, 20)).end_offset_for(asked, 33)
+    assert epochs((2, 5), (5, 10), (8, 20)).end_offset_for(asked, 33) == answer
 
 
 def test_an_epoch_in_which_nothing_followed_ends_where_it_began():
-    assert (8, 20) == epochs((2, 5), (8, 20)).end_offset_for(8, 20)
+    assert epochs((2, 5), (8, 20)).end_offset_for(8, 20) == (8, 20)
 
 
 def test_without_history_there_is_no_answer():
-    assert (-1, -1) == LeaderEpochs().end_offset_for(3, 10)
+    assert LeaderEpochs().end_offset_for(3, 10) == (-1, -1)
     assert LeaderEpochs().latest is None
 
 
@@ -51,30 +51,30 @@ def test_an_epoch_without_records_gives_way_to_its_successor():
     history = epochs((2, 5))
     history.assign(3, 9)
     history.assign(4, 9)
-    assert [(2, 5), (4, 9)] == history._entries
+    assert history._entries == [(2, 5), (4, 9)]
 
 
 @pytest.mark.parametrize(("offset", "epoch"), [(4, None), (5, 2), (9, 2), (10, 5), (99, 5)])
 def test_every_offset_was_written_in_the_epoch_that_was_in_force(offset, epoch):
-    assert epoch == epochs((2, 5), (5, 10)).epoch_for(offset)
+    assert epochs((2, 5), (5, 10)).epoch_for(offset) == epoch
 
 
 def test_truncating_the_end_forgets_what_began_there():
     history = epochs((2, 5), (5, 10), (8, 20))
     history.truncate_from_end(10)
-    assert [(2, 5)] == history._entries
+    assert history._entries == [(2, 5)]
     assert history.is_dirty
 
 
 def test_truncating_the_start_keeps_the_epoch_in_force():
     history = epochs((2, 5), (5, 10), (8, 20))
     history.truncate_from_start(15)
-    assert [(5, 15), (8, 20)] == history._entries
+    assert history._entries == [(5, 15), (8, 20)]
 
 
 def test_the_file_reads_back():
     history = epochs((2, 5), (5, 10))
-    assert history._entries == LeaderEpochs.parse(history.render())._entries
+    assert LeaderEpochs.parse(history.render())._entries == history._entries
 
 
 @pytest.mark.parametrize(

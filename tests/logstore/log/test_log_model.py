@@ -62,15 +62,15 @@ class LogAgainstList(RuleBasedStateMachine):
         self.count += 1
         values = tuple(b"%d:%d:" % (self.count, index) + bytes(size) for index in range(count))
         appended = append(self.log, list(values), timestamp_ms=self.clock_ms, epoch=self.epoch, now_ms=self.clock_ms)
-        assert self.end == appended.base_offset
+        assert appended.base_offset == self.end
         self.batches.append(Stored(self.end, values, self.clock_ms, self.epoch))
         self.end += count
-        assert self.end == appended.last_offset + 1 == self.log.log_end_offset
+        assert appended.last_offset + 1 == self.log.log_end_offset == self.end
 
     @rule()
     def sync(self):
         self.owner.settle()
-        assert self.end == self.log.durable_end_offset
+        assert self.log.durable_end_offset == self.end
 
     @rule()
     def run_one_job(self):
@@ -107,7 +107,7 @@ class LogAgainstList(RuleBasedStateMachine):
             return
         self.log.truncate_to(offset)
         self.truncate_model(offset)
-        assert self.end == self.log.log_end_offset
+        assert self.log.log_end_offset == self.end
 
     def truncate_model(self, offset):
         if offset <= self.start:
@@ -126,13 +126,13 @@ class LogAgainstList(RuleBasedStateMachine):
         offset = int(self.log.high_watermark * part)
         self.log.delete_records_before(offset)
         self.start = max(self.start, offset)
-        assert self.start == self.log.log_start_offset
+        assert self.log.log_start_offset == self.start
 
     @rule(later_ms=st.integers(0, 6000))
     def retain(self, later_ms):
         before = self.log.log_start_offset
         self.owner.expire(self.clock_ms + later_ms)
-        assert before <= self.log.log_start_offset <= self.log.high_watermark or before == self.log.log_start_offset
+        assert before <= self.log.log_start_offset <= self.log.high_watermark or self.log.log_start_offset == before
         newest = [stored for stored in self.batches if stored.next_offset > self.log.log_start_offset]
         gone = [stored for stored in self.batches if stored.next_offset <= self.log.log_start_offset]
         assert all(
@@ -152,14 +152,14 @@ class LogAgainstList(RuleBasedStateMachine):
         self.reopen()
         assert self.owner.directory.was_clean_shutdown
         assert self.owner.directory.scanned_bytes == 0
-        assert self.end == self.log.log_end_offset
+        assert self.log.log_end_offset == self.end
 
     @rule()
     def kill(self):
         """kill -9: the page cache survives, so nothing is lost."""
         self.storage.kill()
         self.reopen()
-        assert self.end == self.log.log_end_offset
+        assert self.log.log_end_offset == self.end
 
     @rule(seed=st.integers(0, 2**32))
     def lose_power(self, seed):
@@ -168,7 +168,7 @@ class LogAgainstList(RuleBasedStateMachine):
         self.reopen()
         assert max(durable, at_start) <= self.log.log_end_offset <= self.end, f"seed {seed}"
         self.truncate_model(self.log.log_end_offset)
-        assert self.end == self.log.log_end_offset
+        assert self.log.log_end_offset == self.end
 
     def reopen(self):
         self.owner = Owner(self.storage).open(CONFIG)
@@ -185,30 +185,30 @@ class LogAgainstList(RuleBasedStateMachine):
         assert max(log.synced_end_offset, log.durable_end_offset) <= log.log_end_offset
         # A truncation waits for the redo log's write, whose records are acknowledged in a later loop iteration.
         assert log.synced_end_offset <= log.durable_end_offset or self.owner.posted
-        assert self.start == log.log_start_offset
+        assert log.log_start_offset == self.start
         assert log.damaged_from is None
 
     @invariant()
     def everything_is_there(self):
-        assert [(offset, value) for offset, value, _ in self.records()] == read_all(self.log, max_bytes=700)
+        assert read_all(self.log, max_bytes=700) == [(offset, value) for offset, value, _ in self.records()]
 
     @rule(part=st.floats(0, 1), max_bytes=st.integers(1, 2000))
     def read_anywhere(self, part, max_bytes):
         offset = self.start + int((self.end - self.start) * part)
         expected = [(found, value) for found, value, _ in self.records() if found >= offset]
-        assert expected == read_all(self.log, offset, max_bytes=max_bytes)
+        assert read_all(self.log, offset, max_bytes=max_bytes) == expected
 
     @rule(target_ms=st.integers(0, 40_000))
     def look_up_a_time(self, target_ms):
         expected = next(((offset, ms) for offset, _, ms in self.records() if ms >= target_ms), None)
         found = self.log.offset_for_timestamp(target_ms, upper_offset=self.end)
-        assert expected == (None if found is None else found[:2])
+        assert (None if found is None else found[:2]) == expected
 
     @invariant()
     def epochs_have_the_right_start_offsets(self):
         for stored in self.batches:
             if stored.base_offset >= self.start:
-                assert stored.epoch == self.log.leader_epochs.epoch_for(stored.base_offset)
+                assert self.log.leader_epochs.epoch_for(stored.base_offset) == stored.epoch
 
 
 TestLogAgainstList = LogAgainstList.TestCase
@@ -255,7 +255,7 @@ def test_records_that_a_truncation_has_synced_become_durable_without_a_further_a
     state.append(count=1, jump_ms=0, size=0)
     state.append(count=2, jump_ms=0, size=0)
     state.truncate(part=0.5)
-    assert (2, 1) == (state.log.synced_end_offset, state.log.durable_end_offset)
+    assert (state.log.synced_end_offset, state.log.durable_end_offset) == (2, 1)
     while state.owner.posted:
         state.apply_one_result()
-    assert 2 == state.log.durable_end_offset
+    assert state.log.durable_end_offset == 2

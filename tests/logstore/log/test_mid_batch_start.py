@@ -27,10 +27,10 @@ def test_an_empty_follower_starts_with_the_whole_first_batch(logs):
     fetched = leader.read(2, max_bytes=1 << 20, upper_offset=5).data
     follower.append_replicated(fetched, now_ms=0)
     following.settle()
-    assert (0, 5, 5) == (follower.log_start_offset, follower.log_end_offset, follower.durable_end_offset)
+    assert (follower.log_start_offset, follower.log_end_offset, follower.durable_end_offset) == (0, 5, 5)
     follower.advance_high_watermark(5)
     follower.delete_records_before(2)
-    assert read_all(leader) == read_all(follower)
+    assert read_all(follower) == read_all(leader)
 
 
 def test_a_log_with_records_does_not_restart_for_a_batch_that_it_holds_in_part(logs):
@@ -41,4 +41,4 @@ def test_a_log_with_records_does_not_restart_for_a_batch_that_it_holds_in_part(l
     fetched = leader.read(2, max_bytes=1 << 20, upper_offset=3).data
     with pytest.raises(RefusedError, match="not at offset 2"):
         follower.append_replicated(fetched, now_ms=0)
-    assert [(0, b"a"), (1, b"b")] == read_all(follower)
+    assert read_all(follower) == [(0, b"a"), (1, b"b")]

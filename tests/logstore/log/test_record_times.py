@@ -46,7 +46,7 @@ def refused(log, timestamps, **options):
     with pytest.raises(RefusedError) as error:
         send(log, timestamps, **options)
     assert ErrorCode.INVALID_TIMESTAMP is error.value.code
-    assert end_offset == log.log_end_offset
+    assert log.log_end_offset == end_offset
     assert isinstance(error.value, InvalidRecordsError)
     return error.value.message, [record.batch_index for record in error.value.records]
 
@@ -60,7 +60,7 @@ def test_an_hour_ahead_is_taken_and_no_more(owner):
     message, indexes = refused(log, [NOW_MS, NOW_MS + HOUR_MS + 1, -1, MICROSECONDS])
     assert "message.timestamp.after.max.ms=3600000" in message
     assert "3600001 ms ahead" in message
-    assert [1, 3] == indexes
+    assert indexes == [1, 3]
     refused(log, [MICROSECONDS])
 
 
@@ -81,7 +81,7 @@ def test_old_records_are_taken_unless_the_topic_says_otherwise(owner, codec):
     message, indexes = refused(log, [NOW_MS, NOW_MS - DAY_MS - 1, NOW_MS], compression=codec)
     assert "message.timestamp.before.max.ms=86400000" in message
     assert "86400001 ms behind" in message
-    assert [1] == indexes
+    assert indexes == [1]
 
 
 def test_a_refusal_names_all_records_at_fault_as_kafkas_does():
@@ -95,16 +95,17 @@ def test_a_refusal_names_all_records_at_fault_as_kafkas_does():
         return fault.code, [(one.batch_index, "no key" in one.message) for one in fault.records]
 
     late, good = (b"k", MICROSECONDS), (b"k", NOW_MS)
-    assert (ErrorCode.INVALID_TIMESTAMP, [(0, False), (1, True), (3, False)]) == fault_of(
-        late, (None, NOW_MS), good, late
+    assert fault_of(late, (None, NOW_MS), good, late) == (
+        ErrorCode.INVALID_TIMESTAMP,
+        [(0, False), (1, True), (3, False)],
     )
-    assert (ErrorCode.INVALID_RECORD, [(1, True)]) == fault_of(good, (None, MICROSECONDS))
+    assert fault_of(good, (None, MICROSECONDS)) == (ErrorCode.INVALID_RECORD, [(1, True)])
 
 
 def test_with_the_brokers_own_time_every_record_is_taken(owner):
     settings = {"message_timestamp_after_max_ms": 0, "message_timestamp_before_max_ms": 0}
     log = owner.log(config=LogConfig(message_timestamp_type=TimestampType.LOG_APPEND_TIME, **settings))
-    assert NOW_MS == send(log, [MICROSECONDS, 0]).timestamp_ms
+    assert send(log, [MICROSECONDS, 0]).timestamp_ms == NOW_MS
 
 
 @pytest.mark.parametrize(
@@ -144,10 +145,10 @@ def test_a_cleaned_segment_is_as_old_as_the_segments_it_replaces(owner, storage)
         send(log, [MICROSECONDS], now_ms=NOW_MS + index)
     commit(owner, log)
     storage.now_ms = NOW_MS + DAY_MS
-    assert 2 == clean(log).totals.removed_records
+    assert clean(log).totals.removed_records == 2
     log.config = config
     expire(log, NOW_MS + DAY_MS + 3)
-    assert 3 == log.log_start_offset
+    assert log.log_start_offset == 3
 
 
 def test_one_record_from_the_future_does_not_stop_compaction(owner):
@@ -158,7 +159,7 @@ def test_one_record_from_the_future_does_not_stop_compaction(owner):
     commit(owner, log)
     log.config = config
     assert find_cleanable(log, NOW_MS + DAY_MS - 1, drops_tombstones=True) is None
-    assert 2 == find_cleanable(log, NOW_MS + DAY_MS + 1, drops_tombstones=True).segments
+    assert find_cleanable(log, NOW_MS + DAY_MS + 1, drops_tombstones=True).segments == 2
 
 
 def with_one_from_the_future(owner, timestamp_ms=MICROSECONDS, **settings):
@@ -175,17 +176,17 @@ def with_one_from_the_future(owner, timestamp_ms=MICROSECONDS, **settings):
 def test_one_record_from_the_future_does_not_stop_retention(owner):
     log = with_one_from_the_future(owner)
     expire(log, NOW_MS + DAY_MS)
-    assert 0 == log.log_start_offset
+    assert log.log_start_offset == 0
     expire(log, NOW_MS + DAY_MS + 3)
-    assert 3 == log.log_start_offset
+    assert log.log_start_offset == 3
 
 
 def test_a_topic_that_allows_the_future_keeps_it_until_then(owner):
     log = with_one_from_the_future(owner, NOW_MS + 10 * DAY_MS, **TAKES_ALL)
     expire(log, NOW_MS + 11 * DAY_MS)
-    assert 0 == log.log_start_offset
+    assert log.log_start_offset == 0
     expire(log, NOW_MS + 11 * DAY_MS + 1)
-    assert log.log_end_offset == log.log_start_offset
+    assert log.log_start_offset == log.log_end_offset
 
 
 def copied_while_the_clock_was_behind(owner):
@@ -205,7 +206,7 @@ def test_a_clock_that_jumps_back_makes_no_copied_replica_old(owner, storage):
     expire(log, NOW_MS)
     for back_ms in (2 * HOUR_MS, 2 * DAY_MS):
         expire(log, NOW_MS - back_ms)
-        assert 0 == log.log_start_offset
+        assert log.log_start_offset == 0
 
 
 def test_clock_set_back_during_downtime_expires_no_records(owner, storage):
@@ -215,7 +216,7 @@ def test_clock_set_back_during_downtime_expires_no_records(owner, storage):
     log = Owner(storage).open().log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
     log.advance_high_watermark(3)
     expire(log, NOW_MS - 2 * HOUR_MS)
-    assert 0 == log.log_start_offset
+    assert log.log_start_offset == 0
 
 
 def test_a_first_record_from_the_future_does_not_keep_its_segment_open(owner, storage):
@@ -225,9 +226,9 @@ def test_a_first_record_from_the_future_does_not_keep_its_segment_open(owner, st
     owner.close()
     log = Owner(storage).open().log(config=LogConfig(segment_ms=DAY_MS))
     send(log, [NOW_MS + DAY_MS], now_ms=NOW_MS + DAY_MS)
-    assert 1 == len(log.segments)
+    assert len(log.segments) == 1
     send(log, [NOW_MS + DAY_MS + 1], now_ms=NOW_MS + DAY_MS + 1)
-    assert 2 == len(log.segments)
+    assert len(log.segments) == 2
 
 
 def test_ages_survive_a_restart_with_damaged_indexes(owner, storage):
@@ -239,10 +240,10 @@ def test_ages_survive_a_restart_with_damaged_indexes(owner, storage):
     log = Owner(storage).open().log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
     log.advance_high_watermark(4)
     expire(log, NOW_MS + DAY_MS + 3)
-    assert 3 == log.log_start_offset
+    assert log.log_start_offset == 3
 
 
 def test_small_times_are_times_too(owner):
     log = owner.log()
-    assert 0 == append(log, [b"a"], timestamp_ms=0).base_offset
-    assert 1 == send(log, [-1]).base_offset
+    assert append(log, [b"a"], timestamp_ms=0).base_offset == 0
+    assert send(log, [-1]).base_offset == 1

@@ -50,10 +50,10 @@ def test_a_log_torn_at_any_byte_keeps_every_whole_batch_and_takes_appends():
         truncate_file(storage, path, size_bytes)
         _, log = reopen(storage)
         kept = size_bytes // BATCH_BYTES
-        assert expected(*range(kept)) == read_all(log), size_bytes
+        assert read_all(log) == expected(*range(kept)), size_bytes
         assert log.damaged_from is None
-        assert kept * BATCH_BYTES == len(storage.file(path).live)
-        assert kept == append(log, [b"next"], epoch=9).base_offset
+        assert len(storage.file(path).live) == kept * BATCH_BYTES
+        assert append(log, [b"next"], epoch=9).base_offset == kept
 
 
 @pytest.mark.ci
@@ -65,11 +65,11 @@ def test_a_log_truncated_below_its_recovery_point_is_damaged_whatever_the_byte()
         truncate_file(storage, path, size_bytes)
         _, log = reopen(storage)
         kept = size_bytes // BATCH_BYTES
-        assert expected(*range(kept)) == readable(log), size_bytes
-        assert kept == log.damaged_from
+        assert readable(log) == expected(*range(kept)), size_bytes
+        assert log.damaged_from == kept
         with pytest.raises(RefusedError, match="damaged from offset"):
             append(log, [b"next"], epoch=9)
-        assert size_bytes == len(storage.file(path).live), "a damaged log is not truncated"
+        assert len(storage.file(path).live) == size_bytes, "a damaged log is not truncated"
 
 
 @pytest.mark.parametrize("fill", [b"\0", b"\xff", b"\x02"])
@@ -79,9 +79,9 @@ def test_garbage_behind_the_last_batch_is_cut(fill, length):
     storage, path = a_log(4, checkpointed=2)
     storage.file(path).change((4 * BATCH_BYTES, fill * length))
     _, log = reopen(storage)
-    assert expected(*range(4)) == read_all(log)
+    assert read_all(log) == expected(*range(4))
     assert log.damaged_from is None
-    assert 4 * BATCH_BYTES == len(storage.file(path).live)
+    assert len(storage.file(path).live) == 4 * BATCH_BYTES
 
 
 @pytest.mark.sampled(16)
@@ -94,9 +94,9 @@ def test_a_bit_flipped_in_the_middle_beyond_the_recovery_point_loses_one_batch_a
     storage, path = a_log(6, checkpointed=2)
     flip(storage, path, 3 * BATCH_BYTES + position, bit=position % 8)
     owner, log = reopen(storage)
-    assert 3 == log.damaged_from
-    assert [0, 1, 2, 4, 5] == records_around_damage(log)
-    assert 6 == log.log_end_offset
+    assert log.damaged_from == 3
+    assert records_around_damage(log) == [0, 1, 2, 4, 5]
+    assert log.log_end_offset == 6
     with pytest.raises(RefusedError) as refused:
         append(log, [b"x"], epoch=9)
     assert ErrorCode.KAFKA_STORAGE_ERROR is refused.value.code
@@ -104,8 +104,8 @@ def test_a_bit_flipped_in_the_middle_beyond_the_recovery_point_loses_one_batch_a
         log.read(3, max_bytes=1000, upper_offset=6)
     owner.close()
     _, log = reopen(storage)
-    assert 3 == log.damaged_from, "a restart does not forget"
-    assert [0, 1, 2, 4, 5] == records_around_damage(log)
+    assert log.damaged_from == 3, "a restart does not forget"
+    assert records_around_damage(log) == [0, 1, 2, 4, 5]
 
 
 def test_a_bit_flipped_in_the_last_batch_beyond_the_recovery_point_is_a_torn_tail():
@@ -113,7 +113,7 @@ def test_a_bit_flipped_in_the_last_batch_beyond_the_recovery_point_is_a_torn_tai
     flip(storage, path, 5 * BATCH_BYTES + 70)
     _, log = reopen(storage)
     assert log.damaged_from is None
-    assert expected(0, 1, 2, 3, 4) == read_all(log)
+    assert read_all(log) == expected(0, 1, 2, 3, 4)
 
 
 @pytest.mark.parametrize("position", [0, 7, 8, 11, 16, 20, 25, 65])
@@ -122,14 +122,14 @@ def test_a_bit_flipped_below_the_recovery_point_is_found_by_the_reader_and_remem
     storage, path = a_log(6, checkpointed=6)
     flip(storage, path, number * BATCH_BYTES + position)
     owner, log = reopen(storage)
-    assert 0 == owner.directory.scanned_bytes
-    assert [offset for offset in range(6) if offset != number] == records_around_damage(log)
-    assert number == log.damaged_from
+    assert owner.directory.scanned_bytes == 0
+    assert records_around_damage(log) == [offset for offset in range(6) if offset != number]
+    assert log.damaged_from == number
     append(log, [b"x"], epoch=9)
     owner.close()
     _, log = reopen(storage)
-    assert number == log.damaged_from
-    assert [offset for offset in range(7) if offset != number] == records_around_damage(log)
+    assert log.damaged_from == number
+    assert records_around_damage(log) == [offset for offset in range(7) if offset != number]
 
 
 def test_damage_right_before_known_damage_hides_nothing_that_lies_behind():
@@ -137,10 +137,10 @@ def test_damage_right_before_known_damage_hides_nothing_that_lies_behind():
     storage, path = a_log(6, checkpointed=6)
     flip(storage, path, 4 * BATCH_BYTES + 70)
     _, log = reopen(storage)
-    assert [0, 1, 2, 3, 5] == records_around_damage(log)
+    assert records_around_damage(log) == [0, 1, 2, 3, 5]
     flip(storage, path, 3 * BATCH_BYTES + 70)
-    assert [0, 1, 2, 5] == records_around_damage(log)
-    assert 3 == log.damaged_from
+    assert records_around_damage(log) == [0, 1, 2, 5]
+    assert log.damaged_from == 3
 
 
 def test_a_zeroed_page_in_the_middle_costs_only_what_it_covers():
@@ -150,8 +150,8 @@ def test_a_zeroed_page_in_the_middle_costs_only_what_it_covers():
     file.sync()
     _, log = reopen(storage)
     lost = {offset for offset in range(40) if offset * BATCH_BYTES < 1500 and (offset + 1) * BATCH_BYTES > 1010}
-    assert [offset for offset in range(40) if offset not in lost] == records_around_damage(log)
-    assert min(lost) == log.damaged_from
+    assert records_around_damage(log) == [offset for offset in range(40) if offset not in lost]
+    assert log.damaged_from == min(lost)
 
 
 def test_without_its_checkpoint_file_a_directory_never_takes_a_broken_end_for_a_torn_tail():
@@ -160,8 +160,8 @@ def test_without_its_checkpoint_file_a_directory_never_takes_a_broken_end_for_a_
     storage.unlink("data/recovery-point-offset-checkpoint")
     flip(storage, path, 3 * BATCH_BYTES + 70)
     _, log = reopen(storage)
-    assert 3 == log.damaged_from
-    assert expected(0, 1, 2) == readable(log)
+    assert log.damaged_from == 3
+    assert readable(log) == expected(0, 1, 2)
 
 
 @pytest.mark.parametrize("name", ["recovery-point", "log-start", "replication"])
@@ -172,9 +172,9 @@ def test_a_broken_checkpoint_file_costs_a_scan_and_no_records(name, content):
     file.live[:] = content
     file.sync()
     owner, log = reopen(storage)
-    assert expected(*range(6)) == read_all(log)
+    assert read_all(log) == expected(*range(6))
     assert log.damaged_from is None
-    assert 6 == append(log, [b"next"], epoch=9).base_offset
+    assert append(log, [b"next"], epoch=9).base_offset == 6
     owner.close()
 
 
@@ -182,13 +182,13 @@ def test_only_what_lies_beyond_the_recovery_point_is_read():
     storage, _ = a_log(50, checkpointed=45)
     storage.calls.clear()
     owner, log = reopen(storage)
-    assert 5 * BATCH_BYTES == owner.directory.scanned_bytes
-    assert 50 == log.durable_end_offset
+    assert owner.directory.scanned_bytes == 5 * BATCH_BYTES
+    assert log.durable_end_offset == 50
     storage, _ = a_log(50, checkpointed=50)
     storage.calls.clear()
     owner, log = reopen(storage)
-    assert 0 == owner.directory.scanned_bytes
-    assert [] == [call for call in storage.calls if call[1].endswith(".log")], "not even opened"
+    assert owner.directory.scanned_bytes == 0
+    assert [call for call in storage.calls if call[1].endswith(".log")] == [], "not even opened"
 
 
 def test_recovered_records_count_as_durable_only_after_their_sync():
@@ -197,9 +197,9 @@ def test_recovered_records_count_as_durable_only_after_their_sync():
     owner = Owner(storage)
     owner.directory.open(lambda topic_id, name: CONFIG)
     log = owner.directory.logs[TOPIC_ID, 0]
-    assert (2, 6) == (log.durable_end_offset, log.log_end_offset)
+    assert (log.durable_end_offset, log.log_end_offset) == (2, 6)
     owner.settle()
-    assert 6 == log.durable_end_offset
+    assert log.durable_end_offset == 6
 
 
 @pytest.mark.parametrize("seed", range(30))
@@ -221,7 +221,7 @@ def test_nothing_acknowledged_is_lost_when_the_power_goes_while_segments_roll(se
     log = owner.directory.logs.get((TOPIC_ID, 0)) or owner.log(config=config)
     assert durable <= log.log_end_offset <= 20
     assert log.damaged_from is None
-    assert expected(*range(log.log_end_offset)) == read_all(log)
+    assert read_all(log) == expected(*range(log.log_end_offset))
 
 
 def test_a_missing_segment_in_the_middle_is_damage():
@@ -229,8 +229,8 @@ def test_a_missing_segment_in_the_middle_is_damage():
     storage, path = a_log(8, config=config)
     storage.unlink(path.replace("0.log", "4.log"))
     _, log = reopen(storage, config)
-    assert 4 == log.damaged_from
-    assert [0, 1, 2, 3, 6, 7] == records_around_damage(log)
+    assert log.damaged_from == 4
+    assert records_around_damage(log) == [0, 1, 2, 3, 6, 7]
 
 
 @pytest.mark.parametrize("what", ["missing", "broken"])
@@ -243,7 +243,7 @@ def test_leader_epochs_are_learned_from_the_batches_when_their_file_is_gone(what
     else:
         storage.file(file).live[:] = b"0\n1\nx y\n"
     _, log = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
+    assert log.leader_epochs._entries == [(1, 0), (2, 3), (3, 6)]
 
 
 def test_records_of_another_batch_inside_a_value_are_not_taken_for_what_follows_a_flipped_bit():
@@ -263,8 +263,8 @@ def test_records_of_another_batch_inside_a_value_are_not_taken_for_what_follows_
     path = log.segments[0].file.path
     flip(storage, path, len(batch([b"first"])) + 62)
     _, log = reopen(storage)
-    assert [0, 2] == records_around_damage(log)
-    assert (2, b"third") == read_all(log, 2)[0]
+    assert records_around_damage(log) == [0, 2]
+    assert read_all(log, 2)[0] == (2, b"third")
 
 
 def test_damage_that_retention_deletes_is_forgotten():
@@ -272,11 +272,11 @@ def test_damage_that_retention_deletes_is_forgotten():
     storage, path = a_log(8, checkpointed=8, config=config)
     flip(storage, path.replace("0.log", "2.log"), 70)
     owner, log = reopen(storage, config)
-    assert [0, 1, 3, 4, 5, 6, 7] == records_around_damage(log)
+    assert records_around_damage(log) == [0, 1, 3, 4, 5, 6, 7]
     log.advance_high_watermark(8)
     expire(log, 10**9)
     assert log.damaged_from is None
-    assert 8 == append(log, [b"next"], epoch=9).base_offset
+    assert append(log, [b"next"], epoch=9).base_offset == 8
     owner.settle()
     owner.close()
     _, log = reopen(storage, config)
@@ -289,12 +289,12 @@ def test_damage_is_forgotten_when_the_log_is_fetched_again():
     owner, log = reopen(storage)
     log.truncate_fully_and_start_at(4)
     assert log.damaged_from is None
-    assert 4 == append(log, [b"again"], epoch=9).base_offset
+    assert append(log, [b"again"], epoch=9).base_offset == 4
     owner.settle()
     owner.close()
     _, log = reopen(storage)
     assert log.damaged_from is None
-    assert [(4, b"again")] == read_all(log)
+    assert read_all(log) == [(4, b"again")]
 
 
 @pytest.mark.parametrize("log_start_offset", [0, 5])
@@ -314,11 +314,11 @@ def test_a_checkpoint_of_a_relaxed_topic_makes_nothing_readable_before_it_is_syn
     owner = Owner(storage)
     owner.directory.open()
     log = owner.directory.logs[TOPIC_ID, 0]
-    assert log_start_offset == log.high_watermark == log.durable_end_offset
+    assert log.high_watermark == log.durable_end_offset == log_start_offset
     log.on_durable = lambda: log.advance_high_watermark(log.durable_end_offset)
     owner.settle()
-    assert 6 == log.high_watermark == log.durable_end_offset
-    assert expected(*range(log_start_offset, 6)) == [one for one in read_all(log) if one[0] >= log_start_offset]
+    assert log.high_watermark == log.durable_end_offset == 6
+    assert [one for one in read_all(log) if one[0] >= log_start_offset] == expected(*range(log_start_offset, 6))
 
 
 @pytest.mark.parametrize(("how", "lost"), [("one batch", 7), ("all batches", 4), ("the file", 4)])
@@ -332,9 +332,9 @@ def test_s18_a_sealed_segment_that_lost_what_was_synced_is_damage_to_its_readers
         truncate_file(storage, middle, 3 * BATCH_BYTES if how == "one batch" else 0)
     owner, log = reopen(storage, config)
     kept = [*range(lost), *range(8, 12)]
-    assert kept == records_around_damage(log)
-    assert lost == log.damaged_from
+    assert records_around_damage(log) == kept
+    assert log.damaged_from == lost
     owner.close()
     _, log = reopen(storage, config)
-    assert lost == log.damaged_from
-    assert kept == records_around_damage(log)
+    assert log.damaged_from == lost
+    assert records_around_damage(log) == kept

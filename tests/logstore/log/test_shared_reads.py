@@ -31,7 +31,7 @@ def test_a_batch_is_checked_once_for_all_its_readers(owner, monkeypatch):
     append(log, [bytes(1000)] * 100)
     monkeypatch.setattr("logstore.log.log_reader.crc32c", lambda data: checked.append(data) or crc32c(data))
     found = {bytes(read(log, max_bytes=max_bytes).data) for max_bytes in [1 << 20, 1000] * 100}
-    assert (1, 1) == (len(found), len(checked))
+    assert (len(found), len(checked)) == (1, 1)
 
 
 @pytest.mark.ci
@@ -51,7 +51,7 @@ def test_a_shared_read_returns_what_a_read_of_the_file_returns():
                 "max_offsets": chance.choice((1, 100, 100)),
             }
             found = read(log, offset, **options)
-            assert read(log, offset, **options, is_shared=False) == found
+            assert found == read(log, offset, **options, is_shared=False)
             shared_count += found is read(log, offset, **options)
         if chance.random() < 0.3:
             log.truncate_to(max(log.log_end_offset - chance.randint(1, 3), log.high_watermark))
@@ -79,7 +79,7 @@ def test_a_repair_drops_the_shared_batches(owner):
     read(log)
     flip(log.disk.storage, log.segments[0].file.path, EPOCH_AT + 3, bit=2)
     read(log, is_shared=False)
-    assert 0 == log.disk.checked_slices.size_bytes
+    assert log.disk.checked_slices.size_bytes == 0
 
 
 def test_s18_unchecked_bytes_are_not_shared(owner):
@@ -96,7 +96,7 @@ def test_s18_shared_batches_hide_damage_only_from_consumers_and_only_until_the_n
         append(log, [b"value"])
         intact = read(log)
         flip(log.disk.storage, log.segments[0].file.path, log.size_bytes - 3)
-        assert intact == read(log)
+        assert read(log) == intact
     with pytest.raises(DamagedRangeError):
         read(logs[0], is_shared=False)
     owner.directory.tick(1000)
@@ -145,8 +145,8 @@ def test_a_read_of_cached_bytes_only_names_what_is_missing_and_never_waits():
             read(log, 25, cached_only=True)
         assert missing.value.path.endswith(suffix)
         storage.cached.add(missing.value.path)
-    assert 25 == read(log, 25, cached_only=True).base_offset
-    assert [] == storage.waits
+    assert read(log, 25, cached_only=True).base_offset == 25
+    assert storage.waits == []
 
 
 def test_the_first_search_by_time_after_a_start_never_waits():
@@ -162,8 +162,8 @@ def test_the_first_search_by_time_after_a_start_never_waits():
         with pytest.raises(NotCachedError) as missing:
             log.offset_for_timestamp(1025, upper_offset=50, cached_only=True)
         storage.cached.add(missing.value.path)
-    assert 25 == log.offset_for_timestamp(1025, upper_offset=50, cached_only=True).offset
-    assert [] == storage.waits
+    assert log.offset_for_timestamp(1025, upper_offset=50, cached_only=True).offset == 25
+    assert storage.waits == []
 
 
 @pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="only Linux can test its page cache")
@@ -174,4 +174,4 @@ def test_a_file_system_that_cannot_test_its_cache_is_read_directly(monkeypatch, 
             raise error
 
     monkeypatch.setattr(os, "preadv", preadv)
-    assert is_cached == PosixStorage().is_cached(0, 1 << 20, 0)
+    assert PosixStorage().is_cached(0, 1 << 20, 0) == is_cached

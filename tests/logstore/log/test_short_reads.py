@@ -44,7 +44,7 @@ def test_a_short_read_ends_with_the_batch_that_reaches_its_offsets(compacts):
         count, size = chance.choice((1, 1, 1, 5, 30)), chance.choice((1, 1, 50, 900))
         append_keyed(log, [(b"%d" % chance.randrange(400), bytes(size)) for _ in range(count)])
     commit(owner, log)
-    assert compacts == (clean(log) is not None) == log.may_have_holes
+    assert (clean(log) is not None) == log.may_have_holes == compacts
     for _ in range(400):
         offset, max_offsets = chance.randrange(log.log_end_offset), chance.choice((1, 2, 10, 200))
         limits = {"max_bytes": chance.choice((1, 2000, 1 << 20)), "upper_offset": log.log_end_offset - offset % 50}
@@ -53,7 +53,7 @@ def test_a_short_read_ends_with_the_batch_that_reaches_its_offsets(compacts):
             expected += batch.buffer
             if batch.next_offset >= offset + max_offsets:
                 break
-        assert expected == bytes(read(log, offset, max_offsets=max_offsets, **limits).data), (offset, max_offsets)
+        assert bytes(read(log, offset, max_offsets=max_offsets, **limits).data) == expected, (offset, max_offsets)
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_a_short_read_reads_little_and_checks_what_it_returns(owner, monkeypatch
     monkeypatch.setattr("logstore.log.log_reader.crc32c", lambda data: checked.append(data) or crc32c(data))
     storage.log_bytes = 0
     data = read(log, 1025, max_offsets=max_offsets).data
-    assert batches == len(list(iterate_batches(data))) == len(checked)
+    assert len(list(iterate_batches(data))) == len(checked) == batches
     assert storage.log_bytes <= 1.5 * len(data) + 2 * WINDOW_BYTES
 
 
@@ -81,8 +81,8 @@ def test_a_short_read_returns_no_damaged_batch(tmp_path):
     with file.open("r+b") as opened:
         opened.seek(file.read_bytes().index(b"record-70"))
         opened.write(b"R")
-    assert 70 == read(log, 68, max_offsets=2).next_offset
+    assert read(log, 68, max_offsets=2).next_offset == 70
     with pytest.raises(DamagedRangeError):
         read(log, 70, max_offsets=1)
-    assert 72 == read(log, 71, max_offsets=1).next_offset
+    assert read(log, 71, max_offsets=1).next_offset == 72
     owner.close()

@@ -34,7 +34,7 @@ def test_a_lost_tail_undoes_no_deletion_even_if_the_write_of_the_start_is_interr
         storage, _, log = trimmed(RELAXED)
         storage.file(log.segments.active.file.path).pending.clear()
         storage.crash(Random(0))
-        assert [15] == [found.log_start_offset for found in list_logs(storage, "data")]
+        assert [found.log_start_offset for found in list_logs(storage, "data")] == [15]
         storage.changes_left = changes
         with contextlib.suppress(PowerFailureError):
             Owner(storage).open()
@@ -44,7 +44,7 @@ def test_a_lost_tail_undoes_no_deletion_even_if_the_write_of_the_start_is_interr
         append(owner.log(), [b"new"])
         owner.settle()
         storage.crash(Random(changes))
-        assert [(15, b"new")] == read_all(Owner(storage).open().log())
+        assert read_all(Owner(storage).open().log()) == [(15, b"new")]
 
 
 @pytest.mark.parametrize("config", [RELAXED, None])
@@ -56,7 +56,7 @@ def test_a_log_that_lacks_synced_records_stays_damaged_when_it_is_emptied(config
     for _ in range(2):
         storage.crash(Random(0))
         log = Owner(storage).open().log()
-        assert ([], 15, 15) == (read_all(log), log.log_start_offset, log.damaged_from)
+        assert (read_all(log), log.log_start_offset, log.damaged_from) == ([], 15, 15)
 
 
 def test_a_log_that_starts_again_takes_no_record_below_its_stored_start():
@@ -69,4 +69,4 @@ def test_a_log_that_starts_again_takes_no_record_below_its_stored_start():
     append(log, [b"new"])
     owner.settle()
     storage.crash(Random(0))
-    assert [(0, b"new")] == read_all(Owner(storage).open().log())
+    assert read_all(Owner(storage).open().log()) == [(0, b"new")]

@@ -39,7 +39,7 @@ def test_a_hole_reaches_from_the_start_of_a_sector_or_batch_to_the_end_of_the_se
     storage, path = a_log(30)
     zero(storage, path, start, end)
     offset = start // BATCH_BYTES
-    assert (offset, offset if is_hole else None) == verdict(storage)
+    assert verdict(storage) == (offset, offset if is_hole else None)
 
 
 @pytest.mark.parametrize("left_bytes", range(1, 14))
@@ -47,12 +47,12 @@ def test_the_leading_zeros_of_a_base_offset_at_the_end_of_a_sector_are_no_hole(l
     storage = SimulatedStorage()
     log = Owner(storage).open().log()
     append(log, [b"x" * (442 - left_bytes)])
-    assert 512 - left_bytes == log.size_bytes
+    assert log.size_bytes == 512 - left_bytes
     append(log, [b"broken"])
     append(log, [b"intact"])
     zero(storage, log.segments[0].file.path, 512 - left_bytes, 512)
     flip(storage, log.segments[0].file.path, 550)
-    assert (1, 1 if left_bytes >= 8 else None) == verdict(storage)
+    assert verdict(storage) == (1, 1 if left_bytes >= 8 else None)
 
 
 @pytest.mark.parametrize("flipped", [2, 5, 20])
@@ -60,7 +60,7 @@ def test_a_flipped_bit_beside_a_hole_is_damage(flipped):
     storage, path = a_log(30)
     zero(storage, path, 512, 1024)
     flip(storage, path, flipped * BATCH_BYTES + 70)
-    assert (min(flipped, 6), None) == verdict(storage)
+    assert verdict(storage) == (min(flipped, 6), None)
 
 
 def test_a_hole_below_the_recovery_point_is_damage():
@@ -68,21 +68,21 @@ def test_a_hole_below_the_recovery_point_is_damage():
     zero(storage, path, 512, 1024)
     del storage.file(path).live[-BATCH_BYTES:]  # makes recovery read the whole log
     storage.file(path).sync()
-    assert (6, None) == verdict(storage)
+    assert verdict(storage) == (6, None)
 
 
 def test_a_hole_is_damage_if_the_recovery_points_are_lost():
     storage, path = a_log(30)
     zero(storage, path, 512, 1024)
     storage.unlink("data/recovery-point-offset-checkpoint")
-    assert (6, None) == verdict(storage)
+    assert verdict(storage) == (6, None)
 
 
 def test_a_hole_before_a_later_segment_is_damage():
     storage, _ = a_log(40, config=LogConfig(segment_bytes=20 * BATCH_BYTES))
     for path in storage.paths(".log"):
         zero(storage, path, 512, 1024)
-    assert (6, None) == verdict(storage)
+    assert verdict(storage) == (6, None)
 
 
 @pytest.mark.parametrize(("then", "torn_from"), [("large write", 2), ("small write", None), ("lost redo log", None)])
@@ -93,7 +93,7 @@ def test_a_hole_is_damage_before_an_entry_of_the_redo_log_or_if_that_is_lost(the
     zero(storage, logs[0].segments[0].file.path, 512, 1024)
     if then == "lost redo log":
         storage.unlink(RING)
-    assert (2, torn_from) == verdict(storage, owner_with_ring)
+    assert verdict(storage, owner_with_ring) == (2, torn_from)
 
 
 def test_the_records_after_a_hole_are_counted_and_pass_verification_when_they_are_set_aside():
@@ -108,4 +108,4 @@ def test_the_records_after_a_hole_are_counted_and_pass_verification_when_they_ar
     assert Severity.DAMAGE in severities()
     directory.logs[KEY].truncate_to(3, destination=permanent_folder("hole", 0))
     (file,) = directory.measure_set_aside()[1]
-    assert (23, {Severity.NOTE}) == (sum(count_records(storage, file)), severities())
+    assert (sum(count_records(storage, file)), severities()) == (23, {Severity.NOTE})

@@ -39,8 +39,8 @@ def test_no_power_failure_brings_back_what_was_truncated(offset, seed, checkpoin
     log.truncate_to(offset)
     storage.crash(Random(seed))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert expected(offset) == read_all(log)
-    assert offset == log.log_end_offset
+    assert read_all(log) == expected(offset)
+    assert log.log_end_offset == offset
     assert log.damaged_from is None
 
 
@@ -71,7 +71,7 @@ def test_a_truncation_that_the_disk_refuses_takes_the_directory_offline_and_lose
     assert owner.directory.is_offline
     storage.kill()
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert expected(4) == read_all(log)[:4]
+    assert read_all(log)[:4] == expected(4)
     assert log.damaged_from is None
 
 
@@ -100,9 +100,9 @@ def test_a_truncation_forgets_epochs_and_offsets_beyond_it():
     _, _, log = a_synced_log()
     log.advance_high_watermark(8)
     log.truncate_to(5)
-    assert [(1, 0), (2, 4)] == log.leader_epochs._entries
-    assert (5, 5, 5) == (log.high_watermark, log.durable_end_offset, log.log_end_offset)
-    assert (2, 5) == log.leader_epochs.end_offset_for(2, log.log_end_offset)
+    assert log.leader_epochs._entries == [(1, 0), (2, 4)]
+    assert (log.high_watermark, log.durable_end_offset, log.log_end_offset) == (5, 5, 5)
+    assert log.leader_epochs.end_offset_for(2, log.log_end_offset) == (2, 5)
 
 
 def test_a_truncation_inside_a_batch_takes_the_batch_whole():
@@ -111,8 +111,8 @@ def test_a_truncation_inside_a_batch_takes_the_batch_whole():
     append(log, [b"a"])
     append(log, [b"b", b"c", b"d"])
     log.truncate_to(3)
-    assert 1 == log.log_end_offset
-    assert [(0, b"a")] == read_all(log)
+    assert log.log_end_offset == 1
+    assert read_all(log) == [(0, b"a")]
 
 
 def test_a_truncation_beyond_the_end_changes_nothing():
@@ -120,7 +120,7 @@ def test_a_truncation_beyond_the_end_changes_nothing():
     storage.calls.clear()
     log.truncate_to(9)
     log.truncate_to(100)
-    assert [] == storage.calls
+    assert storage.calls == []
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -130,10 +130,10 @@ def test_a_fully_truncated_log_is_empty_after_any_crash(offset, seed):
     log.truncate_fully_and_start_at(offset)
     storage.crash(Random(seed))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert (offset, offset) == (log.log_start_offset, log.log_end_offset)
-    assert [] == log.leader_epochs._entries
+    assert (log.log_start_offset, log.log_end_offset) == (offset, offset)
+    assert log.leader_epochs._entries == []
     assert log.damaged_from is None
-    assert offset == append(log, [b"x"], epoch=9).base_offset
+    assert append(log, [b"x"], epoch=9).base_offset == offset
 
 
 def a_log_truncated_after_a_lack_of_space():
@@ -141,7 +141,7 @@ def a_log_truncated_after_a_lack_of_space():
     storage.fail("open", errno.ENOSPC, path="recovery-point-offset-checkpoint.tmp")
     with pytest.raises(RefusedError, match="no space to write the checkpoints"):
         log.truncate_to(3)
-    assert 6 == log.log_end_offset
+    assert log.log_end_offset == 6
     log.truncate_to(3)
     return storage, owner, log
 
@@ -152,7 +152,7 @@ def test_s18_a_truncation_after_a_lack_of_space_is_no_damage_after_a_kill():
     storage.kill()
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert log.damaged_from is None
-    assert expected(3) == read_all(log)
+    assert read_all(log) == expected(3)
 
 
 @pytest.mark.parametrize("seed", range(30))
@@ -163,6 +163,6 @@ def test_s3_what_is_written_after_a_truncation_counts_as_durable_only_after_its_
     owner = Owner(storage)
     owner.directory.open(lambda _topic_id, _name: CONFIG)
     log = owner.directory.logs[TOPIC_ID, 0]
-    assert expected(3)[: log.durable_end_offset] == read_all(log)[: log.durable_end_offset]
-    assert 3 >= log.durable_end_offset
-    assert (7 if log.log_end_offset > 3 else 1) == log.leader_epochs.latest
+    assert read_all(log)[: log.durable_end_offset] == expected(3)[: log.durable_end_offset]
+    assert log.durable_end_offset <= 3
+    assert log.leader_epochs.latest == (7 if log.log_end_offset > 3 else 1)

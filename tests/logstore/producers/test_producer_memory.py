@@ -82,10 +82,10 @@ def test_the_longest_idle_producers_of_the_whole_directory_go_first_and_that_is_
     assert directory.expiry.early_eviction_ms is None
     directory.write(2, range(20, 24))
     directory.tick(1000)
-    assert [[4, 2, 0], [5, 3, 1], [20, 21, 22, 23]] == [directory.known(partition) for partition in range(3)]
-    assert (10 * ENTRY_BYTES, 17 * MINUTE_MS + 1000) == (
-        directory.expiry.size_bytes,
-        directory.expiry.early_eviction_ms,
+    assert [directory.known(partition) for partition in range(3)] == [[4, 2, 0], [5, 3, 1], [20, 21, 22, 23]]
+    assert (directory.expiry.size_bytes, directory.expiry.early_eviction_ms) == (
+        10 * ENTRY_BYTES,
+        17 * MINUTE_MS + 1000,
     )
     directory.tick(DAY_MS - 18 * MINUTE_MS)
     assert directory.expiry.early_eviction_ms is not None, "a retry of producer 6 would still be written twice"
@@ -102,9 +102,9 @@ def test_idle_producers_shrink_before_any_is_forgotten_and_their_retries_are_sti
     directory.wait(10)
     assert send(log, idempotent(0, producer_id=0)).is_duplicate
     directory.wait(1)
-    assert (5 * ENTRY_BYTES, None) == (directory.expiry.size_bytes, directory.expiry.early_eviction_ms)
-    assert ErrorCode.DUPLICATE_SEQUENCE_NUMBER == code_of(log, idempotent(0, producer_id=0))
-    assert (20, 25) == tuple(send(log, idempotent(sequence, producer_id=0)).base_offset for sequence in (4, 5))
+    assert (directory.expiry.size_bytes, directory.expiry.early_eviction_ms) == (5 * ENTRY_BYTES, None)
+    assert code_of(log, idempotent(0, producer_id=0)) == ErrorCode.DUPLICATE_SEQUENCE_NUMBER
+    assert tuple(send(log, idempotent(sequence, producer_id=0)).base_offset for sequence in (4, 5)) == (20, 25)
 
 
 def test_at_twice_the_budget_only_new_producers_of_clients_are_refused_until_others_are_idle():
@@ -114,8 +114,8 @@ def test_at_twice_the_budget_only_new_producers_of_clients_are_refused_until_oth
     directory.copy(1, range(5), is_behind=False)
     with pytest.raises(RefusedError, match=r"raise log\.dir\.producer\.memory\.bytes") as refusal:
         directory.write(0, [5])
-    assert (ErrorCode.NOT_ENOUGH_REPLICAS, 5) == (refusal.value.code, log.log_end_offset)
-    assert ErrorCode.NOT_ENOUGH_REPLICAS == code_of(directory.logs[2], idempotent(0, producer_id=0))
+    assert (refusal.value.code, log.log_end_offset) == (ErrorCode.NOT_ENOUGH_REPLICAS, 5)
+    assert code_of(directory.logs[2], idempotent(0, producer_id=0)) == ErrorCode.NOT_ENOUGH_REPLICAS
     assert send(log, idempotent(0, producer_id=0)).is_duplicate
     send(log, idempotent(1, producer_id=0))
     directory.copy(1, [6], is_behind=False)
@@ -123,7 +123,7 @@ def test_at_twice_the_budget_only_new_producers_of_clients_are_refused_until_oth
     own = idempotent(0, producer_id=8)
     log.append(own, check_batches(own, max_batch_bytes=999), leader_epoch=1, now_ms=0, admits_any_producer=True)
     directory.wait(10)
-    assert ErrorCode.NOT_ENOUGH_REPLICAS == code_of(log, idempotent(0, producer_id=5))
+    assert code_of(log, idempotent(0, producer_id=5)) == ErrorCode.NOT_ENOUGH_REPLICAS
     directory.wait(1)
     directory.write(0, [5])
 
@@ -133,9 +133,9 @@ def test_a_write_after_a_long_pause_of_the_process_is_young_for_ten_minutes():
     directory.write(0, [1, 2])  # after the pause, but before the next tick
     directory.tick(2 * YOUNG_MS)
     directory.wait(9)
-    assert [1, 2] == directory.known(0)
+    assert directory.known(0) == [1, 2]
     directory.wait(1)
-    assert [2] == directory.known(0)
+    assert directory.known(0) == [2]
 
 
 def test_a_producer_with_an_open_transaction_is_neither_shrunk_nor_forgotten():
@@ -146,7 +146,7 @@ def test_a_producer_with_an_open_transaction_is_neither_shrunk_nor_forgotten():
     directory.write(0, [2, 3])
     for _ in ("young", "loaded"):
         directory.wait(30)
-        assert ([1], 3) == (directory.known(0), directory.logs[0].known_producers().entries[1].batch_count)
+        assert (directory.known(0), directory.logs[0].known_producers().entries[1].batch_count) == ([1], 3)
         directory.restart()
 
 
@@ -161,12 +161,12 @@ def test_producers_of_unknown_age_refuse_nobody_stay_ten_minutes_and_then_go_by_
     if source in ("snapshot", "replay"):
         directory.restart()
     directory.expiry.configure(expiration_ms=DAY_MS, budget_bytes=5 * ENTRY_BYTES + 32)
-    assert 19 == len(directory.known(0))
+    assert len(directory.known(0)) == 19
     directory.write(1, [50, 51])
     directory.wait(10)
-    assert 19 == len(directory.known(0))
+    assert len(directory.known(0)) == 19
     directory.wait(1)
-    assert ([2, 1, 19], [50, 51]) == (directory.known(0), directory.known(1))
+    assert (directory.known(0), directory.known(1)) == ([2, 1, 19], [50, 51])
 
 
 def test_producers_of_unknown_age_go_before_those_that_are_known_to_be_idle_for_longer():
@@ -177,7 +177,7 @@ def test_producers_of_unknown_age_go_before_those_that_are_known_to_be_idle_for_
     directory.wait(11)
     directory.write(2, [5])
     directory.wait(1)
-    assert ([1, 2], [4]) == (directory.known(0), directory.known(1))
+    assert (directory.known(0), directory.known(1)) == ([1, 2], [4])
 
 
 def test_a_snapshot_in_the_order_of_ids_as_earlier_releases_wrote_it_is_loaded_in_the_order_of_offsets():
@@ -185,7 +185,7 @@ def test_a_snapshot_in_the_order_of_ids_as_earlier_releases_wrote_it_is_loaded_i
     for producer_id, offset in ((1, 9), (2, 3), (3, 5)):
         checked += struct.pack(">qhiBiiqqq", producer_id, 0, 1, 1, 0, 0, offset, offset, 0)
     state = ProducerState.parse(struct.pack(">hI", 1001, crc32c(checked)) + checked, now_ms=0)
-    assert [2, 3, 1] == list(state.entries)
+    assert list(state.entries) == [2, 3, 1]
 
 
 def test_a_log_refuses_more_young_producers_than_a_restart_or_a_new_replica_would_keep(monkeypatch):
@@ -194,16 +194,16 @@ def test_a_log_refuses_more_young_producers_than_a_restart_or_a_new_replica_woul
     directory = Directory(1000)
     directory.copy(0, range(100, 200))
     directory.tick(1000)
-    assert (list(range(180, 200)), 1000) == (directory.known(0)[-20:], directory.expiry.early_eviction_ms)
+    assert (directory.known(0)[-20:], directory.expiry.early_eviction_ms) == (list(range(180, 200)), 1000)
     for first in (0, 10):
         directory.write(0, range(first, first + 10))
-        assert ErrorCode.NOT_ENOUGH_REPLICAS == code_of(directory.logs[0], idempotent(0, producer_id=99))
+        assert code_of(directory.logs[0], idempotent(0, producer_id=99)) == ErrorCode.NOT_ENOUGH_REPLICAS
         directory.write(1, [first])
         directory.restart()
-    assert list(range(20)) == directory.known(0)[-20:]
+    assert directory.known(0)[-20:] == list(range(20))
     assert len(directory.known(0)) <= 21
     directory.copy(2, range(50), is_behind=False)
-    assert 50 == len(directory.known(2)), "a follower forgets no young producer"
+    assert len(directory.known(2)) == 50, "a follower forgets no young producer"
 
 
 def test_a_node_that_copies_many_logs_limits_their_old_producers_and_reports_that(monkeypatch):
@@ -215,11 +215,11 @@ def test_a_node_that_copies_many_logs_limits_their_old_producers_and_reports_tha
     counts = [len(directory.known(partition)) for partition in range(3)]
     assert 120 <= counts[0] <= 135
     assert 120 <= counts[1] <= 135
-    assert 40 == counts[2]
-    assert (399, 1000) == (directory.known(0)[-1], directory.expiry.early_eviction_ms)
+    assert counts[2] == 40
+    assert (directory.known(0)[-1], directory.expiry.early_eviction_ms) == (399, 1000)
     directory.expiry.configure(expiration_ms=DAY_MS, budget_bytes=1)
     directory.tick(1000)
-    assert [30, 30, 30] == [len(directory.known(partition)) for partition in range(3)]
+    assert [len(directory.known(partition)) for partition in range(3)] == [30, 30, 30]
 
 
 @pytest.mark.sampled(2)
@@ -247,8 +247,8 @@ def test_no_history_writes_a_retry_twice_within_ten_minutes_or_later_without_a_r
         elif is_written(log, sequences.get(key, 0), producer_id, seen):
             written[key], sequences[key] = clock_ms, sequences.get(key, 0) + 1
         table = log.known_producers().entries
-        assert table.size_bytes == sum(len(one) + producer_table.OVERHEAD_BYTES for one in table.packed.values())
-    assert {"twice", ErrorCode.NOT_ENOUGH_REPLICAS} == seen
+        assert sum(len(one) + producer_table.OVERHEAD_BYTES for one in table.packed.values()) == table.size_bytes
+    assert seen == {"twice", ErrorCode.NOT_ENOUGH_REPLICAS}
 
 
 def is_written(log, sequence, producer_id, refusals):
@@ -286,7 +286,7 @@ def test_shrinking_and_forgetting_happen_in_small_steps_and_free_the_memory_that
         assert tracemalloc.get_traced_memory()[0] < 2 * directory.budget_bytes
     finally:
         tracemalloc.stop()
-    assert 100 == len(state.entries)
+    assert len(state.entries) == 100
     assert steps >= 3 * 8000 // (2 * producer_expiry.STEP_ENTRIES)
 
 
@@ -300,4 +300,4 @@ def test_few_new_batches_do_not_cost_a_snapshot_of_a_large_state():
         directory.copy(0, range(count))
         log.producers.take_snapshot_if_new(log.segments, log.log_end_offset, batches_min=1)
         directory.checkpoint()
-        assert expected == snapshots(directory.storage)
+        assert snapshots(directory.storage) == expected

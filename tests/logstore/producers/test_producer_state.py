@@ -47,26 +47,26 @@ class Leader:
 def test_a_retry_of_any_of_the_last_five_batches_gets_its_first_offsets():
     leader = Leader()
     for sequence in range(0, 20, 2):
-        assert (sequence, sequence + 1) == leader.send(a_batch(sequence, 2))
+        assert leader.send(a_batch(sequence, 2)) == (sequence, sequence + 1)
     for sequence in range(10, 20, 2):
-        assert (sequence, sequence + 1) == leader.send(a_batch(sequence, 2))
-    assert 20 == leader.end
+        assert leader.send(a_batch(sequence, 2)) == (sequence, sequence + 1)
+    assert leader.end == 20
 
 
 def test_an_older_retry_is_answered_as_a_duplicate_without_offset():
     leader = Leader()
     for sequence in range(BATCHES_REMEMBERED + 1):
         leader.send(a_batch(sequence))
-    assert "DUPLICATE_SEQUENCE_NUMBER" == leader.send(a_batch(0))
-    assert (1, 1) == leader.send(a_batch(1))
+    assert leader.send(a_batch(0)) == "DUPLICATE_SEQUENCE_NUMBER"
+    assert leader.send(a_batch(1)) == (1, 1)
 
 
 @pytest.mark.parametrize("sequence", [6, 7, 1000, SEQUENCE_MAX, SPAN // 2])
 def test_what_skips_a_sequence_waits_for_the_one_before(sequence):
     leader = Leader()
     leader.send(a_batch(0, 5))
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(sequence))
-    assert (5, 5) == leader.send(a_batch(5))
+    assert leader.send(a_batch(sequence)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
+    assert leader.send(a_batch(5)) == (5, 5)
 
 
 @pytest.mark.parametrize(("sequence", "count"), [(0, 1), (0, 7), (3, 2), (4, 2), (1, 3), (3, 3)])
@@ -76,25 +76,25 @@ def test_a_retry_with_other_batch_bounds_is_no_duplicate(sequence, count):
     leader.send(a_batch(0, 3))
     leader.send(a_batch(3, 3))
     expected = (3, 5) if (sequence, count) == (3, 3) else "OUT_OF_ORDER_SEQUENCE_NUMBER"
-    assert expected == leader.send(a_batch(sequence, count))
+    assert leader.send(a_batch(sequence, count)) == expected
 
 
 def test_an_older_epoch_is_fenced_and_a_newer_one_begins_with_sequence_0():
     leader = Leader()
     leader.send(a_batch(0, epoch=3))
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(1, epoch=4))
-    assert (1, 1) == leader.send(a_batch(0, epoch=5))
-    assert "INVALID_PRODUCER_EPOCH" == leader.send(a_batch(1, epoch=3))
-    assert "INVALID_PRODUCER_EPOCH" == leader.send(a_batch(0, epoch=4))
-    assert (1, 1) == leader.send(a_batch(0, epoch=5))
+    assert leader.send(a_batch(1, epoch=4)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
+    assert leader.send(a_batch(0, epoch=5)) == (1, 1)
+    assert leader.send(a_batch(1, epoch=3)) == "INVALID_PRODUCER_EPOCH"
+    assert leader.send(a_batch(0, epoch=4)) == "INVALID_PRODUCER_EPOCH"
+    assert leader.send(a_batch(0, epoch=5)) == (1, 1)
 
 
 def test_the_second_of_two_batches_cannot_overtake_a_first_that_was_refused():
     """Kafka would accept sequence 1 from an unknown producer, and then refuse 0 for ever (KAFKA-14359)."""
     leader = Leader()
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(1))
-    assert (0, 0) == leader.send(a_batch(0))
-    assert (1, 1) == leader.send(a_batch(1))
+    assert leader.send(a_batch(1)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
+    assert leader.send(a_batch(0)) == (0, 0)
+    assert leader.send(a_batch(1)) == (1, 1)
 
 
 def test_s1_a_batch_that_is_refused_again_is_not_forgotten_among_many_refusals(monkeypatch):
@@ -102,25 +102,25 @@ def test_s1_a_batch_that_is_refused_again_is_not_forgotten_among_many_refusals(m
     leader = Leader(ProducerState(forgotten_up_to=ANYTHING_FORGOTTEN))
     for producer_id in (7, 8, 9, 7, 10):
         leader.state.note_refused(a_batch(0, producer_id=producer_id))
-    assert "NOT_ENOUGH_REPLICAS" == leader.send(a_batch(1, producer_id=7))
-    assert (0, 0) == leader.send(a_batch(0, producer_id=7))
+    assert leader.send(a_batch(1, producer_id=7)) == "NOT_ENOUGH_REPLICAS"
+    assert leader.send(a_batch(0, producer_id=7)) == (0, 0)
 
 
 def test_a_forgotten_producer_goes_on_where_it_was():
     """KIP-360: the producer made no mistake."""
     leader = Leader()
     leader.send(a_batch(0, 10))
-    assert 1 == leader.state.expire(1)
-    assert (10, 10) == leader.send(a_batch(10))
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(5)), "5 may have been written"
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(3, producer_id=8)), "8 never was here"
-    assert (11, 11) == leader.send(a_batch(3, producer_id=6)), "6 may have been"
+    assert leader.state.expire(1) == 1
+    assert leader.send(a_batch(10)) == (10, 10)
+    assert leader.send(a_batch(5)) == "OUT_OF_ORDER_SEQUENCE_NUMBER", "5 may have been written"
+    assert leader.send(a_batch(3, producer_id=8)) == "OUT_OF_ORDER_SEQUENCE_NUMBER", "8 never was here"
+    assert leader.send(a_batch(3, producer_id=6)) == (11, 11), "6 may have been"
 
 
 def test_a_log_without_its_beginning_takes_any_first_sequence():
     leader = Leader(ProducerState(forgotten_up_to=ANYTHING_FORGOTTEN))
-    assert (0, 0) == leader.send(a_batch(77))
-    assert (1, 1) == leader.send(a_batch(78))
+    assert leader.send(a_batch(77)) == (0, 0)
+    assert leader.send(a_batch(78)) == (1, 1)
 
 
 @pytest.mark.parametrize("start", [SEQUENCE_MAX - 7, SEQUENCE_MAX - 6, SEQUENCE_MAX])
@@ -129,10 +129,10 @@ def test_sequences_go_on_with_0_after_the_greatest(start):
     leader.send(a_batch(start, 3))
     sequence = (start + 3) % SPAN
     for number in range(6):
-        assert (3 + 3 * number, 5 + 3 * number) == leader.send(a_batch(sequence, 3))
-        assert (3 + 3 * number, 5 + 3 * number) == leader.send(a_batch(sequence, 3))
+        assert leader.send(a_batch(sequence, 3)) == (3 + 3 * number, 5 + 3 * number)
+        assert leader.send(a_batch(sequence, 3)) == (3 + 3 * number, 5 + 3 * number)
         sequence = (sequence + 3) % SPAN
-    assert "DUPLICATE_SEQUENCE_NUMBER" == leader.send(a_batch(start, 3))
+    assert leader.send(a_batch(start, 3)) == "DUPLICATE_SEQUENCE_NUMBER"
 
 
 def test_an_old_retry_from_before_the_wrap_is_a_retry():
@@ -140,17 +140,17 @@ def test_an_old_retry_from_before_the_wrap_is_a_retry():
     start = SEQUENCE_MAX - 3
     for number in range(BATCHES_REMEMBERED + 3):
         leader.send(a_batch((start + number) % SPAN))
-    assert "DUPLICATE_SEQUENCE_NUMBER" == leader.send(a_batch(start, 3))
-    assert "DUPLICATE_SEQUENCE_NUMBER" == leader.send(a_batch(start + 1, 2))
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(start - 1)), "it may have been written"
-    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(start, 4)), "the last of them is among the remembered"
+    assert leader.send(a_batch(start, 3)) == "DUPLICATE_SEQUENCE_NUMBER"
+    assert leader.send(a_batch(start + 1, 2)) == "DUPLICATE_SEQUENCE_NUMBER"
+    assert leader.send(a_batch(start - 1)) == "OUT_OF_ORDER_SEQUENCE_NUMBER", "it may have been written"
+    assert leader.send(a_batch(start, 4)) == "OUT_OF_ORDER_SEQUENCE_NUMBER", "the last of them is among the remembered"
 
 
 def test_several_batches_are_appended_all_or_none():
     leader = Leader()
-    assert (0, 5) == leader.send(a_batch(0, 2), a_batch(2, 2), a_batch(4, 2))
-    assert (0, 5) == leader.send(a_batch(0, 2), a_batch(2, 2), a_batch(4, 2))
-    assert (2, 5) == leader.send(a_batch(2, 2), a_batch(4, 2))
+    assert leader.send(a_batch(0, 2), a_batch(2, 2), a_batch(4, 2)) == (0, 5)
+    assert leader.send(a_batch(0, 2), a_batch(2, 2), a_batch(4, 2)) == (0, 5)
+    assert leader.send(a_batch(2, 2), a_batch(4, 2)) == (2, 5)
     for batches in (
         [a_batch(6), a_batch(8)],
         [a_batch(4, 2), a_batch(6)],
@@ -163,8 +163,8 @@ def test_several_batches_are_appended_all_or_none():
     ):
         before = leader.end, leader.state.render()
         assert leader.send(*batches) in {"OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_PRODUCER_EPOCH"}
-        assert before == (leader.end, leader.state.render())
-    assert (6, 9) == leader.send(a_batch(6), a_batch(0, producer_id=8), a_batch(7), a_batch(1, producer_id=8))
+        assert (leader.end, leader.state.render()) == before
+    assert leader.send(a_batch(6), a_batch(0, producer_id=8), a_batch(7), a_batch(1, producer_id=8)) == (6, 9)
 
 
 def a_state(seed: int) -> ProducerState:
@@ -179,8 +179,8 @@ def a_state(seed: int) -> ProducerState:
 def test_a_snapshot_restores_the_same_state(seed):
     state = a_state(seed)
     found = ProducerState.parse(state.render(), now_ms=0)
-    assert (state.entries.packed, state.forgotten_up_to) == (found.entries.packed, found.forgotten_up_to)
-    assert state.render() == found.render()
+    assert (found.entries.packed, found.forgotten_up_to) == (state.entries.packed, state.forgotten_up_to)
+    assert found.render() == state.render()
 
 
 def test_no_damaged_byte_of_a_snapshot_goes_unnoticed():
@@ -211,4 +211,4 @@ def test_refusals_name_the_producer_and_what_is_expected():
         state.check([a_batch(9, epoch=2)])
     with pytest.raises(RefusedError, match=r"fenced by epoch 2: request a new producer id") as refusal:
         state.check([a_batch(5, epoch=1)])
-    assert ErrorCode.INVALID_PRODUCER_EPOCH == refusal.value.code
+    assert refusal.value.code == ErrorCode.INVALID_PRODUCER_EPOCH

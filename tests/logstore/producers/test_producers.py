@@ -59,43 +59,43 @@ def test_a_retry_is_answered_with_the_first_offsets_and_writes_nothing(log, stor
     size_bytes = log.size_bytes
     storage.calls.clear()
     again = send(log, idempotent(0, 3))
-    assert (1, 3, False) == (first.base_offset, first.last_offset, first.is_duplicate)
-    assert (1, 3, 0, -1, True) == astuple(again)
-    assert ([], size_bytes) == (storage.calls, log.size_bytes)
+    assert (first.base_offset, first.last_offset, first.is_duplicate) == (1, 3, False)
+    assert astuple(again) == (1, 3, 0, -1, True)
+    assert (storage.calls, log.size_bytes) == ([], size_bytes)
 
 
 def test_a_refused_batch_writes_nothing_and_changes_nothing(log, storage):
     send(log, idempotent(0))
     storage.calls.clear()
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(2))
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(1), idempotent(3))
-    assert ([], 1) == (storage.calls, log.log_end_offset)
-    assert 1 == send(log, idempotent(1)).base_offset
+    assert code_of(log, idempotent(2)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert code_of(log, idempotent(1), idempotent(3)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert (storage.calls, log.log_end_offset) == ([], 1)
+    assert send(log, idempotent(1)).base_offset == 1
 
 
 def test_a_retry_is_answered_also_while_the_disk_is_full(log, storage):
     send(log, idempotent(0))
     storage.capacity_bytes = 0
     assert send(log, idempotent(0), now_ms=5000).is_duplicate
-    assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(1))
+    assert code_of(log, idempotent(1)) == ErrorCode.KAFKA_STORAGE_ERROR
 
 
 def test_what_the_disk_refused_can_be_sent_again(log, storage):
     """S19: the sequence was not used."""
     send(log, idempotent(0))
     storage.shorten(10)
-    assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(1))
+    assert code_of(log, idempotent(1)) == ErrorCode.KAFKA_STORAGE_ERROR
     found = send(log, idempotent(1))
-    assert (1, False) == (found.base_offset, found.is_duplicate)
+    assert (found.base_offset, found.is_duplicate) == (1, False)
 
 
 def test_a_retry_under_log_append_time_gets_the_first_time(storage):
     config = LogConfig(message_timestamp_type=TimestampType.LOG_APPEND_TIME)
     log = Owner(storage).open(config).log(config=config)
-    assert 5000 == send(log, idempotent(0), now_ms=5000).timestamp_ms
-    assert (5000, True) == astuple(send(log, idempotent(0), now_ms=9000))[3:]
+    assert send(log, idempotent(0), now_ms=5000).timestamp_ms == 5000
+    assert astuple(send(log, idempotent(0), now_ms=9000))[3:] == (5000, True)
     _, log = reopened(storage, config)
-    assert (5000, True) == astuple(send(log, idempotent(0), now_ms=9000))[3:]
+    assert astuple(send(log, idempotent(0), now_ms=9000))[3:] == (5000, True)
 
 
 def test_an_old_leader_gets_no_answer_to_a_retry(log):
@@ -103,7 +103,7 @@ def test_an_old_leader_gets_no_answer_to_a_retry(log):
     send(log, idempotent(0), leader_epoch=5)
     with pytest.raises(RefusedError) as refusal:
         send(log, idempotent(0), leader_epoch=4)
-    assert ErrorCode.FENCED_LEADER_EPOCH == refusal.value.code
+    assert refusal.value.code == ErrorCode.FENCED_LEADER_EPOCH
 
 
 def test_duplicates_can_be_found_before_any_other_check(log):
@@ -111,17 +111,17 @@ def test_duplicates_can_be_found_before_any_other_check(log):
     plain = build_batch([(None, b"plain", (), 1)])
     for buffer, expected in ((idempotent(0, 2), (0, 1)), (idempotent(2), None), (plain, None)):
         found = log.duplicate_of(check_batches(buffer, max_batch_bytes=1000))
-        assert expected == (None if found is None else (found.base_offset, found.last_offset))
+        assert (None if found is None else (found.base_offset, found.last_offset)) == expected
 
 
 def test_a_damaged_log_refuses_retries(log):
     """S18: a retry may be of records that were lost."""
     send(log, idempotent(0))
     log.stopped_from = 0
-    assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(0))
+    assert code_of(log, idempotent(0)) == ErrorCode.KAFKA_STORAGE_ERROR
     log.stopped_from = None
     log.is_closed = True
-    assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(0))
+    assert code_of(log, idempotent(0)) == ErrorCode.KAFKA_STORAGE_ERROR
 
 
 # ---- followers
@@ -143,10 +143,10 @@ def test_a_header_that_rotted_hides_no_retry_behind_it(is_in_tail):
     for image in (file.live, file.durable):
         image[ONE_BATCH] ^= 1  # the second batch's base offset, which no checksum covers
     _, log = reopened(storage, LogConfig())
-    assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(4))
+    assert code_of(log, idempotent(4)) == ErrorCode.KAFKA_STORAGE_ERROR
     expected = ErrorCode.KAFKA_STORAGE_ERROR if is_in_tail else ErrorCode.NOT_ENOUGH_REPLICAS
-    assert expected == code_of(log, idempotent(3))
-    assert (1, 4) == (log.damaged_from, log.log_end_offset)
+    assert code_of(log, idempotent(3)) == expected
+    assert (log.damaged_from, log.log_end_offset) == (1, 4)
 
 
 PRODUCER_ID, EPOCH_AND_SEQUENCE = range(43, 51), range(51, 57)
@@ -171,8 +171,8 @@ def test_s13_a_header_counts_if_it_continues_its_producer_or_its_crc_is_right(nu
         for image in (file.live, file.durable):
             image[number * ONE_BATCH + rotten] ^= 1 << bit
         _, log = reopened(storage, LogConfig())
-        assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(3))
-        assert number == log.damaged_from
+        assert code_of(log, idempotent(3)) == ErrorCode.KAFKA_STORAGE_ERROR
+        assert log.damaged_from == number
         for image in (file.live, file.durable):
             image[number * ONE_BATCH + rotten] ^= 1 << bit
         storage.kill()
@@ -190,7 +190,7 @@ def test_a_header_that_rotted_below_the_recovery_point_and_ends_the_log_invents_
         for batch in (1, 2, 3):
             image[batch * ONE_BATCH] ^= 1
     _, log = reopened(storage, LogConfig())
-    assert (1, 3) == (log.damaged_from, log.log_end_offset)
+    assert (log.damaged_from, log.log_end_offset) == (1, 3)
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -216,13 +216,13 @@ def test_a_follower_that_takes_over_knows_every_retry(log):
     while follower.log_end_offset < log.log_end_offset:
         got = log.read(follower.log_end_offset, max_bytes=3 * ONE_BATCH, upper_offset=log.log_end_offset)
         follower.append_replicated(got.data, now_ms=0)
-    assert log.known_producers().entries.packed == follower.known_producers().entries.packed
-    assert [(sequence, True) for sequence in range(3, 8)] == [
+    assert follower.known_producers().entries.packed == log.known_producers().entries.packed
+    assert [
         (found.base_offset, found.is_duplicate)
         for found in (send(follower, idempotent(sequence), leader_epoch=2) for sequence in range(3, 8))
-    ]
-    assert ErrorCode.DUPLICATE_SEQUENCE_NUMBER == code_of(follower, idempotent(2))
-    assert 8 == send(follower, idempotent(8), leader_epoch=2).base_offset
+    ] == [(sequence, True) for sequence in range(3, 8)]
+    assert code_of(follower, idempotent(2)) == ErrorCode.DUPLICATE_SEQUENCE_NUMBER
+    assert send(follower, idempotent(8), leader_epoch=2).base_offset == 8
 
 
 def test_a_follower_appends_what_its_leader_sends_whatever_its_own_state(log):
@@ -231,7 +231,7 @@ def test_a_follower_appends_what_its_leader_sends_whatever_its_own_state(log):
     for offset, batch in ((1, idempotent(40, epoch=3)), (2, idempotent(9, epoch=2))):
         stamp(batch, 0, base_offset=offset, leader_epoch=1)
         log.append_replicated(batch, now_ms=0)
-    assert 3 == send(log, idempotent(10, epoch=2)).base_offset
+    assert send(log, idempotent(10, epoch=2)).base_offset == 3
 
 
 def test_what_is_truncated_from_a_follower_may_be_written_again(log):
@@ -239,16 +239,16 @@ def test_what_is_truncated_from_a_follower_may_be_written_again(log):
     for sequence in range(7):
         send(log, idempotent(sequence))
     log.truncate_to(4)
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(5))
-    assert 4 == send(log, idempotent(4)).base_offset
-    assert [0, 1, 2, 3] == [send(log, idempotent(sequence)).base_offset for sequence in range(4)]
+    assert code_of(log, idempotent(5)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert send(log, idempotent(4)).base_offset == 4
+    assert [send(log, idempotent(sequence)).base_offset for sequence in range(4)] == [0, 1, 2, 3]
 
 
 def test_a_follower_that_starts_after_offset_0_accepts_unknown_producers(log):
     """KIP-360: their first batches are deleted everywhere."""
     log.truncate_fully_and_start_at(500)
-    assert 500 == send(log, idempotent(77)).base_offset
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(76))
+    assert send(log, idempotent(77)).base_offset == 500
+    assert code_of(log, idempotent(76)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
 # ---- restarts
@@ -261,8 +261,8 @@ def test_every_retry_is_known_after_a_restart_of_any_kind(log, storage):
     assert send(log, idempotent(10)).is_duplicate
     owner.close()
     _, log = reopened(storage)
-    assert [6, 7, 8, 9, 10] == [send(log, idempotent(sequence)).base_offset for sequence in range(6, 11)]
-    assert 11 == send(log, idempotent(11)).base_offset
+    assert [send(log, idempotent(sequence)).base_offset for sequence in range(6, 11)] == [6, 7, 8, 9, 10]
+    assert send(log, idempotent(11)).base_offset == 11
 
 
 def test_a_clean_stop_saves_the_reading_of_many_batches(storage):
@@ -272,11 +272,11 @@ def test_a_clean_stop_saves_the_reading_of_many_batches(storage):
         send(log, idempotent(sequence))
     owner.settle()
     owner.close()
-    assert [SNAPSHOT_BATCHES_AT_CLOSE] == snapshots(storage)
+    assert snapshots(storage) == [SNAPSHOT_BATCHES_AT_CLOSE]
     _, log = reopened(storage, LogConfig())
     storage.calls.clear()
     assert send(log, idempotent(SNAPSHOT_BATCHES_AT_CLOSE - 1)).is_duplicate
-    assert [] == [path for call, path in storage.calls if call == "pread" and path.endswith(".log")]
+    assert [path for call, path in storage.calls if call == "pread" and path.endswith(".log")] == []
 
 
 SENT = [(7, 0), (8, 0), (7, 1), (7, 2), (8, 1)]
@@ -290,29 +290,29 @@ def test_a_log_torn_at_any_byte_by_a_kill_knows_just_what_is_left(storage, log):
     for producer_id, sequence in SENT:
         send(log, idempotent(sequence, producer_id=producer_id))
     data = bytes(storage.file(log.segments[0].file.path).live)
-    assert len(SENT) * ONE_BATCH == len(data)
+    assert len(data) == len(SENT) * ONE_BATCH
     for size_bytes in range(len(data) + 1):
         copy = SimulatedStorage()
         fresh = Owner(copy).open().log()
         copy.pwrite(copy.open(f"{fresh.folder}/{0:020d}.log", create=True), data[:size_bytes], 0)
         _, found = reopened(copy, LogConfig())
         whole = size_bytes // ONE_BATCH
-        assert whole == found.log_end_offset
+        assert found.log_end_offset == whole
         for offset, (producer_id, sequence) in enumerate(SENT):
             sent = send(found, idempotent(sequence, producer_id=producer_id))
-            assert (offset, offset < whole) == (sent.base_offset, sent.is_duplicate)
+            assert (sent.base_offset, sent.is_duplicate) == (offset, offset < whole)
 
 
 def test_a_damaged_snapshot_costs_a_rebuild_and_nothing_else(log, storage):
     for sequence in range(11):
         send(log, idempotent(sequence))
         log.disk.write_checkpoints(must_succeed=True)
-    assert [4, 8] == snapshots(storage)
+    assert snapshots(storage) == [4, 8]
     for path in storage.paths(".snapshot"):
         storage.file(path).live[9] ^= 1
     _, log = reopened(storage)
-    assert [6, 7, 8, 9, 10] == [send(log, idempotent(sequence)).base_offset for sequence in range(6, 11)]
-    assert 11 == send(log, idempotent(11)).base_offset
+    assert [send(log, idempotent(sequence)).base_offset for sequence in range(6, 11)] == [6, 7, 8, 9, 10]
+    assert send(log, idempotent(11)).base_offset == 11
 
 
 @pytest.mark.parametrize("operation", ["open", "pwrite", "fdatasync", "rename"])
@@ -324,7 +324,7 @@ def test_a_snapshot_that_finds_no_space_is_written_later(operation, log, storage
         log.disk.write_checkpoints(must_succeed=True)
     assert log.disk.failure is None
     log.disk.write_checkpoints(must_succeed=True)
-    assert [4] == snapshots(storage)
+    assert snapshots(storage) == [4]
 
 
 @pytest.mark.ci
@@ -336,10 +336,10 @@ def test_a_snapshot_is_made_at_each_segment_and_after_many_batches(storage):
         if sequence in {10, SNAPSHOT_BATCHES - 2}:
             owner.directory.checkpoint()
             owner.settle()
-    assert [] == snapshots(storage)
+    assert snapshots(storage) == []
     owner.directory.checkpoint()
     owner.settle()
-    assert [SNAPSHOT_BATCHES] == snapshots(storage)
+    assert snapshots(storage) == [SNAPSHOT_BATCHES]
     log.roll()
     for sequence in range(SNAPSHOT_BATCHES, 4 * SNAPSHOT_BATCHES):
         send(log, idempotent(sequence))
@@ -375,11 +375,11 @@ def test_retention_forgets_no_producer(storage):
     log.advance_high_watermark(9)
     owner.expire(0)
     owner.settle()
-    assert 9 == log.log_start_offset == log.log_end_offset
+    assert log.log_start_offset == log.log_end_offset == 9
     _, log = reopened(storage, config)
-    assert [4, 5, 6, 7, 8] == [send(log, idempotent(sequence)).base_offset for sequence in range(4, 9)]
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(1, producer_id=8))
-    assert 9 == send(log, idempotent(9)).base_offset
+    assert [send(log, idempotent(sequence)).base_offset for sequence in range(4, 9)] == [4, 5, 6, 7, 8]
+    assert code_of(log, idempotent(1, producer_id=8)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert send(log, idempotent(9)).base_offset == 9
 
 
 def test_a_lost_snapshot_is_made_again_although_the_deleted_segment_has_no_producer(storage):
@@ -392,7 +392,7 @@ def test_a_lost_snapshot_is_made_again_although_the_deleted_segment_has_no_produ
     append(log, [b"plain"])
     log.roll()
     owner, log = reopened(storage)
-    assert ([0, 1, 2], [1]) == ([segment.base_offset for segment in log.segments], snapshots(storage))
+    assert ([segment.base_offset for segment in log.segments], snapshots(storage)) == ([0, 1, 2], [1])
     owner.settle()
     log.advance_high_watermark(2)
     log.delete_records_before(2)
@@ -400,8 +400,8 @@ def test_a_lost_snapshot_is_made_again_although_the_deleted_segment_has_no_produ
     owner.close()
     owner.settle()
     _, log = reopened(storage)
-    assert [2] == [segment.base_offset for segment in log.segments]
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(1, producer_id=8))
+    assert [segment.base_offset for segment in log.segments] == [2]
+    assert code_of(log, idempotent(1, producer_id=8)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert send(log, idempotent(0)).is_duplicate
 
 
@@ -419,8 +419,8 @@ def test_a_producer_is_forgotten_when_nothing_came_for_a_day_of_this_process(sto
     owner.directory.tick(6 * DAY_MS - 1)
     assert send(log, idempotent(0, producer_id=1)).is_duplicate
     owner.directory.tick(6 * DAY_MS + 700_000)
-    assert [2] == list(log.producers.state(log.segments).entries)
-    assert 3 == send(log, idempotent(1, producer_id=1)).base_offset
+    assert list(log.producers.state(log.segments).entries) == [2]
+    assert send(log, idempotent(1, producer_id=1)).base_offset == 3
 
 
 @pytest.mark.parametrize("wall_ms", [0, 10 * 365 * DAY_MS])
@@ -448,13 +448,13 @@ def test_a_log_without_idempotent_producers_reads_and_writes_nothing_for_them(st
     owner.directory.checkpoint()
     owner.settle()
     owner.close()
-    assert [] == snapshots(storage)
+    assert snapshots(storage) == []
     storage.calls.clear()
     _, log = reopened(storage)
-    assert [] == [path for call, path in storage.calls if call == "pread" and path.endswith(".log")]
+    assert [path for call, path in storage.calls if call == "pread" and path.endswith(".log")] == []
     send(log, idempotent(0))
-    assert [] == [path for call, path in storage.calls if call == "pread" and path.endswith(".log")], "known without it"
-    assert 21 == len(read_all(log))
+    assert [path for call, path in storage.calls if call == "pread" and path.endswith(".log")] == [], "known without it"
+    assert len(read_all(log)) == 21
 
 
 def test_nothing_stays_open(tmp_path):

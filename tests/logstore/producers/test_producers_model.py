@@ -93,7 +93,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
             epoch, sequence = epoch + 1, 0
         end = self.log.log_end_offset
         appended = send(self.log, idempotent(producer_id, epoch, sequence, count))
-        assert (end, end + count - 1, False) == (appended.base_offset, appended.last_offset, appended.is_duplicate)
+        assert (appended.base_offset, appended.last_offset, appended.is_duplicate) == (end, end + count - 1, False)
         batch = ProducedBatch(sequence, sequence + count - 1, end, end + count - 1, 1000)
         self.written.append(Written(producer_id, epoch, batch))
 
@@ -109,12 +109,12 @@ class ProducersAgainstModel(RuleBasedStateMachine):
             count = batch.last_sequence - batch.base_sequence + 1
             end = self.log.log_end_offset
             appended = send(self.log, idempotent(producer_id, epoch, batch.base_sequence, count))
-            assert (batch.base_offset, batch.last_offset, True) == (
-                appended.base_offset,
-                appended.last_offset,
-                appended.is_duplicate,
+            assert (appended.base_offset, appended.last_offset, appended.is_duplicate) == (
+                batch.base_offset,
+                batch.last_offset,
+                True,
             )
-            assert end == self.log.log_end_offset
+            assert self.log.log_end_offset == end
 
     @rule(producer_id=st.integers(0, 3), sequence=st.integers(0, 30), older=st.integers(0, 1))
     def send_anything(self, producer_id, sequence, older):
@@ -225,7 +225,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def the_log_knows_what_the_model_knows(self):
-        assert self.expected() == known(self.log)
+        assert known(self.log) == self.expected()
 
     @invariant()
     def no_snapshot_lies_beyond_the_end(self):
@@ -258,11 +258,11 @@ class ProducersAgainstModel(RuleBasedStateMachine):
             offset = follower.log_end_offset
             got = self.log.read(offset, max_bytes=max_bytes, upper_offset=self.log.log_end_offset)
             follower.append_replicated(got.data, now_ms=0)
-        assert read_all(self.log) == read_all(follower)
-        assert known(self.log) == known(follower)
+        assert read_all(follower) == read_all(self.log)
+        assert known(follower) == known(self.log)
         state, other = self.log.producers.state(self.log.segments), follower.producers.state(follower.segments)
-        assert {key: entry.run for key, entry in entries_of(state)} == {
-            key: entry.run for key, entry in entries_of(other)
+        assert {key: entry.run for key, entry in entries_of(other)} == {
+            key: entry.run for key, entry in entries_of(state)
         }
 
 
@@ -282,7 +282,7 @@ def test_s13_a_log_that_was_truncated_to_its_start_and_rolled_knows_its_producer
         model.roll()
         model.kill()
         model.the_log_knows_what_the_model_knows()
-        assert [0] == list(known(model.log))
+        assert list(known(model.log)) == [0]
     finally:
         model.teardown()
 

@@ -58,7 +58,7 @@ def refused(log, code):
     end_offset = log.log_end_offset
     with pytest.raises(RefusedError) as found:
         yield
-    assert (code, end_offset) == (found.value.code, log.log_end_offset)
+    assert (found.value.code, log.log_end_offset) == (code, end_offset)
 
 
 def aborted_then_committed():
@@ -77,12 +77,12 @@ def test_sequences_go_on_after_a_marker_and_begin_again_with_a_higher_epoch():
     send(log, 1, b"a", sequence=0)
     end(log, 1, commits=True)
     assert send(log, 1, b"a", sequence=0).is_duplicate
-    assert [] == log.open_transactions()
+    assert log.open_transactions() == []
     send(log, 1, b"b", sequence=1)
     end(log, 1, commits=True, epoch=1)
     with refused(log, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
         send(log, 1, b"c", sequence=2, epoch=1)
-    assert 4 == send(log, 1, b"c", sequence=0, epoch=1).base_offset
+    assert send(log, 1, b"c", sequence=0, epoch=1).base_offset == 4
 
 
 @pytest.mark.parametrize("lost", [(), (".snapshot",), ("-checkpoint",)])
@@ -91,7 +91,7 @@ def test_t4_a_marker_of_an_unknown_producer_fences_across_a_restart(lost):
     end(partition.log, 1, commits=False, epoch=3, coordinator_epoch=5)
     partition.roll()
     log = partition.restart(without=lost)
-    assert (5, -1) == (log.coordinator_epoch_of(1), log.coordinator_epoch_of(2))
+    assert (log.coordinator_epoch_of(1), log.coordinator_epoch_of(2)) == (5, -1)
     for sequence in (0, -1):
         with refused(log, ErrorCode.INVALID_PRODUCER_EPOCH):
             send(log, 1, b"a", epoch=2, sequence=sequence)
@@ -133,11 +133,11 @@ def test_an_open_transaction_outlives_the_limits_of_age_and_number(monkeypatch):
     send(partition.log, 1, b"a", sequence=0)
     for producer_id in range(2, 40):
         end(partition.log, producer_id, commits=True)
-    assert 11 == len(partition.restart().known_producers().entries)
+    assert len(partition.restart().known_producers().entries) == 11
     partition.owner.directory.tick(0)
     partition.owner.directory.tick(10**9)
-    assert 1 == len(partition.log.producers)
-    assert [OpenTransaction(1, 0, 0, -1, 1000, 10**9)] == partition.log.open_transactions()
+    assert len(partition.log.producers) == 1
+    assert partition.log.open_transactions() == [OpenTransaction(1, 0, 0, -1, 1000, 10**9)]
 
 
 def test_a_log_without_transactions_keeps_its_files_and_is_read_without_its_producers():
@@ -145,12 +145,12 @@ def test_a_log_without_transactions_keeps_its_files_and_is_read_without_its_prod
     send(partition.log, 1, b"a", sequence=0, is_transactional=False)
     partition.roll()
     log = partition.restart()
-    assert ([b"a", b"-", b"-"], [], 0) == (committed_values(log), log.open_transactions(), len(log.producers))
-    assert [] == partition.storage.paths(".txnindex")
-    assert 1001 == int.from_bytes(log.known_producers().render()[:2])
+    assert (committed_values(log), log.open_transactions(), len(log.producers)) == ([b"a", b"-", b"-"], [], 0)
+    assert partition.storage.paths(".txnindex") == []
+    assert int.from_bytes(log.known_producers().render()[:2]) == 1001
     send(log, 1, b"b", sequence=1)
     snapshot = log.known_producers().render()
-    assert (1002, snapshot) == (int.from_bytes(snapshot[:2]), ProducerState.parse(snapshot, now_ms=0).render())
+    assert (int.from_bytes(snapshot[:2]), ProducerState.parse(snapshot, now_ms=0).render()) == (1002, snapshot)
 
 
 def test_t3_neither_a_setting_nor_the_reserve_refuses_a_marker_and_retention_goes_on():
@@ -167,9 +167,9 @@ def test_t3_neither_a_setting_nor_the_reserve_refuses_a_marker_and_retention_goe
     end(leader.log, 1, commits=True)
     leader.commit()
     copy(leader.log, follower.log)
-    assert [b"a"] == committed_values(follower.log)
-    assert 0 < expire(leader.log, 0)
-    assert (3, True) == (leader.restart().last_stable_offset, leader.log.has_open_transaction(2, 0))
+    assert committed_values(follower.log) == [b"a"]
+    assert expire(leader.log, 0) > 0
+    assert (leader.restart().last_stable_offset, leader.log.has_open_transaction(2, 0)) == (3, True)
 
 
 # ---- restarts and truncations
@@ -183,11 +183,11 @@ def test_a_marker_above_the_high_watermark_decides_nothing_after_a_restart():
     partition.log.advance_high_watermark(1)
     partition.owner.close()
     log = partition.restart()
-    assert (1, 0) == (log.high_watermark, log.last_stable_offset)
+    assert (log.high_watermark, log.last_stable_offset) == (1, 0)
     log.truncate_to(1)
     end(log, 1, commits=True)
     partition.commit()
-    assert [b"a"] == committed_values(partition.restart())
+    assert committed_values(partition.restart()) == [b"a"]
 
 
 def test_a_tail_lost_in_a_power_failure_leaves_the_transaction_open():
@@ -198,7 +198,7 @@ def test_a_tail_lost_in_a_power_failure_leaves_the_transaction_open():
     partition.commit()
     partition.storage.file(partition.log.segments[0].file.path).pending.clear()
     partition.storage.crash(Random(0))
-    assert (2, True) == (partition.restart().log_end_offset, partition.log.has_open_transaction(1, 0))
+    assert (partition.restart().log_end_offset, partition.log.has_open_transaction(1, 0)) == (2, True)
 
 
 # ---- the index
@@ -214,8 +214,8 @@ def test_t1_no_flipped_bit_or_truncation_of_the_index_shows_an_aborted_record(re
     for position in range(len(intact)):
         for spoil in (flip, truncate_file):
             spoil(partition.storage, path, position)
-            assert [b"committed", b"-", b"-"] == committed_values(partition.restart() if restarts else partition.log)
-        assert intact == partition.storage.file(path).live
+            assert committed_values(partition.restart() if restarts else partition.log) == [b"committed", b"-", b"-"]
+        assert partition.storage.file(path).live == intact
 
 
 def test_an_unreadable_index_refuses_the_read_and_an_unwritable_one_stays_in_memory():
@@ -226,7 +226,7 @@ def test_an_unreadable_index_refuses_the_read_and_an_unwritable_one_stays_in_mem
     partition.storage.fail("pwrite", errno.ENOSPC, path=".txnindex", times=99)
     partition.transaction(b"aborted", commits=False)
     partition.roll()
-    assert [b"committed", b"-", b"-"] == committed_values(partition.log) == committed_values(partition.restart())
+    assert committed_values(partition.log) == committed_values(partition.restart()) == [b"committed", b"-", b"-"]
 
 
 @pytest.mark.sampled(1)
@@ -241,11 +241,11 @@ def test_a_lookup_does_not_grow_with_the_backlog(others_commit):
         partition.commit()
         log = partition.restart()
         partition.storage.calls.clear()
-        assert ((1, 0),) == log.aborted_transactions(0, 4)
+        assert log.aborted_transactions(0, 4) == ((1, 0),)
         return partition.storage.calls
 
-    assert calls(2) == calls(30)
-    assert 1 == len({path for _, path in calls(2)})
+    assert calls(30) == calls(2)
+    assert len({path for _, path in calls(2)}) == 1
 
 
 @pytest.mark.ci
@@ -256,14 +256,14 @@ def test_a_long_transaction_is_found_behind_pages_of_other_aborts():
         partition.transaction(b"short", commits=False)
     end(partition.log, 2, commits=False)
     partition.commit()
-    assert ((1, 101), (2, 0)) == partition.restart().aborted_transactions(101, 103)
+    assert partition.restart().aborted_transactions(101, 103) == ((1, 101), (2, 0))
 
 
 def test_verify_names_a_broken_index_and_open_transactions():
     partition = aborted_then_committed()
     send(partition.log, 2, b"open")
     (found,) = verify_directory(partition.storage, "data")
-    assert ([], {2: 4}) == (found.findings, found.open_transactions)
+    assert (found.findings, found.open_transactions) == ([], {2: 4})
     index = partition.log.segments[0].aborts
     flip(partition.storage, index.path, 50)
     assert "CRC of row 1" in next(verify_directory(partition.storage, "data")).findings[0].message
@@ -276,7 +276,7 @@ def test_verify_names_a_broken_index_and_open_transactions():
 def test_the_index_of_a_lost_segment_is_deleted():
     partition = aborted_then_committed()
     partition.restart(without=[".log"])
-    assert [] == partition.storage.paths(".txnindex")
+    assert partition.storage.paths(".txnindex") == []
 
 
 # ---- damage
@@ -292,10 +292,10 @@ def test_t1_the_next_commit_does_not_count_for_a_damaged_abort_marker(lost, at, 
     flip(partition.storage, segment.file.path, segment.locate(1).position + at, bit)
     log = partition.restart(without=lost)
     log.advance_high_watermark(log.log_end_offset)
-    assert [b"committed", b"-", b"-"] == committed_values(log)
-    assert 1 == log.damaged_from
+    assert committed_values(log) == [b"committed", b"-", b"-"]
+    assert log.damaged_from == 1
     log.truncate_to(1)
-    assert (0, True) == (log.last_stable_offset, log.has_open_transaction(1, 0))
+    assert (log.last_stable_offset, log.has_open_transaction(1, 0)) == (0, True)
 
 
 def test_a_flipped_bit_opens_no_transaction():
@@ -304,7 +304,7 @@ def test_a_flipped_bit_opens_no_transaction():
     partition.commit()
     segment = partition.log.segments[0]
     flip(partition.storage, segment.file.path, segment.locate(4).position + 22, 4)
-    assert ([], 4) == (partition.restart().open_transactions(), partition.log.damaged_from)
+    assert (partition.restart().open_transactions(), partition.log.damaged_from) == ([], 4)
 
 
 # ---- compaction
@@ -318,17 +318,17 @@ def test_a_marker_outlives_its_data_by_the_retention_of_deletions():
     partition.transaction((b"k", None), commits=False)
     partition.roll()
     clean(log, now_ms=0)
-    assert [b"committed"] == [value for _, key, value in read_keyed(log) if key == b"k"]
+    assert [value for _, key, value in read_keyed(log) if key == b"k"] == [b"committed"]
     clean(log, now_ms=99)
     clean(log, now_ms=100, drops_tombstones=False)
-    assert [1, 3, 5] == partition.markers()
+    assert partition.markers() == [1, 3, 5]
     assert find_cleanable(log, 100, drops_tombstones=True).is_due
     clean(log, now_ms=100)
-    assert [1, 5] == partition.markers(), "one has data, the other is the producer's last"
+    assert partition.markers() == [1, 5], "one has data, the other is the producer's last"
     assert not find_cleanable(log, 10**6, drops_tombstones=True).is_due
     log.known_producers().expire(1)
     clean(log, now_ms=100)
-    assert [1] == partition.markers()
+    assert partition.markers() == [1]
 
 
 @pytest.mark.parametrize("lost", [(), ("recovery-point-offset-checkpoint",)])
@@ -341,8 +341,8 @@ def test_an_old_snapshot_does_not_reopen_a_transaction_whose_marker_was_removed(
     partition.log.known_producers().expire(1)
     for _ in range(2):
         clean(partition.log)
-    assert [] == partition.markers()
+    assert partition.markers() == []
     _, newest = partition.storage.paths(".snapshot")
     log = partition.restart(without=[newest.rpartition("/")[2], *lost])
     partition.commit()
-    assert log.log_end_offset == log.last_stable_offset
+    assert log.last_stable_offset == log.log_end_offset

@@ -94,7 +94,7 @@ class LogAgainstList:
             if self.random.random() < 0.4:  # a read repairs indexes, and must not be needed for that
                 self.check()
         for found in verify_directory(self.storage, "data"):
-            assert [] == [one for one in found.findings if "lacks an abort" in one.message]
+            assert [one for one in found.findings if "lacks an abort" in one.message] == []
 
     # ---- the list
 
@@ -142,7 +142,7 @@ class LogAgainstList:
                 epoch=epoch,
                 sequence=-1 if producer_id == WITHOUT_SEQUENCES else sequence,
             )
-        assert offset + len(pairs) == self.log.log_end_offset
+        assert self.log.log_end_offset == offset + len(pairs)
 
     def end_transaction(self):
         producer_id, commits = self.random.choice(PRODUCERS), self.random.random() < 0.5
@@ -219,7 +219,7 @@ class LogAgainstList:
         self.open()
         copy(leader, self.log)
         self.owner.settle()
-        assert leader.log_end_offset == self.log.log_end_offset
+        assert self.log.log_end_offset == leader.log_end_offset
         self.log.delete_records_before(leader.log_start_offset)
 
     # ---- what must hold
@@ -252,10 +252,10 @@ class LogAgainstList:
         expected = [record for record in visible if start <= record[0] < stable_offset]
         found = read_committed(self.log, start, max_bytes=self.random.choice([1, 300, 10_000]))
         if not self.config.compacts:
-            assert expected == found
+            assert found == expected
         assert set(found) <= set(expected)
         if self.log.high_watermark == self.committed_end:
-            assert as_map(expected) == as_map(found)
+            assert as_map(found) == as_map(expected)
 
 
 @pytest.mark.sampled(1)

@@ -279,7 +279,7 @@ class History:
     def _stop(self):
         self._owner.close()
         if not self._owner.directory.is_offline and self._storage.status(RING) is not None:
-            assert {NO_SALT} == {header.salt for header in read_ring(self._storage, RING).headers}
+            assert {header.salt for header in read_ring(self._storage, RING).headers} == {NO_SALT}
         self._crash()
 
     # ---- crashes

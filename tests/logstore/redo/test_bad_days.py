@@ -46,9 +46,9 @@ def test_intact_entries_that_are_not_replayed_are_kept(harm):
     storage = after_a_power_failure(1)
     harm(storage)
     owner = owner_with_ring(storage).open()
-    assert harm is take_folder or [b"first"] == values(owner)
+    assert harm is take_folder or values(owner) == [b"first"]
     storage.crash(Random(0))
-    assert [ALL[1:]] == kept(storage)
+    assert kept(storage) == [ALL[1:]]
 
 
 def test_entries_below_the_start_are_not_kept():
@@ -60,7 +60,7 @@ def test_entries_below_the_start_are_not_kept():
     lose_all_unsynced(storage)
     take_folder(storage)
     owner_with_ring(storage).open()
-    assert [[b"third"]] == kept(storage)
+    assert kept(storage) == [[b"third"]]
 
 
 def test_without_space_for_the_entries_the_ring_stays_and_the_message_says_so():
@@ -71,7 +71,7 @@ def test_without_space_for_the_entries_the_ring_stays_and_the_message_says_so():
         owner_with_ring(storage).open()
     storage.kill()
     owner_with_ring(storage).open()
-    assert [ALL[1:]] == kept(storage)
+    assert kept(storage) == [ALL[1:]]
 
 
 @pytest.mark.ci
@@ -89,7 +89,7 @@ def test_a_full_disk_does_not_prevent_the_replay_even_if_that_is_interrupted():
         storage.changes_left = -1
         storage.crash(Random(changes))
         owner = owner_with_ring(storage).open()
-        assert (expected, []) == (values(owner), damaged(owner))
+        assert (values(owner), damaged(owner)) == (expected, [])
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has fallocate")
@@ -98,7 +98,7 @@ def test_a_real_disk_frees_exactly_the_hole(tmp_path):
     path.write_bytes(4 * block)
     with path.open("r+b") as file:
         PosixStorage().punch_hole(file.fileno(), 2 * BLOCK_BYTES, BLOCK_BYTES)
-    assert block + bytes(2 * BLOCK_BYTES) + block == path.read_bytes()
+    assert path.read_bytes() == block + bytes(2 * BLOCK_BYTES) + block
 
 
 @pytest.mark.parametrize("ticks", [2, 3])
@@ -113,11 +113,11 @@ def test_a_ring_that_is_lost_under_a_busy_node_is_replaced(harm, ticks):
         tick(owner)
         assert all(log.durable_end_offset == log.log_end_offset for log in logs)
     write_round(owner, logs)
-    assert (ticks == 3) == bool(read_ring(storage, RING).entries)
+    assert bool(read_ring(storage, RING).entries) == (ticks == 3)
     expected = values(owner)
     lose_all_unsynced(storage)
     owner = owner_with_ring(storage).open()
-    assert (expected, []) == (values(owner), damaged(owner))
+    assert (values(owner), damaged(owner)) == (expected, [])
 
 
 def test_a_stop_is_clean_although_the_ring_was_just_deleted_and_an_idle_node_replaces_it_too():
@@ -127,12 +127,12 @@ def test_a_stop_is_clean_although_the_ring_was_just_deleted_and_an_idle_node_rep
     owner.close()
     lose_all_unsynced(storage)
     owner = owner_with_ring(storage).open()
-    assert (True, ALL[:2]) == (owner.directory.was_clean_shutdown, values(owner))
+    assert (owner.directory.was_clean_shutdown, values(owner)) == (True, ALL[:2])
     storage.unlink(RING)
     tick(owner)
     storage.root.live["data"].sync()
     lose_all_unsynced(storage)
-    assert [] == damaged(owner_with_ring(storage).open())
+    assert damaged(owner_with_ring(storage).open()) == []
 
 
 def test_an_unreadable_block_stops_the_start_only_where_a_needed_frame_may_be():
@@ -143,7 +143,7 @@ def test_an_unreadable_block_stops_the_start_only_where_a_needed_frame_may_be():
         storage.file(RING).unreadable_position = position
         redone = RedoneStorage(storage)
         (found,) = list_logs(redone, "data")
-        assert is_needed == found.is_damaged
+        assert found.is_damaged == is_needed
         assert RING in redone.notes()[0]
         if is_needed:
             with pytest.raises(OSError, match=f"can't read {RING} at byte {position}"):
@@ -151,7 +151,7 @@ def test_an_unreadable_block_stops_the_start_only_where_a_needed_frame_may_be():
             storage.kill()
             storage.file(RING).unreadable_position = -1
         owner = owner_with_ring(storage).open()
-        assert (ALL, [], ()) == (values(owner), damaged(owner), read_ring(storage, RING).unreadable)
+        assert (values(owner), damaged(owner), read_ring(storage, RING).unreadable) == (ALL, [], ())
 
 
 def test_a_flipped_bit_anywhere_in_the_newest_frame_makes_it_doubtful_on_any_lap():
@@ -161,7 +161,7 @@ def test_a_flipped_bit_anywhere_in_the_newest_frame_makes_it_doubtful_on_any_lap
         assert read_ring(storage, RING).doubtful_position is None
         position = needed_frames(storage)[-1].position
         flip_bit(storage, position + at)
-        assert position == read_ring(storage, RING).doubtful_position
+        assert read_ring(storage, RING).doubtful_position == position
         flip_bit(storage, position + at)
 
 
@@ -171,7 +171,7 @@ def test_a_doubt_is_no_damage_and_outlives_starts_until_it_is_forgotten():
     for _ in range(2):
         storage.crash(Random(0))
         owner = owner_with_ring(storage).open()
-        assert (True, []) == (owner.directory.redo.has_doubtful_frame, damaged(owner))
+        assert (owner.directory.redo.has_doubtful_frame, damaged(owner)) == (True, [])
     owner.directory.redo.forget_doubt()
     owner.close()
     assert not owner_with_ring(storage).open().directory.redo.has_doubtful_frame
@@ -185,10 +185,10 @@ def test_damage_to_the_newest_frame_does_not_put_removed_records_over_acknowledg
         log.sync_again()
         owner.settle()
         tick(owner)
-        assert {} == read_ring(storage, RING).entries
+        assert read_ring(storage, RING).entries == {}
     log.truncate_to(1)
     write_round(owner, [log], large := bytes(SMALL_RING_BYTES))  # it is synced, and gets no frame
     lose_all_unsynced(storage)
     flip_bit(storage, needed_frames(storage)[-1].position + FRAME_HEAD_BYTES - 1)
     owner = owner_with_ring(storage).open()
-    assert ([b"first", large], []) == (values(owner), damaged(owner))
+    assert (values(owner), damaged(owner)) == ([b"first", large], [])

@@ -19,9 +19,14 @@ def run_histories(seeds):
             seen += History(seed).run()
         except AssertionError as error:
             raise AssertionError(f"History({seed}): {error}") from error
-    assert {"acknowledged from the ring", "replayed", "damaged", "truncated", "compacted", "over half full"} == set(
-        seen
-    )
+    assert set(seen) == {
+        "acknowledged from the ring",
+        "replayed",
+        "damaged",
+        "truncated",
+        "compacted",
+        "over half full",
+    }
 
 
 @pytest.mark.ci

@@ -50,14 +50,14 @@ def test_one_write_makes_a_round_over_a_hundred_logs_durable():
     write_round(owner, logs)  # the first append of this round is written alone, as it can't know of the others
     storage.calls.clear()
     write_round(owner, logs)
-    assert (1, 0) == (syncs(storage, RING), syncs(storage, ".log"))
-    assert all((1, 3) == (log.synced_end_offset, log.durable_end_offset) for log in logs)
+    assert (syncs(storage, RING), syncs(storage, ".log")) == (1, 0)
+    assert all((log.synced_end_offset, log.durable_end_offset) == (1, 3) for log in logs)
 
 
 def test_a_record_is_not_durable_before_its_frame_is_written():
     _, owner, (log, *_) = using_the_ring()
     append(log, [b"second"])
-    assert 1 == log.durable_end_offset
+    assert log.durable_end_offset == 1
     assert owner.directory.unfinished_sync_ms() is not None
 
 
@@ -67,8 +67,8 @@ def test_a_large_append_is_not_written_twice_and_a_busy_log_returns_to_the_ring(
     append(log, [bytes(REDO_BYTES_MAX)])
     append(log, [b"during the sync"])
     owner.settle()
-    assert (1, 1) == (syncs(storage, RING), syncs(storage, ".log"))
-    assert (2, 3) == (log.synced_end_offset, log.durable_end_offset)
+    assert (syncs(storage, RING), syncs(storage, ".log")) == (1, 1)
+    assert (log.synced_end_offset, log.durable_end_offset) == (2, 3)
 
 
 @pytest.mark.ci
@@ -79,7 +79,7 @@ def test_a_full_ring_drops_nothing_and_is_used_again():
     assert syncs(storage, RING) > 100
     assert 0 < syncs(storage, ".log") < 400
     lose_all_unsynced(storage)
-    assert 201 == len(values(owner_with_ring(storage).open()))
+    assert len(values(owner_with_ring(storage).open())) == 201
 
 
 @pytest.mark.ci
@@ -88,16 +88,16 @@ def test_the_segments_are_synced_at_a_pace_and_an_idle_ring_is_then_left_alone()
     write_round(owner, logs)
     storage.calls.clear()
     tick(owner, deferred_syncs.DUE_AFTER_TICKS)
-    assert 0 == syncs(storage, ".log")
+    assert syncs(storage, ".log") == 0
     tick(owner)
-    assert deferred_syncs.SYNCS_PER_TICK_MAX == syncs(storage, ".log")
+    assert syncs(storage, ".log") == deferred_syncs.SYNCS_PER_TICK_MAX
     tick(owner, 3)
-    assert all(2 == log.synced_end_offset for log in logs)
-    assert {} == read_ring(storage, RING).entries
-    assert BLOCK_BYTES == owner.directory.redo.usage[0]
+    assert all(log.synced_end_offset == 2 for log in logs)
+    assert read_ring(storage, RING).entries == {}
+    assert owner.directory.redo.usage[0] == BLOCK_BYTES
     storage.calls.clear()
     tick(owner, 10)
-    assert [] == storage.calls
+    assert storage.calls == []
 
 
 def most_syncs_at_once(owner, logs, value, rounds_count):
@@ -116,8 +116,8 @@ def test_busy_logs_are_synced_early_and_one_at_a_time(monkeypatch):
     monkeypatch.setattr("logstore.redo.redo_log.STEP_BYTES", 10_000)
     storage, owner, logs = using_the_ring(size_bytes=MIB)
     storage.calls.clear()
-    assert 1 == most_syncs_at_once(owner, logs, bytes(1000), 25)
-    assert 6 == syncs(storage, ".log")
+    assert most_syncs_at_once(owner, logs, bytes(1000), 25) == 1
+    assert syncs(storage, ".log") == 6
     assert all(log.unsynced_bytes < 10_000 for log in logs)
 
 
@@ -125,7 +125,7 @@ def test_busy_logs_are_synced_early_and_one_at_a_time(monkeypatch):
 def test_a_half_full_ring_hands_few_bytes_to_the_disk_at_once(monkeypatch, step_bytes, at_once):
     monkeypatch.setattr(deferred_syncs, "STEP_BYTES", step_bytes)
     _, owner, logs = using_the_ring(4, size_bytes=MIB)
-    assert at_once == most_syncs_at_once(owner, logs, bytes(8000), 20)
+    assert most_syncs_at_once(owner, logs, bytes(8000), 20) == at_once
     assert all(log.synced_end_offset > 10 for log in logs)
 
 
@@ -136,9 +136,9 @@ def test_flush_messages_counts_from_what_the_ring_has():
     log.config = replace(log.config, flush_messages=3)
     storage.calls.clear()
     write_round(owner, [log, log])
-    assert 0 == syncs(storage, ".log")
+    assert syncs(storage, ".log") == 0
     write_round(owner, [log])
-    assert 9 == log.synced_end_offset
+    assert log.synced_end_offset == 9
 
 
 def test_a_roll_waits_for_a_sync_of_the_folder_only_if_a_name_in_it_is_not_durable():
@@ -146,10 +146,10 @@ def test_a_roll_waits_for_a_sync_of_the_folder_only_if_a_name_in_it_is_not_durab
     write_round(owner, [log], b"only in the ring")
     storage.calls.clear()
     log.roll()
-    assert (1, 0) == (syncs(storage, ".log"), storage.calls.count(("fsync_directory", log.folder)))
+    assert (syncs(storage, ".log"), storage.calls.count(("fsync_directory", log.folder))) == (1, 0)
     append(log, [b"in a file whose name is not synced"])
     log.roll()
-    assert 1 == storage.calls.count(("fsync_directory", log.folder))
+    assert storage.calls.count(("fsync_directory", log.folder)) == 1
 
 
 def test_the_deletion_of_logs_waits_for_no_sync():
@@ -158,7 +158,7 @@ def test_the_deletion_of_logs_waits_for_no_sync():
     storage.calls.clear()
     for log in logs:
         owner.directory.delete_log(*log.key)
-    assert {"rename"} == {call for call, _ in storage.calls}
+    assert {call for call, _ in storage.calls} == {"rename"}
 
 
 @pytest.mark.ci
@@ -171,7 +171,7 @@ def test_a_deleted_folder_that_a_power_failure_brings_back_is_whole():
     storage.root.live["data"].pending.clear()
     lose_all_unsynced(storage)
     owner = owner_with_ring(storage).open()
-    assert (TOPIC_ID, 0) not in owner.directory.logs or [b"first", b"second"] == values(owner)
+    assert (TOPIC_ID, 0) not in owner.directory.logs or values(owner) == [b"first", b"second"]
 
 
 @pytest.mark.ci
@@ -189,7 +189,7 @@ def test_a_start_syncs_the_deletion_of_a_killed_node_before_it_empties_the_ring(
         storage.root.live["data"].live = dict(storage.root.live["data"].durable)
         lose_all_unsynced(storage)
         owner = owner_with_ring(storage).open()
-        assert (TOPIC_ID, 0) not in owner.directory.logs or [b"first", b"second"] == values(owner)
+        assert (TOPIC_ID, 0) not in owner.directory.logs or values(owner) == [b"first", b"second"]
 
 
 def test_a_frame_that_was_given_up_at_the_rings_start_is_overwritten_by_the_next_frame():
@@ -202,7 +202,7 @@ def test_a_frame_that_was_given_up_at_the_rings_start_is_overwritten_by_the_next
     storage.fail("pwrite", errno.ENOSPC, path=RING)
     write_round(owner, [log], bytes(BLOCK_BYTES))
     tick(owner)
-    assert RING_START == needed_frames(storage)[-1].position
+    assert needed_frames(storage)[-1].position == RING_START
 
 
 def test_a_void_notices_the_failure_that_a_running_sync_has_received():
@@ -215,7 +215,7 @@ def test_a_void_notices_the_failure_that_a_running_sync_has_received():
     with pytest.raises(OSError, match="Input/output"):
         log.truncate_to(2)
     lose_all_unsynced(storage)
-    assert [b"first", b"second", b"third"] == values(owner_with_ring(storage).open())
+    assert values(owner_with_ring(storage).open()) == [b"first", b"second", b"third"]
 
 
 @pytest.mark.parametrize("error_number", [errno.ENOSPC, errno.EMFILE])
@@ -227,7 +227,7 @@ def test_a_refused_roll_does_not_keep_earlier_appends_from_being_acknowledged(er
     with pytest.raises(RefusedError):
         log.roll()
     owner.settle()
-    assert 2 == log.durable_end_offset
+    assert log.durable_end_offset == 2
 
 
 def test_a_ring_without_space_takes_no_directory_offline_and_is_used_again():
@@ -238,7 +238,7 @@ def test_a_ring_without_space_takes_no_directory_offline_and_is_used_again():
         tick(owner)
     storage.calls.clear()
     write_round(owner, logs)
-    assert (None, 0) == (owner.directory.failure, syncs(storage, ".log"))
+    assert (owner.directory.failure, syncs(storage, ".log")) == (None, 0)
 
 
 # ---- when it is used
@@ -251,10 +251,10 @@ def test_nothing_is_written_for_the_ring_without_appends_or_before_the_metadata_
     owner.directory.redo.is_allowed = False
     write_round(owner, [owner.log()])
     tick(owner, 3)
-    assert (None, IDENTITY) == (storage.status(RING), read_whole_file(storage, "data/meta.properties"))
+    assert (storage.status(RING), read_whole_file(storage, "data/meta.properties")) == (None, IDENTITY)
     owner.directory.redo.is_allowed = True
     tick(owner)
-    assert IDENTITY.replace(b"version=1", b"version=2") == storage.file("data/meta.properties").durable
+    assert storage.file("data/meta.properties").durable == IDENTITY.replace(b"version=1", b"version=2")
 
 
 @pytest.mark.sampled(2)
@@ -271,7 +271,7 @@ def test_by_default_only_a_busy_directory_on_a_suitable_disk_gets_a_ring(
     owner = owner_with_ring(storage, size_bytes=AUTOMATIC).open()
     write_round(owner, [owner.log()] * (AUTOMATIC_AFTER_APPENDS + appends))
     tick(owner)
-    assert is_used == is_marked(storage, "data") == (storage.status(RING) is not None)
+    assert is_marked(storage, "data") == (storage.status(RING) is not None) == is_used
 
 
 @pytest.mark.parametrize("error_number", [errno.EACCES, errno.EPERM, errno.EINVAL, errno.EIO])
@@ -282,7 +282,7 @@ def test_a_directory_that_allows_no_ring_works_without_one_unless_its_disk_has_f
     write_round(owner, [owner.log()])
     storage.fail("pwrite", error_number, path=path)
     tick(owner)
-    assert ((0, 0), error_number == errno.EIO) == (owner.directory.redo.usage, owner.directory.is_offline)
+    assert (owner.directory.redo.usage, owner.directory.is_offline) == ((0, 0), error_number == errno.EIO)
 
 
 def test_attempts_to_use_the_ring_that_stop_half_way_damage_no_log():
@@ -293,13 +293,13 @@ def test_attempts_to_use_the_ring_that_stop_half_way_damage_no_log():
     tick(owner)
     storage.fail("pwrite", errno.ENOSPC, path=RING, after=1)  # the first copy
     tick(owner, RETRY_AFTER_TICKS + 1)
-    assert (0, 0) == owner.directory.redo.usage
+    assert owner.directory.redo.usage == (0, 0)
     storage.crash(Random(0))
-    assert [] == damaged(owner_with_ring(storage).open())
+    assert damaged(owner_with_ring(storage).open()) == []
 
 
 def test_a_ring_that_is_turned_off_is_replayed():
-    assert [b"first", b"second", b"third"] == values(owner_with_ring(after_a_power_failure(), size_bytes=0).open())
+    assert values(owner_with_ring(after_a_power_failure(), size_bytes=0).open()) == [b"first", b"second", b"third"]
 
 
 def test_a_ring_that_is_turned_off_gives_its_space_back_on_a_full_disk():
@@ -307,10 +307,10 @@ def test_a_ring_that_is_turned_off_gives_its_space_back_on_a_full_disk():
     owner_with_ring(storage).open().close()
     storage.capacity_bytes -= storage.free_bytes("") - 100
     owner = owner_with_ring(storage, size_bytes=0).open()
-    assert [b"first", b"second", b"third"] == values(owner)
-    assert RING_START == storage.status(RING).size_bytes
+    assert values(owner) == [b"first", b"second", b"third"]
+    assert storage.status(RING).size_bytes == RING_START
     storage.crash(Random(0))
-    assert [] == damaged(owner_with_ring(storage).open())
+    assert damaged(owner_with_ring(storage).open()) == []
 
 
 def test_after_a_clean_stop_the_folders_are_complete_and_the_file_may_be_deleted():
@@ -321,16 +321,16 @@ def test_after_a_clean_stop_the_folders_are_complete_and_the_file_may_be_deleted
     storage.unlink(RING)
     for _ in range(2):  # the second start follows a crash, and must not miss the file either
         owner = owner_with_ring(storage).open()
-        assert ([], [b"first", b"second"], 0) == (damaged(owner), values(owner), owner.directory.scanned_bytes)
+        assert (damaged(owner), values(owner), owner.directory.scanned_bytes) == ([], [b"first", b"second"], 0)
         storage.crash(Random(0))
 
 
 def test_a_real_disk_takes_the_direct_writes(tmp_path):
     _, owner, logs = using_the_ring(storage=PosixStorage(), path=str(tmp_path / "data"), reserved_bytes=0)
     write_round(owner, logs, b"second")
-    assert 3 == len(read_ring(PosixStorage(), owner.directory.redo.path).entries)
+    assert len(read_ring(PosixStorage(), owner.directory.redo.path).entries) == 3
     owner.close()
-    assert {} == read_ring(PosixStorage(), owner.directory.redo.path).entries
+    assert read_ring(PosixStorage(), owner.directory.redo.path).entries == {}
 
 
 # ---- damage
@@ -346,14 +346,14 @@ def test_a_lost_ring_damages_the_logs_until_the_operator_accepts_the_loss(harm):
         assert Severity.DAMAGE in {finding.severity for finding in verify_log(redone, found).findings}
     for _ in range(2):
         owner = owner_with_ring(storage).open()
-        assert ([0, 1, 2], b"first") == (damaged(owner), values(owner)[0])
-        assert owner.directory.logs.keys() == owner.directory.shortened_logs  # so that commits move back (G4)
+        assert (damaged(owner), values(owner)[0]) == ([0, 1, 2], b"first")
+        assert owner.directory.shortened_logs == owner.directory.logs.keys()  # so that commits move back (G4)
         assert all(log.is_end_marked_missing for log in owner.directory.logs.values())
         with pytest.raises(RefusedError, match="damaged"):
             append(owner.log(), [b"refused"])
         owner.close()
     storage.unlink(f"data/{RECOVERY_POINT_FILE}")
-    assert [] == damaged(owner_with_ring(storage).open())
+    assert damaged(owner_with_ring(storage).open()) == []
 
 
 @pytest.mark.parametrize("position", [9, BLOCK_BYTES + 9])
@@ -361,7 +361,7 @@ def test_one_damaged_copy_of_the_header_costs_nothing(position):
     storage = after_a_power_failure()
     flip_bit(storage, position)
     owner = owner_with_ring(storage).open()
-    assert ([], 3) == (damaged(owner), len(values(owner)))
+    assert (damaged(owner), len(values(owner))) == ([], 3)
 
 
 @pytest.mark.parametrize("harm", ["shorter", "missing"])
@@ -372,8 +372,8 @@ def test_an_entry_that_fits_no_segment_damages_only_its_log_and_creates_no_file(
         storage.truncate(storage.open(path), 0)
     else:
         storage.unlink(path)
-    assert [0] == damaged(owner_with_ring(storage).open())
-    assert (0 if harm == "shorter" else None) == (storage.status(path) and storage.status(path).size_bytes)
+    assert damaged(owner_with_ring(storage).open()) == [0]
+    assert (storage.status(path) and storage.status(path).size_bytes) == (0 if harm == "shorter" else None)
 
 
 def test_damage_to_the_last_frame_of_an_idle_ring_undoes_no_truncation():
@@ -383,7 +383,7 @@ def test_damage_to_the_last_frame_of_an_idle_ring_undoes_no_truncation():
     tick(owner)
     lose_all_unsynced(storage)
     flip_bit(storage, needed_frames(storage)[-1].position + 20)
-    assert [b"first"] == values(owner_with_ring(storage).open())
+    assert values(owner_with_ring(storage).open()) == [b"first"]
 
 
 def test_little_is_left_to_sync_when_a_segment_rolls(monkeypatch):
@@ -405,7 +405,7 @@ def test_a_record_that_holds_frames_of_the_ring_is_only_a_record():
         write_round(owner, [log], bytes(padding) + frames)
     expected = values(owner)
     lose_all_unsynced(storage)
-    assert expected == values(owner_with_ring(storage).open(LogConfig()))
+    assert values(owner_with_ring(storage).open(LogConfig())) == expected
 
 
 @pytest.mark.ci
@@ -421,7 +421,7 @@ def test_whatever_overwrites_the_ring_a_replay_writes_only_what_was_appended(cha
         assert decode_entries(content) is None or not any(content)
     storage.file(RING).sync()
     found = values(owner_with_ring(storage).open())
-    assert [b"first", b"second", b"third"][: len(found)] == found
+    assert found == [b"first", b"second", b"third"][: len(found)]
 
 
 # ---- offline commands
@@ -429,9 +429,9 @@ def test_whatever_overwrites_the_ring_a_replay_writes_only_what_was_appended(cha
 
 def test_the_offline_commands_see_the_records_that_only_the_ring_has_and_write_nothing():
     storage = after_a_power_failure()
-    assert [1, 1, 1] == [found.log_end_offset for found in list_logs(storage, "data")]
+    assert [found.log_end_offset for found in list_logs(storage, "data")] == [1, 1, 1]
     storage.calls.clear()
     redone = RedoneStorage(storage)
     verified = [verify_log(redone, found) for found in list_logs(redone, "data")]
-    assert [(3, 3, [])] * 3 == [(one.log.log_end_offset, one.records, one.findings) for one in verified]
-    assert {"open", "pread"} == {call for call, _ in storage.calls}
+    assert [(one.log.log_end_offset, one.records, one.findings) for one in verified] == [(3, 3, [])] * 3
+    assert {call for call, _ in storage.calls} == {"open", "pread"}

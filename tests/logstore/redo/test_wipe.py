@@ -72,7 +72,7 @@ def test_a_wipe_proceeds_although_a_frame_is_being_written_at_each_tick():
     write_round(owner, [log], SECRET)
     wipe(owner, each_tick=lambda: append(log, [b"busy"]))
     assert not has_secret(storage)
-    assert 2 + TICKS == log.durable_end_offset
+    assert log.durable_end_offset == 2 + TICKS
 
 
 @pytest.mark.sampled(2)
@@ -89,8 +89,8 @@ def test_a_power_failure_at_any_step_of_a_wipe_loses_nothing(state, seed):
         storage.changes_left = -1
         storage.crash(Random(1000 * seed + step))
         owner = owner_with_ring(storage).open()
-        assert [] == damaged(owner), step
-        assert [b"first", SECRET, SECRET] == values(owner), step
+        assert damaged(owner) == [], step
+        assert values(owner) == [b"first", SECRET, SECRET], step
         if is_over:
             break
     assert step > 1
@@ -105,7 +105,7 @@ def test_a_wipe_keeps_what_a_replay_needs_if_the_last_frame_is_damaged():
         flip_bit(storage, last.position + FRAME_HEAD_BYTES - 1)
         ring = read_ring(storage, RING)
         assert ring.damage is None
-        assert last.sequence - 1 == ring.frames[0].sequence
+        assert ring.frames[0].sequence == last.sequence - 1
         flip_bit(storage, last.position + FRAME_HEAD_BYTES - 1)
 
     wipe(owner, each_tick=check)
@@ -116,7 +116,7 @@ def test_a_wiped_ring_without_headers_still_shows_its_entries():
     wipe(owner)
     write_round(owner, logs)
     HARMS["both headers"](storage)
-    assert [logs[0].key] == list(read_ring(storage, RING).uncertain)
+    assert list(read_ring(storage, RING).uncertain) == [logs[0].key]
 
 
 @pytest.mark.parametrize(("error", "fails"), [(errno.ENOSPC, False), (errno.EIO, True)])
@@ -125,8 +125,8 @@ def test_a_wipe_is_retried_on_a_full_disk_and_ends_on_a_failed_disk(error, fails
     tick(owner, 10)
     storage.fail("pwrite", error, path=RING, times=2)
     wipe(owner)
-    assert fails == owner.directory.is_offline
-    assert fails == has_secret(storage)
+    assert owner.directory.is_offline == fails
+    assert has_secret(storage) == fails
 
 
 @pytest.mark.parametrize("history", [History, RoughHistory])

@@ -36,11 +36,11 @@ def check_everything(storage):
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     random = Random(7)
     for offset in random.sample(range(RECORDS), 40):
-        assert (offset, b"record-%03d" % offset) == read_all(log, offset)[0]
+        assert read_all(log, offset)[0] == (offset, b"record-%03d" % offset)
         found = log.offset_for_timestamp(1000 + 10 * offset - 5, upper_offset=RECORDS)
-        assert (offset, 1000 + 10 * offset) == (found.offset, found.timestamp_ms)
-    assert RECORDS == append(log, [b"next"], timestamp_ms=9000).base_offset
-    assert (RECORDS, b"next") == read_all(log, RECORDS)[0]
+        assert (found.offset, found.timestamp_ms) == (offset, 1000 + 10 * offset)
+    assert append(log, [b"next"], timestamp_ms=9000).base_offset == RECORDS
+    assert read_all(log, RECORDS)[0] == (RECORDS, b"next")
     return log
 
 
@@ -145,7 +145,7 @@ def index_entries(storage):
             yield batches[position], base_offset, relative
         for timestamp_ms, relative in TimeIndex(storage, stem).entries():
             (batch,) = [one for one in batches.values() if one.base_offset <= base_offset + relative <= one.last_offset]
-            assert timestamp_ms == batch.max_timestamp
+            assert batch.max_timestamp == timestamp_ms
             yield batch, base_offset, relative
 
 
@@ -201,10 +201,10 @@ def test_files_whose_entries_name_the_first_offset_are_read_as_they_are():
     before = {path: bytes(storage.file(path).live) for path in storage.paths("index")}
     log = Owner(storage).open(CONFIG).log(config=CONFIG)
     for offset in range(end_offset):
-        assert offset == read_all(log, offset)[0][0]
+        assert read_all(log, offset)[0][0] == offset
         batch = next(iterate_batches(log.read(offset, max_bytes=1, upper_offset=end_offset).data))
-        assert batch.base_offset == log.offset_for_timestamp(batch.max_timestamp, upper_offset=end_offset).offset
-    assert before == {path: bytes(storage.file(path).live) for path in storage.paths("index")}
+        assert log.offset_for_timestamp(batch.max_timestamp, upper_offset=end_offset).offset == batch.base_offset
+    assert {path: bytes(storage.file(path).live) for path in storage.paths("index")} == before
 
 
 @pytest.mark.parametrize("flush_at", [None, 0, 1, 300, 700, 1500])
@@ -220,16 +220,16 @@ def test_the_floor_is_found_in_the_file_and_in_memory(flush_at):
     assert index.floor(-1) is None
     for key in (0, 5, 10, 2999, 3000, 7001, 14_989, 14_990, 99_999):
         number = min(key // 10, 1499)
-        assert (number * 10, number * 100) == index.floor(key)
+        assert index.floor(key) == (number * 10, number * 100)
     for key in (*range(14_000, 0, -2_555), *range(3_745, 3_765), *range(7_495, 7_505)):  # across the ends of kept pages
-        assert (key // 10 * 10, key // 10 * 100) == index.floor(key)
-    assert 1500 == len(index)
+        assert index.floor(key) == (key // 10 * 10, key // 10 * 100)
+    assert len(index) == 1500
     index.keep(20)
-    assert (190, 1900) == index.floor(99_999) == index.last()
+    assert index.floor(99_999) == index.last() == (190, 1900)
     index.append(200, 2000)
     index.flush()
-    assert (200, 2000) == index.floor(99_999)
-    assert 21 == len(OffsetIndex(storage, "segment"))
+    assert index.floor(99_999) == (200, 2000)
+    assert len(OffsetIndex(storage, "segment")) == 21
 
 
 def test_a_lookup_reads_few_of_many_entries():
@@ -248,7 +248,7 @@ def test_a_lookup_reads_few_of_many_entries():
     index = Counted(SimulatedStorage(), "data/0")
     for key in range(0, 200_000, 2):
         index.append(key, key * 10)
-    assert (123_456, 1_234_560) == index.floor(123_457)
+    assert index.floor(123_457) == (123_456, 1_234_560)
     assert len(read) < 25
 
 
@@ -257,8 +257,8 @@ def test_an_index_costs_no_descriptor():
     index = TimeIndex(storage, "segment")
     index.append(5, 5)
     index.flush()
-    assert (5, 5) == index.floor(9)
-    assert 0 == storage.open_handles
+    assert index.floor(9) == (5, 5)
+    assert storage.open_handles == 0
 
 
 def test_timestamps_in_the_index_only_grow():
@@ -266,7 +266,7 @@ def test_timestamps_in_the_index_only_grow():
     index = TimeIndex(SimulatedStorage(), "segment")
     for timestamp, offset in ((10, 0), (30, 1), (20, 2), (30, 3), (31, 4), (-1, 5)):
         index.append_if_later(timestamp, offset)
-    assert [(10, 0), (30, 1), (31, 4)] == index.entries()
+    assert index.entries() == [(10, 0), (30, 1), (31, 4)]
 
 
 @pytest.mark.sampled(4)
@@ -282,4 +282,4 @@ def test_a_flipped_bit_in_the_index_of_a_compacted_log_hides_nothing(bit):
         storage, path = a_log(30, checkpointed=30, config=config)
         flip(storage, index, position * 4 + 3 - bit // 8, bit % 8)
         _, log = reopen(storage, config)
-        assert [*range(20)] == [log.read(start, max_bytes=1, upper_offset=30).base_offset for start in range(20)]
+        assert [log.read(start, max_bytes=1, upper_offset=30).base_offset for start in range(20)] == [*range(20)]

@@ -32,30 +32,30 @@ def alter_user(world: World, name: str = "alice", *, exists: bool | None = None,
 
 
 def test_a_user_has_the_credentials_that_were_set_last(world):
-    assert ErrorCode.NONE == alter_user(world, exists=False, SHA_256=OLD, SHA_512=OLD)
-    assert ErrorCode.DUPLICATE_RESOURCE == alter_user(world, exists=False, SHA_256=NEW)
-    assert {"alice": {SHA_256: OLD, SHA_512: OLD}} == world.image.access.users
-    assert ErrorCode.NONE == alter_user(world, exists=True, SHA_256=NEW)
-    assert {"alice": {SHA_256: NEW}} == world.image.access.users
+    assert alter_user(world, exists=False, SHA_256=OLD, SHA_512=OLD) == ErrorCode.NONE
+    assert alter_user(world, exists=False, SHA_256=NEW) == ErrorCode.DUPLICATE_RESOURCE
+    assert world.image.access.users == {"alice": {SHA_256: OLD, SHA_512: OLD}}
+    assert alter_user(world, exists=True, SHA_256=NEW) == ErrorCode.NONE
+    assert world.image.access.users == {"alice": {SHA_256: NEW}}
     assert world.history[-1][1].access_changed
 
 
 def test_one_mechanism_changes_without_the_others(world):
     alter_user(world, SHA_256=OLD)
-    assert ErrorCode.NONE == alter_user(world, replaces=False, SHA_512=NEW)
-    assert {SHA_256: OLD, SHA_512: NEW} == world.image.access.users["alice"]
-    assert ErrorCode.NONE == alter_user(world, replaces=False, SHA_256=None)
-    assert ErrorCode.RESOURCE_NOT_FOUND == alter_user(world, replaces=False, SHA_256=None)
-    assert {SHA_512: NEW} == world.image.access.users["alice"]
+    assert alter_user(world, replaces=False, SHA_512=NEW) == ErrorCode.NONE
+    assert world.image.access.users["alice"] == {SHA_256: OLD, SHA_512: NEW}
+    assert alter_user(world, replaces=False, SHA_256=None) == ErrorCode.NONE
+    assert alter_user(world, replaces=False, SHA_256=None) == ErrorCode.RESOURCE_NOT_FOUND
+    assert world.image.access.users["alice"] == {SHA_512: NEW}
 
 
 def test_a_user_goes_with_the_last_credential(world):
     alter_user(world, SHA_256=OLD)
     alter_user(world, "bob", SHA_256=OLD)
-    assert ErrorCode.NONE == alter_user(world, replaces=False, SHA_256=None)
-    assert ErrorCode.NONE == alter_user(world, "bob", exists=True)
-    assert {} == world.image.access.users
-    assert ErrorCode.RESOURCE_NOT_FOUND == alter_user(world, "bob", exists=True)
+    assert alter_user(world, replaces=False, SHA_256=None) == ErrorCode.NONE
+    assert alter_user(world, "bob", exists=True) == ErrorCode.NONE
+    assert world.image.access.users == {}
+    assert alter_user(world, "bob", exists=True) == ErrorCode.RESOURCE_NOT_FOUND
 
 
 def test_a_repeated_change_leaves_the_values_as_they_are(world):
@@ -72,15 +72,15 @@ def test_a_repeated_change_leaves_the_values_as_they_are(world):
     for request in requests:
         world.ask(request)
     access = world.image.access
-    assert [acl] == [*access.acls]
-    assert dict([quota]) == access.quotas
+    assert [*access.acls] == [acl]
+    assert access.quotas == dict([quota])
     assert AccessControl.REPORT is access.control
     for request in requests:
         world.ask(request)
         assert access is world.image.access
         assert world.history[-1][1].is_empty
     world.restore()
-    assert access == world.image.access
+    assert world.image.access == access
     world.ask(AlterAclsRequest(removed=(acl,)))
     world.ask(AlterClientQuotasRequest(quotas=((quota[0], {QuotaKey.PRODUCER_BYTE_RATE: None}),)))
-    assert (0, 0) == (len(world.image.access.acls), len(world.image.access.quotas))
+    assert (len(world.image.access.acls), len(world.image.access.quotas)) == (0, 0)

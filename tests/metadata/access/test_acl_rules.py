@@ -96,13 +96,13 @@ def test_a_check_follows_kafkas_rules():
         for name in ("a", "abcd", "c"):
             right = expected(acls, *who, name, is_open=is_open)
             decision = rules.decide(*who, ResourceType.TOPIC, name)
-            assert right == decision.is_allowed, (SEED, who, name, acls)
-            assert right == rules.allows(*who, ResourceType.TOPIC, name)
-            assert right == rules.allows(*who, ResourceType.TOPIC, name), "remembered"
+            assert decision.is_allowed == right, (SEED, who, name, acls)
+            assert rules.allows(*who, ResourceType.TOPIC, name) == right
+            assert rules.allows(*who, ResourceType.TOPIC, name) == right, "remembered"
             if decision.acl is not None:
                 assert decision.acl in acls
                 assert matches(decision.acl, name)
-                assert right == (decision.acl.entry.permission is Permission.ALLOW)
+                assert (decision.acl.entry.permission is Permission.ALLOW) == right
 
 
 @pytest.mark.ci
@@ -110,7 +110,7 @@ def test_any_resource_of_a_type_follows_kafkas_rules():
     for acls, who, is_open in questions():
         rules = AclRules(AclSet(acls), allow_if_no_acl=is_open)
         right = expected_on_any(acls, *who, is_open=is_open)
-        assert right == rules.allows_on_any(*who, ResourceType.TOPIC), (SEED, who, is_open, acls)
+        assert rules.allows_on_any(*who, ResourceType.TOPIC) == right, (SEED, who, is_open, acls)
 
 
 def test_a_prefix_of_one_star_is_no_wildcard():
@@ -126,8 +126,8 @@ def test_changed_acls_are_those_of_a_new_set():
     for _ in range(100):
         before, added, removed = changed, any_acls(chance), any_acls(chance) | any_acls(chance)
         changed, plain = changed.changed(added=added, removed=removed), (plain - removed) | added
-        assert (changed is before) == (set(before) == plain)
-        assert AclSet(plain) == changed
+        assert (set(before) == plain) == (changed is before)
+        assert changed == AclSet(plain)
         for name in NAMES:
             for principal in ("", *PRINCIPALS):
                 matching = {
@@ -138,7 +138,7 @@ def test_changed_acls_are_those_of_a_new_set():
                     and principal in {"", one.entry.principal}
                 }
                 found = [one for acls in changed.matching(ResourceType.TOPIC, name, principal) for one in acls]
-                assert matching == set(found)
+                assert set(found) == matching
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_changed_acls_are_those_of_a_new_set():
     ],
 )
 def test_an_address_has_one_spelling(host, canonical):
-    assert canonical == canonical_host(host)
+    assert canonical_host(host) == canonical
 
 
 def test_a_client_that_asks_for_many_names_fills_no_memory():

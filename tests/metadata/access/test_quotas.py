@@ -31,7 +31,7 @@ def test_clients_wait_as_long_as_kafka_makes_them_wait(kind, windows, window_s, 
     for now_ms, amount, _ in rows:
         measure.record(amount, limit, now_ms)
         waits.append(measure.wait_ms(limit, now_ms))
-    assert [wait for *_, wait in rows] == waits
+    assert waits == [wait for *_, wait in rows]
 
 
 def test_the_example_of_kafkas_own_test():
@@ -41,7 +41,7 @@ def test_the_example_of_kafkas_own_test():
         rate.record(400, 500, second * 1000)
         assert rate.wait_ms(500, second * 1000) == 0
     rate.record(2300, 500, 10_500)
-    assert 2100 == rate.wait_ms(500, 10_500)
+    assert rate.wait_ms(500, 10_500) == 2100
 
 
 @pytest.mark.parametrize("kind", [WindowedRate, TokenBucket])
@@ -113,33 +113,33 @@ def test_the_most_specific_quota_holds_in_kafkas_order():
     for first in range(len(IN_ORDER)):
         quotas = {entity: {WRITE: 1.0 + at} for at, (entity, *_) in enumerate(IN_ORDER) if at >= first}
         expected = Limit(1.0 + first, *IN_ORDER[first][1:])
-        assert expected == QuotaRules(quotas).limit(WRITE, QuotaClient("ann", "app"))
+        assert QuotaRules(quotas).limit(WRITE, QuotaClient("ann", "app")) == expected
 
 
 def test_each_kind_of_limit_is_looked_up_on_its_own():
     rules = QuotaRules({QuotaEntity("ann"): {READ: 5.0}, QuotaEntity(None, ANY): {WRITE: 7.0}})
-    assert Limit(5.0, "ann", None) == rules.limit(READ, QuotaClient("ann", "app"))
-    assert Limit(7.0, None, "app") == rules.limit(WRITE, QuotaClient("ann", "app"))
+    assert rules.limit(READ, QuotaClient("ann", "app")) == Limit(5.0, "ann", None)
+    assert rules.limit(WRITE, QuotaClient("ann", "app")) == Limit(7.0, None, "app")
     assert rules.limit(QuotaKey.REQUEST_PERCENTAGE, QuotaClient("ann", "app")) is None
-    assert {READ, WRITE} == rules.keys
+    assert rules.keys == {READ, WRITE}
 
 
 @given(st.sets(st.sampled_from([QuotaEntity(u, c) for u, c in product((None, ANY, "ann", "bob"), (None, ANY, "app"))])))
 def test_a_quota_of_others_never_limits_a_client(entities):
     rules = QuotaRules({entity: {WRITE: 1.0} for entity in entities if entity != QuotaEntity()})
     limited = rules.limit(WRITE, QuotaClient("eve", "other"))
-    assert (limited is not None) == any(
-        entity in entities for entity in (QuotaEntity(ANY), QuotaEntity(ANY, ANY), QuotaEntity(None, ANY))
+    assert any(entity in entities for entity in (QuotaEntity(ANY), QuotaEntity(ANY, ANY), QuotaEntity(None, ANY))) == (
+        limited is not None
     )
 
 
 def test_a_client_without_a_client_id_has_the_default_of_client_ids():
     rules = QuotaRules({QuotaEntity(None, ANY): {WRITE: 7.0}})
-    assert Limit(7.0, None, "") == rules.limit(WRITE, QuotaClient("ann", ""))
+    assert rules.limit(WRITE, QuotaClient("ann", "")) == Limit(7.0, None, "")
 
 
 def test_connections_are_limited_by_address_or_by_the_default():
     key = QuotaKey.CONNECTION_CREATION_RATE
     rules = QuotaRules({QuotaEntity(ip="10.0.0.1"): {key: 3.0}, QuotaEntity(ip=ANY): {key: 9.0}})
-    assert [3.0, 9.0] == [rules.connection_limit("10.0.0.1"), rules.connection_limit("10.0.0.2")]
+    assert [rules.connection_limit("10.0.0.1"), rules.connection_limit("10.0.0.2")] == [3.0, 9.0]
     assert QuotaRules({}).connection_limit("10.0.0.1") is None

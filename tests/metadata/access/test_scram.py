@@ -43,13 +43,13 @@ def test_the_example_of_rfc_7677():
     client = ScramClient(SHA_256, "user", "pencil", nonce="rOprNGfwEbeRWgbNEkqO")
     nonce = b"rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
 
-    assert b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO" == client.first()
+    assert client.first() == b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO"
     server_first = there.respond(client.first())
-    assert b"r=" + nonce + b",s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096" == server_first
+    assert server_first == b"r=" + nonce + b",s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
     final = client.final(server_first)
-    assert b"c=biws,r=" + nonce + b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=" == final
+    assert final == b"c=biws,r=" + nonce + b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
     server_final = there.respond(final)
-    assert b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=" == server_final
+    assert server_final == b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
     client.check(server_final)
 
 
@@ -57,7 +57,7 @@ def test_the_example_of_rfc_7677():
 @pytest.mark.parametrize("mechanism", ScramMechanism)
 @pytest.mark.parametrize("user", ["alice", "a,b=c=2C", "Ünï", "ª"])
 def test_a_user_with_the_right_password_logs_in_under_an_unchanged_name(mechanism, user):
-    assert user == log_in(user, "secret", mechanism=mechanism)
+    assert log_in(user, "secret", mechanism=mechanism) == user
 
 
 def test_a_wrong_password_is_refused():
@@ -73,15 +73,15 @@ def test_passwords_are_not_normalized():
 
 
 def test_the_mechanisms_of_a_user_have_different_salts():
-    assert CREDENTIALS[SHA_256].salt != CREDENTIALS[SHA_512].salt
+    assert CREDENTIALS[SHA_512].salt != CREDENTIALS[SHA_256].salt
     assert is_password(CREDENTIALS[SHA_512], SHA_512, "secret")
 
 
 @pytest.mark.parametrize("length", [1, SALT_CHARACTERS, 64, 256])
 def test_a_derived_salt_has_its_length_and_is_always_the_same(length):
     salt = derived_salt(b"key", "alice", length=length)
-    assert length == len(salt)
-    assert salt == derived_salt(b"key", "alice", length=length)
+    assert len(salt) == length
+    assert derived_salt(b"key", "alice", length=length) == salt
     assert salt.isalnum()
 
 
@@ -95,7 +95,7 @@ def test_old_librdkafka_which_repeats_its_nonce_logs_in():
     signature = hmac.digest(credential.stored_key, b",".join((CLIENT_FIRST[3:], server_first, without_proof)), "sha256")
     proof = bytes(one ^ other for one, other in zip(client_key, signature, strict=True))
     there.respond(without_proof + b",p=" + base64.b64encode(proof))
-    assert "alice" == there.user
+    assert there.user == "alice"
 
 
 def test_a_client_that_knows_of_channel_binding_logs_in():

@@ -297,8 +297,8 @@ class MetadataMachine(RuleBasedStateMachine):
     # What must hold
 
     def judge(self, before: Image, after: Image, delta: Delta, command: Command):
-        assert len(self.log) == after.applied_index
-        assert Delta.between(before, after) == delta
+        assert after.applied_index == len(self.log)
+        assert delta == Delta.between(before, after)
         rebuilt = Image.of(
             CLUSTER_ID,
             after.cluster_metadata_version,
@@ -312,7 +312,7 @@ class MetadataMachine(RuleBasedStateMachine):
             transaction_version=after.transaction_version,
             deleted_epochs=after.deleted_epochs,
         )
-        assert rebuilt == after
+        assert after == rebuilt
         self.judge_access(after)
         for topic_id, index in delta.partitions():
             new = after.topics[topic_id].partitions[index]
@@ -323,10 +323,10 @@ class MetadataMachine(RuleBasedStateMachine):
                 )
                 self.judge_step(before, after, old, new, unclean=unclean)
             owner = self.leaders.setdefault((topic_id, index, new.leader_epoch), (new.leader, new.leader_broker_epoch))
-            assert (new.leader, new.leader_broker_epoch) == owner, "S4: one leader per leader epoch"
+            assert owner == (new.leader, new.leader_broker_epoch), "S4: one leader per leader epoch"
 
     def judge_access(self, image: Image):
-        assert (image.cluster_metadata_version >= features.ACCESS_CONTROL) == bool(image.access.secret)
+        assert bool(image.access.secret) == (image.cluster_metadata_version >= features.ACCESS_CONTROL)
         assert all(image.access.users.values()), "no user is without a credential"
 
     def judge_partition(self, image: Image, partition: Partition):
@@ -336,14 +336,14 @@ class MetadataMachine(RuleBasedStateMachine):
         replicas, adding, removing = (
             set(some) for some in (partition.replicas, partition.adding_replicas, partition.removing_replicas)
         )
-        assert len(replicas) == len(partition.replicas), "no replica twice"
+        assert len(partition.replicas) == len(replicas), "no replica twice"
         assert replicas - adding, "there is always a replica that was one before"
         assert adding | removing <= replicas
         assert not adding & removing
-        assert (replicas - adding if adding or removing else set()) == set(partition.original_replicas)
+        assert set(partition.original_replicas) == (replicas - adding if adding or removing else set())
         assert replicas <= image.brokers.keys()
         assert partition.leader == -1 or partition.leader in in_sync
-        assert (partition.leader == -1) == (partition.leader_broker_epoch == -1)
+        assert (partition.leader_broker_epoch == -1) == (partition.leader == -1)
 
     def judge_step(self, before: Image, after: Image, old: Partition, new: Partition, *, unclean: bool):
         assert new.partition_epoch > old.partition_epoch, "S4: partition epochs grow"
@@ -364,7 +364,7 @@ class MetadataMachine(RuleBasedStateMachine):
         for topic in self.image.topics.values():
             for index, partition in enumerate(topic.partitions):
                 leader = self.image.leader_of(topic, index)
-                assert leader is None or (leader.epoch, False) == (partition.leader_broker_epoch, leader.fenced)
+                assert leader is None or (partition.leader_broker_epoch, leader.fenced) == (leader.epoch, False)
 
     def teardown(self):
         if not getattr(self, "log", None):
@@ -377,14 +377,14 @@ class MetadataMachine(RuleBasedStateMachine):
             if index > middle:
                 rest, delta, _ = apply(rest, index, codec.decode_proposal(data))
                 merged = merged.merge(delta)
-        assert self.image == whole, "apply is deterministic"
-        assert self.image == rest, "a snapshot and the entries after it are the whole log"
+        assert whole == self.image, "apply is deterministic"
+        assert rest == self.image, "a snapshot and the entries after it are the whole log"
         self.judge_merged(merged, Delta.between(self.images[middle], self.image))
 
     def judge_merged(self, merged: Delta, exact: Delta):
-        assert exact.created_topics == merged.created_topics
-        assert exact.deleted_topics.keys() == merged.deleted_topics.keys()
-        assert exact.changed_partitions == merged.changed_partitions
+        assert merged.created_topics == exact.created_topics
+        assert merged.deleted_topics.keys() == exact.deleted_topics.keys()
+        assert merged.changed_partitions == exact.changed_partitions
         assert exact.changed_configs <= merged.changed_configs
         assert exact.changed_brokers <= merged.changed_brokers
 

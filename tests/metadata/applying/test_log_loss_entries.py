@@ -60,8 +60,8 @@ def test_g4_a_log_loss_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_
     world = world_at(5)
     event(world)
     world.restore()
-    assert 0 < world.partition("pay").leader_epoch
-    assert {0: (world.partition("pay").leader_epoch,)} == world.image.topic("pay").cut_epochs
+    assert world.partition("pay").leader_epoch > 0
+    assert world.image.topic("pay").cut_epochs == {0: (world.partition("pay").leader_epoch,)}
 
     older = world_at(4)
     event(older)
@@ -86,18 +86,18 @@ def test_h1_a_log_loss_has_a_notice_for_a_day_although_no_node_has_set_anything_
             PartitionSurvey(world.image), leader_id=1, disk_reasons=[], view=NodeView(node_id=1, voters=[1])
         ).notices
 
-    assert [] == notices()
+    assert notices() == []
     event(world)
     world.restore()
-    assert [] == keeper.end_old_notices(world.image, now_ms=5)
-    assert [] == keeper.end_old_notices(world.image, now_ms=LOSS_NOTICE_MS + 4)
+    assert keeper.end_old_notices(world.image, now_ms=5) == []
+    assert keeper.end_old_notices(world.image, now_ms=LOSS_NOTICE_MS + 4) == []
     (notice,) = notices()
     assert words in notice
     (command,) = keeper.end_old_notices(world.image, now_ms=LOSS_NOTICE_MS + 5)
     world.propose(ForgetLosses(last_index=command.last_index - 1))
-    assert [notice] == notices(), "a command that was decided before the loss does not end its notice"
+    assert notices() == [notice], "a command that was decided before the loss does not end its notice"
     world.propose(command)
-    assert [] == notices()
+    assert notices() == []
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_h1_a_partition_with_many_losses_counts_once(version, first, both):
     assert f"records of {first}" in next(loss_notices(image.losses)).text
     image = with_loss(image, 15, "unclean election", {topic_id: [0, 1]})
     assert f"records of {both}" in next(loss_notices(image.losses)).text
-    assert (version == 6) == (image.losses[0].partitions is UNSET), "older nodes refuse it"
+    assert (image.losses[0].partitions is UNSET) == (version == 6), "older nodes refuse it"
 
 
 def test_a_recovered_partition_with_too_few_replicas_may_end_early():
@@ -126,7 +126,7 @@ def test_a_recovered_partition_with_too_few_replicas_may_end_early():
         return " ".join(reason.text for reason in early_end_reasons(survey))
 
     world.in_sync("pay", 1)
-    assert "" == reasons(), "a leader that has only lost its follower knows what is committed"
+    assert reasons() == "", "a leader that has only lost its follower knows what is committed"
     recover(world)
     world.start(2, incarnation=2)
     assert "(pay-0) was recovered, so readers may reach the end early" in reasons()
@@ -136,7 +136,7 @@ def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_log_loss()
     world = world_at(5)
     world.die(1)
     report_shorter_log(world, 1)
-    assert 2 == world.partition("pay").leader
+    assert world.partition("pay").leader == 2
     assert not world.image.topic("pay").cut_epochs
 
 
@@ -154,5 +154,5 @@ def test_g4_a_power_loss_with_relaxed_flush_is_a_log_loss_in_whatever_order_the_
     for broker_id in order:
         world.beat(broker_id)
     world.settle()
-    assert -1 != world.leaders("pay")[0]
+    assert world.leaders("pay")[0] != -1
     assert world.image.topic("pay").loss_epochs_of(0)

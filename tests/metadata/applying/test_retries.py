@@ -22,7 +22,7 @@ def test_a_retry_gets_the_first_answer(world):
     first = world.ask(CreateTopicRequest(name="t"), command_id=command_id)
     assert isinstance(first, TopicCreated)
     before = world.image
-    assert first == world.ask(CreateTopicRequest(name="t"), command_id=command_id)
+    assert world.ask(CreateTopicRequest(name="t"), command_id=command_id) == first
     assert before is world.image
 
 
@@ -36,8 +36,8 @@ def test_a_retry_that_overtook_the_first_happens_once(world):
         for _ in range(2)
     ]
     first, second = (world.propose(proposal) for proposal in decided)
-    assert first == second
-    assert first.topic_id == world.image.topic("t").topic_id
+    assert second == first
+    assert world.image.topic("t").topic_id == first.topic_id
     assert first.index < world.image.applied_index
 
 
@@ -45,15 +45,15 @@ def test_a_refusal_is_remembered_too(world):
     command_id = world.command_id(1, 0)
     gone = Proposal(command=DeleteTopic(topic_id=an_id(5)), command_id=command_id)
     first = world.propose(gone)
-    assert ErrorCode.UNKNOWN_TOPIC_ID == first.code
-    assert first == world.propose(gone)
+    assert first.code == ErrorCode.UNKNOWN_TOPIC_ID
+    assert world.propose(gone) == first
 
 
 def test_the_first_answer_outlives_a_restart_from_a_snapshot(world):
     command_id = world.command_id(1, 0)
     first = world.ask(CreateTopicRequest(name="t"), command_id=command_id)
     world.image = codec.decode_snapshot(codec.encode_snapshot(world.image))
-    assert first == world.ask(CreateTopicRequest(name="t"), command_id=command_id)
+    assert world.ask(CreateTopicRequest(name="t"), command_id=command_id) == first
 
 
 def test_another_sequence_is_another_proposal(world):
@@ -72,11 +72,11 @@ def test_below_the_window_the_outcome_is_unknown_and_nothing_is_applied(world):
     refused_everywhere = DeleteTopic(topic_id=an_id(5))
     answers = [world.propose(Proposal(command=refused_everywhere, command_id=one)) for one in ids]
     assert all(isinstance(answer, Refused) for answer in answers)
-    assert ANSWERS_KEPT == len(world.image.answers[1].answers)
+    assert len(world.image.answers[1].answers) == ANSWERS_KEPT
     before = world.image.brokers
     assert isinstance(world.propose(Proposal(command=refused_everywhere, command_id=ids[0])), OutcomeUnknownAnswer)
     assert before is world.image.brokers
-    assert answers[1] == world.propose(Proposal(command=refused_everywhere, command_id=ids[1]))
+    assert world.propose(Proposal(command=refused_everywhere, command_id=ids[1])) == answers[1]
 
 
 def test_answers_leave_by_log_position_not_by_number(world):
@@ -98,7 +98,7 @@ def test_a_proposer_that_restarted_does_not_know_what_it_did_before(world):
 
 def test_an_epoch_that_is_not_registered_is_refused(world):
     future = CommandId(broker_id=1, broker_epoch=10**9, sequence=0)
-    assert ErrorCode.STALE_BROKER_EPOCH == world.ask(CreateTopicRequest(name="t"), command_id=future).code
+    assert world.ask(CreateTopicRequest(name="t"), command_id=future).code == ErrorCode.STALE_BROKER_EPOCH
 
 
 def test_a_broker_that_was_forgotten_is_no_proposer(world):

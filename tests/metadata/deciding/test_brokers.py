@@ -31,14 +31,14 @@ def world() -> World:
 def test_a_broker_serves_after_a_heartbeat_and_catching_up():
     world = World()
     answer = world.register(1)
-    assert RegistrationAnswer(index=1, broker_epoch=1) == answer
-    assert [] == world.tick(after_ms=100)
+    assert answer == RegistrationAnswer(index=1, broker_epoch=1)
+    assert world.tick(after_ms=100) == []
     assert world.image.brokers[1].fenced
     behind = Heartbeat(broker_id=1, broker_epoch=1, applied_index=0)
     assert not world.controller.on_heartbeat(world.image, behind, now_ms=world.now_ms).is_caught_up
-    assert [] == world.tick(after_ms=100)
+    assert world.tick(after_ms=100) == []
     assert world.beat(1).is_caught_up
-    assert 1 == len(world.tick(after_ms=100))
+    assert len(world.tick(after_ms=100)) == 1
     assert not world.beat(1).is_fenced
 
 
@@ -53,7 +53,7 @@ def test_a_broker_that_is_not_ready_stays_out_of_service(world):
 
 def test_a_retried_registration_gets_the_same_epoch(world):
     epoch = world.image.brokers[1].epoch
-    assert epoch == world.register(1).broker_epoch
+    assert world.register(1).broker_epoch == epoch
     again = RegisterBroker(
         broker_id=1,
         expected_broker_epoch=-1,
@@ -68,14 +68,14 @@ def test_a_retried_registration_gets_the_same_epoch(world):
         metadata_version_max=1,
     )
     before = world.image.brokers
-    assert epoch == world.propose(again).broker_epoch
+    assert world.propose(again).broker_epoch == epoch
     assert before is world.image.brokers
 
 
 def test_a_second_process_with_the_same_id_is_refused_while_the_first_lives(world):
     with pytest.raises(RefusedError) as caught:
         world.register(1, incarnation=2, directory=555)
-    assert ErrorCode.DUPLICATE_BROKER_REGISTRATION == caught.value.code
+    assert caught.value.code == ErrorCode.DUPLICATE_BROKER_REGISTRATION
     assert "node.id 1 is in use" in caught.value.message
     world.pass_time(SESSION_MS + 500, alive=(2, 3))
     assert isinstance(world.register(1, incarnation=2, directory=555), RegistrationAnswer)
@@ -100,7 +100,7 @@ def test_a_broker_of_another_cluster_is_refused(world):
     )
     with pytest.raises(RefusedError) as caught:
         world.register(4)
-    assert ErrorCode.INCONSISTENT_CLUSTER_ID == caught.value.code
+    assert caught.value.code == ErrorCode.INCONSISTENT_CLUSTER_ID
     assert repr(CLUSTER_ID) in caught.value.message
 
 
@@ -109,7 +109,7 @@ def test_a_heartbeat_under_an_old_epoch_is_refused(world):
     world.start(1, incarnation=2)
     with pytest.raises(RefusedError) as caught:
         world.controller.on_heartbeat(world.image, late, now_ms=world.now_ms)
-    assert ErrorCode.STALE_BROKER_EPOCH == caught.value.code
+    assert caught.value.code == ErrorCode.STALE_BROKER_EPOCH
 
 
 def test_a_silent_broker_is_fenced_after_one_session_timeout_and_not_before(world):
@@ -122,8 +122,8 @@ def test_a_silent_broker_is_fenced_after_one_session_timeout_and_not_before(worl
 
 def test_a_new_controller_gives_every_broker_one_session_timeout(world):
     world.new_controller()
-    assert [] == world.tick(after_ms=SESSION_MS)
-    assert 3 == len([a for a in world.tick(after_ms=1) if isinstance(a, Done)])
+    assert world.tick(after_ms=SESSION_MS) == []
+    assert len([a for a in world.tick(after_ms=1) if isinstance(a, Done)]) == 3
     assert all(broker.fenced for broker in world.image.brokers.values())
 
 
@@ -146,7 +146,7 @@ def test_a_new_controller_places_only_on_brokers_that_sent_it_a_heartbeat(world)
     world.new_controller()
     world.pass_time(FIRST_HEARTBEATS_MS, alive=(2,))
     world.ask(CreateTopicRequest(name="t", partitions_count=4))
-    assert [2, 2, 2, 2] == world.leaders("t")
+    assert world.leaders("t") == [2, 2, 2, 2]
 
 
 @pytest.mark.parametrize(
@@ -167,10 +167,10 @@ def test_a_new_controller_places_nothing_until_the_first_heartbeats_have_arrived
     world.beat(1)
     with pytest.raises(RefusedError, match=r"no heartbeat of the brokers \[2, 3\] yet") as refused:
         world.ask(placing)
-    assert ErrorCode.BROKER_NOT_AVAILABLE == refused.value.code
+    assert refused.value.code == ErrorCode.BROKER_NOT_AVAILABLE
     world.beat(2)
     world.beat(3)
-    assert ErrorCode.NONE == outcome(world.ask(placing))
+    assert outcome(world.ask(placing)) == ErrorCode.NONE
 
 
 def test_a_new_controller_does_not_wait_for_a_broker_that_is_dead_or_has_long_been_silent(world):
@@ -178,13 +178,13 @@ def test_a_new_controller_does_not_wait_for_a_broker_that_is_dead_or_has_long_be
     world.controller.on_deaths([3], now_ms=world.now_ms)
     world.beat(1)
     world.ask(CreateTopicRequest(name="t", partitions_count=3))
-    assert [1, 1, 1] == world.leaders("t")
+    assert world.leaders("t") == [1, 1, 1]
 
 
 def test_a_fenced_or_silent_broker_gets_no_new_partitions(world):
     world.pass_time(SESSION_MS + 500, alive=(1, 3))
     world.ask(CreateTopicRequest(name="t", partitions_count=4))
-    assert [1, 1, 3, 3] == sorted(world.leaders("t"))
+    assert sorted(world.leaders("t")) == [1, 1, 3, 3]
 
 
 def test_a_restart_ends_every_leadership_at_once_and_begins_it_in_a_new_epoch(world):
@@ -194,13 +194,13 @@ def test_a_restart_ends_every_leadership_at_once_and_begins_it_in_a_new_epoch(wo
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((1,), (2,))))
     old = world.partition("t")
     world.register(1, incarnation=2, clean=False)
-    assert [-1, 2] == world.leaders("t")
+    assert world.leaders("t") == [-1, 2]
     world.beat(1)
     world.settle()
-    assert [1, 2] == world.leaders("t")
+    assert world.leaders("t") == [1, 2]
     new = world.partition("t")
     assert new.leader_epoch > old.leader_epoch
-    assert new.leader_broker_epoch == world.image.brokers[1].epoch
+    assert world.image.brokers[1].epoch == new.leader_broker_epoch
 
 
 def test_neither_a_fenced_nor_a_restarted_broker_leads_whatever_the_partition_says(world):
@@ -210,7 +210,7 @@ def test_neither_a_fenced_nor_a_restarted_broker_leads_whatever_the_partition_sa
     for changes in ({"fenced": True}, {"epoch": broker.epoch + 1}):
         image = structs.replace(world.image, brokers={1: structs.replace(broker, **changes)})
         assert image.leader_of(topic, 0) is None
-    assert broker == world.image.leader_of(topic, 0)
+    assert world.image.leader_of(topic, 0) == broker
 
 
 def test_a_heartbeat_from_before_a_restart_does_not_count(world):
@@ -228,7 +228,7 @@ def test_all_nodes_killed_at_once_recover_without_an_operator(world):
     world.new_controller()
     for broker_id in (1, 2, 3):
         world.start(broker_id, incarnation=2, clean=False)
-    assert before == world.leaders("t")
+    assert world.leaders("t") == before
 
 
 def test_an_unclean_stop_with_relaxed_flushing_keeps_the_only_candidate():
@@ -236,7 +236,7 @@ def test_an_unclean_stop_with_relaxed_flushing_keeps_the_only_candidate():
     relaxed = (ConfigChange(name="flush.messages", value="1000"),)
     world.ask(CreateTopicRequest(name="t", configs=relaxed))
     world.start(1, incarnation=2, clean=False)
-    assert [1] == world.leaders("t")
+    assert world.leaders("t") == [1]
 
 
 def test_a_broker_that_lost_its_only_directory_leads_nothing_that_it_held(world):
@@ -245,15 +245,15 @@ def test_a_broker_that_lost_its_only_directory_leads_nothing_that_it_held(world)
     world.pass_time(SESSION_MS + 500, alive=(2, 3))
     world.start(1, incarnation=2, directory=555)
     assert not world.image.brokers[1].fenced
-    assert [-1, 2] == world.leaders("t")
-    assert () == world.partition("t").eligible_leader_replicas
+    assert world.leaders("t") == [-1, 2]
+    assert world.partition("t").eligible_leader_replicas == ()
 
 
 def test_a_broker_that_lost_a_directory_reports_its_replicas_before_it_serves(world):
     world.start(4, directories=(41, 42))
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((4,), (4,))))
     world.register(4, incarnation=2, directories=(41, 43))
-    assert (an_id(42),) == world.image.brokers[4].lost_directory_ids
+    assert world.image.brokers[4].lost_directory_ids == (an_id(42),)
     world.beat(4)
     world.settle()
     assert world.image.brokers[4].fenced
@@ -266,15 +266,15 @@ def test_a_broker_that_lost_a_directory_reports_its_replicas_before_it_serves(wo
     assert isinstance(world.ask(lost), PartitionsChanged)
     world.beat(4, reported_lost_replicas=True)
     world.settle()
-    assert [4, -1] == world.leaders("t")
-    assert () == world.image.brokers[4].lost_directory_ids
+    assert world.leaders("t") == [4, -1]
+    assert world.image.brokers[4].lost_directory_ids == ()
 
 
 def test_a_second_crash_does_not_make_a_lost_directory_forgotten(world):
     world.start(4, directories=(41, 42))
     world.register(4, incarnation=2, directories=(41,))
     world.register(4, incarnation=3, directories=(41,))
-    assert (an_id(42),) == world.image.brokers[4].lost_directory_ids
+    assert world.image.brokers[4].lost_directory_ids == (an_id(42),)
 
 
 def test_damage_at_one_replica_leaves_what_is_intact_in_service(world):
@@ -287,20 +287,20 @@ def test_damage_at_one_replica_leaves_what_is_intact_in_service(world):
         replicas=((world.image.topic("t").topic_id, 0),),
     )
     assert isinstance(world.ask(damaged), Done)
-    assert [1] == world.leaders("t")
+    assert world.leaders("t") == [1]
 
 
 def test_a_stopping_broker_hands_over_before_it_may_stop(world):
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((1,), (2,))))
     assert not world.beat(1, wants_shutdown=True).should_shut_down
     world.settle()
-    assert [-1, 2] == world.leaders("t")
+    assert world.leaders("t") == [-1, 2]
     assert world.image.brokers[1].fenced
     assert world.beat(1, wants_shutdown=True).should_shut_down
     world.settle()
     assert world.image.brokers[1].fenced
     world.start(1, incarnation=2)
-    assert [1, 2] == world.leaders("t")
+    assert world.leaders("t") == [1, 2]
 
 
 def test_a_stopping_broker_may_delay_its_fence_and_learns_what_the_others_have_applied(world):
@@ -308,11 +308,12 @@ def test_a_stopping_broker_may_delay_its_fence_and_learns_what_the_others_have_a
     world.beat(1, wants_shutdown=True, delays_fence=True)
     world.tick()
     world.tick()
-    assert ([2], False) == (world.leaders("t"), world.image.brokers[1].fenced)
+    assert (world.leaders("t"), world.image.brokers[1].fenced) == ([2], False)
     world.beat(2)
     assert world.beat(1, wants_shutdown=True, delays_fence=True).applied_by_all < world.image.applied_index
     world.beat(3)
-    assert world.image.applied_index == world.beat(1, wants_shutdown=True, delays_fence=True).applied_by_all
+    index_before = world.image.applied_index
+    assert world.beat(1, wants_shutdown=True, delays_fence=True).applied_by_all == index_before
     world.beat(1, wants_shutdown=True)
     world.tick()
     assert world.image.brokers[1].fenced
@@ -359,8 +360,8 @@ def test_late_commands_of_a_deposed_controller_are_refused(world):
     world.start(1, incarnation=2)
     for command in late:
         before = world.image
-        assert ErrorCode.NONE != outcome(world.propose(command))
-        assert (before.topics, before.brokers) == (world.image.topics, world.image.brokers)
+        assert outcome(world.propose(command)) != ErrorCode.NONE
+        assert (world.image.topics, world.image.brokers) == (before.topics, before.brokers)
 
 
 def test_a_registration_decided_before_another_one_is_refused(world):
@@ -372,14 +373,14 @@ def test_a_registration_decided_before_another_one_is_refused(world):
     world.propose = original
     first, second = decided
     assert isinstance(world.propose(first), RegistrationAnswer)
-    assert ErrorCode.STALE_BROKER_EPOCH == world.propose(second).code
+    assert world.propose(second).code == ErrorCode.STALE_BROKER_EPOCH
 
 
 def test_a_broker_is_not_unfenced_while_it_still_counts_as_in_sync(world):
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((1,),)))
     world.register(1, incarnation=2)
     answer = world.propose(UnfenceBroker(broker_id=1, broker_epoch=world.image.brokers[1].epoch))
-    assert ErrorCode.INELIGIBLE_REPLICA == answer.code
+    assert answer.code == ErrorCode.INELIGIBLE_REPLICA
 
 
 def test_only_a_stopped_and_empty_broker_can_be_forgotten(world):
@@ -388,7 +389,7 @@ def test_only_a_stopped_and_empty_broker_can_be_forgotten(world):
     world.pass_time(SESSION_MS + 500, alive=(3,))
     assert "'t'" in world.ask(UnregisterBrokerRequest(broker_id=1)).message
     assert isinstance(world.ask(UnregisterBrokerRequest(broker_id=2)), Done)
-    assert {1, 3} == set(world.image.brokers)
+    assert set(world.image.brokers) == {1, 3}
     assert 2 not in world.image.answers
     with pytest.raises(RefusedError):
         world.ask(UnregisterBrokerRequest(broker_id=2))
@@ -398,8 +399,8 @@ def test_a_proposal_on_its_way_is_not_made_again_at_once(world):
     world.now_ms += SESSION_MS + 1
     first = world.controller.tick(world.image, world.now_ms)
     assert first
-    assert [] == world.controller.tick(world.image, world.now_ms + 100)
-    assert first == world.controller.tick(world.image, world.now_ms + 1100)
+    assert world.controller.tick(world.image, world.now_ms + 100) == []
+    assert world.controller.tick(world.image, world.now_ms + 1100) == first
 
 
 def test_a_broker_that_stopped_cleanly_may_return_on_another_disk_at_once(world):

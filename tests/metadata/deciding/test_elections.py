@@ -53,15 +53,15 @@ def joins(world: World, broker_id: int):
 def test_a_dead_leader_is_replaced_by_the_next_in_sync_replica():
     world = three_replicas()
     world.die(1)
-    assert (2, (2, 3), ()) == state(world)
-    assert 1 == world.partition("t").leader_epoch
+    assert state(world) == (2, (2, 3), ())
+    assert world.partition("t").leader_epoch == 1
 
 
 def test_a_dead_follower_changes_no_leader_epoch():
     world = three_replicas()
     world.die(3)
-    assert (1, (1, 2), ()) == state(world)
-    assert 0 == world.partition("t").leader_epoch
+    assert state(world) == (1, (1, 2), ())
+    assert world.partition("t").leader_epoch == 0
 
 
 def test_a_replica_that_leaves_below_the_minimum_stays_eligible():
@@ -69,11 +69,11 @@ def test_a_replica_that_leaves_below_the_minimum_stays_eligible():
     world = three_replicas()
     world.die(1)
     world.die(1, 2)
-    assert (3, (3,), (2,)) == state(world)
+    assert state(world) == (3, (3,), (2,))
     world.die(1, 2, 3)
-    assert (-1, (), (2, 3)) == state(world)
+    assert state(world) == (-1, (), (2, 3))
     world.start(2, incarnation=2, clean=False)
-    assert (2, (2,), (3,)) == state(world)
+    assert state(world) == (2, (2,), (3,))
 
 
 def test_a_replica_that_left_above_the_minimum_may_not_lead():
@@ -83,19 +83,19 @@ def test_a_replica_that_left_above_the_minimum_may_not_lead():
     world.die(1, 2)
     world.die(1, 2, 3)
     world.start(1, incarnation=2)
-    assert (-1, (), (2, 3)) == state(world)
+    assert state(world) == (-1, (), (2, 3))
     world.start(3, incarnation=2)
-    assert 3 == world.partition("t").leader
+    assert world.partition("t").leader == 3
 
 
 def test_enough_in_sync_replicas_end_eligibility():
     world = three_replicas()
     world.die(3)
     world.die(2, 3)
-    assert (1, (1,), (2,)) == state(world)
+    assert state(world) == (1, (1,), (2,))
     world.start(2, incarnation=2)
-    assert ErrorCode.NONE == outcome(joins(world, 2))
-    assert (1, (1, 2), ()) == state(world)
+    assert outcome(joins(world, 2)) == ErrorCode.NONE
+    assert state(world) == (1, (1, 2), ())
 
 
 def test_lowering_the_minimum_ends_eligibility_at_once():
@@ -105,7 +105,7 @@ def test_lowering_the_minimum_ends_eligibility_at_once():
     world.die(2, 3)
     lower = (ConfigChange(name="min.insync.replicas", value="1"),)
     world.ask(AlterConfigsRequest(name="t", changes=lower))
-    assert (1, (1,), ()) == state(world)
+    assert state(world) == (1, (1,), ())
 
 
 def test_an_unclean_stop_with_relaxed_flushing_costs_the_eligibility():
@@ -114,11 +114,11 @@ def test_an_unclean_stop_with_relaxed_flushing_costs_the_eligibility():
     world.die(1)
     world.die(1, 2)
     world.die(1, 2, 3)
-    assert (-1, (), (2, 3)) == state(world)
+    assert state(world) == (-1, (), (2, 3))
     world.start(2, incarnation=2, clean=False)
-    assert (-1, (), (3,)) == state(world)
+    assert state(world) == (-1, (), (3,))
     world.start(3, incarnation=2, clean=False)
-    assert 3 == world.partition("t").leader
+    assert world.partition("t").leader == 3
 
 
 def test_if_all_stopped_uncleanly_the_last_leader_is_the_only_candidate():
@@ -128,9 +128,9 @@ def test_if_all_stopped_uncleanly_the_last_leader_is_the_only_candidate():
     world.die(1, 2)
     world.die(1, 2, 3)
     world.start(3, incarnation=2, clean=False)
-    assert (-1, (), (2,)) == state(world)
+    assert state(world) == (-1, (), (2,))
     world.start(2, incarnation=2, clean=False)
-    assert (3, (3,), ()) == state(world)
+    assert state(world) == (3, (3,), ())
 
 
 def test_if_the_last_leader_lost_its_disk_too_an_operator_chooses():
@@ -139,11 +139,11 @@ def test_if_the_last_leader_lost_its_disk_too_an_operator_chooses():
     world.die(1)
     world.die(1, 2)
     world.die(1, 2, 3)
-    assert 3 == world.partition("t").last_known_leader
+    assert world.partition("t").last_known_leader == 3
     world.start(2, incarnation=2, clean=False)
-    assert (-1, (), (3,)) == state(world)
+    assert state(world) == (-1, (), (3,))
     world.start(3, incarnation=2, clean=False, directory=900)
-    assert (-1, (), ()) == state(world)
+    assert state(world) == (-1, (), ())
 
 
 def test_a_partition_created_without_brokers_in_service_is_led_by_the_first_to_return():
@@ -154,7 +154,7 @@ def test_a_partition_created_without_brokers_in_service_is_led_by_the_first_to_r
         b: structs.replace(broker, fenced=True, clean_shutdown=False) for b, broker in world.image.brokers.items()
     }
     after = next_state(topic.topic_id, 0, never_led, uncleanly, TopicRules.of(topic, {}))
-    assert (-1, (), (1, 2, 3)) == (after.leader, after.in_sync_replicas, after.eligible_leader_replicas)
+    assert (after.leader, after.in_sync_replicas, after.eligible_leader_replicas) == (-1, (), (1, 2, 3))
 
 
 def test_a_clean_restart_does_not_hide_an_unclean_one_just_before():
@@ -164,7 +164,7 @@ def test_a_clean_restart_does_not_hide_an_unclean_one_just_before():
     world.die(1, 2, 3)
     world.register(2, incarnation=2, clean=False)
     world.start(2, incarnation=3, clean=True)
-    assert (-1, (), (3,)) == state(world)
+    assert state(world) == (-1, (), (3,))
 
 
 def test_a_restarted_leader_is_elected_again_even_if_it_was_never_removed():
@@ -173,7 +173,7 @@ def test_a_restarted_leader_is_elected_again_even_if_it_was_never_removed():
     topic = world.image.topic("t")
     brokers = {b: structs.replace(broker, epoch=broker.epoch + 50) for b, broker in world.image.brokers.items()}
     again = next_state(topic.topic_id, 0, topic.partitions[0], brokers, TopicRules.of(topic, {}))
-    assert (1, brokers[1].epoch) == (again.leader, again.leader_broker_epoch)
+    assert (again.leader, again.leader_broker_epoch) == (1, brokers[1].epoch)
 
 
 def test_a_clean_stop_with_relaxed_flushing_costs_nothing():
@@ -182,7 +182,7 @@ def test_a_clean_stop_with_relaxed_flushing_costs_nothing():
     world.die(1, 2)
     world.die(1, 2, 3)
     world.start(2, incarnation=2, clean=True)
-    assert 2 == world.partition("t").leader
+    assert world.partition("t").leader == 2
 
 
 def lost(world: World, broker_id: int) -> LostReplicasRequest:
@@ -198,25 +198,25 @@ def test_a_damaged_replica_leads_no_more():
     """S18."""
     world = three_replicas()
     world.ask(lost(world, 1))
-    assert (2, (2, 3), ()) == state(world)
+    assert state(world) == (2, (2, 3), ())
 
 
 def test_s3_nothing_that_a_replica_fetched_before_it_was_lost_counts_for_it():
     """Its earlier requests carry an ended epoch, whether it is in sync or not."""
     world = three_replicas()
     world.ask(lost(world, 3))
-    assert (1, (1, 2), ()) == state(world)
-    assert 1 == world.partition("t").leader_epoch
+    assert state(world) == (1, (1, 2), ())
+    assert world.partition("t").leader_epoch == 1
     world.ask(lost(world, 3))
-    assert (1, (1, 2), ()) == state(world)
-    assert 2 == world.partition("t").leader_epoch
+    assert state(world) == (1, (1, 2), ())
+    assert world.partition("t").leader_epoch == 2
 
 
 def test_a_stopping_leader_hands_over_before_it_is_gone():
     world = three_replicas()
     world.beat(1, wants_shutdown=True)
     world.settle()
-    assert (2, (2, 3), ()) == state(world)
+    assert state(world) == (2, (2, 3), ())
     assert world.image.brokers[1].fenced
 
 
@@ -225,7 +225,7 @@ def test_a_stopping_follower_leaves_where_others_are_in_sync():
     world = three_replicas()
     world.beat(3, wants_shutdown=True)
     world.tick()
-    assert (1, (1, 2), ()) == state(world)
+    assert state(world) == (1, (1, 2), ())
 
 
 def test_a_stopping_leader_goes_on_leading_what_only_it_holds_until_it_is_gone():
@@ -235,12 +235,12 @@ def test_a_stopping_leader_goes_on_leading_what_only_it_holds_until_it_is_gone()
     world.beat(1, wants_shutdown=True)
     world.tick()
     assert world.image.brokers[1].in_controlled_shutdown
-    assert [1, 2] == world.leaders("t")
+    assert world.leaders("t") == [1, 2]
     world.settle()
     assert world.beat(1, wants_shutdown=True).should_shut_down
-    assert (-1, (), (1,)) == state(world)
+    assert state(world) == (-1, (), (1,))
     world.start(1, incarnation=2)
-    assert 1 == world.partition("t").leader
+    assert world.partition("t").leader == 1
 
 
 def test_a_stopping_leader_whose_followers_are_behind_keeps_the_partition():
@@ -248,9 +248,9 @@ def test_a_stopping_leader_whose_followers_are_behind_keeps_the_partition():
     world.in_sync("t", 1)
     world.beat(1, wants_shutdown=True)
     world.tick()
-    assert (1, (1,), (2, 3)) == state(world)
+    assert state(world) == (1, (1,), (2, 3))
     world.settle()
-    assert (2, (2,), (1, 3)) == state(world)
+    assert state(world) == (2, (2,), (1, 3))
     assert world.beat(1, wants_shutdown=True).should_shut_down
 
 
@@ -263,7 +263,7 @@ def test_a_whole_cluster_stops_in_order_and_comes_back_without_an_operator():
     world.new_controller()
     for broker_id in (1, 2, 3):
         world.start(broker_id, incarnation=2)
-    assert -1 != world.partition("t").leader
+    assert world.partition("t").leader != -1
     assert world.image.leader_of(world.image.topic("t"), 0) is not None
 
 
@@ -279,10 +279,10 @@ def test_all_brokers_killed_at_once_come_back_without_an_operator(order, minimum
     topic = world.image.topic("t")
     leader = world.image.leader_of(topic, 0)
     assert leader is not None
-    assert leader.epoch == world.image.brokers[leader.broker_id].epoch
+    assert world.image.brokers[leader.broker_id].epoch == leader.epoch
     for broker_id in {1, 2, 3} - {*world.partition("t").in_sync_replicas}:
         world.in_sync("t", *world.partition("t").in_sync_replicas, broker_id)
-    assert {1, 2, 3} == {*world.partition("t").in_sync_replicas}
+    assert {*world.partition("t").in_sync_replicas} == {1, 2, 3}
 
 
 def test_a_leader_restarted_faster_than_its_session_leads_in_a_new_epoch_only():
@@ -294,7 +294,7 @@ def test_a_leader_restarted_faster_than_its_session_leads_in_a_new_epoch_only():
     world.beat(1)
     world.settle()
     after = world.partition("t")
-    assert (2, before.leader_epoch + 1, (2, 3)) == (after.leader, after.leader_epoch, after.in_sync_replicas)
+    assert (after.leader, after.leader_epoch, after.in_sync_replicas) == (2, before.leader_epoch + 1, (2, 3))
     assert world.image.brokers[1].in_service
 
 
@@ -302,14 +302,14 @@ def test_a_wiped_follower_counts_for_nothing_until_it_has_caught_up():
     """S1: its id is the same, its disk is not."""
     world = three_replicas()
     world.in_sync("t", 1)
-    assert (1, (1,), (2, 3)) == state(world)
+    assert state(world) == (1, (1,), (2, 3))
     world.die(2)
     world.start(2, incarnation=2, directory=900)
-    assert (1, (1,), (3,)) == state(world)
+    assert state(world) == (1, (1,), (3,))
     world.die(1, 3)
-    assert -1 == world.partition("t").leader
+    assert world.partition("t").leader == -1
     world.start(1, incarnation=2, clean=False)
-    assert 1 == world.partition("t").leader
+    assert world.partition("t").leader == 1
 
 
 def test_l2_the_controller_elects_no_unclean_leader_without_a_comparison_of_the_logs():
@@ -319,7 +319,7 @@ def test_l2_the_controller_elects_no_unclean_leader_without_a_comparison_of_the_
         world.die(1, 2)
         world.die(1, 2, 3)
         world.start(1, incarnation=2)
-        assert -1 == world.partition("t").leader
+        assert world.partition("t").leader == -1
 
 
 @pytest.mark.parametrize(
@@ -340,7 +340,7 @@ def test_l2_the_controller_elects_no_unclean_leader_without_a_comparison_of_the_
 def test_a_change_that_does_not_fit_the_partition_is_refused(fields, code):
     world = three_replicas()
     before = world.image.topics
-    assert code == outcome(propose(world, **fields))
+    assert outcome(propose(world, **fields)) == code
     assert before is world.image.topics
 
 
@@ -352,9 +352,9 @@ def test_a_replica_joins_only_in_its_current_broker_epoch():
     seen = world.image.brokers[3].epoch
     world.start(3, incarnation=3)
     late = propose(world, in_sync_replicas=(1, 2, 3), joining_broker_epochs=((3, seen),))
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(late)
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(propose(world, in_sync_replicas=(1, 2, 3)))
-    assert ErrorCode.NONE == outcome(joins(world, 3))
+    assert outcome(late) == ErrorCode.INELIGIBLE_REPLICA
+    assert outcome(propose(world, in_sync_replicas=(1, 2, 3))) == ErrorCode.INELIGIBLE_REPLICA
+    assert outcome(joins(world, 3)) == ErrorCode.NONE
 
 
 def test_only_in_sync_or_eligible_replicas_become_eligible_or_leader():
@@ -364,13 +364,13 @@ def test_only_in_sync_or_eligible_replicas_become_eligible_or_leader():
     epoch = world.image.brokers[1].epoch
     out_of_nothing = {"leader": 1, "leader_broker_epoch": epoch, "in_sync_replicas": (1,)}
     answer = propose(world, **out_of_nothing, joining_broker_epochs=((1, epoch),))
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(answer)
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(propose(world, eligible_leader_replicas=(1,)))
+    assert outcome(answer) == ErrorCode.INELIGIBLE_REPLICA
+    assert outcome(propose(world, eligible_leader_replicas=(1,))) == ErrorCode.INELIGIBLE_REPLICA
 
 
 def test_of_many_changes_only_the_stale_ones_are_left_out():
     world = three_replicas()
     good = change(world, in_sync_replicas=(1, 2))
     answer = world.propose(ChangePartitions(cause="test", changes=(good, good)))
-    assert (1, 1) == (answer.changed, len(answer.refusals))
-    assert ErrorCode.INVALID_UPDATE_VERSION == answer.refusals[0].code
+    assert (answer.changed, len(answer.refusals)) == (1, 1)
+    assert answer.refusals[0].code == ErrorCode.INVALID_UPDATE_VERSION

@@ -79,14 +79,14 @@ STORIES = {
 @pytest.mark.parametrize("story", STORIES)
 def test_a_leader_hands_over_only_where_that_helps(story):
     troubles, state, needed, wanted = STORIES[story]
-    assert wanted == handover_of(fitness_of(**troubles), partition(**state), needed)
+    assert handover_of(fitness_of(**troubles), partition(**state), needed) == wanted
 
 
 def test_a_coordinator_without_a_reserve_goes_to_a_full_broker_that_is_known_to_have_one():
     own = full_disk(1, refuses_coordinators=True)
     fitness = Fitness(ClusterTroubles(full_disks=(own, full_disk(3)), reporting=(1, 3)), ALL)
     assert fitness.handover(partition(), 2, full_disk=own) is None
-    assert (3, Impairment.FULL_DISK) == fitness.handover(partition(), 2, full_disk=own, is_coordinated=True)
+    assert fitness.handover(partition(), 2, full_disk=own, is_coordinated=True) == (3, Impairment.FULL_DISK)
 
 
 @pytest.mark.ci
@@ -143,19 +143,19 @@ def test_an_eligible_replica_replaces_only_an_unreached_leader_which_returns_aft
     world = Reporting()
     world.in_sync("t", 1, 3)
     world.in_sync("t", 1)
-    assert (3,) == world.state_after(500).eligible_leader_replicas
-    assert ErrorCode.INELIGIBLE_REPLICA == world.elect("DESIGNATED", 3)
+    assert world.state_after(500).eligible_leader_replicas == (3,)
+    assert world.elect("DESIGNATED", 3) == ErrorCode.INELIGIBLE_REPLICA
     world.links = BLOCKED_1
     world.state_after(500)
-    assert ErrorCode.INELIGIBLE_REPLICA == world.elect("DESIGNATED", 2)
-    assert ErrorCode.NONE == world.elect("DESIGNATED", 3)
+    assert world.elect("DESIGNATED", 2) == ErrorCode.INELIGIBLE_REPLICA
+    assert world.elect("DESIGNATED", 3) == ErrorCode.NONE
     state = world.state_after(BALANCED_MS)
-    assert (3, (1, 3), ()) == (state.leader, state.in_sync_replicas, state.eligible_leader_replicas)
-    assert ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE == world.elect("PREFERRED")
+    assert (state.leader, state.in_sync_replicas, state.eligible_leader_replicas) == (3, (1, 3), ())
+    assert world.elect("PREFERRED") == ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
     world.links, world.resting = (), (1,)
-    assert 3 == world.state_after(BALANCED_MS).leader
+    assert world.state_after(BALANCED_MS).leader == 3
     world.resting = ()
-    assert 1 == world.state_after(BALANCED_MS).leader
+    assert world.state_after(BALANCED_MS).leader == 1
 
 
 def test_the_successor_of_a_dead_leader_is_reached_by_the_others():
@@ -163,4 +163,4 @@ def test_the_successor_of_a_dead_leader_is_reached_by_the_others():
     world.links = ((1, 2), (3, 2))
     world.state_after(500)
     world.die(1)
-    assert [3] == world.leaders("t")
+    assert world.leaders("t") == [3]

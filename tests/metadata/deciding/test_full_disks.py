@@ -49,32 +49,32 @@ def lose_replica(world: Disks) -> None:
 def test_the_next_leader_has_space_if_an_in_sync_replica_has(end_leadership, full, leader):
     world = Disks(*full)
     end_leadership(world)
-    assert [leader] == world.leaders("t")
+    assert world.leaders("t") == [leader]
 
 
 def test_a_full_replica_that_is_in_sync_leads_before_one_with_space_that_is_not():
     world = Disks(2)
     world.in_sync("t", 1, 2)
     world.die(1)
-    assert [2] == world.leaders("t")
+    assert world.leaders("t") == [2]
 
 
 def test_a_full_broker_gets_its_partitions_back_only_when_it_has_space():
     world = Disks(1, 2)
-    assert (ErrorCode.NONE, [3]) == (world.elect("DESIGNATED"), world.leaders("t"))
-    assert ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE == world.elect("PREFERRED")
-    assert ErrorCode.INELIGIBLE_REPLICA == world.elect("DESIGNATED", 2)
+    assert (world.elect("DESIGNATED"), world.leaders("t")) == (ErrorCode.NONE, [3])
+    assert world.elect("PREFERRED") == ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
+    assert world.elect("DESIGNATED", 2) == ErrorCode.INELIGIBLE_REPLICA
     world.pass_time(BALANCED_MS, alive=(1, 2, 3))
-    assert [3] == world.leaders("t")
+    assert world.leaders("t") == [3]
     world.fill()
     world.pass_time(BALANCED_MS, alive=(1, 2, 3))
-    assert [1] == world.leaders("t")
+    assert world.leaders("t") == [1]
 
 
 def test_an_operator_chooses_among_full_brokers():
     world = Disks(1, 2, 3)
-    assert (ErrorCode.NONE, [3]) == (world.elect("DESIGNATED", 3), world.leaders("t"))
-    assert (ErrorCode.NONE, [1]) == (world.elect("PREFERRED"), world.leaders("t"))
+    assert (world.elect("DESIGNATED", 3), world.leaders("t")) == (ErrorCode.NONE, [3])
+    assert (world.elect("PREFERRED"), world.leaders("t")) == (ErrorCode.NONE, [1])
 
 
 @pytest.mark.parametrize(
@@ -84,5 +84,5 @@ def test_an_operator_chooses_among_full_brokers():
 def test_a_new_topic_is_put_on_a_full_broker_only_if_the_others_are_too_few(full, factor, holders, leaders):
     world = Disks(*full)
     world.ask(CreateTopicRequest(name="new", partitions_count=6, replication_factor=factor))
-    assert holders == {replica for state in world.image.topic("new").partitions for replica in state.replicas}
-    assert leaders == set(world.leaders("new"))
+    assert {replica for state in world.image.topic("new").partitions for replica in state.replicas} == holders
+    assert set(world.leaders("new")) == leaders

@@ -39,7 +39,7 @@ def test_an_internal_topic_refuses_every_policy_but_compact(name):
         for options in ({}, {"replaces": True}, {"validate_only": True}):
             with pytest.raises(RefusedError, match="must be 'compact'") as refusal:
                 alter(world, name, "cleanup.policy", *change, **options)
-            assert ErrorCode.INVALID_CONFIG == refusal.value.code
+            assert refusal.value.code == ErrorCode.INVALID_CONFIG
     assert alter(world, name, "cleanup.policy", "compact") == USUAL
 
 
@@ -47,13 +47,13 @@ def test_an_internal_topic_refuses_every_policy_but_compact(name):
 def test_replacing_all_settings_of_an_internal_topic_keeps_those_not_named(name):
     world = world_with(name)
     lag = "max.compaction.lag.ms"
-    assert USUAL | {lag: "1000"} == alter(world, name, lag, "1000", replaces=True)
+    assert alter(world, name, lag, "1000", replaces=True) == USUAL | {lag: "1000"}
     assert alter(world, name, lag, None, replaces=True) == USUAL
 
 
 def test_a_users_topic_with_the_name_of_the_registrys_topic_is_not_guarded():
     world = world_with("__schemas", internal=False)
-    assert {"cleanup.policy": "delete"} == alter(world, "__schemas", "cleanup.policy", "delete", replaces=True)
+    assert alter(world, "__schemas", "cleanup.policy", "delete", replaces=True) == {"cleanup.policy": "delete"}
 
 
 def test_a_wrong_policy_from_an_earlier_release_can_be_corrected_and_blocks_no_other_change():
@@ -64,26 +64,26 @@ def test_a_wrong_policy_from_an_earlier_release_can_be_corrected_and_blocks_no_o
     world.propose(
         AlterTopicConfigs(topic_id=topic_id, set_configs=wrong, deleted_configs=(), min_in_sync_replicas=None)
     )
-    assert "2" == alter(world, name, "min.insync.replicas", "2")["min.insync.replicas"]
-    assert "compact" == alter(world, name, "cleanup.policy", "compact")["cleanup.policy"]
+    assert alter(world, name, "min.insync.replicas", "2")["min.insync.replicas"] == "2"
+    assert alter(world, name, "cleanup.policy", "compact")["cleanup.policy"] == "compact"
 
 
 def test_a_protected_topic_is_deleted_only_after_a_request_has_named_the_protection():
     world, key = world_with("t", internal=False), "deletion.protection"
     decided_earlier = DeleteTopic(topic_id=world.image.topic("t").topic_id)
     alter(world, "t", key, "TRUE")
-    assert {key: "true", "retention.ms": "1"} == alter(world, "t", "retention.ms", "1", replaces=True)
-    assert ErrorCode.TOPIC_DELETION_DISABLED == outcome(world.propose(decided_earlier))
-    assert ErrorCode.TOPIC_DELETION_DISABLED == outcome(world.ask(DeleteTopicRequest(name="t")))
+    assert alter(world, "t", "retention.ms", "1", replaces=True) == {key: "true", "retention.ms": "1"}
+    assert outcome(world.propose(decided_earlier)) == ErrorCode.TOPIC_DELETION_DISABLED
+    assert outcome(world.ask(DeleteTopicRequest(name="t"))) == ErrorCode.TOPIC_DELETION_DISABLED
     alter(world, "t", key, "false", replaces=True)
-    assert ErrorCode.NONE == outcome(world.ask(DeleteTopicRequest(name="t")))
+    assert outcome(world.ask(DeleteTopicRequest(name="t"))) == ErrorCode.NONE
 
 
 def test_the_protection_waits_for_metadata_version_13_but_a_tool_may_copy_its_default():
     world = World(brokers=1)
     world.ask(SetMetadataVersionRequest(version=12))
     world.create("t", (1,), deletion_protection="false")
-    assert {} == alter(world, "t", "deletion.protection", "false")
+    assert alter(world, "t", "deletion.protection", "false") == {}
     with pytest.raises(RefusedError, match="needs metadata version 13"):
         alter(world, "t", "deletion.protection", "true")
     with pytest.raises(RefusedError, match="needs metadata version 13"):

@@ -22,35 +22,35 @@ def state(world: World) -> tuple[tuple[int, ...], tuple[int, ...]]:
 def test_a_slow_follower_leaves_and_comes_back(world):
     before = world.partition("t")
     answer = world.in_sync("t", 1, 2)
-    assert (1, ()) == (answer.changed, answer.refusals)
-    assert ((1, 2), ()) == state(world)
+    assert (answer.changed, answer.refusals) == (1, ())
+    assert state(world) == ((1, 2), ())
     world.in_sync("t", 3, 1, 2)
-    assert ((1, 2, 3), ()) == state(world)
+    assert state(world) == ((1, 2, 3), ())
     after = world.partition("t")
-    assert (before.leader_epoch, before.partition_epoch + 2) == (after.leader_epoch, after.partition_epoch)
+    assert (after.leader_epoch, after.partition_epoch) == (before.leader_epoch, before.partition_epoch + 2)
 
 
 def test_a_replica_stays_eligible_only_if_it_leaves_below_the_minimum(world):
     """S3: broker 3 left while two were enough, so it may lack what they went on to acknowledge."""
     world.in_sync("t", 1, 2)
     world.in_sync("t", 1)
-    assert ((1,), (2,)) == state(world)
+    assert state(world) == ((1,), (2,))
     world.die(1)
-    assert 2 == world.partition("t").leader
+    assert world.partition("t").leader == 2
 
 
 def test_a_replica_that_leaves_at_once_below_the_minimum_stays_eligible(world):
     world.in_sync("t", 1)
-    assert ((1,), (2, 3)) == state(world)
+    assert state(world) == ((1,), (2, 3))
 
 
 def test_while_a_replica_is_eligible_no_default_of_a_broker_lets_the_watermark_move(world):
     """S3: the controller's minimum is 2; the leader's broker may have been given another default."""
     world.in_sync("t", 1)
-    assert 1 < world.partition("t").in_sync_replicas_needed(1)
+    assert world.partition("t").in_sync_replicas_needed(1) > 1
     world.in_sync("t", 1, 3)
-    assert 2 == world.partition("t").in_sync_replicas_needed(2)
-    assert 1 == world.partition("t").in_sync_replicas_needed(1)
+    assert world.partition("t").in_sync_replicas_needed(2) == 2
+    assert world.partition("t").in_sync_replicas_needed(1) == 1
 
 
 def test_a_change_decided_under_another_minimum_is_not_applied(world):
@@ -60,8 +60,8 @@ def test_a_change_decided_under_another_minimum_is_not_applied(world):
     world.in_sync("t", 1)
     world.propose = original
     world.ask(AlterConfigsRequest(name="t", changes=(ConfigChange(name="min.insync.replicas", value="1"),)))
-    assert ErrorCode.INVALID_UPDATE_VERSION == outcome(world.propose(late[0]))
-    assert ((1, 2, 3), ()) == state(world)
+    assert outcome(world.propose(late[0])) == ErrorCode.INVALID_UPDATE_VERSION
+    assert state(world) == ((1, 2, 3), ())
 
 
 @pytest.mark.parametrize(
@@ -79,25 +79,25 @@ def test_a_change_decided_under_another_minimum_is_not_applied(world):
 )
 def test_a_request_from_an_old_state_is_refused(world, other, code):
     before = world.image.topics
-    assert code == outcome(world.alter(1, world.in_sync_change("t", (1, 2), **other)))
+    assert outcome(world.alter(1, world.in_sync_change("t", (1, 2), **other))) == code
     assert before is world.image.topics
 
 
 def test_the_topic_of_an_old_id_is_unknown(world):
     """S17."""
     requested = world.in_sync_change("t", (1, 2), topic_id=world.new_id())
-    assert ErrorCode.UNKNOWN_TOPIC_ID == outcome(world.alter(1, requested))
+    assert outcome(world.alter(1, requested)) == ErrorCode.UNKNOWN_TOPIC_ID
 
 
 def test_only_the_leader_in_its_current_epoch_changes_the_in_sync_replicas(world):
     requested = world.in_sync_change("t", (1, 2))
-    assert ErrorCode.INVALID_REQUEST == outcome(world.alter(2, requested))
+    assert outcome(world.alter(2, requested)) == ErrorCode.INVALID_REQUEST
     old = world.epoch(1)
     world.start(1, incarnation=2)
     with pytest.raises(RefusedError) as caught:
         world.alter(1, requested, epoch=old)
-    assert ErrorCode.STALE_BROKER_EPOCH == caught.value.code
-    assert ErrorCode.FENCED_LEADER_EPOCH == outcome(world.alter(1, requested))
+    assert caught.value.code == ErrorCode.STALE_BROKER_EPOCH
+    assert outcome(world.alter(1, requested)) == ErrorCode.FENCED_LEADER_EPOCH
 
 
 def test_a_joiner_that_restarted_after_the_leader_saw_it_is_refused(world):
@@ -105,8 +105,8 @@ def test_a_joiner_that_restarted_after_the_leader_saw_it_is_refused(world):
     world.in_sync("t", 1, 2)
     requested = world.in_sync_change("t", (1, 2, 3))
     world.start(3, incarnation=2)
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(world.alter(1, requested))
-    assert ErrorCode.NONE == outcome(world.in_sync("t", 1, 2, 3))
+    assert outcome(world.alter(1, requested)) == ErrorCode.INELIGIBLE_REPLICA
+    assert outcome(world.in_sync("t", 1, 2, 3)) == ErrorCode.NONE
 
 
 def test_a_joiner_that_restarts_while_the_change_is_on_its_way_is_refused(world):
@@ -117,7 +117,7 @@ def test_a_joiner_that_restarts_while_the_change_is_on_its_way_is_refused(world)
     world.in_sync("t", 1, 2, 3)
     world.propose = original
     world.start(3, incarnation=2)
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(world.propose(late[0]))
+    assert outcome(world.propose(late[0])) == ErrorCode.INELIGIBLE_REPLICA
 
 
 def test_a_fenced_or_stopping_broker_does_not_join(world):
@@ -125,25 +125,25 @@ def test_a_fenced_or_stopping_broker_does_not_join(world):
     world.beat(3, wants_shutdown=True)
     world.tick()
     assert world.image.brokers[3].in_controlled_shutdown
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(world.in_sync("t", 1, 2, 3))
+    assert outcome(world.in_sync("t", 1, 2, 3)) == ErrorCode.INELIGIBLE_REPLICA
     world.settle()
     assert world.image.brokers[3].fenced
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(world.in_sync("t", 1, 2, 3))
+    assert outcome(world.in_sync("t", 1, 2, 3)) == ErrorCode.INELIGIBLE_REPLICA
 
 
 def test_each_partition_is_answered_for_itself(world):
     good = world.in_sync_change("t", (1, 2))
     stale = world.in_sync_change("t", (1, 2), index=1, partition_epoch=9)
     answer = world.alter(1, good, stale)
-    assert 1 == answer.changed
-    assert [(1, ErrorCode.INVALID_UPDATE_VERSION)] == [(r.partition, r.code) for r in answer.refusals]
-    assert (1, 2) == world.partition("t").in_sync_replicas
-    assert (1, 2, 3) == world.partition("t", 1).in_sync_replicas
+    assert answer.changed == 1
+    assert [(r.partition, r.code) for r in answer.refusals] == [(1, ErrorCode.INVALID_UPDATE_VERSION)]
+    assert world.partition("t").in_sync_replicas == (1, 2)
+    assert world.partition("t", 1).in_sync_replicas == (1, 2, 3)
 
 
 def test_a_repeated_request_changes_nothing_more(world):
     requested = world.in_sync_change("t", (1, 2))
     world.alter(1, requested)
     before = world.image.topics
-    assert ErrorCode.INVALID_UPDATE_VERSION == outcome(world.alter(1, requested))
+    assert outcome(world.alter(1, requested)) == ErrorCode.INVALID_UPDATE_VERSION
     assert before is world.image.topics

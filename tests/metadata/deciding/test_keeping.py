@@ -83,7 +83,7 @@ def nodes_of(voters: list[Fitness], observers: list[Fitness], racks: str = "") -
     ],
 )
 def test_the_choice_of_voters(voters, observers, racks, wanted, expected):
-    assert expected == keep_voters(nodes_of(voters, observers, racks), wanted)
+    assert keep_voters(nodes_of(voters, observers, racks), wanted) == expected
 
 
 FITNESSES = st.lists(st.sampled_from(Fitness), max_size=4)
@@ -181,13 +181,13 @@ def test_topics_without_a_stated_factor_grow_once_the_cluster_keeps_three_voters
     world.configure(controller_quorum_wanted_voters="3")
     world.restore()
     world.finish()
-    assert ([{1, 2, 3}] * 6, [{1}] * 6) == (world.replicas("grows"), world.replicas("stated"))
-    assert [1, 1, 2, 2, 3, 3] == sorted(partition.replicas[0] for partition in world.image.topic("grows").partitions)
+    assert (world.replicas("grows"), world.replicas("stated")) == ([{1, 2, 3}] * 6, [{1}] * 6)
+    assert sorted(partition.replicas[0] for partition in world.image.topic("grows").partitions) == [1, 1, 2, 2, 3, 3]
     world.ask(CreateTopicRequest(name="later"))
     minimums = [
         world.image.topic(name).configs.get("min.insync.replicas") for name in ("grows", "chosen", "stated", "later")
     ]
-    assert ["2", "1", None, "2"] == minimums
+    assert minimums == ["2", "1", None, "2"]
     assert not any(topic.grows or topic.automatic_moves for topic in world.image.topics.values())
 
 
@@ -198,7 +198,7 @@ def test_an_operator_who_changes_the_factor_ends_the_growth():
     world.move("t", first, first % 3 + 1)
     world.configure(controller_quorum_wanted_voters="3")
     world.finish()
-    assert 2 == len(world.partition("t").replicas)
+    assert len(world.partition("t").replicas) == 2
 
 
 def test_the_replicas_of_a_lost_broker_are_restored_those_with_the_fewest_in_sync_first():
@@ -210,10 +210,10 @@ def test_the_replicas_of_a_lost_broker_are_restored_those_with_the_fewest_in_syn
     assert "if node 3 is not back in 10 s" in world.notes
     world.pass_time(LOST_AFTER_MS, alive=world.alive)
     assert world.keep()
-    assert [True] * 3 + [False] * 2 + [True] == [one.is_reassigning for one in world.partitions()]
-    assert (None, 50_000_000) == (throttle_bytes_per_s(world.image, 1), throttle_bytes_per_s(world.image, 4))
+    assert [one.is_reassigning for one in world.partitions()] == [True] * 3 + [False] * 2 + [True]
+    assert (throttle_bytes_per_s(world.image, 1), throttle_bytes_per_s(world.image, 4)) == (None, 50_000_000)
     world.finish()
-    assert ([{1, 2, 4}] * 6, None) == (world.replicas("t"), throttle_bytes_per_s(world.image, 4))
+    assert (world.replicas("t"), throttle_bytes_per_s(world.image, 4)) == ([{1, 2, 4}] * 6, None)
 
 
 @pytest.mark.parametrize(
@@ -235,7 +235,7 @@ def test_the_note_about_a_node_that_is_down_says_what_will_happen(brokers, place
     assert f"if node 3 is not back in 10 s (broker.lost.after.ms), {outlook}" in world.notes.splitlines()
     world.pass_time(LOST_AFTER_MS, alive=world.alive)
     world.keep()
-    assert moves == any(world.partition(f"t{index}").is_reassigning for index in range(len(placements)))
+    assert any(world.partition(f"t{index}").is_reassigning for index in range(len(placements))) == moves
 
 
 def test_a_broker_that_returns_keeps_its_replicas_but_an_operators_move_goes_on():
@@ -248,7 +248,7 @@ def test_a_broker_that_returns_keeps_its_replicas_but_an_operators_move_goes_on(
     assert world.keep()
     world.start(3, incarnation=2)
     world.keep()
-    assert ((1, 2, 3), True) == (world.partition("t").replicas, world.partition("own").is_reassigning)
+    assert (world.partition("t").replicas, world.partition("own").is_reassigning) == ((1, 2, 3), True)
 
 
 @pytest.mark.parametrize(
@@ -277,7 +277,7 @@ def test_a_repair_is_planned_again_after_a_second_loss():
     assert world.keep()
     world.lose(2)
     world.finish()
-    assert [{1, 4, 5}] == world.replicas("t")
+    assert world.replicas("t") == [{1, 4, 5}]
 
 
 def test_v13_a_copy_that_nearly_fills_a_disk_is_cancelled_and_not_tried_again():
@@ -290,11 +290,11 @@ def test_v13_a_copy_that_nearly_fills_a_disk_is_cancelled_and_not_tried_again():
     world.disk_percents[4] = 91
     assert world.keep()
     world.disk_percents[4] = 50
-    assert (False, [{1, 2, 3}]) == (world.keep(), world.replicas("t"))
+    assert (world.keep(), world.replicas("t")) == (False, [{1, 2, 3}])
     assert "nearly filled a disk" in world.notes
     world.start(5)
     world.finish()
-    assert [{1, 2, 5}] == world.replicas("t")
+    assert world.replicas("t") == [{1, 2, 5}]
 
 
 def test_a_drained_broker_gets_new_replicas_only_if_the_others_are_too_few():
@@ -302,14 +302,14 @@ def test_a_drained_broker_gets_new_replicas_only_if_the_others_are_too_few():
     world.ask(DrainBrokerRequest(broker_id=3))
     world.ask(CreateTopicRequest(name="two", replication_factor=2))
     world.ask(CreateTopicRequest(name="three", replication_factor=3))
-    assert ([{1, 2}] * 6, [{1, 2, 3}] * 6) == (world.replicas("two"), world.replicas("three"))
+    assert (world.replicas("two"), world.replicas("three")) == ([{1, 2}] * 6, [{1, 2, 3}] * 6)
 
 
 def test_a_tool_that_replaces_all_settings_leaves_what_the_cluster_keeps():
     world = Kept(1, controller_quorum_wanted_voters="3", auto_replica_moves="off")
     retention = ConfigChange(name="log.retention.ms", value="1000")
     world.ask(AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=(retention,), replaces=True))
-    assert (3, "off", LOST_AFTER_MS) == world.controller.keeping_settings(world.image)[:3]
+    assert world.controller.keeping_settings(world.image)[:3] == (3, "off", LOST_AFTER_MS)
 
 
 def test_a_partition_without_a_leader_waits_for_its_broker():
@@ -325,7 +325,7 @@ def test_a_move_to_a_drained_broker_ends_its_mark():
     world.create("t", (1,))
     world.ask(DrainBrokerRequest(broker_id=2))
     world.start(2, incarnation=2)
-    assert "drained" == world.image.brokers[2].mark
+    assert world.image.brokers[2].mark == "drained"
     world.move("t", 2)
     assert not world.image.brokers[2].mark
 
@@ -337,8 +337,8 @@ def test_balance_fills_a_new_broker_once():
     assert not world.keep()
     world.configure(auto_replica_moves="balance")
     world.finish()
-    assert [6] * 4 == [sum(broker_id in replicas for replicas in world.replicas("t")) for broker_id in (1, 2, 3, 4)]
-    assert 3 == sum(partition.replicas[0] == 4 for partition in world.partitions())
+    assert [sum(broker_id in replicas for replicas in world.replicas("t")) for broker_id in (1, 2, 3, 4)] == [6] * 4
+    assert sum(partition.replicas[0] == 4 for partition in world.partitions()) == 3
     world.create("by-hand", *[(1, 2)] * 10)
     assert not world.keep()
 
@@ -347,7 +347,7 @@ def test_an_upgraded_cluster_keeps_nothing_until_it_is_asked():
     world = World(brokers=3)
     world.create("t", (1,))
     world.ask(SetMetadataVersionRequest(version=4))
-    assert (0, "off") == world.controller.keeping_settings(world.image)[:2]
+    assert world.controller.keeping_settings(world.image)[:2] == (0, "off")
 
 
 def recovery_gives_nothing_twice() -> None:
@@ -371,8 +371,8 @@ def recovery_gives_nothing_twice() -> None:
     assert image.next_producer_id > world.image.next_producer_id
     assert image.topic("t").partitions[0].leader_epoch > world.partition("t").leader_epoch
     assert image.brokers[1].epoch > world.image.applied_index
-    assert (image.access.secret, image.quorum_id) != (old.access.secret, old.quorum_id)
-    assert ["lost", "lost"] == [image.brokers[broker_id].mark for broker_id in (2, 3)]
+    assert (old.access.secret, old.quorum_id) != (image.access.secret, image.quorum_id)
+    assert [image.brokers[broker_id].mark for broker_id in (2, 3)] == ["lost", "lost"]
 
 
 def test_v10_a_recovery_gives_no_epoch_or_producer_id_twice():
@@ -387,7 +387,7 @@ def test_metadata_from_before_a_lost_majority_is_recovered_without_skipping_the_
         broker_id=1, cluster_id=CLUSTER_ID, incarnation_id=an_id(1), directory_ids=(), http=first.http, peer=first.peer
     )
     plan = plan_recovery(old, [NodeLogs(registration=replace(request, proofs=(proof,)), logs=())])
-    assert recovery_plan.INDEX_STEP + 40 == plan.skipped_entries
+    assert plan.skipped_entries == recovery_plan.INDEX_STEP + 40
 
 
 @pytest.mark.parametrize("jump", ["GENERATION_PRODUCER_ID_STEP", "EPOCH_STEP"])
@@ -431,8 +431,8 @@ def rack_notices(world):
 )
 def test_health_has_a_notice_if_one_rack_has_a_majority_of_several_voters(voters, crowded):
     notices = [finding.text for finding in voter_rack_notices(in_zones().image, voters)]
-    assert [True] * bool(crowded) == [text.startswith(f"rack a has {crowded} voters") for text in notices]
-    assert [] == list(voter_rack_notices(Kept(3).image, voters)), "nodes without racks"
+    assert [text.startswith(f"rack a has {crowded} voters") for text in notices] == [True] * bool(crowded)
+    assert list(voter_rack_notices(Kept(3).image, voters)) == [], "nodes without racks"
 
 
 @pytest.mark.ci
@@ -444,7 +444,7 @@ def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placeme
         world.create(name, replicas)
 
     def meanwhile():
-        assert ({2}, []) == (zones_of(world, "old"), rack_notices(world))
+        assert (zones_of(world, "old"), rack_notices(world)) == ({2}, [])
         world.ask(CreateTopicRequest(name="new", replication_factor=3))
         world.ask(CreatePartitionsRequest(name="old", partitions_count=26))
         world.create("chosen", (1, 2, 4))
@@ -456,9 +456,9 @@ def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placeme
     lose_zone_c(world, meanwhile)
     leader = world.partition("led").replicas[0]
     world.finish()
-    assert [{3}] * 4 == [zones_of(world, name) for name in ("old", "new", "led", "grows")]
-    assert [{2}] * 3 == [zones_of(world, name) for name in ("narrow", "moved", "chosen")]
-    assert leader == world.partition("led").replicas[0]
+    assert [zones_of(world, name) for name in ("old", "new", "led", "grows")] == [{3}] * 4
+    assert [zones_of(world, name) for name in ("narrow", "moved", "chosen")] == [{2}] * 3
+    assert world.partition("led").replicas[0] == leader
     (notice,) = rack_notices(world)
     assert notice.startswith("3 partitions, such as chosen-0, are in fewer racks")
     command = "`kraft partition move chosen:0 moved:0 narrow:0 --to 1,2,3,4,5,6`"
@@ -480,7 +480,7 @@ def test_the_spread_waits_for_space_and_begins_again_after_the_zone_is_lost_duri
     world.finish()
     world.start(6, incarnation=4, rack="c")
     world.finish()
-    assert [{1, 2, 6}] == world.replicas("t")
+    assert world.replicas("t") == [{1, 2, 6}]
 
 
 def test_before_metadata_version_7_a_lost_zone_stores_nothing_new_and_health_warns():
@@ -489,7 +489,7 @@ def test_before_metadata_version_7_a_lost_zone_stores_nothing_new_and_health_war
     world.create("t", (1, 2, 3))
     lose_zone_c(world, lambda: world.ask(CreateTopicRequest(name="new", replication_factor=3)))
     assert b"wanted_racks" not in encode_snapshot(world.image)
-    assert (False, 1) == (world.keep(), len(rack_notices(world)))
+    assert (world.keep(), len(rack_notices(world))) == (False, 1)
 
 
 @pytest.mark.parametrize(("crowded", "spared"), [({4}, {4}), ({3, 4, 6}, {4}), (set(ZONES), set())])
@@ -497,4 +497,4 @@ def test_a_new_topic_spares_full_disks_unless_it_needs_their_zone(crowded, spare
     world = in_zones()
     with patch.object(type(world.controller), "disk_percents", lambda _: dict.fromkeys(crowded, 81)):
         world.ask(CreateTopicRequest(name="t", partitions_count=24, replication_factor=3))
-    assert (spared, {3}) == (set(ZONES).difference(*world.replicas("t")), zones_of(world, "t"))
+    assert (set(ZONES).difference(*world.replicas("t")), zones_of(world, "t")) == (spared, {3})

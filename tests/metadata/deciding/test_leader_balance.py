@@ -17,7 +17,7 @@ def restarted(count: int = 10, **settings) -> World:
     for index in range(count):
         world.in_sync("t", 1, 2, 3, index=index)
     world.settle()
-    assert 0 == world.leaders("t").count(1)
+    assert world.leaders("t").count(1) == 0
     return world
 
 
@@ -28,28 +28,28 @@ def idle(world: World, ms: int) -> None:
 def test_leadership_returns_to_the_preferred_replicas_at_the_interval():
     world = restarted()
     idle(world, INTERVAL_MS - 20_000)
-    assert 0 == world.leaders("t").count(1)
+    assert world.leaders("t").count(1) == 0
     idle(world, 20_000)
-    assert [1, 2, 3, 1, 2, 3, 1, 2, 3, 1] == world.leaders("t")
+    assert world.leaders("t") == [1, 2, 3, 1, 2, 3, 1, 2, 3, 1]
 
 
 def test_leadership_is_left_alone_where_balancing_is_not_wanted():
     world = restarted(rebalances_leaders=False)
     idle(world, 2 * INTERVAL_MS)
-    assert 0 == world.leaders("t").count(1)
+    assert world.leaders("t").count(1) == 0
 
 
 def test_leadership_is_left_alone_below_the_percentage():
     world = restarted(leader_imbalance_per_broker_percentage=100)
     idle(world, 2 * INTERVAL_MS)
-    assert 0 == world.leaders("t").count(1)
+    assert world.leaders("t").count(1) == 0
 
 
 def test_a_replica_that_is_not_in_sync_gets_no_leadership_back():
     world = restarted()
     world.in_sync("t", 2, 3, index=0)
     idle(world, INTERVAL_MS)
-    assert [2, 2, 3, 1, 2, 3, 1, 2, 3, 1] == world.leaders("t")
+    assert world.leaders("t") == [2, 2, 3, 1, 2, 3, 1, 2, 3, 1]
 
 
 @pytest.mark.ci
@@ -58,7 +58,7 @@ def test_a_balanced_cluster_proposes_nothing_for_ever():
     idle(world, INTERVAL_MS + 1000)
     before = world.image.applied_index
     idle(world, 3 * INTERVAL_MS)
-    assert before == world.image.applied_index
+    assert world.image.applied_index == before
 
 
 def test_a_new_controller_waits_for_the_interval_again():
@@ -66,7 +66,7 @@ def test_a_new_controller_waits_for_the_interval_again():
     idle(world, INTERVAL_MS // 2)
     world.new_controller()
     idle(world, INTERVAL_MS // 2 + 10_000)
-    assert 0 == world.leaders("t").count(1)
+    assert world.leaders("t").count(1) == 0
 
 
 def started_again(stop: str = "fenced", **settings) -> World:
@@ -84,7 +84,7 @@ def started_again(stop: str = "fenced", **settings) -> World:
     for broker_id in (1, 2, 3):
         world.start(broker_id, incarnation=2)
     idle(world, 2000)
-    assert [3] * 6 == world.leaders("t")
+    assert world.leaders("t") == [3] * 6
     return world
 
 
@@ -98,10 +98,10 @@ def test_after_a_stop_of_all_brokers_each_leads_again_as_soon_as_it_is_in_sync_a
     world = started_again(stop)
     catch_up(world, 0, 1, 3)
     idle(world, 2500)
-    assert [1, 3, 3, 1, 3, 3] == world.leaders("t")
+    assert world.leaders("t") == [1, 3, 3, 1, 3, 3]
     catch_up(world, 2, 4, 5)
     idle(world, 2500)
-    assert [1, 2, 3, 1, 2, 3] == world.leaders("t")
+    assert world.leaders("t") == [1, 2, 3, 1, 2, 3]
     world.die(1)
     world.start(1, incarnation=3)
     catch_up(world)
@@ -116,9 +116,9 @@ def test_an_election_after_a_stop_that_loses_against_a_joining_follower_is_repea
     world.now_ms += 1000
     late = world.controller.tick(world.image, world.now_ms)
     catch_up(world)
-    assert [0] == [world.propose(proposal).changed for proposal in late]
+    assert [world.propose(proposal).changed for proposal in late] == [0]
     idle(world, 2500)
-    assert [1, 2, 3, 1, 2, 3] == world.leaders("t")
+    assert world.leaders("t") == [1, 2, 3, 1, 2, 3]
 
 
 @pytest.mark.parametrize("settings", [{"rebalances_leaders": False}, {"leader_imbalance_per_broker_percentage": 100}])
@@ -126,7 +126,7 @@ def test_the_settings_apply_after_a_stop_too(settings):
     world = started_again(**settings)
     catch_up(world)
     idle(world, 10_000)
-    assert [3] * 6 == world.leaders("t")
+    assert world.leaders("t") == [3] * 6
 
 
 def test_a_broker_that_is_unfit_after_a_stop_gets_nothing_back():
@@ -134,4 +134,4 @@ def test_a_broker_that_is_unfit_after_a_stop_gets_nothing_back():
     catch_up(world)
     world.beat(1, report=BrokerReport(is_resting=True))
     world.pass_time(2500, alive=(2, 3))
-    assert [3, 2, 3, 3, 2, 3] == world.leaders("t")
+    assert world.leaders("t") == [3, 2, 3, 3, 2, 3]

@@ -33,19 +33,19 @@ def stop_complete_replicas(world: World) -> None:
     world.die(1, 2)
     world.die(1, 2, 3)
     world.start(1, incarnation=2)
-    assert (-1, (), (2, 3)) == (state(world)[0], *state(world)[2:])
+    assert (state(world)[0], *state(world)[2:]) == (-1, (), (2, 3))
 
 
 def test_leadership_is_transferred_to_an_in_sync_replica(world):
-    assert 1 == elect(world, "DESIGNATED", 3).changed
-    assert (3, 1, (1, 2, 3), ()) == state(world)
+    assert elect(world, "DESIGNATED", 3).changed == 1
+    assert state(world) == (3, 1, (1, 2, 3), ())
     world.settle()
-    assert 3 == world.partition("t").leader
+    assert world.partition("t").leader == 3
 
 
 def test_leadership_is_transferred_to_any_other_one(world):
-    assert 1 == elect(world, "DESIGNATED").changed
-    assert 2 == world.partition("t").leader
+    assert elect(world, "DESIGNATED").changed == 1
+    assert world.partition("t").leader == 2
 
 
 @pytest.mark.parametrize(
@@ -54,36 +54,36 @@ def test_leadership_is_transferred_to_any_other_one(world):
 )
 def test_a_designated_leader_that_makes_no_sense_is_refused(world, leader, code):
     before = world.image.topics
-    assert code == outcome(elect(world, "DESIGNATED", leader))
+    assert outcome(elect(world, "DESIGNATED", leader)) == code
     assert before is world.image.topics
 
 
 def test_a_designated_leader_must_be_in_sync_and_in_service(world):
     world.in_sync("t", 1, 2)
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(elect(world, "DESIGNATED", 3))
+    assert outcome(elect(world, "DESIGNATED", 3)) == ErrorCode.INELIGIBLE_REPLICA
     world.now_ms += 10_000
     world.beat(1)
     silent = elect(world, "DESIGNATED", 2)
-    assert ErrorCode.INELIGIBLE_REPLICA == outcome(silent)
+    assert outcome(silent) == ErrorCode.INELIGIBLE_REPLICA
     assert "choose one of []" in silent.refusals[0].message
-    assert ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE == outcome(elect(world, "DESIGNATED"))
+    assert outcome(elect(world, "DESIGNATED")) == ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
 
 
 def test_a_leader_is_designated_for_named_partitions_only(world):
     for leader in (None, 2):
         with pytest.raises(RefusedError) as caught:
             elect(world, "DESIGNATED", leader, partitions=None)
-        assert ErrorCode.INVALID_REQUEST == caught.value.code
+        assert caught.value.code == ErrorCode.INVALID_REQUEST
 
 
 def test_the_preferred_leader_gets_its_partition_back(world):
     world.die(1)
     world.start(1, incarnation=2)
-    assert ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE == outcome(elect(world, "PREFERRED"))
+    assert outcome(elect(world, "PREFERRED")) == ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
     world.in_sync("t", 1, 2, 3)
-    assert ErrorCode.NONE == outcome(elect(world, "PREFERRED"))
-    assert (1, 2, (1, 2, 3), ()) == state(world)
-    assert ErrorCode.ELECTION_NOT_NEEDED == outcome(elect(world, "PREFERRED"))
+    assert outcome(elect(world, "PREFERRED")) == ErrorCode.NONE
+    assert state(world) == (1, 2, (1, 2, 3), ())
+    assert outcome(elect(world, "PREFERRED")) == ErrorCode.ELECTION_NOT_NEEDED
 
 
 def test_all_preferred_leaders_are_elected_at_once_without_refusals(world):
@@ -92,29 +92,29 @@ def test_all_preferred_leaders_are_elected_at_once_without_refusals(world):
     world.start(2, incarnation=2)
     world.in_sync("u", 1, 2)
     answer = elect(world, "PREFERRED", partitions=None)
-    assert (1, ()) == (answer.changed, answer.refusals)
-    assert [2, 1, 1] == world.leaders("u")
+    assert (answer.changed, answer.refusals) == (1, ())
+    assert world.leaders("u") == [2, 1, 1]
 
 
 def test_an_unclean_election_is_for_a_partition_without_a_leader(world):
-    assert ErrorCode.ELECTION_NOT_NEEDED == outcome(elect(world, "UNCLEAN"))
+    assert outcome(elect(world, "UNCLEAN")) == ErrorCode.ELECTION_NOT_NEEDED
 
 
 def test_an_operator_gives_up_what_is_lost(world):
     """L2."""
     stop_complete_replicas(world)
-    assert ErrorCode.NONE == outcome(elect(world, "UNCLEAN"))
-    assert (1, (1,), ()) == (state(world)[0], *state(world)[2:])
+    assert outcome(elect(world, "UNCLEAN")) == ErrorCode.NONE
+    assert (state(world)[0], *state(world)[2:]) == (1, (1,), ())
     world.start(2, incarnation=2)
-    assert 1 == world.partition("t").leader
+    assert world.partition("t").leader == 1
 
 
 def test_an_operator_chooses_the_replica_that_leads(world):
     stop_complete_replicas(world)
-    assert ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE == outcome(elect(world, "UNCLEAN", 2))
-    assert ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE == outcome(elect(world, "UNCLEAN", 4))
-    assert ErrorCode.NONE == outcome(elect(world, "UNCLEAN", 1))
-    assert 1 == world.partition("t").leader
+    assert outcome(elect(world, "UNCLEAN", 2)) == ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
+    assert outcome(elect(world, "UNCLEAN", 4)) == ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
+    assert outcome(elect(world, "UNCLEAN", 1)) == ErrorCode.NONE
+    assert world.partition("t").leader == 1
 
 
 def test_no_record_is_given_up_while_a_complete_replica_is_in_service(world):
@@ -125,10 +125,10 @@ def test_no_record_is_given_up_while_a_complete_replica_is_in_service(world):
         if "Unfence" in type(proposal.command).__name__:
             world.propose(proposal)
     assert world.image.brokers[3].in_service
-    assert ErrorCode.ELECTION_NOT_NEEDED == outcome(elect(world, "UNCLEAN"))
+    assert outcome(elect(world, "UNCLEAN")) == ErrorCode.ELECTION_NOT_NEEDED
     world.now_ms += world.settings.proposal_retry_ms
     world.settle()
-    assert 3 == world.partition("t").leader
+    assert world.partition("t").leader == 3
 
 
 def test_the_last_known_leader_is_the_first_choice_of_an_unclean_election(world):
@@ -137,19 +137,19 @@ def test_the_last_known_leader_is_the_first_choice_of_an_unclean_election(world)
     world.die(1, 2)
     world.die(1, 2, 3)
     partition = world.partition("t")
-    assert 3 == partition.last_known_leader
+    assert partition.last_known_leader == 3
     world.start(1, incarnation=2)
-    assert ErrorCode.NONE == outcome(elect(world, "UNCLEAN"))
-    assert 1 == world.partition("t").leader
+    assert outcome(elect(world, "UNCLEAN")) == ErrorCode.NONE
+    assert world.partition("t").leader == 1
 
 
 def test_all_partitions_without_a_leader_get_one_at_once(world):
     world.create("u", (2, 3), (1, 4), min_insync_replicas="1")
     stop_complete_replicas(world)
     answer = elect(world, "UNCLEAN", partitions=None)
-    assert (1, ()) == (answer.changed, answer.refusals)
-    assert 1 == world.partition("t").leader
-    assert [-1, 4] == world.leaders("u")
+    assert (answer.changed, answer.refusals) == (1, ())
+    assert world.partition("t").leader == 1
+    assert world.leaders("u") == [-1, 4]
 
 
 def test_partitions_are_named_by_name_or_id(world):
@@ -162,10 +162,10 @@ def test_partitions_are_named_by_name_or_id(world):
         PartitionName(name="t", partition=-1),
     )
     answer = elect(world, "DESIGNATED", 2, partitions=names)
-    assert 1 == answer.changed
-    assert [
+    assert answer.changed == 1
+    assert [refusal.code for refusal in answer.refusals] == [
         ErrorCode.INCONSISTENT_TOPIC_ID,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode.INVALID_REQUEST,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    ] == [refusal.code for refusal in answer.refusals]
+    ]

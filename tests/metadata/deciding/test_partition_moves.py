@@ -37,15 +37,15 @@ def join(world: World, *broker_ids: int, index: int = 0):
 
 
 def test_a_partition_moves_when_the_new_replica_has_caught_up(world):
-    assert 1 == move(world, (2, 3, 4)).changed
-    assert ((2, 3, 4, 1), (4,), (1,)) == sets(world)
+    assert move(world, (2, 3, 4)).changed == 1
+    assert sets(world) == ((2, 3, 4, 1), (4,), (1,))
     world.settle()
-    assert (1, 2, 3) == world.partition("t").in_sync_replicas
+    assert world.partition("t").in_sync_replicas == (1, 2, 3)
     join(world, 4)
     world.settle()
-    assert ((2, 3, 4), (), ()) == sets(world)
+    assert sets(world) == ((2, 3, 4), (), ())
     state = world.partition("t")
-    assert ((2, 3, 4), ()) == (state.in_sync_replicas, state.original_replicas)
+    assert (state.in_sync_replicas, state.original_replicas) == ((2, 3, 4), ())
 
 
 def test_the_leader_hands_over_to_a_replica_that_stays_before_it_goes(world):
@@ -58,7 +58,7 @@ def test_the_leader_hands_over_to_a_replica_that_stays_before_it_goes(world):
     while world.tick(after_ms=100):
         state = world.partition("t")
         steps.append((state.leader, state.leader_epoch, state.replicas))
-    assert [(4, 1, (4, 5, 3, 1, 2)), (4, 2, (4, 5, 3))] == steps
+    assert steps == [(4, 1, (4, 5, 3, 1, 2)), (4, 2, (4, 5, 3))]
 
 
 def test_a_leader_that_stays_goes_on_leading(world):
@@ -66,23 +66,23 @@ def test_a_leader_that_stays_goes_on_leading(world):
     join(world, 4)
     world.settle()
     state = world.partition("t")
-    assert (1, 1, (3, 1, 4)) == (state.leader, state.leader_epoch, state.replicas)
+    assert (state.leader, state.leader_epoch, state.replicas) == (1, 1, (3, 1, 4))
 
 
 def test_a_move_does_not_end_where_too_few_good_copies_would_be_left(world):
     """Brokers 2 and 3 are down: with 4 in sync there are two copies, and without 1 there would be one."""
     world.die(2, 3)
-    assert (1,) == world.partition("t").in_sync_replicas
+    assert world.partition("t").in_sync_replicas == (1,)
     move(world, (4, 2, 3))
     join(world, 4)
     world.settle()
-    assert ((4, 2, 3, 1), (4,), (1,)) == sets(world)
-    assert {1, 4} == {*world.partition("t").in_sync_replicas}
+    assert sets(world) == ((4, 2, 3, 1), (4,), (1,))
+    assert {*world.partition("t").in_sync_replicas} == {1, 4}
     world.start(2, incarnation=2)
     join(world, 2)
     world.settle()
-    assert ((4, 2, 3), (), ()) == sets(world)
-    assert {2, 4} == {*world.partition("t").in_sync_replicas}
+    assert sets(world) == ((4, 2, 3), (), ())
+    assert {*world.partition("t").in_sync_replicas} == {2, 4}
 
 
 def test_a_dead_replica_is_replaced(world):
@@ -90,7 +90,7 @@ def test_a_dead_replica_is_replaced(world):
     move(world, (1, 2, 4))
     join(world, 4)
     world.settle()
-    assert ((1, 2, 4), (), ()) == sets(world)
+    assert sets(world) == ((1, 2, 4), (), ())
 
 
 def test_a_drain_goes_on_while_another_replica_is_down(world):
@@ -98,8 +98,8 @@ def test_a_drain_goes_on_while_another_replica_is_down(world):
     move(world, (4, 2, 3))
     join(world, 4)
     world.settle()
-    assert ((4, 2, 3), (), ()) == sets(world)
-    assert {2, 4} == {*world.partition("t").in_sync_replicas}
+    assert sets(world) == ((4, 2, 3), (), ())
+    assert {*world.partition("t").in_sync_replicas} == {2, 4}
 
 
 def test_a_partition_that_grows_is_written_meanwhile(world):
@@ -107,35 +107,35 @@ def test_a_partition_that_grows_is_written_meanwhile(world):
     world.create("one", (1,), min_insync_replicas="2")
     requested = PartitionReassignment(name="one", partition=0, replicas=(1, 2, 3))
     world.ask(ReassignPartitionsRequest(assignments=(requested,)))
-    assert 1 == world.partition("one").in_sync_replicas_needed(2)
+    assert world.partition("one").in_sync_replicas_needed(2) == 1
     world.in_sync("one", 1, 2)
     world.settle()
-    assert (2, 3) == world.partition("one").adding_replicas
+    assert world.partition("one").adding_replicas == (2, 3)
     world.in_sync("one", 1, 2, 3)
     world.settle()
-    assert (1, 2, 3) == world.partition("one").replicas
-    assert 2 == world.partition("one").in_sync_replicas_needed(2)
+    assert world.partition("one").replicas == (1, 2, 3)
+    assert world.partition("one").in_sync_replicas_needed(2) == 2
 
 
 def test_fewer_replicas_are_there_at_once_where_they_are_in_sync(world):
     move(world, (2,))
     world.settle()
-    assert ((2,), (), ()) == sets(world)
-    assert 2 == world.partition("t").leader
+    assert sets(world) == ((2,), (), ())
+    assert world.partition("t").leader == 2
 
 
 def test_another_order_only_changes_the_preferred_leader(world):
     before = world.partition("t")
     move(world, (3, 2, 1))
     after = world.partition("t")
-    assert ((3, 2, 1), (), ()) == sets(world)
-    assert (before.leader, before.in_sync_replicas) == (after.leader, after.in_sync_replicas)
+    assert sets(world) == ((3, 2, 1), (), ())
+    assert (after.leader, after.in_sync_replicas) == (before.leader, before.in_sync_replicas)
 
 
 def test_a_move_to_the_current_replicas_changes_nothing(world):
     before = world.image.topics
     answer = move(world, (1, 2, 3))
-    assert (0, ()) == (answer.changed, answer.refusals)
+    assert (answer.changed, answer.refusals) == (0, ())
     assert before is world.image.topics
 
 
@@ -143,35 +143,35 @@ def test_a_cancelled_move_leaves_everything_as_it_was(world):
     before = world.partition("t")
     move(world, (4, 5, 2))
     join(world, 4)
-    assert 1 == move(world, None).changed
+    assert move(world, None).changed == 1
     after = world.partition("t")
-    assert before.replicas == after.replicas
-    assert ({1, 2, 3}, 1) == ({*after.in_sync_replicas}, after.leader)
+    assert after.replicas == before.replicas
+    assert ({*after.in_sync_replicas}, after.leader) == ({1, 2, 3}, 1)
     assert not after.is_reassigning
-    assert () == after.original_replicas
+    assert after.original_replicas == ()
 
 
 def test_a_cancelled_move_takes_leadership_from_an_added_replica(world):
     move(world, (4, 5, 2))
     join(world, 4, 5)
     world.tick(after_ms=100)
-    assert 4 == world.partition("t").leader
+    assert world.partition("t").leader == 4
     move(world, None)
     state = world.partition("t")
-    assert ((1, 2, 3), 1, 2) == (state.replicas, state.leader, state.leader_epoch)
+    assert (state.replicas, state.leader, state.leader_epoch) == ((1, 2, 3), 1, 2)
 
 
 def test_another_target_replaces_the_first(world):
     move(world, (4, 2, 3))
     join(world, 4)
     move(world, (5, 2, 3))
-    assert ((5, 2, 3, 1), (5,), (1,)) == sets(world)
-    assert {1, 2, 3} == {*world.partition("t").in_sync_replicas}
-    assert (1, 2, 3) == world.partition("t").original_replicas
+    assert sets(world) == ((5, 2, 3, 1), (5,), (1,))
+    assert {*world.partition("t").in_sync_replicas} == {1, 2, 3}
+    assert world.partition("t").original_replicas == (1, 2, 3)
 
 
 def test_to_cancel_needs_a_move(world):
-    assert ErrorCode.NO_REASSIGNMENT_IN_PROGRESS == outcome(move(world, None))
+    assert outcome(move(world, None)) == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 
 
 def test_a_move_is_not_cancelled_while_only_the_added_replica_is_there(world):
@@ -179,11 +179,11 @@ def test_a_move_is_not_cancelled_while_only_the_added_replica_is_there(world):
     move(world, (4, 5, 2))
     join(world, 4)
     world.die(1, 2, 3)
-    assert 4 == world.partition("t").leader
+    assert world.partition("t").leader == 4
     refused = move(world, None)
-    assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == outcome(refused)
+    assert outcome(refused) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
     assert "would have no leader" in refused.refusals[0].message
-    assert 4 == world.partition("t").leader
+    assert world.partition("t").leader == 4
 
 
 def test_the_last_replica_with_all_acknowledged_records_is_not_removed():
@@ -194,10 +194,10 @@ def test_the_last_replica_with_all_acknowledged_records_is_not_removed():
     join(world, 4)
     world.die(1, 2, 3)
     world.die(1, 2, 3, 4)
-    assert (-1, (4,)) == (world.partition("t").leader, world.partition("t").eligible_leader_replicas)
+    assert (world.partition("t").leader, world.partition("t").eligible_leader_replicas) == (-1, (4,))
     for wished in (None, (1, 3)):
         refused = move(world, wished)
-        assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == outcome(refused)
+        assert outcome(refused) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
         assert "only [4] hold all acknowledged records" in refused.refusals[0].message
 
 
@@ -205,13 +205,13 @@ def test_a_partition_without_a_leader_may_be_moved_and_waits_for_it(world):
     world.die(1)
     world.die(1, 2)
     world.die(1, 2, 3)
-    assert 1 == move(world, (4, 5)).changed
+    assert move(world, (4, 5)).changed == 1
     world.settle()
-    assert -1 == world.partition("t").leader
+    assert world.partition("t").leader == -1
     world.start(2, incarnation=2)
     join(world, 4, 5)
     world.settle()
-    assert ((4, 5), (), ()) == sets(world)
+    assert sets(world) == ((4, 5), (), ())
 
 
 @pytest.mark.parametrize(
@@ -225,16 +225,16 @@ def test_a_partition_without_a_leader_may_be_moved_and_waits_for_it(world):
 )
 def test_a_wrong_target_is_refused_with_what_is_wrong(world, replicas, advice):
     refused = move(world, replicas)
-    assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == outcome(refused)
+    assert outcome(refused) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
     assert advice in refused.refusals[0].message
 
 
 def test_nothing_moves_to_a_broker_that_is_down(world):
     world.die(4)
     refused = move(world, (1, 2, 4))
-    assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == outcome(refused)
+    assert outcome(refused) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
     assert "online are [1, 2, 3, 5]" in refused.refusals[0].message
-    assert 1 == move(world, (2, 3, 1)).changed, "who is there already may be down"
+    assert move(world, (2, 3, 1)).changed == 1, "who is there already may be down"
 
 
 def test_each_partition_of_a_request_is_answered_for_itself(world):
@@ -249,16 +249,16 @@ def test_each_partition_of_a_request_is_answered_for_itself(world):
         PartitionReassignment(name="u", partition=0, replicas=(1, 4)),
     )
     answer = world.ask(ReassignPartitionsRequest(assignments=requests))
-    assert 1 == answer.changed
-    assert [
+    assert answer.changed == 1
+    assert [(r.name, r.partition, r.code) for r in answer.refusals] == [
         ("u", 1, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS),
         ("u", 2, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ("nowhere", 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         (None, 0, ErrorCode.UNKNOWN_TOPIC_ID),
         ("t", 0, ErrorCode.INCONSISTENT_TOPIC_ID),
         ("u", 0, ErrorCode.INVALID_REQUEST),
-    ] == [(r.name, r.partition, r.code) for r in answer.refusals]
-    assert (3,) == world.partition("u").adding_replicas
+    ]
+    assert world.partition("u").adding_replicas == (3,)
 
 
 def test_a_retry_of_a_move_gets_the_same_refusals(world):
@@ -269,22 +269,22 @@ def test_a_retry_of_a_move_gets_the_same_refusals(world):
     )
     request = ReassignPartitionsRequest(assignments=requests)
     first = world.ask(request, command_id=command_id)
-    assert (1, 1) == (first.changed, len(first.refusals))
-    assert first == world.ask(request, command_id=command_id)
+    assert (first.changed, len(first.refusals)) == (1, 1)
+    assert world.ask(request, command_id=command_id) == first
 
 
 def test_validate_only_moves_nothing(world):
     before = world.image.topics
-    assert 1 == move(world, (1, 2, 4), validate_only=True).changed
+    assert move(world, (1, 2, 4), validate_only=True).changed == 1
     assert before is world.image.topics
 
 
 def test_the_throttle_comes_with_the_move_and_is_changed_by_itself(world):
     move(world, (1, 2, 4), throttle_bytes_per_s=1000)
-    assert 1000 == world.image.replication_throttle_bytes_per_s
+    assert world.image.replication_throttle_bytes_per_s == 1000
     assert world.history[-1][1].replication_throttle_changed
     move(world, (1, 2, 5))
-    assert 1000 == world.image.replication_throttle_bytes_per_s
+    assert world.image.replication_throttle_bytes_per_s == 1000
     world.ask(SetReplicationThrottleRequest(bytes_per_s=None))
     assert world.image.replication_throttle_bytes_per_s is None
 
@@ -295,10 +295,10 @@ def test_a_move_goes_on_under_a_new_controller_and_another_leader(world):
     for broker_id in (1, 2, 3, 4, 5):
         world.beat(broker_id)
     world.die(1)
-    assert 2 == world.partition("t").leader
+    assert world.partition("t").leader == 2
     join(world, 4, 5)
     world.settle()
-    assert ((4, 5, 2), (), ()) == sets(world)
+    assert sets(world) == ((4, 5, 2), (), ())
 
 
 def test_the_leader_of_an_arriving_move_may_stop_right_then(world):
@@ -307,15 +307,15 @@ def test_the_leader_of_an_arriving_move_may_stop_right_then(world):
     world.beat(1, wants_shutdown=True)
     join(world, 4, 5)
     world.settle()
-    assert ((4, 5, 2), (), ()) == sets(world)
-    assert 4 == world.partition("t").leader
+    assert sets(world) == ((4, 5, 2), (), ())
+    assert world.partition("t").leader == 4
     assert world.beat(1, wants_shutdown=True).should_shut_down
 
 
 def test_new_partitions_have_the_factor_that_the_topic_is_moving_to(world):
     move(world, (2, 4))
     world.ask(CreatePartitionsRequest(name="t", partitions_count=2))
-    assert 2 == len(world.partition("t", 1).replicas)
+    assert len(world.partition("t", 1).replicas) == 2
 
 
 def test_a_broker_is_forgotten_only_after_it_was_drained(world):

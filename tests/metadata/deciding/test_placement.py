@@ -26,10 +26,10 @@ def located_brokers(draw):
 def test_replicas_lie_as_in_kafkas_own_example():
     """Kafka's documented example: 10 partitions, 5 brokers, 3 replicas, no random start."""
     placed = spread([0, 1, 2, 3, 4], partitions=10, replication_factor=3, start=0, shift=0, locations=apart(range(5)))
-    assert [
+    assert placed == [
         (0, 1, 2), (1, 2, 3), (2, 3, 4), (3, 4, 0), (4, 0, 1),
         (0, 2, 3), (1, 3, 4), (2, 4, 0), (3, 0, 1), (4, 1, 2),
-    ] == placed  # fmt: skip
+    ]  # fmt: skip
 
 
 @pytest.mark.ci
@@ -56,7 +56,7 @@ def test_new_partitions_continue_the_round_robin():
     facts = {"replication_factor": 2, "start": 1, "shift": 2, "locations": apart([1, 2, 3])}
     whole = spread([1, 2, 3], partitions=9, **facts)
     tail = spread([1, 2, 3], partitions=5, first_partition=4, **facts)
-    assert whole[4:] == tail
+    assert tail == whole[4:]
 
 
 KAFKAS_RACKS = {0: "rack1", 1: "rack3", 2: "rack3", 3: "rack2", 4: "rack2", 5: "rack1"}
@@ -65,12 +65,12 @@ KAFKAS_RACKS = {0: "rack1", 1: "rack3", 2: "rack3", 3: "rack2", 4: "rack2", 5: "
 def test_racks_take_turns_as_in_kafkas_own_example():
     """Of the comment of `AdminUtils.assignReplicasToBrokers`."""
     locations = apart(range(6), KAFKAS_RACKS)
-    assert [0, 3, 1, 5, 4, 2] == alternating_racks(range(6), locations)
+    assert alternating_racks(range(6), locations) == [0, 3, 1, 5, 4, 2]
     placed = spread(range(6), partitions=12, replication_factor=3, start=0, shift=0, locations=locations)
-    assert [
+    assert placed == [
         (0, 3, 1), (3, 1, 5), (1, 5, 4), (5, 4, 2), (4, 2, 0), (2, 0, 3),
         (0, 4, 2), (3, 2, 0), (1, 0, 3), (5, 3, 1), (4, 1, 5), (2, 5, 4),
-    ] == placed  # fmt: skip
+    ]  # fmt: skip
 
 
 @pytest.mark.ci
@@ -88,8 +88,8 @@ def test_the_replicas_of_a_partition_are_on_as_many_racks_then_machines_as_there
     )
     there = spread_of(brokers, locations)
     for replicas in placed:
-        assert factor == len(set(replicas))
-        assert (min(factor, there.racks), min(factor, there.machines)) == spread_of(replicas, locations)
+        assert len(set(replicas)) == factor
+        assert spread_of(replicas, locations) == (min(factor, there.racks), min(factor, there.machines))
     leaders = Counter(replicas[0] for replicas in placed)
     assert max(leaders.values()) - min(leaders[broker] for broker in brokers) <= 1
 
@@ -107,7 +107,7 @@ def test_machines_with_as_many_brokers_each_share_the_replicas_evenly(machines, 
         locations=locations,
     )
     held = Counter(replica for replicas in placed for replica in replicas)
-    assert 1 == len({held[broker] for broker in locations})
+    assert len({held[broker] for broker in locations}) == 1
 
 
 @pytest.mark.ci
@@ -121,7 +121,7 @@ def test_nodes_that_all_share_one_machine_are_placed_as_if_each_had_its_own(data
         "shift": data.draw(st.integers(0, 99)),
     }
     together = dict.fromkeys(brokers, Location(None, "localhost"))
-    assert spread(brokers, locations=apart(brokers), **facts) == spread(brokers, locations=together, **facts)
+    assert spread(brokers, locations=together, **facts) == spread(brokers, locations=apart(brokers), **facts)
 
 
 @pytest.mark.ci
@@ -132,6 +132,6 @@ def test_absent_brokers_get_replicas_only_if_the_others_are_too_few(locations, d
     factor = data.draw(st.integers(1, len(locations)))
     facts = {"start": data.draw(st.integers(0, 99)), "shift": 0, "locations": locations}
     for replicas in spread(present, partitions=9, replication_factor=factor, absent=absent, **facts):
-        assert factor == len(set(replicas))
+        assert len(set(replicas)) == factor
         assert replicas[0] in present
-        assert min(factor, len(present)) == len({*replicas} & {*present})
+        assert len({*replicas} & {*present}) == min(factor, len(present))

@@ -17,9 +17,9 @@ def allocate(world: World, broker_id: int, **other):
 def test_blocks_never_overlap():
     world = World(brokers=2)
     blocks = [allocate(world, broker_id) for broker_id in (1, 2, 2, 1)]
-    assert [0, 1000, 2000, 3000] == [block.first_producer_id for block in blocks]
-    assert all(isinstance(block, ProducerIdsAllocated) and 1000 == block.count for block in blocks)
-    assert 4000 == world.image.next_producer_id
+    assert [block.first_producer_id for block in blocks] == [0, 1000, 2000, 3000]
+    assert all(isinstance(block, ProducerIdsAllocated) and block.count == 1000 for block in blocks)
+    assert world.image.next_producer_id == 4000
 
 
 def test_s13_metadata_from_a_backup_gives_other_ids_than_the_history_that_it_has_lost():
@@ -29,14 +29,14 @@ def test_s13_metadata_from_a_backup_gives_other_ids_than_the_history_that_it_has
         world.upgrade()
         world.propose(BeginTimeline(timeline_id=uuid5(NAMESPACE_OID, timeline)))
         blocks += [allocate(world, 1).first_producer_id for _ in range(100)]
-    assert 200 == len(set(blocks))
+    assert len(set(blocks)) == 200
 
 
 def test_a_retry_gets_the_block_of_the_first_try():
     world = World(brokers=1)
     first = allocate(world, 1, command_id=world.command_id(1, 0))
-    assert first == allocate(world, 1, command_id=world.command_id(1, 0))
-    assert 1000 == world.image.next_producer_id
+    assert allocate(world, 1, command_id=world.command_id(1, 0)) == first
+    assert world.image.next_producer_id == 1000
 
 
 def test_a_broker_gets_no_ids_under_an_earlier_epoch():
@@ -44,12 +44,12 @@ def test_a_broker_gets_no_ids_under_an_earlier_epoch():
     old = world.epoch(1)
     world.start(1, incarnation=2)
     answer = world.ask(AllocateProducerIdsRequest(broker_id=1, broker_epoch=old))
-    assert ErrorCode.STALE_BROKER_EPOCH == answer.code
-    assert ErrorCode.BROKER_ID_NOT_REGISTERED == world.ask(AllocateProducerIdsRequest(broker_id=7, broker_epoch=1)).code
+    assert answer.code == ErrorCode.STALE_BROKER_EPOCH
+    assert world.ask(AllocateProducerIdsRequest(broker_id=7, broker_epoch=1)).code == ErrorCode.BROKER_ID_NOT_REGISTERED
 
 
 def test_ids_go_on_after_a_snapshot():
     world = World(brokers=1)
     allocate(world, 1)
     world.restore()
-    assert 1000 == allocate(world, 1).first_producer_id
+    assert allocate(world, 1).first_producer_id == 1000

@@ -45,7 +45,7 @@ def recall(world, *in_sync):
 @pytest.mark.parametrize("how", LEAVES)
 def test_the_epoch_stays_when_a_follower_with_a_rack_leaves(world, how):
     LEAVES[how](world)
-    assert (1, 0, (1, 2)) == state(world)
+    assert state(world) == (1, 0, (1, 2))
 
 
 def test_a_recall_ends_the_epoch_of_its_partition_once_even_if_it_arrives_twice(world):
@@ -53,10 +53,10 @@ def test_a_recall_ends_the_epoch_of_its_partition_once_even_if_it_arrives_twice(
     request = recall(world, 1, 2)
     for _ in range(2):
         world.ask(request)
-        assert ((1, 1, (1, 2)), (1, 0, (1, 2))) == (state(world), state(world, "other"))
+        assert (state(world), state(world, "other")) == ((1, 1, (1, 2)), (1, 0, (1, 2)))
 
 
 def test_a_recall_that_comes_with_other_in_sync_replicas_keeps_the_epoch(world):
     world.die(3)
     world.ask(recall(world, 1))
-    assert (1, 0, (1,)) == state(world)
+    assert state(world) == (1, 0, (1,))

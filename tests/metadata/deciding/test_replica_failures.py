@@ -49,7 +49,7 @@ def test_the_first_nodes_to_return_stay_eligible_and_wait_a_bounded_time_for_the
     restart(world, 1, "doubtful")
     world.pass_time(SESSION_MS + 2000, alive=(1, 2))
     world.restore()
-    assert [-1, -1, 2] == [compare(world, elections, {1: 9, 2: 10}, now_ms) for now_ms in (0, 99, 100)]
+    assert [compare(world, elections, {1: 9, 2: 10}, now_ms) for now_ms in (0, 99, 100)] == [-1, -1, 2]
 
 
 @pytest.mark.parametrize(("ends", "waits"), [({1: 9, 2: 9, 3: 9}, False), ({1: 9}, True)])
@@ -59,8 +59,8 @@ def test_a_doubt_outlives_a_second_crash_and_counts_only_without_a_comparison(en
     restart(world, 1, "doubtful")
     for broker_id in (1, 2, 3):
         restart(world, broker_id)
-    assert [-1 if waits else 1, 1] == [compare(world, elections, ends, now_ms) for now_ms in (0, 100)]
-    assert (waits, ()) == (bool(world.image.topic("pay").doubtful_epochs), world.image.losses)
+    assert [compare(world, elections, ends, now_ms) for now_ms in (0, 100)] == [-1 if waits else 1, 1]
+    assert (bool(world.image.topic("pay").doubtful_epochs), world.image.losses) == (waits, ())
 
 
 @pytest.mark.parametrize(("damaged", "is_in_doubt"), [({2, 3}, True), ({3}, False)])
@@ -69,8 +69,8 @@ def test_a_damaged_log_does_not_lead_and_clears_no_doubt_about_another_log(damag
     world.die(1, 2, 3)
     for broker_id in (1, 2, 3):
         restart(world, broker_id, "doubtful")
-    assert 1 == compare(world, CrashElections(), {1: 9, 2: 9, 3: 10}, 0, damaged)
-    assert is_in_doubt == bool(world.image.topic("pay").doubtful_epochs)
+    assert compare(world, CrashElections(), {1: 9, 2: 9, 3: 10}, 0, damaged) == 1
+    assert bool(world.image.topic("pay").doubtful_epochs) == is_in_doubt
 
 
 def test_a_replica_that_has_not_crashed_leads_at_once():
@@ -78,13 +78,13 @@ def test_a_replica_that_has_not_crashed_leads_at_once():
     world.die(1, 2, 3)
     restart(world, 1)
     world.start(3, incarnation=2)
-    assert [3] == world.leaders("pay")
+    assert world.leaders("pay") == [3]
 
 
 def test_a_later_epoch_beats_a_longer_log_and_no_log_wins_that_ends_before_an_emptied_one():
-    assert 2 == best_replica([1, 2], {1: log(20), 2: log(10, 2)})
-    assert 2 == best_replica([1, 2], {1: log(9), 2: log(10, -1, 0)})
-    assert 1 == best_replica([2, 1], {1: log(11), 2: log(10, -1, 0)})
+    assert best_replica([1, 2], {1: log(20), 2: log(10, 2)}) == 2
+    assert best_replica([1, 2], {1: log(9), 2: log(10, -1, 0)}) == 2
+    assert best_replica([2, 1], {1: log(11), 2: log(10, -1, 0)}) == 1
 
 
 def fail_disks(world: World, *broker_ids: int) -> None:
@@ -108,7 +108,7 @@ def test_only_a_current_report_of_the_last_complete_replica_elects_it():
     world = world_at()
     fail_disks(world, 1, 3, 2, 1, 2)  # a report may come twice
     world.restore()
-    assert [-1, -1, 2] == [report_return(world, 1), report_return(world, 2, age=1), report_return(world, 2)]
+    assert [report_return(world, 1), report_return(world, 2, age=1), report_return(world, 2)] == [-1, -1, 2]
 
 
 def test_a_replica_does_not_return_once_another_has_led():
@@ -116,7 +116,7 @@ def test_a_replica_does_not_return_once_another_has_led():
     fail_disks(world, 1, 3, 2)
     world.ask(ElectLeadersRequest(election="UNCLEAN"))
     world.die(1)
-    assert -1 == report_return(world, 2)
+    assert report_return(world, 2) == -1
 
 
 def test_a_new_disk_that_fails_at_once_has_no_complete_replica():
@@ -132,15 +132,15 @@ def test_an_older_cluster_elects_as_before_and_stores_nothing_new():
     world = world_at(6, minimum=3)
     world.die(1, 2, 3)
     restart(world, 1, "doubtful")
-    assert [1] == world.leaders("pay")
+    assert world.leaders("pay") == [1]
     fail_disks(world, 1, 2, 3)
     stored = b"".join(encode_snapshot(image) for image, _ in world.history)
-    assert [] == [word for word in (b"crash", b"doubtful", b"offline_ends") if word in stored]
+    assert [word for word in (b"crash", b"doubtful", b"offline_ends") if word in stored] == []
 
 
 def test_s29_a_gap_only_breaks_ties_between_logs():
     with_gap = structs.replace(log(10), has_gaps=True)
-    assert [1, 2] == [best_replica([1, 2], {1: with_gap, 2: log(end_offset)}) for end_offset in (9, 10)]
+    assert [best_replica([1, 2], {1: with_gap, 2: log(end_offset)}) for end_offset in (9, 10)] == [1, 2]
 
 
 @pytest.mark.parametrize(("minimum", "in_sync"), [(1, (1,)), (2, (1, 3))])
@@ -153,4 +153,4 @@ def test_s18_replicas_with_gaps_that_report_together_leave_the_partition_writabl
                 broker_id=one, broker_epoch=world.image.brokers[one].epoch, loss="GAP", replicas=replicas
             )
         )
-    assert (1, in_sync) == (world.partition("pay").leader, world.partition("pay").in_sync_replicas)
+    assert (world.partition("pay").leader, world.partition("pay").in_sync_replicas) == (1, in_sync)

@@ -38,9 +38,9 @@ def test_a_dead_leader_of_two_thousand_partitions_is_replaced_in_one_tick():
         image = apply(image, image.applied_index + 1, codec.decode_proposal(entry)).image
     assert time.process_time() - began_s < 1.0
     states = [state for topic in image.topics.values() for state in topic.partitions]
-    assert PARTITIONS == len(states)
-    assert {2, 3} == {state.leader for state in states}
-    assert {(2, 3)} == {tuple(sorted(state.in_sync_replicas)) for state in states}
+    assert len(states) == PARTITIONS
+    assert {state.leader for state in states} == {2, 3}
+    assert {tuple(sorted(state.in_sync_replicas)) for state in states} == {(2, 3)}
 
 
 @pytest.mark.ci
@@ -48,4 +48,4 @@ def test_a_thousand_topics_are_created_one_by_one():
     began_s = time.process_time()
     world = world_of(topics=1000)
     assert time.process_time() - began_s < 5.0
-    assert 1000 == len(world.image.topics)
+    assert len(world.image.topics) == 1000

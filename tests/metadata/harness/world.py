@@ -71,7 +71,7 @@ class World:
         if not isinstance(proposal, Proposal):
             proposal = Proposal(command=proposal)
         decoded = codec.decode_proposal(codec.encode_proposal(proposal))
-        assert proposal == decoded
+        assert decoded == proposal
         applied = apply(self.image, self.image.applied_index + 1, decoded)
         self.image = applied.image
         self.history.append((applied.image, applied.delta))

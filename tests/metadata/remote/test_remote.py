@@ -47,28 +47,28 @@ def world():
 
 
 def test_r2_a_manifest_counts_only_after_its_predecessor_and_in_its_leader_epoch(world):
-    assert [10, 10, 10] == [world.upload(1, 10), world.upload(1, 20), world.upload(3, 30)]
+    assert [world.upload(1, 10), world.upload(1, 20), world.upload(3, 30)] == [10, 10, 10]
     former = world.partition("t").leader_epoch
     world.die(1)
-    assert [10, 20] == [world.upload(2, 15, leader_epoch=former), world.upload(2, 20)]
+    assert [world.upload(2, 15, leader_epoch=former), world.upload(2, 20)] == [10, 20]
 
 
 def test_r1_the_local_start_needs_the_records_in_a_store_that_all_replicas_see(world):
     world.upload(1, 10)
     world.see(1, 3)
-    assert 0 == world.free(5)
+    assert world.free(5) == 0
     world.see(2)
-    assert [0, 5, 5] == [world.free(11), world.free(5), world.free(4)]
+    assert [world.free(11), world.free(5), world.free(4)] == [0, 5, 5]
     world.see(2, sees=False)
     world.restore()
-    assert 5 == world.free(10)
+    assert world.free(10) == 5
 
 
 def test_r3_an_upload_from_before_a_switch_off_and_on_does_not_count(world):
     world.upload(1, 10)
     world.configure(remote_storage_enable="false", remote_log_delete_on_disable="true")
     world.configure(remote_storage_enable="true")
-    assert 0 == world.upload(2, 20)
+    assert world.upload(2, 20) == 0
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_settings_that_would_lose_records_are_refused(world, configs, message):
     world.free(5)
     with pytest.raises(RefusedError, match=message) as refused:
         world.configure(**configs)
-    assert ErrorCode.INVALID_CONFIG == refused.value.code
+    assert refused.value.code == ErrorCode.INVALID_CONFIG
 
 
 def test_a_topic_becomes_compacted_only_when_all_its_brokers_have_seen_the_store(world):

@@ -63,13 +63,13 @@ def test_client_keeps_its_password_until_the_cluster_refuses_it(connect, user):
     user.file.write_text(NEW)
     kraft.send(user.name, "with the old one")
     with connect(**user.access, password=OLD) as fixed, kraft.consume(user.name, group=user.name) as records:
-        assert "with the old one" == next(records).text
+        assert next(records).text == "with the old one"
         user.change_in_cluster()
         kraft.send(user.name, "with the new one")
-        assert "with the new one" == next(records).text
+        assert next(records).text == "with the new one"
         with pytest.raises(Refused, match="password"):
             fixed.send(user.name, "never")
-    assert 2 == len(values(user.admin.read(user.name)))
+    assert len(values(user.admin.read(user.name))) == 2
 
 
 @pytest.mark.ci
@@ -87,7 +87,7 @@ def test_worker_keeps_its_verdict_until_the_file_has_the_new_password(user, capl
         working = threads.submit(kraft.work, user.name, lambda _: user.change_in_cluster(), group=user.name, drain=True)
         wait_until(lambda: str(user.file) in caplog.text or working.done())
         user.file.write_text(NEW)
-        assert (1, 0, 0) == working.result()
+        assert working.result() == (1, 0, 0)
         assert {OLD, NEW} <= set(kraft._settings.secrets())
     assert "lost its lock" not in caplog.text
 
@@ -143,7 +143,7 @@ def test_kraft_work_ends_a_job_before_its_lock_expires_and_then_continues(cluste
         retried.set()
 
     user.admin.work(user.name, retry, group=user.name, stop=retried)
-    assert [False] == is_running
+    assert is_running == [False]
     user.file.write_text(NEW)
     user.admin.send(user.name, "0")
     assert worker.stdout.readline()
@@ -155,7 +155,7 @@ def test_file_that_is_being_replaced_and_a_pipe_leave_the_password(tmp_path):
     for change in (lambda: file.write_text(""), file.unlink, lambda: os.mkfifo(file)):
         change()
         password.read_again()
-        assert OLD == password.text
+        assert password.text == OLD
     assert Password(OLD, file).file is None
 
 
@@ -167,6 +167,6 @@ def test_wait_for_a_password_backs_off_and_ends_after_five_minutes(tmp_path, mon
     while pause_s := wait.password_pause_s(Password(OLD, file), "401"):
         pauses_s.append(pause_s)
     assert 300 <= sum(pauses_s) <= 305
-    assert (0.1, 5, 10) == (pauses_s[0], pauses_s[-1], len(caplog.records))
+    assert (pauses_s[0], pauses_s[-1], len(caplog.records)) == (0.1, 5, 10)
     wait.end()
-    assert 0.1 == wait.password_pause_s(Password(OLD, file), "401")
+    assert wait.password_pause_s(Password(OLD, file), "401") == 0.1

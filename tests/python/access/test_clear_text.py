@@ -85,8 +85,8 @@ def use_everywhere(port):
     with contextlib.suppress(KraftError, ValueError), Client(port.address, config_file=port.file) as kraft:
         kraft.api.using(patient=False).list_topics()
     options = ["--command-config", str(port.file)]
-    assert 0 != run(["-b", port.address, *options, "topic", "list"])
-    assert 0 != run(["shims", "kafka-topics", "--bootstrap-server", port.address, *options, "--create", "--topic", "t"])
+    assert run(["-b", port.address, *options, "topic", "list"]) != 0
+    assert run(["shims", "kafka-topics", "--bootstrap-server", port.address, *options, "--create", "--topic", "t"]) != 0
 
 
 @st.composite
@@ -127,24 +127,24 @@ def test_no_mutation_of_a_secure_file_leaks_its_password(port, text, page):
 )
 def test_commands_refuse_a_wrong_protocol_and_the_client_uses_tls(port, caplog, line):
     port.file.write_text(f"sasl.mechanism=PLAIN\nsasl.username=app\n\n{line}\nsasl.password={PASSWORD}")
-    assert f"<Client https://{port.address}>" == repr(Client(port.address, config_file=port.file))
+    assert repr(Client(port.address, config_file=port.file)) == f"<Client https://{port.address}>"
     [warning] = caplog.messages
     assert warning.startswith(f"{port.file}, line 4: ")
     assert PASSWORD not in warning.lower()
     for read in (lambda: servers(Invocation(command_config=str(port.file))), lambda: read_source_login(port.file)):
         with pytest.raises(Failure) as refused:
             read()
-        assert warning == refused.value.message
+        assert refused.value.message == warning
 
 
 @pytest.mark.parametrize("language", ["java", "librdkafka", "python"])
 def test_tls_settings_without_a_protocol_mean_tls(port, language):
     port.file.write_text("\n".join(line for line in secure_file(language).splitlines() if "protocol" not in line))
     [server] = servers(Invocation(port.address, command_config=str(port.file)))
-    assert ("https", "app") == (server.scheme, server.access.login.user)
+    assert (server.scheme, server.access.login.user) == ("https", "app")
     source = read_source_login(port.file)
     assert source.tls is not None
-    assert "PLAIN" == source.mechanism
+    assert source.mechanism == "PLAIN"
 
 
 def test_similar_keys_of_other_programs_are_no_mistake(port):
@@ -165,7 +165,7 @@ def test_a_forgotten_https_leaks_nothing(port, connect, page):
 
 def test_workers_and_registries_have_the_same_rule(port, capfd):
     login = ("--from-user", "app", "--from-password-file", "password")
-    assert 0 != run(["-b", port.address, "schema", "import", "--from", port.address, *login])
+    assert run(["-b", port.address, "schema", "import", "--from", port.address, *login]) != 0
     assert f"write https://{port.address}" in capfd.readouterr().err
     server = parse_server(port.address)._replace(access=ServerAccess(Login("app", _password=PASSWORD)))
     with pytest.raises(Refused, match="got no password"):
@@ -180,7 +180,7 @@ def test_a_node_gets_the_login_after_one_request_without_it(port, connect):
         with pytest.raises(Refused, match="another cluster"):
             kraft.api.list_topics()
     first, *others = (PASSWORD.encode() in request for request in port.seen)
-    assert (False, {True}) == (first, set(others))
+    assert (first, set(others)) == (False, {True})
 
 
 @pytest.mark.parametrize(("scheme", "protocol"), [("http://", ""), ("", "security.protocol=SASL_PLAINTEXT")])

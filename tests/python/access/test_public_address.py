@@ -69,25 +69,25 @@ def public(kraft_cluster, tmp_path, monkeypatch):
 def test_a_client_finds_the_public_port_once_and_without_its_login(public, connect, topic):
     kraft = connect(URL, token="sesame", ca_file=public.ca_file)
     kraft.send_many(topic, list("ab"))
-    assert ["a", "b"] == values(kraft.read(topic))
+    assert values(kraft.read(topic)) == ["a", "b"]
     for name in "ab":
         kraft.schedule(topic, name, delay_s=3600)
-    assert 2 == len(kraft.api.list_schedules(topic, limit=1)["data"]), "the next page has the prefix too"
-    assert (None, {"Bearer sesame"}) == (public.logins[0], set(public.logins[1:]))
+    assert len(kraft.api.list_schedules(topic, limit=1)["data"]) == 2, "the next page has the prefix too"
+    assert (public.logins[0], set(public.logins[1:])) == (None, {"Bearer sesame"})
 
 
 @pytest.mark.sampled(1)
 def test_another_service_at_the_public_port_gets_no_login(public, connect):
     with pytest.raises(Unavailable, match=r"connection refused; port \d+ responded with 401"):
         connect("https://127.0.0.1", token="sesame", ca_file=public.ca_file).send("t", "a")
-    assert {None} == set(public.logins)
+    assert set(public.logins) == {None}
 
 
 @pytest.mark.sampled(1)
 def test_the_usual_port_comes_first_and_a_given_port_is_final(public, connect, monkeypatch):
     with pytest.raises(Unavailable):
         connect(f"https://127.0.0.1:{closed_port()}/kafka", ca_file=public.ca_file).api.list_topics()
-    assert [] == public.logins
+    assert public.logins == []
     monkeypatch.setattr("kraft_log.core.access.addresses.FIRST_HTTP_PORT", public.server_port)
     monkeypatch.delattr("kraft_log.core.requests.requester.PUBLIC_PORT")
     assert "data" in connect(URL, ca_file=public.ca_file).api.list_topics()
@@ -99,5 +99,5 @@ def test_all_clients_of_a_command_keep_the_port(public):
         with contextlib.closing(HttpClient(given, cluster=cluster)) as client:
             client.api.list_topics()
             cluster = client.cluster
-            assert f"https://127.0.0.1:{public.server_port}/kafka" == client.server.url
-    assert 3 == len(public.logins)
+            assert client.server.url == f"https://127.0.0.1:{public.server_port}/kafka"
+    assert len(public.logins) == 3

@@ -65,10 +65,10 @@ def test_a_user_needs_only_the_rights_of_a_kafka_client(as_user):
     kraft.send(name, "a")
     with kraft.consume(name, group=name) as records, kraft.atomic(commit=records) as batch:
         batch.send(name, next(records).text + "b")
-    assert ["a", "ab"] == values(kraft.read(name))
+    assert values(kraft.read(name)) == ["a", "ab"]
     with pytest.raises(Refused) as denied:
         kraft.send("other", "x")
-    assert 40301 == denied.value.code
+    assert denied.value.code == 40301
 
 
 def test_a_wrong_login_or_authority_fails_at_once_and_shows_no_secret(as_user, connect, cluster):
@@ -86,14 +86,14 @@ def test_a_wrong_login_or_authority_fails_at_once_and_shows_no_secret(as_user, c
 def test_a_token_or_a_certificate_is_a_login_too(as_user, tmp_path):
     name, connect = as_user
     token = jwt.encode({"sub": name, "iat": time.time(), "exp": time.time() + 600}, ISSUER_KEY, "ES256", {"kid": "a"})
-    assert 0 == connect(user=None, password=None, token=lambda: token).send(name, "a").offset
+    assert connect(user=None, password=None, token=lambda: token).send(name, "a").offset == 0
     signed = CLIENTS_AUTHORITY.certify_node(7, ["application"])
     (tmp_path / "own.pem").write_bytes(signed.chain + signed.key)
     certified = connect(user=None, password=None, certificate=tmp_path / "own.pem")
     assert certified.api.list_brokers()["data"]
     with pytest.raises(Refused) as anonymous:
         connect(user=None, password=None).api.list_brokers()
-    assert 401 == anonymous.value.status
+    assert anonymous.value.status == 401
 
 
 @pytest.mark.sampled(1)
@@ -103,7 +103,7 @@ def test_each_file_of_client_config_connects(as_user, connect, cluster, tmp_path
     for language in ("java", "librdkafka", "python"):
         login = ("--user", name, "--with-password", "--password-file", str(tmp_path / "password"))
         cluster.run("client-config", "--for", language, *login, "-o", str(tmp_path / language))
-        assert [name] == connect(config_file=tmp_path / language).api.list_topics_v2()
+        assert connect(config_file=tmp_path / language).api.list_topics_v2() == [name]
 
 
 @pytest.mark.long
@@ -112,9 +112,9 @@ def test_a_client_above_its_quota_is_slowed_down_and_loses_nothing(as_user, admi
     admin.api.update_quotas({"data": [{"entity": {"user": name}, "limits": {"producer_byte_rate": 100_000}}]})
     kraft, began_s = connect(), time.monotonic()
     for number in range(8):
-        assert number == kraft.send(name, bytes(200_000)).offset
+        assert kraft.send(name, bytes(200_000)).offset == number
     assert time.monotonic() - began_s > 1
-    assert 8 == len(list(admin.read(name)))
+    assert len(list(admin.read(name))) == 8
 
 
 @pytest.mark.ci
@@ -134,7 +134,7 @@ def test_the_client_in_a_called_function_has_the_login_of_its_command(cluster, m
         kraft.send("shouts", "hello")
         address = f"localhost:{cluster.nodes[0]['http_port']}"
         cluster.run("work", "shouts", "-g", "walls", "--drain", "-b", address, "--call", "echo:echo")
-        assert ["hello"] == values(kraft.read("echoes"))
+        assert values(kraft.read("echoes")) == ["hello"]
 
 
 def test_a_declaration_needs_alter_configs_only_to_change_a_setting(admin, as_user):
@@ -146,7 +146,7 @@ def test_a_declaration_needs_alter_configs_only_to_change_a_setting(admin, as_us
     for change in ({"rate_limit": "9/s", "overwrite": True}, {"max_deliveries": 2}):
         with pytest.raises(Refused, match="needs ALTER_CONFIGS on group"):
             worker.declare_queue(name, topics=name, **change)
-    assert "1/h" == admin.api.get_share_group(name)["settings"]["share.rate.limit"]
+    assert admin.api.get_share_group(name)["settings"]["share.rate.limit"] == "1/h"
 
 
 @pytest.mark.ci
@@ -170,6 +170,6 @@ def test_tasks_need_only_write_to_enqueue_and_only_read_to_run(cluster, monkeypa
         queue_of(web)[1].enqueue()
         queue_of(web)[1].using(delay_s=3600).enqueue()
     with Client(address, user="worker", password=PASSWORD, ca_file=authority) as worker:
-        assert 1 == queue_of(worker)[0].drain().accepted
+        assert queue_of(worker)[0].drain().accepted == 1
         with pytest.raises(Refused, match="ALTER_CONFIGS"):
             queue_of(worker, rate_limit="1/s")[0].declare()

@@ -62,17 +62,17 @@ def test_a_running_reader_and_consumer_go_on_but_lend_their_token_to_no_call(con
     kraft = connect(servers, token=provider)
     reader = kraft.read(topic, follow=True)
     with kraft.consume(topic, group=topic) as consumer:
-        assert "a" == next(reader).text == next(consumer).text
+        assert next(reader).text == next(consumer).text == "a"
         provider.is_down = True
         other.send(topic, "b")
-        assert "b" == next(reader).text == next(consumer).text
+        assert next(reader).text == next(consumer).text == "b"
         for call in (kraft.api.list_topics, lambda: next(kraft.read(topic))):
             with pytest.raises(ConnectionError):
                 call()
         with kraft.atomic(commit=consumer):
             pass
-    assert [2] == [lag["current_offset"] for lag in other.api.list_consumer_lags(topic)["data"]]
-    assert 2 == caplog.text.count("has raised ConnectionError")
+    assert [lag["current_offset"] for lag in other.api.list_consumer_lags(topic)["data"]] == [2]
+    assert caplog.text.count("has raised ConnectionError") == 2
     assert "sesame" not in caplog.text
 
 
@@ -86,7 +86,7 @@ async def test_a_worker_with_an_async_function_finishes_its_jobs(servers, other,
     other.send(topic, "b")
     async with AsyncClient(servers, token=provider.fetch, timeout_s=math.inf) as kraft:
         await kraft.work(topic, handle, group=topic, drain=True)
-    assert ["a", "b"] == done
+    assert done == ["a", "b"]
     with Client(servers, token=provider.fetch) as blocking, pytest.raises(TypeError, match="use AsyncClient"):
         blocking.api.list_topics()
 
@@ -97,7 +97,7 @@ async def test_the_function_is_tried_again_and_an_expired_token_is_not_kept(monk
     provider, last = Provider(), tokens.LastToken()
     first = await last.renew(provider.fetch)
     provider.is_down, provider.token = True, signed(-1)
-    assert first == await last.renew(provider.fetch)
+    assert await last.renew(provider.fetch) == first
     provider.is_down = False
     assert provider.token == await last.renew(provider.fetch)
     provider.is_down = True
@@ -110,7 +110,7 @@ def test_a_token_file_is_read_again_and_may_be_empty_while_its_token_is_valid(tm
     valid, expired = signed(), signed(-1)
     for content, expected in ((f"{valid}\n", valid), ("", valid), (expired, expired)):
         file.path.write_text(content)
-        assert expected == file.read()
+        assert file.read() == expected
     file.path.unlink()
     with pytest.raises(ValueError, match="No such file"):
         file.read()

@@ -29,12 +29,12 @@ def lose_instances(kraft, group):
 def test_a_record_whose_handler_raises_comes_again(kraft, topic):
     kraft.send_many(topic, list("abcde"))
     with pytest.raises(ZeroDivisionError), kraft.consume(topic, group=topic) as records:  # noqa: PT012 - the subject
-        assert ["a", "b"] == values(itertools.islice(records, 2))
+        assert values(itertools.islice(records, 2)) == ["a", "b"]
         raise ZeroDivisionError
-    assert [1] == committed(kraft, topic)
+    assert committed(kraft, topic) == [1]
     with kraft.consume(topic, group=topic) as records:
-        assert ["b", "c"] == values(itertools.islice(records, 2))
-    assert ([3], []) == (committed(kraft, topic), kraft.api.list_consumers(topic)["data"])
+        assert values(itertools.islice(records, 2)) == ["b", "c"]
+    assert (committed(kraft, topic), kraft.api.list_consumers(topic)["data"]) == ([3], [])
 
 
 @pytest.mark.sampled(1)
@@ -44,12 +44,12 @@ def test_a_slow_handler_stays_a_member_and_its_record_stays_uncommitted(connect,
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("abc"))
     with kraft.consume(topic, group=topic) as records:
-        assert ["a", "b"] == values(itertools.islice(records, 2))
+        assert values(itertools.islice(records, 2)) == ["a", "b"]
         wait_until(
             lambda: sum(request.startswith("GET") and "/assignments" in request for request in proxy.requests) > 16
         )
-        assert ([1], 1) == (committed(kraft, topic), len(kraft.api.list_consumers(topic)["data"]))
-        assert "c" == next(records).text
+        assert (committed(kraft, topic), len(kraft.api.list_consumers(topic)["data"])) == ([1], 1)
+        assert next(records).text == "c"
 
 
 @pytest.mark.sampled(1)
@@ -58,13 +58,13 @@ def test_no_record_is_skipped_after_a_lost_answer_or_a_lost_instance(connect, pr
     kraft.send_many(topic, list("ab"))
     proxy.losses += ["POST /consumers", "/subscription", "/records?", "/offsets"]
     with kraft.consume(topic, group=topic) as records:
-        assert ["a", "b"] == values(itertools.islice(records, 2))
+        assert values(itertools.islice(records, 2)) == ["a", "b"]
         kraft.send(topic, "c")
-        assert "c" == next(records).text
+        assert next(records).text == "c"
         lose_instances(kraft, topic)
         kraft.send(topic, "d")
-        assert ["c", "d"] == values(itertools.islice(records, 2))
-    assert ([], [4]) == (proxy.losses, committed(kraft, topic))
+        assert values(itertools.islice(records, 2)) == ["c", "d"]
+    assert (proxy.losses, committed(kraft, topic)) == ([], [4])
 
 
 def test_lost_answers_cost_neither_the_membership_nor_uncommitted_records(connect, proxy, topic, caplog):
@@ -75,11 +75,11 @@ def test_lost_answers_cost_neither_the_membership_nor_uncommitted_records(connec
         next(records)
         kraft.send(topic, "b")
         proxy.losses += ["/records?", "/offsets"]
-        assert "b" == records.poll(30).text
+        assert records.poll(30).text == "b"
         assert records.commit()
-    assert ([], [2], []) == (proxy.losses, committed(kraft, topic), caplog.messages)
+    assert (proxy.losses, committed(kraft, topic), caplog.messages) == ([], [2], [])
     numbered = [request for request in proxy.requests if "&received=" in request]
-    assert len(numbered) == len(set(numbered)), "a retry with a used number would only be refused"
+    assert len(set(numbered)) == len(numbered), "a retry with a used number would only be refused"
 
 
 @pytest.mark.parametrize(("start", "last_skipped"), [("earliest", 2), ("latest", 3)])
@@ -92,8 +92,8 @@ def test_deleted_records_are_skipped_with_a_warning(kraft_client, topic, caplog,
         wait_until(lambda: records.poll(0.05) or caplog.messages)
         kraft.send(topic, "e")
         assert "e" in (record.text for record in records)
-    assert (True, [5]) == (batch.is_written, committed(kraft, topic))
-    assert 1 == caplog.text.count(f"skipped offsets 1 to {last_skipped} of {topic}-0")
+    assert (batch.is_written, committed(kraft, topic)) == (True, [5])
+    assert caplog.text.count(f"skipped offsets 1 to {last_skipped} of {topic}-0") == 1
 
 
 def test_stop_ends_a_waiting_loop_and_a_missing_topic_is_refused(kraft, topic):
@@ -101,7 +101,7 @@ def test_stop_ends_a_waiting_loop_and_a_missing_topic_is_refused(kraft, topic):
         pass
     with kraft.consume(topic, group=topic) as records:
         threading.Timer(0.05, records.stop).start()
-        assert [] == list(records)
+        assert list(records) == []
 
 
 @pytest.mark.sampled(1)
@@ -119,17 +119,17 @@ def test_a_batch_moves_each_record_exactly_once(connect, proxy, topic, kraft_clu
             outcomes.append((record.text, batch.is_written))
             if record.text == "d":
                 break
-    assert [("a", True), ("b", False), ("b", True), ("c", True), ("d", True)] == outcomes
-    assert (list("abcd"), [4]) == (values(kraft.read(target)), committed(kraft, topic))
+    assert outcomes == [("a", True), ("b", False), ("b", True), ("c", True), ("d", True)]
+    assert (values(kraft.read(target)), committed(kraft, topic)) == (list("abcd"), [4])
 
 
 def test_records_taken_inside_a_batch_that_raises_are_not_committed(kraft, topic):
     kraft.send_many(topic, list("abc"))
     with kraft.consume(topic, group=topic) as records:
         with pytest.raises(ZeroDivisionError), kraft.atomic(commit=records):  # noqa: PT012 - the block is the subject
-            assert ["a", "b"] == values(itertools.islice(records, 2))
+            assert values(itertools.islice(records, 2)) == ["a", "b"]
             raise ZeroDivisionError
-        assert "a" == next(records).text
+        assert next(records).text == "a"
 
 
 @pytest.mark.long
@@ -155,7 +155,7 @@ def test_members_that_come_and_go_move_each_record_once(kraft, kraft_cluster):
         records.stop()
     for thread in threads:
         thread.join()
-    assert [*range(300)] == sorted(record.json() for record in kraft.read(target))
+    assert sorted(record.json() for record in kraft.read(target)) == [*range(300)]
 
 
 # ---- batches, polls and commits by hand
@@ -166,17 +166,17 @@ def test_a_batch_is_finished_as_a_whole(kraft, topic):
     kraft.send_many(topic, list("abcde"))
     with pytest.raises(ZeroDivisionError), kraft.consume(topic, group=topic) as records:  # noqa: PT012 - the subject
         batches = records.batches(2, 60)
-        assert [["a", "b"], ["c", "d"]] == [values(next(batches)), values(next(batches))]
+        assert [values(next(batches)), values(next(batches))] == [["a", "b"], ["c", "d"]]
         raise ZeroDivisionError
-    assert [2] == committed(kraft, topic)
+    assert committed(kraft, topic) == [2]
     with kraft.consume(topic, group=topic) as records:
-        assert list("cde") == values(next(records.batches(4, 0.05))), "a batch that does not fill up comes after wait_s"
+        assert values(next(records.batches(4, 0.05))) == list("cde"), "a batch that does not fill up comes after wait_s"
         threading.Timer(0.05, kraft.send_many, (topic, list("fg"))).start()
         kraft.send(topic, "h")
-        assert list("fgh") == sorted(values(next(records.batches(3, 60)))), "a batch is filled by several polls"
+        assert sorted(values(next(records.batches(3, 60)))) == list("fgh"), "a batch is filled by several polls"
         records.stop()
-        assert [] == list(records.batches())
-    assert [8] == committed(kraft, topic)
+        assert list(records.batches()) == []
+    assert committed(kraft, topic) == [8]
 
 
 def test_a_batch_of_records_is_committed_with_an_atomic_batch_or_comes_again(kraft, topic, kraft_cluster):
@@ -190,28 +190,28 @@ def test_a_batch_of_records_is_committed_with_an_atomic_batch_or_comes_again(kra
         again = next(batches)
         with kraft.atomic(commit=records) as batch:
             batch.send(target, "".join(values(again)))
-        assert (["abc"], [3]) == (values(kraft.read(target)), committed(kraft, topic))
+        assert (values(kraft.read(target)), committed(kraft, topic)) == (["abc"], [3])
 
 
 def test_without_auto_commit_only_commit_commits(kraft, topic):
     kraft.send_many(topic, list("abc"))
     with kraft.consume(topic, group=topic, auto_commit=False) as records:
-        assert "a" == records.poll(60).text
+        assert records.poll(60).text == "a"
         assert records.commit()
-        assert [1] == committed(kraft, topic)
-        assert ["b", "c"] == [records.poll(60).text, records.poll(60).text]
-        assert [None, None] == [records.poll(0), records.poll(0.05)]
-    assert [1] == committed(kraft, topic)
+        assert committed(kraft, topic) == [1]
+        assert [records.poll(60).text, records.poll(60).text] == ["b", "c"]
+        assert [records.poll(0), records.poll(0.05)] == [None, None]
+    assert committed(kraft, topic) == [1]
 
 
 def test_latest_skips_old_records_but_not_one_whose_handler_raises(kraft, topic):
     kraft.send(topic, "old")
     with pytest.raises(ZeroDivisionError), kraft.consume(topic, group=topic, start="latest") as records:  # noqa: PT012 - the subject
         kraft.send(topic, "new")
-        assert "new" == next(records).text
+        assert next(records).text == "new"
         raise ZeroDivisionError
     with kraft.consume(topic, group=topic, start="latest") as records:
-        assert "new" == records.poll(30).text
+        assert records.poll(30).text == "new"
 
 
 def test_bad_arguments_are_refused_at_once(kraft):
@@ -240,8 +240,8 @@ def test_a_cluster_that_refuses_the_rebalance_timeout_is_used_without_it(kraft, 
         next(records)
         with pytest.raises(ZeroDivisionError), kraft.atomic(commit=records):
             raise ZeroDivisionError
-        assert "a" == next(records).text
-    assert 1 == caplog.text.count("kraft cluster upgrade")
+        assert next(records).text == "a"
+    assert caplog.text.count("kraft cluster upgrade") == 1
 
 
 # ---- records that may not have been processed
@@ -256,7 +256,7 @@ def test_a_loop_that_is_left_names_its_record_unless_it_was_committed(kraft_clie
                     records.commit()
                 break
     named = [re.search(r"the record at offset (\d) of (.*)-0, .*`commit\(\)`", one).groups() for one in caplog.messages]
-    assert ([("0", topic), ("2", topic)], [3]) == (named, committed(kraft_client, topic))
+    assert (named, committed(kraft_client, topic)) == ([("0", topic), ("2", topic)], [3])
 
 
 @pytest.mark.sampled(2)
@@ -281,7 +281,7 @@ async def test_the_record_of_a_task_that_has_not_finished_it_is_not_committed(kr
             task.cancel()
             await asyncio.wait([task])
     task.cancel()
-    assert [1] == committed(kraft_client, topic)
+    assert committed(kraft_client, topic) == [1]
 
 
 async def test_the_next_task_gets_the_batch_of_a_task_that_has_failed(kraft_client, kraft_cluster, topic, caplog):
@@ -293,7 +293,7 @@ async def test_the_next_task_gets_the_batch_of_a_task_that_has_failed(kraft_clie
 
     async with AsyncClient(kraft_cluster.http_servers) as kraft, kraft.consume(topic, group=topic) as records:
         await asyncio.wait([asyncio.create_task(work(records))])
-        assert list("abc") == values(await anext(records.batches(3)))
+        assert values(await anext(records.batches(3))) == list("abc")
     assert "not committing the batch of 2 records" in caplog.text
     assert "ZeroDivisionError" in caplog.text
 
@@ -320,7 +320,7 @@ async def test_the_next_task_gets_the_record_of_a_cancelled_task_that_still_clea
         record = await anext(aiter(records))
         is_rolled_back.set()
         await asyncio.wait([task])
-    assert "a" == record.text
+    assert record.text == "a"
 
 
 # ---- a cluster that is away
@@ -338,7 +338,7 @@ def test_stop_does_not_wait_for_a_cluster_that_is_away(connect, fault):
             getattr(own, fault)(1)
             threading.Timer(0.5, records.stop).start()
             began_s = time.monotonic()
-            assert [] == list(records)
+            assert list(records) == []
         assert time.monotonic() - began_s < 10, "far below the client's timeout, and above the delays of a busy machine"
 
 

@@ -30,11 +30,11 @@ async def test_damage_is_an_error_unless_it_is_to_be_skipped_even_between_atomic
                 [record async for record in records]
         async with kraft.consume("t", group="lenient", skip_damaged=True) as records:
             for value in "ab":
-                assert value == (await anext(records)).text
+                assert (await anext(records)).text == value
                 async with kraft.atomic(commit=records) as batch:
                     pass
                 assert batch.is_written
-    assert ({("t", 0): 1}, {("t", 0): 4}) == (await api.committed("strict"), await api.committed("lenient"))
+    assert (await api.committed("strict"), await api.committed("lenient")) == ({("t", 0): 1}, {("t", 0): 4})
     assert "skipped offsets 1 to 2 of t-0" in caplog.text
 
 
@@ -44,6 +44,6 @@ async def test_the_command_prints_the_rest_and_fails(api):
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(*command, stdout=pipe, stderr=pipe)
     printed, said = await process.communicate()
-    assert (b"a\nb\n", 1) == (printed, process.returncode)
+    assert (printed, process.returncode) == (b"a\nb\n", 1)
     assert b"t partition 0: offsets 1 to 2 are in a batch that its producer has malformed" in said
     assert b"2 records are malformed; the rest was printed" in said

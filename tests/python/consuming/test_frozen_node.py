@@ -65,7 +65,7 @@ def join(balancer, *, then_frozen):
 )
 def test_the_first_attempt_is_short_and_grows_but_not_for_a_commit(balancer, send, waits_s):
     run(send(join(balancer, then_frozen=len(waits_s))))
-    assert pytest.approx(waits_s) == balancer.waits_s
+    assert balancer.waits_s == pytest.approx(waits_s)
 
 
 def test_a_confirmation_dates_from_the_attempt_that_has_succeeded(balancer):
@@ -74,13 +74,13 @@ def test_a_confirmation_dates_from_the_attempt_that_has_succeeded(balancer):
     assert 0 < balancer.now_s == instance.confirmed_s
     balancer.frozen_count += 3
     run(instance.ask_for_rebalance())
-    assert balancer.now_s == instance.confirmed_s
+    assert instance.confirmed_s == balancer.now_s
 
 
 def test_a_member_that_was_frozen_itself_keeps_trying(balancer):
     instance = join(balancer, then_frozen=3)
     balancer.freeze_s = 130
-    assert [] == run(instance.poll(1, None))
+    assert run(instance.poll(1, None)) == []
 
 
 def test_a_query_that_fails_confirms_nothing(balancer):
@@ -95,4 +95,4 @@ def test_a_poll_without_a_number_is_not_interrupted_because_it_cannot_be_retried
     instance = join(balancer, then_frozen=1)
     with pytest.raises(OutcomeUnknown):
         run(instance.poll(0, None))
-    assert [10] == balancer.waits_s
+    assert balancer.waits_s == [10]

@@ -42,7 +42,7 @@ async def test_no_record_comes_twice_although_the_coordinator_changes_at_each(ap
     await api.ready("out", 1)
     async with client.consume("t", group="g", auto_commit=commits != "by hand") as records:
         for expected in "abcdef":
-            assert expected == (await records.poll(30)).text
+            assert (await records.poll(30)).text == expected
             await reload_coordinator(api, "g")
             if commits == "atomically":
                 async with client.atomic(commit=records) as batch:
@@ -52,8 +52,8 @@ async def test_no_record_comes_twice_although_the_coordinator_changes_at_each(ap
                 assert await records.commit()
             await api.committed("g")  # this waits until the coordinator has loaded
         assert await records.poll(0) is None
-    assert ({("t", 0): 6}, []) == (await api.committed("g"), warnings_in(caplog))
-    assert [] == (await client.api.list_consumers("g"))["data"]
+    assert (await api.committed("g"), warnings_in(caplog)) == ({("t", 0): 6}, [])
+    assert (await client.api.list_consumers("g"))["data"] == []
 
 
 @pytest.mark.ci
@@ -75,7 +75,7 @@ async def test_a_stopped_consumer_commits_although_the_successor_loads_for_long(
         monkeypatch.setattr(GroupShard, "_load_until", load_late)
         await reload_coordinator(api, "g")
         records.stop()
-    assert {("t", 0): 1} == await api.committed("g")
+    assert await api.committed("g") == {("t", 0): 1}
 
 
 async def test_below_version_7_a_consumer_joins_again_and_skips_nothing(api, client, monkeypatch, caplog):
@@ -85,8 +85,8 @@ async def test_below_version_7_a_consumer_joins_again_and_skips_nothing(api, cli
         await records.poll(30)
         await reload_coordinator(api, "g")
         assert not await records.commit()
-        assert "a" == (await records.poll(30)).text
-    assert ["joining again"] == [text.rpartition("; ")[2] for text in warnings_in(caplog)]
+        assert (await records.poll(30)).text == "a"
+    assert [text.rpartition("; ")[2] for text in warnings_in(caplog)] == ["joining again"]
 
 
 @pytest.mark.long
@@ -100,10 +100,10 @@ async def test_a_consumer_resumes_in_a_group_of_kip_848(api, client, caplog):
             await records.poll(30)
             await reload_coordinator(api, "g")
             assert await records.commit()
-            assert list("bcdef") == [(await records.poll(30)).text for _ in range(5)]
+            assert [(await records.poll(30)).text for _ in range(5)] == list("bcdef")
     finally:
         await asyncio.to_thread(kafka.close)
-    assert [] == warnings_in(caplog)
+    assert warnings_in(caplog) == []
 
 
 @pytest.mark.long
@@ -117,6 +117,6 @@ def test_a_consumer_outlasts_the_node_of_its_coordinator(connect, fault, caplog)
             coordinator = kraft.api.get_consumer_group(name)["coordinator"]["related"]
             getattr(own, fault)(int(coordinator.rpartition("/")[2]))
             kraft.send(name, "d")
-            assert list("bcd") == values(itertools.islice(records, 3))
+            assert values(itertools.islice(records, 3)) == list("bcd")
             assert records.commit()
-    assert [] == warnings_in(caplog)
+    assert warnings_in(caplog) == []

@@ -96,8 +96,8 @@ def offsets(records, count):
 @BOTH_READS
 def test_the_next_page_is_asked_for_once_and_nothing_after_the_end(connect, node, follow):
     records = connect(node.address).read("t", follow=follow)
-    assert ([0], [0, 2]) == (offsets(records, 1), node.next_asked(2))
-    assert ([1, 2, 3, 4, 5], [4]) == (offsets(records, 5), node.next_asked(1))
+    assert (offsets(records, 1), node.next_asked(2)) == ([0], [0, 2])
+    assert (offsets(records, 5), node.next_asked(1)) == ([1, 2, 3, 4, 5], [4])
     assert node.asked.empty()
 
 
@@ -105,7 +105,7 @@ def test_the_next_page_is_asked_for_once_and_nothing_after_the_end(connect, node
 async def test_the_request_leaves_although_the_application_blocks_the_loop(node, follow):
     async with AsyncClient(node.address) as kraft:
         async for _ in kraft.read("t", follow=follow):
-            assert [0, 2] == node.next_asked(2)
+            assert node.next_asked(2) == [0, 2]
             break
 
 
@@ -115,10 +115,10 @@ async def test_the_request_leaves_although_the_application_blocks_the_loop(node,
 def test_an_error_comes_after_the_earlier_records_and_the_read_can_go_on(connect, node, follow, fault):
     node.faults[2] = [fault] * 2
     records = connect(node.address).read("t", follow=follow)
-    assert [0, 1] == offsets(records, 2)
+    assert offsets(records, 2) == [0, 1]
     with pytest.raises(Refused, match="damaged"):
         next(records)
-    assert [2, 3, 4, 5] == offsets(records, 4)
+    assert offsets(records, 4) == [2, 3, 4, 5]
 
 
 @pytest.mark.sampled(3)
@@ -126,15 +126,15 @@ def test_an_error_comes_after_the_earlier_records_and_the_read_can_go_on(connect
 @pytest.mark.parametrize("fault", ["refusal", "damage", "hang up"])
 def test_a_failure_that_is_over_when_the_page_is_needed_is_not_raised(connect, node, follow, fault):
     node.faults[2] = [fault]
-    assert list(range(END)) == offsets(connect(node.address).read("t", follow=follow), END)
-    assert [0, 2, 2, 4] == node.next_asked(4)
+    assert offsets(connect(node.address).read("t", follow=follow), END) == list(range(END))
+    assert node.next_asked(4) == [0, 2, 2, 4]
 
 
 def test_the_timeout_counts_from_when_the_page_is_needed_and_only_once(connect, node, monkeypatch):
     node.faults[2] = ["silence"]
     kraft = connect(node.address, timeout_s=WAIT_S)
     records = kraft.read("t")
-    assert [0, 1] == offsets(records, 2)
+    assert offsets(records, 2) == [0, 1]
     getattr(records, "_twin", records)._reader._session._requester.timeout_s = 0.2
     getattr(records, "_twin", records)._reader._session.timeout_s = 0.2
     monkeypatch.setattr("kraft_log.core.protocol.retries.WAIT_S_MIN", 0.25)  # so that one attempt uses up the timeout
@@ -143,7 +143,7 @@ def test_the_timeout_counts_from_when_the_page_is_needed_and_only_once(connect, 
         next(records)
     assert time.monotonic() - began_s > 0.15
     assert node.cancelled.wait(WAIT_S)
-    assert [0, 2] == node.next_asked(2)
+    assert node.next_asked(2) == [0, 2]
     assert node.asked.empty()
 
 
@@ -152,11 +152,11 @@ def test_break_cancels_the_request_of_a_blocking_client(node, follow):
     node.faults[2], threads = ["silence"], {thread for thread in threading.enumerate() if thread.name == "kraft"}
     with Client(node.address) as kraft:
         for _ in kraft.read("t", follow=follow):
-            assert [0, 2] == node.next_asked(2)
+            assert node.next_asked(2) == [0, 2]
             break
         assert node.cancelled.wait(WAIT_S)
         assert {thread for thread in threading.enumerate() if thread.name == "kraft"} <= threads
-        assert list(range(END)) == offsets(kraft.read("t", follow=follow), END)
+        assert offsets(kraft.read("t", follow=follow), END) == list(range(END))
 
 
 @BOTH_READS
@@ -164,17 +164,17 @@ async def test_break_cancels_the_request_and_the_task_of_an_async_client(node, f
     node.faults[2], tasks = ["silence"], asyncio.all_tasks()
     async with AsyncClient(node.address) as kraft:
         async for _ in kraft.read("t", follow=follow):
-            assert [0, 2] == node.next_asked(2)
+            assert node.next_asked(2) == [0, 2]
             break
         assert await asyncio.to_thread(node.cancelled.wait, WAIT_S)
-        assert tasks == asyncio.all_tasks()
+        assert asyncio.all_tasks() == tasks
 
 
 def test_closing_the_client_cancels_the_request_of_an_iterator_that_is_kept(connect, node):
     node.faults[2] = ["silence"]
     kraft = connect(node.address)
     records = kraft.read("t")
-    assert ([0], [0, 2]) == (offsets(records, 1), node.next_asked(2))
+    assert (offsets(records, 1), node.next_asked(2)) == ([0], [0, 2])
     kraft.close()
     assert node.cancelled.wait(WAIT_S)
 
@@ -192,30 +192,30 @@ async def test_a_cancellation_at_any_iteration_is_raised_and_loses_no_record(nod
                 with pytest.raises(asyncio.CancelledError):
                     await waiting
             found += [await anext(records) if waiting.cancelled() else waiting.result(), await anext(records)]
-        assert list(range(END)) == [record.offset for record in found]
+        assert [record.offset for record in found] == list(range(END))
 
 
 async def test_a_cancelled_wait_for_the_next_page_ends_its_request_and_loses_no_record(node):
     node.faults[2] = ["silence"]
     async with AsyncClient(node.address) as kraft:
         records = kraft.read("t")
-        assert [0, 1] == [(await anext(records)).offset for _ in range(2)]
-        assert [0, 2] == node.next_asked(2)
+        assert [(await anext(records)).offset for _ in range(2)] == [0, 1]
+        assert node.next_asked(2) == [0, 2]
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(anext(records), 0.01)
         assert await asyncio.to_thread(node.cancelled.wait, WAIT_S)
-        assert [2, 3, 4, 5] == [record.offset async for record in records]
+        assert [record.offset async for record in records] == [2, 3, 4, 5]
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_child_leaves_the_answer_to_its_parent(node):
     with Client(node.address) as kraft:
         records = kraft.read("t")
-        assert ([0], [0, 2]) == (offsets(records, 1), node.next_asked(2))
+        assert (offsets(records, 1), node.next_asked(2)) == ([0], [0, 2])
         if (pid := os.fork()) == 0:
             try:
                 os._exit([record.offset for record in records] != [1, 2, 3, 4, 5])
             finally:
                 os._exit(2)
-        assert (0, [2, 4]) == (os.waitpid(pid, 0)[1], node.next_asked(2))
-        assert ([1, 2, 3, 4, 5], [4]) == ([record.offset for record in records], node.next_asked(1))
+        assert (os.waitpid(pid, 0)[1], node.next_asked(2)) == (0, [2, 4])
+        assert ([record.offset for record in records], node.next_asked(1)) == ([1, 2, 3, 4, 5], [4])

@@ -58,7 +58,7 @@ def finish_all(records, done, after_each=lambda: None):
 
 def assert_once_and_in_order(done):
     for partition in (0, 1):
-        assert [*range(COUNT)] == [record.offset for record in done if record.partition == partition]
+        assert [record.offset for record in done if record.partition == partition] == [*range(COUNT)]
 
 
 def test_a_joining_member_waits_for_the_record_in_hand_and_nothing_comes_twice(kraft, topic, second_member):
@@ -67,7 +67,7 @@ def test_a_joining_member_waits_for_the_record_in_hand_and_nothing_comes_twice(k
         done += itertools.islice(records, 2)
         slow = next(records)
         second_member(records, done)
-        assert 2 == len(done)
+        assert len(done) == 2
         done.append(slow)
         finish_all(records, done)
     assert_once_and_in_order(done)
@@ -89,7 +89,7 @@ def test_poll_gives_a_program_that_commits_by_hand_the_chance_to_commit(kraft, t
 def test_a_program_that_never_commits_does_not_hold_the_group_up(kraft, topic, second_member, caplog):
     done = []
     with kraft.consume(topic, group=topic, auto_commit=False) as records:
-        assert 2 * COUNT == len(list(itertools.islice(records, 2 * COUNT)))
+        assert len(list(itertools.islice(records, 2 * COUNT))) == 2 * COUNT
         second_member(records, done)
         done.append(next(records))
         finish_all(records, done)
@@ -108,7 +108,7 @@ def test_an_open_atomic_batch_is_completed_from_the_polled_records(kraft, topic,
             done.append(next(records))
             batch.send(target, "both")
         finish_all(records, done)
-    assert ["both"] == values(kraft.read(target))
+    assert values(kraft.read(target)) == ["both"]
     assert_once_and_in_order(done)
 
 
@@ -140,7 +140,7 @@ def test_a_kafka_client_that_joins_waits_for_the_record_in_hand_too(kraft_client
         wait_until(lambda: poll_kafka() or records._member._held.must_release)
         for _ in range(20):
             poll_kafka()
-        assert [] == done
+        assert done == []
         done.append(slow)
         finish_all(records, done, poll_kafka)
         assert kafka.assignment()

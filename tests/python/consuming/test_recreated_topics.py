@@ -37,13 +37,13 @@ def test_a_member_commits_no_old_record_for_the_new_topic(kraft_client, topic, c
     kraft = kraft_client
     with kraft.consume(topic, group=topic, start=start) as records:
         kraft.send_many(topic, ["old 0", "old 1"])
-        assert ["old 0", "old 1"] == values(itertools.islice(records, 2))
+        assert values(itertools.islice(records, 2)) == ["old 0", "old 1"]
         with kraft.atomic(commit=records) if is_atomic else contextlib.nullcontext() as batch:
             recreate(kraft, topic)
         assert not (is_atomic and batch.is_written)
-        assert NEW == values(records.poll(30) for _ in NEW)
+        assert values(records.poll(30) for _ in NEW) == NEW
         records.commit()
-    assert 1 == caplog.text.count(WARNING)
+    assert caplog.text.count(WARNING) == 1
 
 
 def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, monkeypatch, caplog):
@@ -56,10 +56,10 @@ def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, 
 
     with kraft.consume(topic, group=topic, start="latest") as records:
         kraft.send(topic, "old")
-        assert "old" == records.poll(30).text
+        assert records.poll(30).text == "old"
         kraft.api.delete_topic(topic)
         monkeypatch.setattr(Instance, "join", create_and_join)
-        assert NEW == [record and record.text for record in (records.poll(10) for _ in NEW)]
+        assert [record and record.text for record in (records.poll(10) for _ in NEW)] == NEW
     assert "was deleted; if it is recreated" in caplog.text
 
 
@@ -68,11 +68,11 @@ def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, 
 def test_a_reader_with_follow_starts_again(kraft_client, topic, caplog, old_count, partitions):
     fill(kraft_client, topic, old_count, partitions=partitions)
     records = kraft_client.read(topic, follow=True)
-    assert old_count == len(values(itertools.islice(records, old_count)))
+    assert len(values(itertools.islice(records, old_count))) == old_count
     recreate(kraft_client, topic)
-    assert NEW[0] == next(records).text
-    assert NEW[1:] == values(itertools.islice(records, len(NEW) - 1))
-    assert 1 == caplog.text.count(WARNING)
+    assert next(records).text == NEW[0]
+    assert values(itertools.islice(records, len(NEW) - 1)) == NEW[1:]
+    assert caplog.text.count(WARNING) == 1
 
 
 def test_a_reader_with_an_end_raises(kraft_client, topic, monkeypatch):
@@ -112,12 +112,12 @@ def consume(kraft_client, kraft_cluster, topic, monkeypatch, capfd):
 def test_the_command_starts_again(kraft_client, topic, consume, old_count, has_group):
     fill(kraft_client, topic, old_count)
     code, new, err = consume("--from-beginning", "-n", str(old_count + len(NEW)), *(["-g", topic] if has_group else []))
-    assert (0, NEW, 1) == (code, new, err.count(WARNING))
+    assert (code, new, err.count(WARNING)) == (0, NEW, 1)
 
 
 def test_the_command_fails_if_its_range_has_an_end(kraft_client, topic, consume, monkeypatch):
     monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
     fill(kraft_client, topic, 3)
     code, new, err = consume("--from-beginning")
-    assert (1, []) == (code, new)
+    assert (code, new) == (1, [])
     assert "recreated before all records of the range were read" in err

@@ -46,9 +46,9 @@ def numbers_by_partition(records):
 @pytest.mark.usefixtures("far")
 def test_batches_that_were_uploaded_ahead_are_sent_once_and_in_order(connect, proxy, topic):
     kraft = connect(proxy.address)
-    assert 100 == kraft.send_many(topic, range(100))
-    assert 100 // BATCH == sum("/records?" in request for request in proxy.requests)
-    assert list(range(100)) == [record.json() for record in kraft.read(topic)]
+    assert kraft.send_many(topic, range(100)) == 100
+    assert sum("/records?" in request for request in proxy.requests) == 100 // BATCH
+    assert [record.json() for record in kraft.read(topic)] == list(range(100))
 
 
 @pytest.mark.sampled(3)
@@ -77,10 +77,10 @@ def test_an_upload_ahead_is_not_written_before_its_turn(kraft, topic, monkeypatc
     if accident == "unknown":
         with pytest.raises(KraftError) as failure:
             kraft.send_many(topic, range(60))
-        assert (20, (), tuple(range(20, 30))) == failure.value.progress
+        assert failure.value.progress == (20, (), tuple(range(20, 30)))
     kraft.send_many(topic, range(30 if accident == "unknown" else 0, 60))
-    assert [True] == was_ahead
-    assert list(range(60)) == [record.json() for record in kraft.read(topic)]
+    assert was_ahead == [True]
+    assert [record.json() for record in kraft.read(topic)] == list(range(60))
 
 
 @pytest.mark.sampled(1)
@@ -93,9 +93,9 @@ def test_the_progress_of_a_large_run_is_exact(kraft, kraft_cluster, has_keys):
     with pytest.raises(Refused) as failure:
         kraft.send_many(topic, messages)
     progress, stored = failure.value.progress, numbers_by_partition(kraft.read(topic)).values()
-    assert (bad, ()) == (progress.written_count, progress.in_doubt)
-    assert [*range(bad), *progress.also_written] == sorted(itertools.chain(*stored))
-    assert [*map(sorted, stored)] == [*stored]
+    assert (progress.written_count, progress.in_doubt) == (bad, ())
+    assert sorted(itertools.chain(*stored)) == [*range(bad), *progress.also_written]
+    assert [*stored] == [*map(sorted, stored)]
 
 
 @pytest.mark.sampled(2)
@@ -115,7 +115,7 @@ def test_runs_grow_only_on_a_direct_link_without_timeouts(connect, proxy, topic,
     if link == "tunnel":
         monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", _LOOPBACK_PREFIXES)
     connect(proxy.address, timeout_s=600).send_many(topic, range(80))
-    assert expected == counts
+    assert counts == expected
 
 
 @pytest.mark.sampled(1)
@@ -135,17 +135,17 @@ def test_a_large_batch_is_not_uploaded_again_while_its_quota_is_used_up(kraft, k
     monkeypatch.setattr("kraft_log.core.protocol.retries.retry_after_s", lambda _: 0.001)
     monkeypatch.setattr("kraft_log.core.runtimes.runtime.JITTER_S_MAX", 0)
     kraft.send_many(topic, range(50))
-    assert 20 == len(refusals)
+    assert len(refusals) == 20
     assert len(uploads) <= 1 + 2 * 4
-    assert list(range(50)) == sorted(record.json() for record in kraft.read(topic))
+    assert sorted(record.json() for record in kraft.read(topic)) == list(range(50))
 
 
 @pytest.mark.sampled(1)
 def test_small_partitions_share_one_page(connect, proxy, kraft_client, kraft_cluster):
     topic = kraft_cluster.create_topic(partitions=8)
     kraft_client.send_many(topic, [Message(number, partition=number // 3) for number in range(24)])
-    assert list(range(24)) == [record.json() for record in connect(proxy.address).read(topic)]
-    assert 2 == sum("/records" in request for request in proxy.requests)  # the first finds the partitions' ends
+    assert [record.json() for record in connect(proxy.address).read(topic)] == list(range(24))
+    assert sum("/records" in request for request in proxy.requests) == 2  # the first finds the partitions' ends
 
 
 @pytest.mark.sampled(1)
@@ -175,14 +175,14 @@ def test_a_read_with_pages_ahead_survives_failures_of_partitions_and_requests(kr
                 pages_ahead.add(len(getattr(records, "_twin", records)._reader._ahead))
         except Refused:
             continue
-    assert expected == numbers_by_partition(found)
-    assert 2 == max(pages_ahead)
+    assert numbers_by_partition(found) == expected
+    assert max(pages_ahead) == 2
 
 
 def test_batches_have_all_records_and_stay_within_the_limits():
     chance = random.Random(SEED)
     records = [chance.choice([0, 10, 300_000, 900_000, 2_000_000]) for _ in range(200)] + [1] * 25_000
     batches = [records[part] for part in sizes.batch_slices(records)]
-    assert records == [*itertools.chain(*batches)]
+    assert [*itertools.chain(*batches)] == records
     assert all(len(batch) == 1 or 0 <= sum(batch) <= sizes.BATCH_BYTES_MAX for batch in batches)
-    assert sizes.BATCH_RECORDS_MAX == max(map(len, batches))
+    assert max(map(len, batches)) == sizes.BATCH_RECORDS_MAX

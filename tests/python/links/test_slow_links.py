@@ -70,7 +70,7 @@ def timed_out():
 @pytest.mark.usefixtures("short_attempts")
 def test_an_upload_outlasts_the_limit_of_its_attempt(connect, link, topic):
     link.bytes_per_s = SLOW_BYTES_PER_S
-    assert 0 == connect(link.servers).send(topic, VALUE).offset
+    assert connect(link.servers).send(topic, VALUE).offset == 0
     assert link.passed_bytes < 1.2 * len(VALUE)
 
 
@@ -81,7 +81,7 @@ def test_a_download_outlasts_the_timeout_also_if_it_was_asked_ahead(connect, lin
     monkeypatch.setattr("kraft_log.core.consuming.reader.FAR_PAGE_BYTES_MAX", 1)
     kraft_client.send_many(topic, ["first", VALUE, VALUE])
     link.bytes_per_s = SLOW_BYTES_PER_S
-    assert 3 == len(list(connect(link.servers, timeout_s=1.8 * SILENCE_S).read(topic)))
+    assert len(list(connect(link.servers, timeout_s=1.8 * SILENCE_S).read(topic))) == 3
     assert link.passed_bytes < 2.2 * len(VALUE)
 
 
@@ -92,7 +92,7 @@ def test_the_timeout_ends_a_moving_write_and_the_error_names_the_rate(connect, l
     with pytest.raises(OutcomeUnknown, match="of a request of 300 kB") as failure:
         kraft.send(topic, VALUE)
     sent_kb = int(re.search(r"after sending (\d+) kB in [\d.]+ s \(\d+ kB/s\)", str(failure.value))[1])
-    assert pytest.approx(link.passed_bytes / 1000, abs=60) == sent_kb
+    assert sent_kb == pytest.approx(link.passed_bytes / 1000, abs=60)
 
 
 @pytest.mark.ci
@@ -102,8 +102,8 @@ def test_a_transfer_that_stalls_halfway_is_retried(connect, link, topic):
     link.stalls_at_bytes = len(VALUE) / 2
     kraft.send(topic, VALUE)
     link.stalls_at_bytes = link.passed_bytes + len(VALUE) / 2
-    assert [VALUE] == [record.value for record in kraft.read(topic)]
-    assert math.inf == link.stalls_at_bytes
+    assert [record.value for record in kraft.read(topic)] == [VALUE]
+    assert link.stalls_at_bytes == math.inf
 
 
 @pytest.mark.ci
@@ -118,7 +118,7 @@ def test_a_run_that_has_grown_survives_a_link_that_slows_down(connect, link, top
         link.bytes_per_s = 110_000  # a grown run now takes longer than the timeout
         yield from [bytes(10_000)] * 40
 
-    assert 190 == connect(link.servers, timeout_s=3).send_many(topic, messages())
+    assert connect(link.servers, timeout_s=3).send_many(topic, messages()) == 190
 
 
 def assert_upload_stops(link):
@@ -144,7 +144,7 @@ async def test_a_cancelled_send_many_stops_and_the_client_stays_usable(link, top
         sending = asyncio.create_task(kraft.send_many(topic, [VALUE]))
         await asyncio.to_thread(wait_until, lambda: link.passed_bytes > 15_000, "the upload has begun")
         sending.cancel()
-        assert 0 == (await kraft.send(topic, "next")).offset
+        assert (await kraft.send(topic, "next")).offset == 0
     await asyncio.to_thread(assert_upload_stops, link)
 
 
@@ -174,14 +174,15 @@ def test_a_send_times_out_while_a_grown_run_is_still_moving(connect, link, topic
             kraft.send(topic, "late")
         assert link.passed_bytes < 2 * len(VALUE)
         link.bytes_per_s = math.inf
-    assert bulk.result() == kraft.send(topic, "next").offset
+    bulk_count = bulk.result()
+    assert kraft.send(topic, "next").offset == bulk_count
 
 
 def test_connections_are_kept_but_not_over_a_sleep(connect, link, topic, monkeypatch):
     kraft = connect(link.servers)
     for _ in range(2):
         kraft.api.get_topic(topic)
-    assert 1 == link.connections_count
+    assert link.connections_count == 1
     link.forget_connections()
     for module in ("blocking_runtime", "async_runtime"):
         monkeypatch.setattr(
@@ -196,15 +197,15 @@ def test_connections_are_kept_but_not_over_a_sleep(connect, link, topic, monkeyp
 def test_a_consumer_asks_for_less_after_a_slow_response(kraft, topic, slow_downloads):
     kraft.send_many(topic, [b"x" * 20_000] * 30)
     with kraft.consume(topic, group=topic) as records:
-        assert list(range(30)) == [record.offset for record in itertools.islice(records, 30)]
+        assert [record.offset for record in itertools.islice(records, 30)] == list(range(30))
     assert slow_downloads[0] < 300_000
     assert max(slow_downloads[1:]) < 110_000
 
 
 def test_a_worker_asks_for_no_more_jobs_than_the_link_carries_in_time(kraft, topic, slow_downloads):
     kraft.send_many(topic, [b"x" * 120_000] * 4)
-    assert 4 == kraft.work(topic, lambda _: None, group=topic, concurrency=8, drain=True).accepted
-    assert 4 == len(slow_downloads)
+    assert kraft.work(topic, lambda _: None, group=topic, concurrency=8, drain=True).accepted == 4
+    assert len(slow_downloads) == 4
 
 
 def test_a_worker_names_the_link_if_one_job_outlasts_its_lock(caplog):
@@ -212,7 +213,7 @@ def test_a_worker_names_the_link_if_one_job_outlasts_its_lock(caplog):
     size.note(Answer(200, {}, bytes(500), 0.0), 1, 30)
     assert size.jobs_max > 500
     size.note(Answer(200, {}, bytes(400_000), 40.0), 1, 30)
-    assert 1 == size.jobs_max
+    assert size.jobs_max == 1
     assert "400 kB in 40.0 s (10 kB/s); raise share.record.lock.duration.ms" in caplog.text
 
 
@@ -221,7 +222,7 @@ def test_a_size_grows_in_steps_and_falls_only_after_a_slow_transfer():
     for size_bytes, seconds in ((100, 0), (1, 0.1), (400, 1), (800, 0.1), (1_000, 20), (100, 600)):
         size.note(size_bytes, seconds)
         sizes.append(size.bytes)
-    assert [400, 400, 800, 1_000, 100, 10] == sizes
+    assert sizes == [400, 400, 800, 1_000, 100, 10]
 
 
 # ---- the rules
@@ -235,7 +236,7 @@ def test_a_frozen_node_gets_no_extra_time_for_what_its_kernel_has_taken(monkeypa
     now_s += transfer.interval_s
     while now_s < 10:
         now_s += transfer.check(unsent_bytes, 0)
-    assert 10 == now_s
+    assert now_s == 10
     with pytest.raises(TimeoutError):
         transfer.check(unsent_bytes, 0)
 
@@ -248,7 +249,7 @@ def test_the_timeout_limits_a_moving_write_but_no_call_that_fetches_records():
         CALLS.produce_record_to_partition("t", 0, {}),
     )
     limits_s = [Attempts(call, {}, servers_count=1, timeout_s=30, now_s=0).total_s(0) for call in calls]
-    assert [math.inf, math.inf, math.inf, 30] == limits_s
+    assert limits_s == [math.inf, math.inf, math.inf, 30]
 
 
 def test_a_read_that_was_frozen_keeps_the_rest_of_its_timeout():
@@ -273,7 +274,7 @@ def test_a_batch_of_a_grown_run_is_retried_within_its_extra_time():
     write, options = Call("POST", "/", is_write=True), {"attempt_s": 10, "_extra_moving_s": 60}
     attempts = Attempts(write, options, servers_count=1, timeout_s=30, now_s=0)
     attempts.on_silence(timed_out(), 45)
-    assert 45 == attempts.total_s(45)
+    assert attempts.total_s(45) == 45
     with pytest.raises(OutcomeUnknown):
         attempts.on_silence(timed_out(), 90)
 
@@ -290,4 +291,4 @@ def test_an_unknown_outcome_does_not_quote_that_a_retry_has_changed_nothing():
     refusal = json.dumps({"error_code": 429, "message": MESSAGE, "outcome": "not_written"}).encode()
     with pytest.raises(OutcomeUnknown, match=r"may have been carried out.*this node is overloaded$") as failure:
         attempts.on_refusal(Answer(429, {}, refusal), 30)
-    assert "unknown" == failure.value.details["outcome"]
+    assert failure.value.details["outcome"] == "unknown"

@@ -33,7 +33,7 @@ def test_a_receipt_is_true_after_any_refusal_of_a_second_copy(kraft, topic, repl
         with pytest.raises(KraftError):
             kraft.send(topic, "hidden", partition=0)
         receipt = kraft.send(topic, str(status), partition=0)
-        assert str(status) == values(kraft.read(topic))[receipt.offset]
+        assert values(kraft.read(topic))[receipt.offset] == str(status)
 
 
 def test_the_json_of_another_program_is_no_receipt(kraft, topic, replace_answer):
@@ -46,7 +46,7 @@ def test_schedules_with_an_unknown_outcome_are_in_doubt(kraft, topic, replace_an
     replace_answer("schedules:batch", 500, error_code=500, message="a bug")
     with pytest.raises(OutcomeUnknown) as failure:
         kraft.schedule_many(topic, [ScheduledMessage("v", delay_s=3600)] * 2)
-    assert (0, (), (0, 1)) == failure.value.progress
+    assert failure.value.progress == (0, (), (0, 1))
 
 
 def test_requests_shrink_to_a_proxys_limit_and_the_error_names_it(kraft, topic, monkeypatch):
@@ -61,6 +61,6 @@ def test_requests_shrink_to_a_proxys_limit_and_the_error_names_it(kraft, topic, 
     for write, messages in ((kraft.send_many, texts), (kraft.schedule_many, later)):
         with pytest.raises(Refused, match=r"a proxy responded with 413.* its limit") as failure:
             write(topic, messages)
-        assert (5, (), ()) == failure.value.progress
-    assert texts[:5] == values(kraft.read(topic))
-    assert [*"abcde"] == sorted(schedule.id for schedule in kraft.schedules(topic))
+        assert failure.value.progress == (5, (), ())
+    assert values(kraft.read(topic)) == texts[:5]
+    assert sorted(schedule.id for schedule in kraft.schedules(topic)) == [*"abcde"]

@@ -31,8 +31,8 @@ def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(
         "share.paused": "true",
         "share.auto.offset.reset": "earliest",
     }
-    assert expected == {name: queue["settings"][name] for name in expected}
-    assert [topic, urgent, urgent] == sorted(row["topic_name"] for row in queue["partitions"])
+    assert {name: queue["settings"][name] for name in expected} == expected
+    assert sorted(row["topic_name"] for row in queue["partitions"]) == [topic, urgent, urgent]
     assert kraft.api.get_topic(f"dlq.{topic}")
     assert "keeps the order of a key only within each topic" in caplog.text
 
@@ -43,19 +43,19 @@ def test_a_restart_keeps_an_operators_setting_unless_it_overwrites(kraft_client,
         settings = kraft_client.api.get_share_group(topic)["settings"]
         return settings["share.rate.limit"], settings["share.delivery.count.limit"]
 
-    assert ("100/min", "5") == declare() == declare()
-    assert [] == caplog.messages
+    assert declare() == declare() == ("100/min", "5")
+    assert caplog.messages == []
     kraft_client.api.update_group_config(topic, "share.rate.limit", {"value": "1/h"})
-    assert ("1/h", "9") == declare(max_deliveries=9)
+    assert declare(max_deliveries=9) == ("1/h", "9")
     assert ["keeps share.rate.limit=1/h, although '100/m'" in line for line in caplog.messages] == [True]
-    assert ("100/min", "9") == declare(overwrite=True)
+    assert declare(overwrite=True) == ("100/min", "9")
 
 
 def test_the_settings_apply_before_the_queue_starts(kraft_client, topic):
     kraft_client.send(topic, "old")
     configs = {"share.auto.offset.reset": "latest", "errors.deadletterqueue.topic.name": ""}
     kraft_client.declare_queue(topic, topics=topic, configs=configs)
-    assert 0 == kraft_client.api.get_share_group(topic)["lag"]
+    assert kraft_client.api.get_share_group(topic)["lag"] == 0
     assert f"dlq.{topic}" not in kraft_client.api.list_topics_v2()
 
 
@@ -67,8 +67,8 @@ def test_a_declaration_recreates_deleted_topics_with_the_dead_letter_queue(kraft
     for text in ("first", "second"):
         kraft_client.declare_queue(topic, topics=topic)
         kraft_client.send(topic, text)
-        assert (0, 0, 1) == kraft_client.work(topic, reject, group=topic, drain="ready")
-        assert [text] == [letter.text for letter in kraft_client.read(f"dlq.{topic}")]
+        assert kraft_client.work(topic, reject, group=topic, drain="ready") == (0, 0, 1)
+        assert [letter.text for letter in kraft_client.read(f"dlq.{topic}")] == [text]
         for name in (topic, f"dlq.{topic}"):
             kraft_cluster.delete_topic(name)
 
@@ -93,7 +93,7 @@ def test_a_wrong_declaration_creates_no_queue(kraft_client, topic, arguments, er
 def test_a_consumer_group_of_that_name_gets_no_setting(kraft_client, topic):
     with kraft_client.consume(topic, group=topic), pytest.raises(Refused) as refusal:
         kraft_client.declare_queue(topic, topics=topic, max_deliveries=2)
-    assert 409 == refusal.value.status
+    assert refusal.value.status == 409
     assert kraft_client.api.get_group_config(topic, "share.delivery.count.limit")["is_default"]
 
 
@@ -119,7 +119,7 @@ def test_a_group_shows_its_future_presets_until_it_is_a_queue(kraft_client, topi
     kraft_client.declare_queue(topic, topics=topic)
     presets = kraft_client.api.get_share_group(topic)["presets"]
     del presets["share.retry.delays.ms"]
-    assert (presets, {}) == (announced, future_presets())
+    assert (announced, future_presets()) == (presets, {})
 
 
 def test_declared_settings_follow_the_code_unless_an_operator_has_changed_them(kraft, topic, caplog):
@@ -129,17 +129,17 @@ def test_declared_settings_follow_the_code_unless_an_operator_has_changed_them(k
         in_force = kraft.api.get_share_group(topic)["settings"]
         return [in_force[f"share.{name}"] for name in ("rate.limit", "delivery.count.limit", "order")]
 
-    assert ["8/min", "2", "key"] == declare(rate_limit="8/m", max_deliveries=2, order="key")
-    assert ["9/min", "3", "none"] == declare(rate_limit="9/m", max_deliveries=3)
-    assert [] == caplog.messages
+    assert declare(rate_limit="8/m", max_deliveries=2, order="key") == ["8/min", "2", "key"]
+    assert declare(rate_limit="9/m", max_deliveries=3) == ["9/min", "3", "none"]
+    assert caplog.messages == []
     assert "share.declared" not in str([kraft.api.list_group_configs(topic), kraft.api.get_share_group(topic)])
 
     kraft.api.delete_group_config(topic, "share.rate.limit")
     kraft.api.update_group_config(topic, "share.delivery.count.limit", {"value": "20"})
     for _ in range(2):
-        assert ["", "20", "none"] == declare(rate_limit="7/s", max_deliveries=4)
+        assert declare(rate_limit="7/s", max_deliveries=4) == ["", "20", "none"]
         assert f"kraft group config {topic} -c share.delivery.count.limit=4" in caplog.text
         assert "keeps the default of share.rate.limit" in caplog.text
 
     kraft.api.update_group_config(topic, "share.rate.limit", {"value": "7/s"})  # as the warning advises
-    assert ["6/s", "20", "none"] == declare(rate_limit="6/s")
+    assert declare(rate_limit="6/s") == ["6/s", "20", "none"]

@@ -27,10 +27,10 @@ def drain(kraft_client, topic, monkeypatch):
 
 def test_a_delayed_job_is_left_until_the_time_has_moved(kraft, kraft_cluster, topic, drain):
     kraft.send_many(topic, ["fine", "flaky", "bad", "fine"])
-    assert JobCounts(accepted=2, released=1, rejected=1) == drain(kraft)
-    assert 1 == kraft.api.get_share_group(topic)["dead_count"]
+    assert drain(kraft) == JobCounts(accepted=2, released=1, rejected=1)
+    assert kraft.api.get_share_group(topic)["dead_count"] == 1
     kraft_cluster.move_time(timedelta(hours=1))
-    assert (1, 0, 0) == drain(kraft)
+    assert drain(kraft) == (1, 0, 0)
 
 
 @pytest.mark.sampled(2)
@@ -46,14 +46,14 @@ def test_a_delayed_job_is_left_until_the_time_has_moved(kraft, kraft_cluster, to
 def test_jobs_that_no_worker_can_get_are_left(kraft_client, topic, drain, settings, expected):
     configure(kraft_client, topic, **settings)
     kraft_client.send_many(topic, [Message("flaky", key="a"), Message("fine", key="a"), Message("fine", key="b")])
-    assert expected == drain()
+    assert drain() == expected
 
 
 @pytest.mark.long
 def test_jobs_that_wait_for_a_rate_limit_are_awaited(kraft_client, topic, drain):
     configure(kraft_client, topic, share_rate_limit="2/s")
     kraft_client.send_many(topic, ["fine"] * 4)
-    assert (4, 0, 0) == drain()
+    assert drain() == (4, 0, 0)
 
 
 @pytest.mark.long
@@ -66,10 +66,10 @@ def test_jobs_of_an_open_transaction_are_left(kraft_client, bootstrap_servers, t
     producer.begin_transaction()
     producer.produce(topic, "fine")
     producer.flush(30)
-    assert (1, 0, 0) == drain()
+    assert drain() == (1, 0, 0)
     producer.commit_transaction(30)
     while not (counts := drain()).accepted:  # the commit returns before its marker is written
-        assert (0, 0, 0) == counts
+        assert counts == (0, 0, 0)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_only_a_leaders_counts_end_the_wait(facts, expected):
     async def ask(*_, **__):
         return {"partitions": [partition], "settings": settings}
 
-    assert expected == run(is_drained(SimpleNamespace(ask=ask), "g", ["t"], only_ready=True))
+    assert run(is_drained(SimpleNamespace(ask=ask), "g", ["t"], only_ready=True)) == expected
 
 
 def test_a_mistyped_drain_is_refused(kraft_client, topic):
@@ -101,7 +101,7 @@ def test_a_mistyped_drain_is_refused(kraft_client, topic):
 
 
 def test_a_move_by_no_time_waits_for_a_job_that_is_scheduled_for_now(kraft_client, kraft_cluster, topic, drain):
-    assert (0, 0, 0) == drain()
+    assert drain() == (0, 0, 0)
     kraft_client.schedule(topic, "fine", delay_s=0)
     kraft_cluster.move_time(timedelta(0))
-    assert (1, 0, 0) == drain()
+    assert drain() == (1, 0, 0)

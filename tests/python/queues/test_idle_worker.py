@@ -27,7 +27,7 @@ def idle_worker(kraft, proxy, topic, monkeypatch):
         finally:
             stop.set()
         working.result(30)
-    assert [] == jobs
+    assert jobs == []
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def test_a_stopped_worker_ends_its_wait_and_locks_no_later_job(connect, closing_
     kraft.send(topic, "x")
     (job,) = kraft.api.acquire_share_group_records(topic, {"topics": [topic], "timeout": 20_000})["records"]
     ready = f"worker of queue {topic} is ready for jobs from {topic}"
-    assert (1, [ready]) == (job["delivery_count"], caplog.messages)
+    assert (job["delivery_count"], caplog.messages) == (1, [ready])
 
 
 def test_a_stopped_worker_does_not_wait_for_a_node_that_stays_silent(connect, proxy, topic, monkeypatch):
@@ -74,7 +74,7 @@ def test_a_job_that_is_on_its_way_to_a_stopping_worker_is_given_back(connect, kr
         wait_until(is_held.is_set)
     (job,) = kraft_client.api.acquire_share_group_records(topic, {"topics": [topic]})["records"]
     proxy.close()
-    assert 1 == job["delivery_count"]
+    assert job["delivery_count"] == 1
 
 
 @pytest.mark.parametrize("refusals_count", [1, 2])

@@ -22,5 +22,5 @@ async def test_a_worker_fills_all_slots_in_one_request_although_its_first_job_ca
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
         await kraft.send_many(topic, range(160))
         await kraft.work(topic, do_nothing, group=topic, concurrency=8, drain="ready")
-    assert 1 == counts[0]
+    assert counts[0] == 1
     assert 8 in counts

@@ -45,10 +45,12 @@ def test_returns_accept_and_exceptions_retry_or_reject(kraft, topic):
 
     kraft.work(topic, handle, group=topic, concurrency=3, drain=True)
     twice = [(text, count) for text in ("later", "broken", "exits") for count in (1, 2)]
-    assert sorted([("fine", 1), ("bad", 1), *twice]) == sorted(deliveries)
+    assert sorted(deliveries) == sorted([("fine", 1), ("bad", 1), *twice])
     letters = kraft.api.list_share_group_dead_letters(topic)["letters"]
-    assert {1: "no address", 3: "KeyError: 'to'", 4: "SystemExit: 3"} == {
-        row["job_offset"]: row["reason"] for row in letters
+    assert {row["job_offset"]: row["reason"] for row in letters} == {
+        1: "no address",
+        3: "KeyError: 'to'",
+        4: "SystemExit: 3",
     }
 
 
@@ -63,7 +65,7 @@ def test_as_many_jobs_run_together_as_concurrency_says(kraft, topic):
         running.remove(job.offset)
 
     kraft.work(topic, handle, group=topic, concurrency=4, drain=True)
-    assert (12, 4) == (len(peaks), max(peaks))
+    assert (len(peaks), max(peaks)) == (12, 4)
 
 
 @pytest.mark.sampled(1)
@@ -79,8 +81,8 @@ def test_a_job_outlasts_its_lock_and_a_lost_verdict_is_sent_again(connect, proxy
         stop.set()
 
     kraft.work(topic, handle, group=topic, stop=stop)
-    assert ([True], []) == ([job.has_lock for job in deliveries], proxy.losses)
-    assert [0] == [row["lag"] for row in kraft.api.get_share_group(topic)["partitions"]]
+    assert ([job.has_lock for job in deliveries], proxy.losses) == ([True], [])
+    assert [row["lag"] for row in kraft.api.get_share_group(topic)["partitions"]] == [0]
 
 
 def test_a_lost_answer_with_a_job_does_not_use_up_its_only_delivery(connect, proxy, topic):
@@ -89,7 +91,7 @@ def test_a_lost_answer_with_a_job_does_not_use_up_its_only_delivery(connect, pro
     kraft.send(topic, "x")
     proxy.losses.append("acquire")
     kraft.work(topic, jobs.append, group=topic, drain=True)
-    assert ([1], []) == ([job.delivery_count for job in jobs], proxy.losses)
+    assert ([job.delivery_count for job in jobs], proxy.losses) == ([1], [])
 
 
 def test_the_error_page_of_a_proxy_confirms_no_lock(kraft_client, topic, monkeypatch):
@@ -108,7 +110,7 @@ def test_the_error_page_of_a_proxy_confirms_no_lock(kraft_client, topic, monkeyp
     configure(kraft_client, topic, share_record_lock_duration_ms=1_000)
     kraft_client.send(topic, "x")
     kraft_client.work(topic, handle, group=topic, stop=stop)
-    assert ["x"] == lost
+    assert lost == ["x"]
 
 
 @pytest.mark.parametrize("field", ["renews_first", "is_ordinary_failure"])
@@ -126,7 +128,7 @@ def test_a_worker_leaves_out_what_a_node_of_release_0_4_refuses(kraft_client, to
     kraft_client.send(topic, "x")
     kraft_client.work(topic, lambda job: {}["to"], group=topic, drain=True)
     (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
-    assert ([field], "KeyError: 'to'") == (refused, letter["reason"])
+    assert (refused, letter["reason"]) == ([field], "KeyError: 'to'")
 
 
 def test_a_steady_supply_of_jobs_does_not_starve_a_job_that_must_run_alone():
@@ -139,7 +141,7 @@ def test_a_steady_supply_of_jobs_does_not_starve_a_job_that_must_run_alone():
         if jobs and now_s >= wait.due_s:
             wait.on_answer([*jobs], 1, 1, now_s, is_withheld=True)
             jobs.append(HeldJob(None, "", 30, started_s=now_s))
-    assert [] == jobs
+    assert jobs == []
 
 
 def test_a_handler_learns_that_its_lock_is_lost(kraft, kraft_cluster, caplog):
@@ -154,7 +156,7 @@ def test_a_handler_learns_that_its_lock_is_lost(kraft, kraft_cluster, caplog):
 
     with pytest.raises(Refused, match="does not exist"):
         kraft.work(topic, handle, group=topic)
-    assert [False] == [job.has_lock for job in jobs]
+    assert [job.has_lock for job in jobs] == [False]
     assert "has lost its lock" in caplog.text
 
 
@@ -166,7 +168,7 @@ def test_a_blocking_client_never_accepts_a_job_whose_coroutine_has_not_run(kraft
     for handler in (handle, lambda job: handle(job)):  # noqa: PLW0108 - it hides that the handler is async
         with pytest.raises(TypeError, match="use AsyncClient"):
             kraft_client.work(topic, handler, group=topic, drain=True)
-    assert [1] == [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]]
+    assert [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]] == [1]
 
 
 def test_a_handler_that_returns_a_generator_stops_the_worker_and_accepts_nothing(kraft_cluster, kraft_client, topic):
@@ -185,7 +187,7 @@ def test_a_handler_that_returns_a_generator_stops_the_worker_and_accepts_nothing
         kraft_client.work(topic, lambda job: lazy(job), group=topic, drain=True)  # noqa: PLW0108 - as a decorator
     with pytest.raises(TypeError, match="must not yield"):
         asyncio.run(work_async())
-    assert [1] == [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]]
+    assert [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]] == [1]
 
 
 def test_a_thread_learns_of_its_time_limit_and_fails_although_it_returns(kraft_client, topic):
@@ -193,7 +195,7 @@ def test_a_thread_learns_of_its_time_limit_and_fails_although_it_returns(kraft_c
     kraft_client.send(topic, "x")
     kraft_client.work(topic, lambda job: wait_until(lambda: job.is_overdue), group=topic, drain=True, time_limit_s=0.1)
     (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
-    assert "it ran longer than the time limit of 0.1 s" == letter["reason"]
+    assert letter["reason"] == "it ran longer than the time limit of 0.1 s"
 
 
 @pytest.mark.sampled(1)
@@ -202,7 +204,7 @@ def test_with_a_backlog_the_renewal_before_a_job_costs_no_request(connect, proxy
     kraft = connect(proxy.address)
     kraft.send_many(topic, range(20))
     kraft.work(topic, lambda job: None, group=topic, drain=True)
-    assert 21 == sum("acknowledge" in request for request in proxy.requests)
+    assert sum("acknowledge" in request for request in proxy.requests) == 21
 
 
 @pytest.mark.parametrize("knows_give_back", [True, False])
@@ -221,7 +223,7 @@ def test_a_job_that_arrives_after_the_stop_loses_no_delivery(kraft_client, topic
     kraft_client.work(topic, jobs.append, group=topic, stop=stop)
     jobs = [job.delivery_count for job in jobs]
     waiting = kraft_client.api.acquire_share_group_records(topic, {"topics": [topic]})["records"]
-    assert (([], [1]) if knows_give_back else ([1], [])) == (jobs, [job["delivery_count"] for job in waiting])
+    assert (jobs, [job["delivery_count"] for job in waiting]) == (([], [1]) if knows_give_back else ([1], []))
 
 
 def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_client, kraft_cluster, monkeypatch):
@@ -247,7 +249,7 @@ def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_clien
     kraft_client.send(topics[0], "stuck")
     kraft_client.send_many(topics[1], list("abcde"))
     kraft_client.work(topics, handle, group=topics[0], concurrency=2, stop=stop)
-    assert [*"abcde", "stuck"] == [*sorted(done[:5]), *done[5:]]
+    assert [*sorted(done[:5]), *done[5:]] == [*"abcde", "stuck"]
 
 
 def exported_by(shell, text):
@@ -297,7 +299,7 @@ async def test_a_cancelled_worker_gives_its_jobs_back_at_once(kraft_cluster, top
         with pytest.raises(asyncio.CancelledError):
             await worker
         await asyncio.wait_for(kraft.work(topic, handle, group=topic, drain=True), 20)  # a lock lasts 30 s
-    assert [1, 1] == deliveries
+    assert deliveries == [1, 1]
 
 
 def test_an_idle_worker_keeps_its_threads_until_it_ends(kraft_client, topic, monkeypatch):
@@ -311,7 +313,7 @@ def test_an_idle_worker_keeps_its_threads_until_it_ends(kraft_client, topic, mon
         together.wait()
 
     kraft_client.work(topic, handle, group=topic, concurrency=2, drain=True)
-    assert 2 == len(threads)
+    assert len(threads) == 2
     wait_until(lambda: not any(thread.is_alive() for thread in threads), "the worker's threads have ended")
 
 
@@ -336,8 +338,8 @@ def test_each_argument_in_seconds_takes_a_timedelta(connect, kraft_cluster, topi
     kraft.send_many(topic, ["a", "b"])
     assert kraft.api.using(timeout_s=minute, attempt_s=minute).get_topic(topic)
     with kraft.consume(topic, group=f"{topic}-readers", rebalance_timeout_s=minute) as records:
-        assert "a" == records.poll(minute).text
-        assert ["b"] == [record.text for record in next(records.batches(wait_s=moment))]
+        assert records.poll(minute).text == "a"
+        assert [record.text for record in next(records.batches(wait_s=moment))] == ["b"]
     stop = threading.Event()
 
     def handle(_):
@@ -363,7 +365,7 @@ def test_a_traceback_is_sent_only_for_a_dead_letter_that_takes_it(connect, proxy
         raise Reject("no address") if local_variable.endswith("bad") else KeyError("to")
 
     kraft.work(topic, send_mail, group=topic, drain=True)
-    assert 2 * copies_record == proxy.sent.count(b'"traceback"')
+    assert proxy.sent.count(b'"traceback"') == 2 * copies_record
     if copies_record:
         bad, broken = (letter["traceback"] for letter in kraft.api.list_share_group_dead_letters(topic)["letters"])
         assert bad.endswith("Reject: no address\n")
@@ -375,4 +377,4 @@ def test_a_traceback_is_sent_only_for_a_dead_letter_that_takes_it(connect, proxy
 def test_a_traceback_is_masked_before_it_is_shortened_to_its_end():
     text = "é" * 20 + "open-sesame" + "é" * 3
     shortened = [stored_traceback(text, ["open-sesame"], size) for size in (0, 5, 8, 12)]
-    assert [None, "éé", "**ééé", "é***ééé"] == shortened
+    assert shortened == [None, "éé", "**ééé", "é***ééé"]

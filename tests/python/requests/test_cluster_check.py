@@ -75,7 +75,7 @@ def test_n1_an_advertised_address_that_leads_to_another_cluster_gets_no_write(ou
     addresses.clusters[3] = theirs  # it has taken the port of the node that stopped
     with pytest.raises(Unavailable):
         write(session)
-    assert [(1, ours), (3, ours)] == addresses.written_to
+    assert addresses.written_to == [(1, ours), (3, ours)]
 
 
 def test_n1_an_address_that_changes_between_two_requests_gets_no_write():
@@ -85,7 +85,7 @@ def test_n1_an_address_that_changes_between_two_requests_gets_no_write():
     addresses.clusters[2] = TWIN
     with pytest.raises(Unavailable, match=r"127\.0\.0\.1:2 was skipped, because it does not respond as a node of"):
         write(session)
-    assert [(1, OURS), (2, OURS)] == addresses.written_to
+    assert addresses.written_to == [(1, OURS), (2, OURS)]
 
 
 @pytest.mark.parametrize(("given", "learned"), [(OURS, OLDER), (OLDER, OURS)])
@@ -93,20 +93,20 @@ def test_older_and_newer_nodes_of_one_cluster_are_both_used(given, learned):
     addresses, session = connect({1: given, 2: learned})
     del addresses.clusters[1]
     write(session)
-    assert [(1, given), (2, learned)] == addresses.written_to
+    assert addresses.written_to == [(1, given), (2, learned)]
 
 
 @pytest.mark.parametrize("finds_nodes", [True, False])
 def test_a_client_follows_its_own_address_says_so_once_and_forgets_the_former_cluster(caplog, finds_nodes):
     addresses, session = connect({1: OURS, 2: OURS}, finds_nodes=finds_nodes)
-    assert len(OURS) == run(session.size("t"))
+    assert run(session.size("t")) == len(OURS)
     addresses.clusters[1] = TWIN
     write(session)
-    assert len(TWIN) == run(session.size("t"))
+    assert run(session.size("t")) == len(TWIN)
     del addresses.clusters[1]
     with pytest.raises(Unavailable):
         write(session)
-    assert [(1, OURS), (1, TWIN)] == addresses.written_to
+    assert addresses.written_to == [(1, OURS), (1, TWIN)]
     (message,) = caplog.messages
     assert "127.0.0.1:1 led to cluster shop, and now leads to another cluster with the same id" in message
 
@@ -119,22 +119,22 @@ def test_a_client_that_uses_only_learned_addresses_looks_at_its_own_now_and_then
     write(session)
     session._requester.cluster._next_check_s = -math.inf  # a minute later
     write(session)
-    assert [(1, ours), (2, ours), (1, theirs)] == addresses.written_to
-    assert 1 == len(caplog.messages)
+    assert addresses.written_to == [(1, ours), (2, ours), (1, theirs)]
+    assert len(caplog.messages) == 1
 
 
 def test_a_client_stays_while_one_of_its_own_addresses_leads_to_its_cluster(caplog):
     addresses, session = connect({1: OURS, 2: OURS}, "127.0.0.1:1,127.0.0.1:2")
     addresses.clusters[1] = TWIN  # it has lost its disk, and formed a cluster of its own
     write(session)
-    assert ([(1, OURS), (2, OURS)], []) == (addresses.written_to, caplog.messages)
+    assert (addresses.written_to, caplog.messages) == ([(1, OURS), (2, OURS)], [])
 
 
 def test_a_node_that_has_given_up_its_second_cluster_does_not_hold_the_client():
     addresses, session = connect({1: TWIN, 2: OURS}, "127.0.0.1:1,127.0.0.1:2", finds_nodes=False)
     addresses.clusters[1] = EMPTY
     run(session.request(WRITE, timeout_s=2))
-    assert [(1, TWIN), (2, OURS)] == addresses.written_to
+    assert addresses.written_to == [(1, TWIN), (2, OURS)]
 
 
 def test_a_login_that_the_new_cluster_refuses_is_reported():
@@ -152,4 +152,4 @@ def test_the_check_costs_one_request_for_each_learned_address():
     session.change_node()
     write(session)
     write(session)
-    assert [1, 2, 2, 2] == addresses.asked_ports
+    assert addresses.asked_ports == [1, 2, 2, 2]

@@ -80,28 +80,28 @@ def stand(monkeypatch):
 
 def ask(connect, *stands, **options):
     client = connect([one.address for one in stands], timeout_s=LONG_S, **options)
-    assert [] == client.api.list_brokers()["data"]
+    assert client.api.list_brokers()["data"] == []
     return client
 
 
 def test_frozen_servers_get_only_the_first_read(stand, connect):
     stands = stand(is_frozen=True), stand(is_frozen=True), stand()
     ask(connect, *stands)
-    wait_until(lambda: [1, 1, 2] == [len(one.requests) for one in stands])
+    wait_until(lambda: [len(one.requests) for one in stands] == [1, 1, 2])
 
 
 def test_a_server_that_drops_packets_is_overtaken(stand, connect):
     # Linux drops the SYN for a listener whose queue is full.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
         client = connect([f"127.0.0.1:{full.getsockname()[1]}", stand().address], timeout_s=LONG_S)
-        assert [] == client.api.list_brokers()["data"]
+        assert client.api.list_brokers()["data"] == []
 
 
 def test_a_prompt_server_causes_no_further_request(stand, connect, monkeypatch):
     monkeypatch.setattr(first_contact, "HEAD_START_S", LONG_S)
     stands = stand(), stand()
     ask(connect, *stands)
-    assert [2, 0] == [len(one.requests) for one in stands]
+    assert [len(one.requests) for one in stands] == [2, 0]
 
 
 @pytest.mark.parametrize(
@@ -110,14 +110,14 @@ def test_a_prompt_server_causes_no_further_request(stand, connect, monkeypatch):
 def test_p1_only_a_nodes_success_overtakes_a_far_server(stand, connect, status, body):
     far, quick = stand(is_frozen=True), stand(None, status, body)
     ask(connect, far, quick, stand(is_frozen=True, wakes=far))
-    wait_until(lambda: [2, 1] == [len(far.requests), len(quick.requests)])
+    wait_until(lambda: [len(far.requests), len(quick.requests)] == [2, 1])
 
 
 def test_n2_a_further_address_gets_no_password_before_a_node_has_responded_there(stand, connect):
     tls_port, node = stand(None, 400, b"plain HTTP was sent to an HTTPS port"), stand()
     ask(connect, stand(is_frozen=True), tls_port, node, user="alice", password="secret")
     wait_until(lambda: tls_port.requests)
-    assert [False, False, True, True] == ["Authorization" in one for one in (*tls_port.requests, *node.requests)]
+    assert ["Authorization" in one for one in (*tls_port.requests, *node.requests)] == [False, False, True, True]
 
 
 def test_n1_a_late_response_of_another_cluster_causes_a_warning_and_changes_nothing(stand, connect, caplog):
@@ -127,7 +127,7 @@ def test_n1_a_late_response_of_another_cluster_causes_a_warning_and_changes_noth
     wait_until(lambda: client.api.list_brokers() and caplog.messages)
     assert f"{node.address} and {late.address} lead to different clusters" in caplog.text
     client.api.list_brokers()
-    assert (1, "shop/1") == (len(late.requests), node.requests[-1]["Kraft-Cluster"])
+    assert (len(late.requests), node.requests[-1]["Kraft-Cluster"]) == (1, "shop/1")
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -137,7 +137,7 @@ def test_a_forked_process_gets_past_the_frozen_server_too(stand):
         child.start()
         child.join(60)
         child.kill()
-    assert 0 == child.exitcode
+    assert child.exitcode == 0
 
 
 def command_client(*stands):
@@ -149,7 +149,7 @@ def command_client(*stands):
 def test_a_command_stays_with_the_server_that_has_responded(stand):
     with command_client(stand(is_frozen=True), node := stand()) as client:
         client.api.list_brokers()
-        assert node.server_port == client.server.port
+        assert client.server.port == node.server_port
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_writes_and_long_polls_never_race(stand, call):
     threading.Timer(5 * first_contact.HEAD_START_S, slow.may_respond.set).start()
     with command_client(slow, other) as client:
         client.request(call)
-    assert [] == other.requests
+    assert other.requests == []
 
 
 def write_by_command(*stands):
@@ -172,14 +172,14 @@ def write_by_command(*stands):
 
 
 def test_the_first_write_of_a_command_goes_only_to_a_server_that_has_responded(stand):
-    assert [0, 1] == write_by_command(stand(is_frozen=True), stand())
+    assert write_by_command(stand(is_frozen=True), stand()) == [0, 1]
 
 
 def test_a_lost_read_before_the_first_write_leaves_no_doubt_about_that_write(stand, monkeypatch):
     monkeypatch.setattr(first_contact, "HEAD_START_S", LONG_S)
-    assert [0, 1] == write_by_command(stand(None, 502, b"Bad Gateway"), stand())
+    assert write_by_command(stand(None, 502, b"Bad Gateway"), stand()) == [0, 1]
 
 
 def test_a_command_with_one_address_writes_at_once(stand):
     write_by_command(node := stand())
-    assert 1 == len(node.requests)
+    assert len(node.requests) == 1

@@ -81,7 +81,7 @@ def test_a_proxys_failure_is_a_lost_answer(balancer, failure):
 def test_a_proxy_may_restart_once_its_address_has_worked(balancer, failure):
     with pytest.raises(Refused) as at_first:
         balancer.request(READ, failure, DONE)
-    assert 0 == balancer.now_s
+    assert balancer.now_s == 0
     balancer.request(READ, DONE)
     for call in (READ, IDEMPOTENT):
         assert balancer.request(call, *[failure] * 200, DONE) is DONE
@@ -91,7 +91,7 @@ def test_a_proxy_may_restart_once_its_address_has_worked(balancer, failure):
     began_s = balancer.now_s
     with pytest.raises(Refused) as at_last:
         balancer.request(READ, failure)
-    assert (str(at_first.value), at_first.value.status) == (str(at_last.value), at_last.value.status)
+    assert (str(at_last.value), at_last.value.status) == (str(at_first.value), at_first.value.status)
     assert 29 < balancer.now_s - began_s <= 30
 
 
@@ -107,14 +107,14 @@ def test_a_write_is_in_doubt_after_a_proxys_404_and_unsent_after_an_untrusted_ce
 
 def test_one_address_is_asked_again_with_a_growing_limit(balancer):
     balancer.request(READ, FROZEN, FROZEN, FROZEN, DONE, timeout_s=100)
-    assert [5, 10, 20, 40] == balancer.limits_s
+    assert balancer.limits_s == [5, 10, 20, 40]
     assert balancer.request(IDEMPOTENT, FROZEN, DONE) is DONE
 
 
 def test_an_address_that_has_only_ever_hung_up_fails_at_once(balancer):
     with pytest.raises(Unavailable):
         balancer.request(READ, ConnectionResetError())
-    assert 0 == balancer.now_s
+    assert balancer.now_s == 0
 
 
 @pytest.mark.parametrize(
@@ -163,14 +163,14 @@ def test_the_log_shows_each_attempt_and_no_content(balancer, caplog):
     refusal = Answer(503, {}, b'{"error_code": 50003, "message": "about the content"}')
     call = IDEMPOTENT._replace(target="/t?key=content")
     balancer.request(call, page(502, b"<title>sesame"), FROZEN, refusal, DONE)
-    assert [
+    assert [f"{record.levelname} {record.message}" for record in caplog.records] == [
         "DEBUG POST 127.0.0.1:1/t -> 502 after 0 ms",
         "INFO 127.0.0.1:1 does not respond: a proxy responded with 502",
         "DEBUG POST 127.0.0.1:1/t -> timed out after 15000 ms",
         "DEBUG POST 127.0.0.1:1/t -> 503 with error_code 50003 after 0 ms",
         "INFO 127.0.0.1:1 responds again after 15.1 s",
         "DEBUG POST 127.0.0.1:1/t -> 200 after 0 ms",
-    ] == [f"{record.levelname} {record.message}" for record in caplog.records]
+    ]
 
 
 @pytest.mark.sampled(2)
@@ -187,7 +187,7 @@ def test_no_route_takes_the_json_of_another_program(balancer, body):
 def test_a_node_that_is_not_ready_is_no_proxy(balancer):
     with pytest.raises(Unavailable, match="not ready: it starts") as failure:
         balancer.request(READ, Answer(503, {}, b'{"ready": false, "reasons": ["it starts"]}'), retry=False)
-    assert 503 == failure.value.status
+    assert failure.value.status == 503
 
 
 def test_a_read_with_a_long_attempt_outlasts_a_frozen_node(balancer):

@@ -25,7 +25,7 @@ def overloaded(kraft_cluster, monkeypatch):
     yield proxy
     proxy.close()
     assert proxy.pauses_s
-    assert [] == [route for route, pause_s in proxy.pauses_s if pause_s < RETRY_AFTER_S]
+    assert [route for route, pause_s in proxy.pauses_s if pause_s < RETRY_AFTER_S] == []
 
 
 def use_as_learned_address(client, proxy):
@@ -55,9 +55,9 @@ def test_a_client_writes_reads_and_works_once_despite_refusals(connect, overload
     with kraft.consume(topic, group=f"{topic}-c") as records, kraft.atomic(commit=records) as batch:
         batch.send(topic, next(records).text + "b", partition=0)
     kraft.schedule(topic, "later", delay_s=3600)
-    assert ["a", "ab"] == values(kraft.read(topic))
+    assert values(kraft.read(topic)) == ["a", "ab"]
     kraft.work(topic, jobs.append, group=topic, drain=True)
-    assert [("a", 1), ("ab", 1)] == [(job.text, job.delivery_count) for job in jobs]
+    assert [(job.text, job.delivery_count) for job in jobs] == [("a", 1), ("ab", 1)]
 
 
 @pytest.mark.sampled(1)
@@ -74,7 +74,7 @@ def test_a_refused_question_for_the_cluster_holds_up_no_request_to_a_learned_add
     with Client(kraft_cluster.http_url) as kraft:
         use_as_learned_address(kraft, overloaded)
         kraft.api.get_topic(topic)
-    assert ["clusters", topic, topic] == [route.rpartition("/")[2] for route in overloaded.requests]
+    assert [route.rpartition("/")[2] for route in overloaded.requests] == ["clusters", topic, topic]
 
 
 @pytest.mark.ci
@@ -86,10 +86,10 @@ def test_a_client_does_not_leave_its_cluster_for_another_while_it_is_overloaded(
         overloaded.refuses = lambda *_: True
         with pytest.raises(Unavailable, match="overloaded"):
             kraft.api.using(timeout_s=1).list_clusters()
-        assert "former" == cluster.identity
+        assert cluster.identity == "former"
 
 
 def test_a_command_waits_also_where_it_would_not_wait_for_a_leader(kraft_client, overloaded, topic, capfd):
     kraft_client.api.acquire_share_group_records(topic, {"topics": [topic]})
-    assert 0 == run(["-b", overloaded.address, "group", "pause", topic])
+    assert run(["-b", overloaded.address, "group", "pause", topic]) == 0
     assert "Could not check" not in capfd.readouterr().err

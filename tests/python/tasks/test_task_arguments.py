@@ -87,12 +87,12 @@ def arrival_of(annotation, value):
     ],
 )
 def test_an_argument_arrives_with_its_types(annotation, value):
-    assert repr(value) == repr(arrival_of(annotation, value))
+    assert repr(arrival_of(annotation, value)) == repr(value)
 
 
 def test_a_time_in_the_repeated_hour_keeps_its_offset():
     moment = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
-    assert "2026-10-25T02:30:00+01:00" == arrival_of(datetime, moment).isoformat()
+    assert arrival_of(datetime, moment).isoformat() == "2026-10-25T02:30:00+01:00"
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ def test_an_argument_that_would_arrive_changed_is_refused(annotation, value, wor
 @settings(max_examples=30)
 @given(JSON)
 def test_any_json_passes_without_a_type(value):
-    assert repr(value) == repr(arrival_of(Any, value))
+    assert repr(arrival_of(Any, value)) == repr(value)
 
 
 @settings(max_examples=30)
@@ -138,14 +138,14 @@ def test_a_damaged_record_never_reaches_the_function(field, value):
 
 def test_an_ordered_dict_never_arrives_in_another_order():
     steps = OrderedDict(a=1, b=2)
-    assert ["a", "b"] == list(arrival_of(dict[str, int], steps))
+    assert list(arrival_of(dict[str, int], steps)) == ["a", "b"]
     steps.move_to_end("a")
     with pytest.raises(TypeError, match="convert it"):
         arrival_of(dict[str, int], steps)
 
 
 def test_a_delay_of_zero_needs_no_schedule_and_so_keeps_the_order():
-    assert "k" == echo_of(int).using(key="k", delay_s=timedelta(0)).message(5).key
+    assert echo_of(int).using(key="k", delay_s=timedelta(0)).message(5).key == "k"
 
 
 def test_a_record_begins_with_the_name_and_has_no_defaults():
@@ -164,7 +164,7 @@ def test_a_lazy_annotation_may_name_a_later_class():
     class Later:
         day: date
 
-    assert [Later(DAY)] == queue._run(Job(value=echo.message([Later(DAY)]).value))
+    assert queue._run(Job(value=echo.message([Later(DAY)]).value)) == [Later(DAY)]
 
 
 @pytest.mark.parametrize(
@@ -197,7 +197,7 @@ def test_a_notebook_replaces_a_task_that_it_defines_again():
     module = {"__name__": "shop", "queue": Queue("reloaded")}
     for version in (1, 2):
         exec(f"@queue.task\ndef job(): return {version}", module)
-    assert 2 == module["queue"]._run(Job(value=b'{"task": "job"}'))
+    assert module["queue"]._run(Job(value=b'{"task": "job"}')) == 2
 
 
 def test_a_loop_does_not_replace_its_earlier_tasks():
@@ -212,7 +212,7 @@ def test_a_module_replaces_its_task_only_when_it_is_reloaded(tmp_path, monkeypat
     module = importlib.import_module(file.stem)
     try:
         file.write_text(definition(2))
-        assert 2 == importlib.reload(module).queue._run(Job(value=b'{"task": "job"}'))
+        assert importlib.reload(module).queue._run(Job(value=b'{"task": "job"}')) == 2
         file.write_text(definition(3) + definition(4))
         with pytest.raises(ValueError, match="has a task job already"):
             importlib.reload(module)
@@ -224,9 +224,9 @@ def test_frozen_times_are_stored_like_real_ones():
     early, expected = echo_of(tuple[datetime, date]), (datetime(2024, 3, 1, 12, tzinfo=UTC), date(2024, 3, 1))
     with freeze_time("2024-03-01 12:00"):
         now = datetime.now(UTC), datetime.now(UTC).date()
-        assert b'["2024-03-01T12:00:00Z","2024-03-01"]' == to_bytes(now)
+        assert to_bytes(now) == b'["2024-03-01T12:00:00Z","2024-03-01"]'
         for task in (early, echo_of(tuple[datetime | None, date])):
-            assert expected == task._queue._run(Job(value=task.message(now).value))
+            assert task._queue._run(Job(value=task.message(now).value)) == expected
         with pytest.raises(TypeError, match="would arrive as a str"):
             echo_of(Any).message(now[0])
 
@@ -248,8 +248,8 @@ def test_a_method_warns_and_is_not_enqueued_but_other_functions_are():
     @queue.task
     def plain(cls): ...
 
-    assert [__file__] == [one.filename for one in caught]
+    assert [one.filename for one in caught] == [__file__]
     with pytest.raises(TypeError, match="no worker could pass self"):
         Reminders().remind.enqueue(17)
     calls = [task.message(17).value for task in (Reminders.static, plain, queue.task(Reminders().bound))]
-    assert [{"customer": 17}, {"cls": 17}, {"cls": 17}] == [json.loads(call)["kwargs"] for call in calls]
+    assert [json.loads(call)["kwargs"] for call in calls] == [{"customer": 17}, {"cls": 17}, {"cls": 17}]

@@ -13,12 +13,12 @@ from kraft_log.core.tasks.task_names import task_name_of
 @given(st.text(min_size=1), st.booleans(), st.binary())
 def test_name_is_found_whatever_follows_it_and_a_cut_name_is_none(name, escapes, rest):
     beginning = json.dumps({"task": name}, ensure_ascii=escapes).encode()[:-1]
-    assert name == task_name_of(beginning + rest)
-    assert {None} == {task_name_of(beginning[:size]) for size in range(len(beginning))}
+    assert task_name_of(beginning + rest) == name
+    assert {task_name_of(beginning[:size]) for size in range(len(beginning))} == {None}
 
 
 def test_name_may_be_a_later_field_of_a_whole_value():
-    assert "mail" == task_name_of(b'{"kwargs": {"task": "other"}, "task": "mail"}')
+    assert task_name_of(b'{"kwargs": {"task": "other"}, "task": "mail"}') == "mail"
 
 
 @pytest.mark.parametrize(

@@ -63,14 +63,14 @@ async def test_a_tasks_rule_chooses_the_verdict_and_the_delay(error, facts, expe
     register(fail_later if is_async else fail)
     verdict = call_function(queue._handler(), job)
     verdict = await await_function(verdict, job, lambda: False) if is_async else verdict
-    assert expected == (verdict.name, verdict.delay_ms)
-    assert [job.delivery_count == 4] == seen
+    assert (verdict.name, verdict.delay_ms) == expected
+    assert seen == [job.delivery_count == 4]
 
 
 def test_a_task_with_max_retries_0_is_rejected_at_its_first_failure():
     queue = Queue("q")
     queue.task(name="fail", max_retries=0)(lambda: {}["a bug"])
-    assert "reject" == call_function(queue._handler(), Job(value=CALL)).name
+    assert call_function(queue._handler(), Job(value=CALL)).name == "reject"
 
 
 async def test_a_task_without_retries_is_not_rejected_when_its_worker_cancels_it():
@@ -80,18 +80,18 @@ async def test_a_task_without_retries_is_not_rejected_when_its_worker_cancels_it
     running = asyncio.create_task(await_function(queue._handler()(job), job, lambda: True))
     await asyncio.sleep(0)
     running.cancel()
-    assert "release" == (await running).name
+    assert (await running).name == "release"
 
 
 def test_a_failure_without_retries_is_an_error_and_a_dead_letter_with_its_traceback(kraft_client, topic, caplog):
     queue = Queue(topic, retry_on=())
     queue.task(name="fail")(lambda: {}["a bug"]).enqueue()
     kraft_client.send(topic, {"task": "of a newer worker"})
-    assert (0, 1, 1) == queue.drain()
+    assert queue.drain() == (0, 1, 1)
     (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
-    assert (1, "KeyError: 'a bug'") == (letter["delivery_count"], letter["reason"])
+    assert (letter["delivery_count"], letter["reason"]) == (1, "KeyError: 'a bug'")
     assert '{}["a bug"]' in letter["traceback"]
-    assert [KeyError] == [one.exc_info[0] for one in caplog.records if one.levelname == "ERROR"]
+    assert [one.exc_info[0] for one in caplog.records if one.levelname == "ERROR"] == [KeyError]
 
 
 @pytest.mark.parametrize(
@@ -134,8 +134,8 @@ def test_a_job_goes_to_the_topic_of_its_task_or_its_call(topic, slow):
     task.enqueue("task")
     task.using(topic=topic).enqueue("call")
     queue.drain()
-    assert {"task": slow, "call": topic} == seen
-    assert "u" == Queue("q", topics=["a"], urgent_topic="u").task(topic="a")(idle).using(urgent=True).topic
+    assert seen == {"task": slow, "call": topic}
+    assert Queue("q", topics=["a"], urgent_topic="u").task(topic="a")(idle).using(urgent=True).topic == "u"
 
 
 @pytest.mark.ci
@@ -150,9 +150,9 @@ def test_a_periodic_task_moves_with_its_topic_and_has_a_key_in_an_ordered_queue(
         key = kraft_client.api.get_schedule(name, schedule_id)["key"]
         return key and key["data"]
 
-    assert [[None], []] == declare(None, None)
-    assert [[], ["task:yearly"]] == declare(slow, "key")
-    assert [["task:yearly"], []] == declare(None, "key")
+    assert declare(None, None) == [[None], []]
+    assert declare(slow, "key") == [[], ["task:yearly"]]
+    assert declare(None, "key") == [["task:yearly"], []]
 
 
 @pytest.mark.ci
@@ -181,8 +181,8 @@ def test_an_eager_queue_converts_the_arguments_and_calls_once_in_the_callers_thr
     with pytest.raises(Retry):
         note.using(key="k", headers={"h": 1}, delay_s=60).enqueue(orders)
     ((order, thread, job),) = seen
-    assert (orders, threading.current_thread(), None) == ([order], thread, current_job())
-    assert (b"k", {"h": b"1"}, 1, True) == (job.key, job.headers, job.delivery_count, job.is_last_delivery)
+    assert ([order], thread, current_job()) == (orders, threading.current_thread(), None)
+    assert (job.key, job.headers, job.delivery_count, job.is_last_delivery) == (b"k", {"h": b"1"}, 1, True)
 
 
 async def test_eager_tasks_of_both_kinds_enqueue_each_other():
@@ -203,16 +203,16 @@ async def test_eager_tasks_of_both_kinds_enqueue_each_other():
     await inner.using(key="inner").aenqueue()
     with pytest.raises(RuntimeError, match="await aenqueue"):
         inner.enqueue()
-    assert ([b"nested", b"outer", b"inner"], None) == (keys, current_job())
+    assert (keys, current_job()) == ([b"nested", b"outer", b"inner"], None)
 
 
 def test_work_declares_a_queue_that_no_producer_has_used(kraft_client, topic, slow):
     queue, stop = Queue(topic, topics=[slow]), threading.Event()
     queue.task(**YEARLY)(idle)
     stop.set()
-    assert (0, 0, 0) == queue.work(stop=stop)
-    assert slow == kraft_client.api.get_topic(slow)["topic_name"]
-    assert ["0 0 1 1 *"] == [schedule.cron for schedule in kraft_client.schedules(topic)]
+    assert queue.work(stop=stop) == (0, 0, 0)
+    assert kraft_client.api.get_topic(slow)["topic_name"] == slow
+    assert [schedule.cron for schedule in kraft_client.schedules(topic)] == ["0 0 1 1 *"]
 
 
 def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_cluster, topic):
@@ -238,7 +238,7 @@ def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_
     block.enqueue()
     meet.enqueue(exits=True)
     meet.enqueue(exits=False)
-    assert (2, 0, 1) == queue.work(concurrency=3, stop=stop)
+    assert queue.work(concurrency=3, stop=stop) == (2, 0, 1)
     assert "kraft-loop" not in [thread.name for thread in threading.enumerate()]
 
 
@@ -275,4 +275,4 @@ def test_async_jobs_still_run_after_one_has_cancelled_all_other_asyncio_tasks(kr
 
     for _ in range(3):
         clean_up.enqueue()
-    assert (3, 0, 0) == queue.drain()
+    assert queue.drain() == (3, 0, 0)

@@ -41,19 +41,19 @@ async def test_tasks_run_with_their_options_and_async_tasks_share_a_loop(name, k
     note.using(key="k").using(headers={"h": "1"}).enqueue("first")
     kraft_client.send(name, {"task": "note", "args": ["by hand"], "unknown": 1}, key="k")
     await note.using(urgent=True).aenqueue(text="urgent")
-    assert (3, 0, 0) == queue.drain()
-    assert [("urgent", None, {}), ("first", b"k", {"h": b"1"}), ("by hand", b"k", {})] == seen
-    assert 1 == len(loops)
+    assert queue.drain() == (3, 0, 0)
+    assert seen == [("urgent", None, {}), ("first", b"k", {"h": b"1"}), ("by hand", b"k", {})]
+    assert len(loops) == 1
     assert current_job() is None
 
 
 def test_a_delayed_job_is_cancelled_by_its_id_also_if_it_is_deduplicated(name, kraft_client):
     later = Queue(name).task(name="idle")(lambda: None).using(delay_s=3600)
     jobs = [later.enqueue(), *(later.using(deduplication_id="click").enqueue() for _ in range(2))]
-    assert [False, False, True] == [job.is_duplicate for job in jobs]
+    assert [job.is_duplicate for job in jobs] == [False, False, True]
     assert kraft_client.cancel_schedule(name, jobs[0].id)
     assert kraft_client.cancel_schedule(name, jobs[2].id)
-    assert [] == list(kraft_client.schedules(name))
+    assert list(kraft_client.schedules(name)) == []
 
 
 def test_only_a_declaration_creates_and_cancels_periodic_tasks(name, kraft_client, caplog):
@@ -63,13 +63,13 @@ def test_only_a_declaration_creates_and_cancels_periodic_tasks(name, kraft_clien
     queue = Queue(name)
     queue.task(name="yearly", cron="@yearly", timezone=UTC)(lambda: None).enqueue()
     kraft_client.schedule(name, "task:x", id="own", cron="@yearly", timezone="UTC")
-    assert {"own"} == schedules()
+    assert schedules() == {"own"}
     queue.declare()
-    assert {"own", "task:yearly"} == schedules()
-    assert ["task:yearly"] == [one["id"] for one in kraft_client.api.list_schedules(name, only_tasks=True)["data"]]
+    assert schedules() == {"own", "task:yearly"}
+    assert [one["id"] for one in kraft_client.api.list_schedules(name, only_tasks=True)["data"]] == ["task:yearly"]
     Queue(name).declare()
-    assert [] == kraft_client.api.list_schedules(name, only_tasks=True)["data"]
-    assert {"own"} == schedules()
+    assert kraft_client.api.list_schedules(name, only_tasks=True)["data"] == []
+    assert schedules() == {"own"}
     assert "cancelled the periodic task yearly" in caplog.text
     queue.task(name="typo", cron="0 25 * * *", timezone=UTC)(lambda: None)
     with pytest.raises(Refused, match="the periodic task typo: "):
@@ -87,10 +87,10 @@ def test_young_jobs_wait_for_a_newer_worker_without_using_a_delivery(name, kraft
         kraft_client.send(name, message, timestamp=now_ms - 10 * 60_000)
     for minutes in (-16, 30):
         kraft_client.send(name, added.message(), timestamp=now_ms + minutes * 60_000)
-    assert (0, 5, 1) == old.drain()
-    assert 4 == kraft_client.api.get_share_group(name)["dead_count"]
+    assert old.drain() == (0, 5, 1)
+    assert kraft_client.api.get_share_group(name)["dead_count"] == 4
     run_delayed_jobs(kraft_client, name)
-    assert (2, 0, 0) == new.drain()
+    assert new.drain() == (2, 0, 0)
 
 
 def test_a_snoozed_job_keeps_its_delivery_and_blocks_its_key(kraft, topic, caplog):
@@ -103,14 +103,14 @@ def test_a_snoozed_job_keeps_its_delivery_and_blocks_its_key(kraft, topic, caplo
     kraft.declare_queue(topic, topics=topic, max_deliveries=1, order="key")
     for _ in range(2):
         kraft.send(topic, {"task": "a\nb", "id": "7", "args": ["secret"]}, key="k")
-    assert (0, 1, 0) == kraft.work(topic, throttled, group=topic, drain="ready")
+    assert kraft.work(topic, throttled, group=topic, drain="ready") == (0, 1, 0)
     job = kraft.api.list_share_group_jobs(topic)["jobs"][0]
-    assert ("delayed", 0, "429") == (job["state"], job["delivery_count"], job["reason"])
+    assert (job["state"], job["delivery_count"], job["reason"]) == ("delayed", 0, "429")
     assert job["next_try_ms"] > 3_000_000
     (record,) = [one for one in caplog.records if one.name == "kraft_log.jobs"]
     assert record.job.pop("duration_s") >= 0
     position = {"topic": topic, "partition": 0, "offset": 0, "key": "k", "delivery_count": 1}
-    assert {"task": "a\nb", "id": "7", **position, "is_overdue": False, "outcome": "snooze"} == record.job
+    assert record.job == {"task": "a\nb", "id": "7", **position, "is_overdue": False, "outcome": "snooze"}
     assert record.getMessage().startswith(r"a\nb (")
 
 
@@ -124,7 +124,7 @@ def test_a_job_past_its_time_limit_is_not_snoozed(kraft_client, topic):
     kraft_client.declare_queue(topic, topics=topic, max_deliveries=1)
     kraft_client.send(topic, "a")
     kraft_client.work(topic, slow, group=topic, drain="ready", time_limit_s=0.01)
-    assert 1 == kraft_client.api.get_share_group(topic)["dead_count"]
+    assert kraft_client.api.get_share_group(topic)["dead_count"] == 1
 
 
 def test_a_job_sees_that_its_worker_stops(kraft, topic):
@@ -136,7 +136,7 @@ def test_a_job_sees_that_its_worker_stops(kraft, topic):
 
     stop = threading.Event()
     kraft.send(topic, "a")
-    assert (1, 0, 0) == kraft.work(topic, long_job, group=topic, stop=stop)
+    assert kraft.work(topic, long_job, group=topic, stop=stop) == (1, 0, 0)
 
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
@@ -165,7 +165,7 @@ def test_the_error_for_a_large_job_names_the_one_command_that_lets_it_run(name, 
     kraft_client.api.update_topic_config(topic, key, {"value": value})
     task.enqueue("x" * size)
     wait_until(lambda: queue.drain().accepted)
-    assert [size] == sizes
+    assert sizes == [size]
 
 
 def test_the_gravest_member_of_an_exception_group_decides_in_any_order():
@@ -177,7 +177,7 @@ def test_the_gravest_member_of_an_exception_group_decides_in_any_order():
     for index, expected in enumerate(verdicts):
         for members in itertools.permutations(errors[index:]):
             verdict = call_function(fail, Job(is_last_delivery=True))
-            assert expected == (verdict.name, verdict.reason)
+            assert (verdict.name, verdict.reason) == expected
             assert verdict.name == "snooze" or all(str(one) in verdict.traceback for one in members)
 
 
@@ -190,12 +190,12 @@ def test_delete_finished_sets_up_new_and_existing_topics_once(name, topic, kraft
     queue.declare()
     wanted = {"retention.queue": name, "retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": "16777216"}
     assert all(wanted.items() <= own_settings(kraft_client, one).items() for one in (name, topic))
-    assert [f"topic {topic} now deletes"] == re.findall(r"topic \S+ now deletes", caplog.text)
+    assert re.findall(r"topic \S+ now deletes", caplog.text) == [f"topic {topic} now deletes"]
     kraft_client.api.update_topic_config_batch(topic, {"data": [{"name": "retention.ms", "value": "5000000"}]})
     queue.declare()
-    assert "5000000" == own_settings(kraft_client, topic)["retention.ms"]
+    assert own_settings(kraft_client, topic)["retention.ms"] == "5000000"
     Queue(topic, delete_finished=True).declare()
-    assert name == own_settings(kraft_client, topic)["retention.queue"]
+    assert own_settings(kraft_client, topic)["retention.queue"] == name
     assert f"deletes the jobs that queue {name} has finished" in caplog.text
 
 
@@ -223,8 +223,8 @@ def test_a_job_marks_its_enqueue_only_after_a_full_disk_has_refused_it(name, kra
 
     monkeypatch.setattr(Client, "send", refuse_unmarked)
     step.enqueue(2)
-    assert (3, 0, 0) == queue.drain()
-    assert [{}, {}, {"__worker.send": b""}] == seen
+    assert queue.drain() == (3, 0, 0)
+    assert seen == [{}, {}, {"__worker.send": b""}]
     seen.pop()
     with pytest.raises(Unavailable):  # outside a job
         step.enqueue(0)

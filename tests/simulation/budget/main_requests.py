@@ -129,7 +129,7 @@ class Clients:
             acks=acks, timeout_ms=1000, topic_data=[TopicProduceData(topic.name, partition_data=data)]
         )
         answer = await ask(ApiKey.PRODUCE, version, request)
-        assert [0] * len(data) == [part.error_code for part in answer.responses[0].partition_responses], answer
+        assert [part.error_code for part in answer.responses[0].partition_responses] == [0] * len(data), answer
 
     async def http(self, node_id: int) -> Callable[..., Awaitable[Any]]:
         """Connect, and return what sends a GET, or with a document or batches a POST, and returns the answer's JSON."""
@@ -155,7 +155,7 @@ async def produce(clients: Clients, *, acks: int, replicas: int, partitions: int
     topic = await clients.topic(partitions=1 if partitions == 1 else 3 * partitions, replicas=replicas)
     leader_id = topic.partitions[0].leader
     led = [index for index, state in enumerate(topic.partitions) if state.leader == leader_id]
-    assert partitions == len(led)
+    assert len(led) == partitions
     ask, sequences = await clients.kafka(leader_id), itertools.count(0, records)
 
     async def send() -> None:
@@ -181,7 +181,7 @@ async def fetch_batches(clients: Clients, *, batches: int) -> Send:
 
     async def send() -> None:
         request = fetch(topic.topic_id, 50, partition_max_bytes=batches * len(_batch()))
-        assert [VALUE] * batches == values(fetched(await ask(ApiKey.FETCH, 17, request)))
+        assert values(fetched(await ask(ApiKey.FETCH, 17, request))) == [VALUE] * batches
 
     return send
 
@@ -196,14 +196,14 @@ async def waiting_fetch(clients: Clients) -> Send:
 
     async def send() -> None:
         (found,) = (await _succeed(ask, ApiKey.FETCH, 16, request)).responses
-        assert [0] * 8 == [partition.error_code for partition in found.partitions], found
+        assert [partition.error_code for partition in found.partitions] == [0] * 8, found
 
     return send
 
 
 async def _succeed(ask: Callable[..., Awaitable[Any]], api_key: ApiKey, version: int, request: object) -> Any:
     answer = await ask(api_key, version, request)
-    assert 0 == answer.error_code, answer
+    assert answer.error_code == 0, answer
     return answer
 
 
@@ -237,7 +237,7 @@ async def commit(clients: Clients) -> Send:
     async def send() -> None:
         committed = OffsetCommitRequestTopic(topic.name, partitions=[OffsetCommitRequestPartition(0, next(offsets))])
         answer = await ask(ApiKey.OFFSET_COMMIT, 8, OffsetCommitRequest("commits", topics=[committed]))
-        assert 0 == answer.topics[0].partitions[0].error_code, answer
+        assert answer.topics[0].partitions[0].error_code == 0, answer
 
     return send
 
@@ -256,7 +256,7 @@ async def job(clients: Clients) -> Send:
         request = ShareFetchRequest(topic.name, "worker", next(epochs), 500, max_records=1, topics=[named])
         (part,) = (await _succeed(ask, ApiKey.SHARE_FETCH, 2, request)).responses[0].partitions
         (taken,) = part.acquired_records
-        assert (0, taken.first_offset) == (part.acknowledge_error_code, taken.last_offset), part
+        assert (part.acknowledge_error_code, taken.last_offset) == (0, taken.first_offset), part
         finished[:] = [AcknowledgementBatch(taken.first_offset, taken.last_offset, [ACCEPT])]
 
     return send
@@ -279,7 +279,7 @@ async def http_read(clients: Clients, *, records: int) -> Send:
 
     async def send() -> None:
         answer = await ask(f"/topics/{topic.name}/partitions/0/records?offset=50&max_records={records}")
-        assert records == len(answer["records"])
+        assert len(answer["records"]) == records
 
     return send
 

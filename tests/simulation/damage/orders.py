@@ -49,7 +49,7 @@ class Orders:
 
     async def run(self, command: str, *, fails: bool = False) -> Finished:
         finished = await self.cluster.kraft(*command.split())
-        assert fails == bool(finished.exit_code), finished
+        assert bool(finished.exit_code) == fails, finished
         return finished
 
     async def on(self, node_id: int, work: Awaitable):

@@ -22,7 +22,7 @@ BACKUP = "/simulated/backup"
 async def lose_batch(orders: Orders) -> None:
     for node_id in orders.state.replicas:
         orders.damage(node_id, 7)
-    assert REST == await orders.read(fails=True)
+    assert await orders.read(fails=True) == REST
 
 
 @scenario(4)
@@ -31,13 +31,13 @@ async def test_an_accepted_loss_makes_all_replicas_equal_and_lets_a_move_end(ord
     await orders.cluster.kraft("partition", "move", "orders:0", "-r", "4", "--to", "1,2,3,4", killed_after_s=2)
     assert "offsets 7 to 7 of orders-0" in await orders.shows("batch_lost", 4)
     assert "Offsets 7 to 7" in (await orders.run("partition repair orders-0", fails=True)).stdout
-    assert ("records_lost" not in orders.findings(1), (4,)) == (True, orders.state.adding_replicas)
+    assert (True, orders.state.adding_replicas) == ("records_lost" not in orders.findings(1), (4,))
     for expected in ("Accepted the loss of offsets 7 to 7 of orders-0.", "orders-0 has no known damage."):
         assert (await orders.run("partition repair orders-0 --accept-loss")).stdout.startswith(expected)
     await orders.until(lambda: len(orders.state.in_sync_replicas) == 4, "the move ended")
     await orders.restart(1, 2, 3, 4)
-    assert REST == await orders.read()
-    assert 1 == len({orders.content(one) for one in (1, 2, 3, 4)})
+    assert await orders.read() == REST
+    assert len({orders.content(one) for one in (1, 2, 3, 4)}) == 1
     assert all(b"order-07" in set_aside(orders, one) for one in (1, 2, 3))
     assert "an operator has given up" in await orders.shows("records_lost")
     await orders.is_healthy_soon()
@@ -105,7 +105,7 @@ async def test_s18_a_gap_whose_ends_no_replica_has_keeps_the_batches_between_the
     ]
     await orders.run("partition repair --accept-loss")
     await orders.is_healthy_soon()
-    assert [*VALUES[:3], *VALUES[4:6], *VALUES[7:]] == await orders.read()
+    assert await orders.read() == [*VALUES[:3], *VALUES[4:6], *VALUES[7:]]
 
 
 @scenario(4)
@@ -118,7 +118,7 @@ async def test_a_node_that_is_named_as_lost_is_removed_before_its_batch_is_given
     assert "will be removed" in (await orders.run("partition repair orders-0 --lost 3", fails=True)).stdout
     assert 3 in orders.state.replicas
     await orders.run("partition repair orders-0 --lost 3 --accept-loss")
-    assert ((1, 2), REST) == (orders.state.replicas, await orders.read())
+    assert (orders.state.replicas, await orders.read()) == ((1, 2), REST)
 
 
 @scenario(4)
@@ -136,7 +136,7 @@ async def test_s18_a_running_node_that_is_named_as_lost_keeps_the_last_copy_of_a
         refused = await orders.run("partition repair orders-0 --lost 3 --accept-loss", fails=True)
         assert "node 3 is still running" in refused.stderr
     await orders.run("partition repair orders-0")
-    assert VALUES == await orders.read()
+    assert await orders.read() == VALUES
 
 
 @fast_scrub()
@@ -152,10 +152,10 @@ async def test_one_acceptance_gives_up_a_run_of_removed_files(orders):
     await orders.until(lambda: offsets in orders.findings(1).get("batch_lost", ""), "one finding")
     assert "a segment file is missing" in orders.findings(1)["batch_lost"]
     accepted = (await orders.run("partition repair orders-0 --accept-loss")).stdout
-    assert [f"Accepted the loss of {offsets}.", "orders-0 has no known damage."] == accepted.splitlines()
+    assert accepted.splitlines() == [f"Accepted the loss of {offsets}.", "orders-0 has no known damage."]
     assert not {"disk_failing", "records_set_aside"} & orders.findings(1).keys()
     await orders.restart(1)
-    assert (VALUES * 2)[kept_offset[1] :] == await orders.read()
+    assert await orders.read() == (VALUES * 2)[kept_offset[1] :]
 
 
 @scenario(1)
@@ -166,9 +166,9 @@ async def test_a_group_continues_after_an_old_commit_is_lost(orders):
     log = next(one.log for one in orders.cluster.nodes()[1].replicas() if one.topic == "__consumer_offsets")
     orders.damage(1, log.segments[0].locate(0).base_offset, name=log.name)
     await orders.restart(1)
-    assert VALUES[15:20] == (await orders.run("consume orders -g billing -n 5")).stdout.split()
+    assert (await orders.run("consume orders -g billing -n 5")).stdout.split() == VALUES[15:20]
     await orders.run(f"partition repair {log.name} --accept-loss")
-    assert VALUES[20:25] == (await orders.run("consume orders -g billing -n 5")).stdout.split()
+    assert (await orders.run("consume orders -g billing -n 5")).stdout.split() == VALUES[20:25]
     await orders.is_healthy_soon()
 
 
@@ -189,7 +189,7 @@ async def test_r2_a_backup_names_what_it_lacks_and_gets_it_after_the_repair(orde
     for number, newer in ((3, ["later"]), (4, ["damaged", "later"])):
         await orders.run("topic delete orders")
         await orders.cluster.kraft("restore", BACKUP, "--topics", "orders", "--checkpoint", str(number))
-        assert [*VALUES, *newer] == await orders.read()
+        assert await orders.read() == [*VALUES, *newer]
 
 
 @scenario(1)
@@ -199,12 +199,13 @@ async def test_a_backup_is_complete_again_once_the_loss_is_accepted_or_trimmed(o
     await orders.run("topic trim orders -p 0 -o 5")
     assert "offsets 3 to 3" not in (await orders.run(f"backup {BACKUP}", fails=True)).stderr
     await orders.run("partition repair orders-0 --accept-loss")
-    assert [1, 2] == json.loads((await orders.run(f"backup {BACKUP} --keep 1 --format json")).stdout)[
-        "deleted_checkpoints"
+    assert json.loads((await orders.run(f"backup {BACKUP} --keep 1 --format json")).stdout)["deleted_checkpoints"] == [
+        1,
+        2,
     ]
     await orders.run("topic delete orders")
     await orders.run(f"restore {BACKUP} --topics orders")
-    assert VALUES[5:29] == await orders.read()
+    assert await orders.read() == VALUES[5:29]
 
 
 @scenario(1)
@@ -220,11 +221,11 @@ async def test_uploads_wait_at_a_gap_and_freeing_an_uploaded_segment_ends_it(ord
     await orders.run("partition repair orders-0 --accept-loss")
     await orders.until(lambda: uploaded_to() == 30, "uploaded", 60)
     orders.damage(1, 3)
-    assert VALUES[:3] == await orders.read(fails=True)
+    assert await orders.read(fails=True) == VALUES[:3]
     assert "remote storage has them" in (await orders.run("partition repair orders-0 --accept-loss", fails=True)).stderr
     await orders.run("topic config orders -c local.retention.ms=1")
     await orders.is_healthy_soon()
-    assert REST == await orders.read()
+    assert await orders.read() == REST
 
 
 @scenario(1)
@@ -245,4 +246,4 @@ async def test_t4_a_coordinator_that_skips_a_gap_does_not_give_an_epoch_twice(or
     log = next(log for log in logs if log.size_bytes)
     orders.damage(1, log.log_end_offset - 1, name=log.name)
     await orders.restart(1)
-    assert second.producer_id != (await start_producer()).producer_id
+    assert (await start_producer()).producer_id != second.producer_id

@@ -38,8 +38,8 @@ async def break_ends(orders: Orders, offsets: dict[int, int]) -> None:
 async def continues_after(orders: Orders, kept: list[str]) -> None:
     await orders.until(lambda: len(orders.state.in_sync_replicas) >= min(2, len(orders.state.replicas)), "in sync")
     await orders.write("later")
-    assert [*kept, "later"] == await orders.read()
-    assert ["later"] == (await orders.run("consume orders -g billing -n 1 --timeout 15")).stdout.split()
+    assert await orders.read() == [*kept, "later"]
+    assert (await orders.run("consume orders -g billing -n 1 --timeout 15")).stdout.split() == ["later"]
 
 
 @scenario(settings=NO_REDO_LOG)
@@ -52,7 +52,7 @@ async def test_s18_the_latest_intact_end_is_kept_although_that_log_has_older_dam
     shown = (await orders.run("partition repair orders-0", fails=True)).stdout
     assert "Any records from offset 35 on are lost" in shown
     assert "Broker 2's log is intact before offset 35, and ends at 38. This log is kept." in shown
-    assert (-1, 35) == (orders.state.leader, orders.replica(2).log.damaged_from)
+    assert (orders.state.leader, orders.replica(2).log.damaged_from) == (-1, 35)
     await orders.run(ACCEPT)
     assert b"newer-7" in set_aside(orders, 2)
     await continues_after(orders, VALUES + NEWER[:5])
@@ -74,12 +74,12 @@ async def test_an_end_is_not_given_up_while_a_replica_is_silent_unless_its_node_
     orders.cluster.kill(3)
     await orders.cluster.run_for(5)
     assert "add --lost 3" in (await orders.run(ACCEPT, fails=True)).stderr
-    assert (-1, b"") == (orders.state.leader, set_aside(orders, 2))
+    assert (orders.state.leader, set_aside(orders, 2)) == (-1, b"")
     await orders.run(f"{ACCEPT} --lost 3")
     await continues_after(orders, VALUES + NEWER[:3])
     await orders.restart(3)
     await orders.is_healthy_soon()
-    assert (orders.content(2), True) == (orders.content(3), b"newer-4" in set_aside(orders, 3, "cut-tails"))
+    assert (orders.content(3), b"newer-4" in set_aside(orders, 3, "cut-tails")) == (orders.content(2), True)
 
 
 @scenario(settings=NO_REDO_LOG)
@@ -91,7 +91,7 @@ async def test_s18_a_running_node_does_not_count_as_lost_if_it_refuses_or_can_no
     log.is_only_unreadable = True
     for command in (ACCEPT, f"{ACCEPT} --lost 3"):
         assert "the disk of broker 3 has failed a read" in (await orders.run(command, fails=True)).stderr
-    assert (-1, b"") == (orders.state.leader, set_aside(orders, 2))
+    assert (orders.state.leader, set_aside(orders, 2)) == (-1, b"")
 
 
 @scenario(settings=NO_REDO_LOG)
@@ -101,7 +101,7 @@ async def test_g4_a_loss_is_committed_first_and_the_command_can_be_repeated_afte
     async def crash_afterwards(node, replica, loss):
         await report_loss(node, replica, loss)
         await orders.cluster.run_for(2)  # the coordinator asks where the loss's epoch begins
-        assert (38, False) == (replica.log.log_end_offset, replica.is_leader)
+        assert (replica.log.log_end_offset, replica.is_leader) == (38, False)
         raise OSError("the test")
 
     await break_ends(orders, {1: 33, 2: 31, 3: 31})
@@ -156,7 +156,7 @@ async def lose_ends(orders: Orders, longest_id: int) -> list[str]:
     kept = [one for one in VALUES if one.encode() in orders.content(longest_id)]
     await orders.restart(*node_ids)
     await orders.cluster.run_for(2)  # all reports of the damage are processed
-    assert -1 == orders.state.leader
+    assert orders.state.leader == -1
     return kept
 
 
@@ -194,4 +194,4 @@ async def test_s18_the_kept_log_gets_its_emptied_first_segment_from_shorter_logs
     await orders.restart(1, 2, 3)
     await orders.run(ACCEPT)
     await orders.is_healthy_soon()
-    assert kept == await orders.read()
+    assert await orders.read() == kept

@@ -38,7 +38,7 @@ async def assert_all_leaders_serve(orders, values: list[str]) -> None:
     for node_id in (1, 2):
         await orders.run(f"partition transfer-leader orders-0 --to {node_id} --keep")
         await orders.cluster.run_for(1.1)
-        assert values == await orders.read()
+        assert await orders.read() == values
 
 
 @pytest.mark.ci
@@ -81,7 +81,7 @@ def test_s21_a_node_deletes_nothing_by_the_settings_with_which_it_starts(setting
         isolate(cluster, 1)
         cluster.start(1)
         await cluster.run_for(8.0)
-        assert content == orders.content(1)
+        assert orders.content(1) == content
 
     run()
 
@@ -94,7 +94,7 @@ async def test_s19_a_full_disk_is_freed_after_a_start_and_without_a_controller(o
     await orders.run("-y topic config orders -c retention.bytes=1200")
     cluster.machines[1].disk.free = 1 << 20
     cluster.start(1)
-    await orders.until(lambda: 0 < start_of(orders, 1), "retention after the start")
+    await orders.until(lambda: start_of(orders, 1) > 0, "retention after the start")
     start_offset = start_of(orders, 1)
     with without_deletions():
         await orders.run("-y topic config orders -c retention.bytes=1")
@@ -111,7 +111,7 @@ async def test_s19_a_disk_without_inodes_is_freed_without_a_controller(orders):
         isolate(orders.cluster, 1)
         await orders.cluster.run_for(5.0)
     with patch.object(orders.cluster.machines[1].disk, "lacks_inodes", return_value=True):
-        await orders.until(lambda: 0 < start_of(orders, 1), "retention without a controller")
+        await orders.until(lambda: start_of(orders, 1) > 0, "retention without a controller")
 
 
 @pytest.mark.ci
@@ -145,7 +145,8 @@ async def test_a_sole_replica_without_its_oldest_files_names_the_command_that_ac
     await orders.write("later")
     await orders.run(f"-y {advice.split('`')[1].removeprefix('kraft ')}")
     await orders.is_healthy_soon()
-    assert [*VALUES, "later"][-len(read := await orders.read()) :] == read
+    read = await orders.read()
+    assert read == [*VALUES, "later"][-len(read) :]
     assert 5 < len(read) < 15
 
 
@@ -158,4 +159,4 @@ async def test_s18_a_search_by_time_waits_for_the_repair(orders):
     await orders.cluster.run_for(1.0)
     await orders.write("later")
     orders.damage(1, len(VALUES))
-    assert len(VALUES) == (await orders.on(1, orders.replica(1).find_timestamp(time_ms))).offset
+    assert (await orders.on(1, orders.replica(1).find_timestamp(time_ms))).offset == len(VALUES)

@@ -21,10 +21,10 @@ async def test_s18_overlapping_gaps_in_all_replicas_are_repaired_without_an_elec
     orders.damage(1, 3, 4, 5)
     orders.damage(2, 2, 3, 4)
     orders.damage(3, 5, 6)
-    assert VALUES == await orders.read()
+    assert await orders.read() == VALUES
     await orders.run("log verify orders --replicas")
-    assert [intact] * 3 == [orders.content(one) for one in (1, 2, 3)]
-    assert state == orders.state
+    assert [orders.content(one) for one in (1, 2, 3)] == [intact] * 3
+    assert orders.state == state
     assert "check the disk of data" in await orders.shows("log_repaired", 3)
     await orders.is_healthy_soon()
 
@@ -35,7 +35,7 @@ async def test_readers_wait_for_the_node_with_the_last_copy_while_writes_continu
     orders.cluster.kill(3)
     orders.damage(1, 7)
     orders.damage(2, 7)
-    assert VALUES[:7] == await orders.read(fails=True)
+    assert await orders.read(fails=True) == VALUES[:7]
     assert "waits for node 3" in await orders.shows("repair_waits", 2)
     assert "batch_lost" not in orders.findings(1)
     await orders.write("later")
@@ -43,7 +43,7 @@ async def test_readers_wait_for_the_node_with_the_last_copy_while_writes_continu
     assert "If it is gone for good, add --lost 3" in refused.stderr
     await orders.checkpoint()
     await orders.restart(1, 2, 3)
-    assert [*VALUES, "later"] == await orders.read()
+    assert await orders.read() == [*VALUES, "later"]
     await orders.is_healthy_soon()
 
 
@@ -58,23 +58,23 @@ async def test_a_move_keeps_a_running_replica_while_one_that_stays_has_a_gap(ord
         orders.damage(2, 7)
         await orders.read(fails=True)
         await orders.cluster.kraft("partition", "move", "orders:0", "-r", "2", "--to", "1,2", killed_after_s=3)
-        assert (3,) == orders.state.removing_replicas
+        assert orders.state.removing_replicas == (3,)
     for file in orders.files(3):
         file.unreadable_position = -1
     await orders.until(lambda: 3 not in orders.state.replicas, "the move ended")
-    assert VALUES == await orders.read()
+    assert await orders.read() == VALUES
 
 
 @pytest.mark.ci
 @scenario()
 async def test_a_disk_with_three_repairs_hands_its_leaderships_over_for_good(orders):
     orders.damage(1, 2, 12, 22)
-    assert VALUES == await orders.read()
+    assert await orders.read() == VALUES
     assert "data on node 1 has needed 3" in await orders.shows("disk_failing", 2)
     await orders.until(lambda: orders.state.leader != 1, "another leader")
     state = orders.state
     await orders.cluster.run_for(6)  # longer than the interval of preferred elections
-    assert (state, 3) == (orders.state, len(state.in_sync_replicas))
+    assert (orders.state, len(state.in_sync_replicas)) == (state, 3)
 
 
 @pytest.mark.ci
@@ -82,8 +82,8 @@ async def test_a_disk_with_three_repairs_hands_its_leaderships_over_for_good(ord
 async def test_a_disk_that_does_not_keep_a_repair_stops_leading(orders):
     orders.damage(1, 2)
     with patch.object(orders.cluster.machines[1].disk, "read_uncached", lambda _, size, __: bytes(size)):
-        assert VALUES == await orders.read()
-    assert 1 != orders.state.leader
+        assert await orders.read() == VALUES
+    assert orders.state.leader != 1
     assert "has not kept a repair" in await orders.shows("disk_failing", 2)
 
 
@@ -94,7 +94,7 @@ async def test_a_leader_whose_batch_the_others_have_compacted_hands_over_and_is_
     await orders.write(*["new"] * 20, key=VALUES[3])
     await orders.until(lambda: all(orders.replica(one).log.basis.end_offset > 30 for one in (2, 3)), "compacted")
     orders.damage(1, 3)
-    assert {*VALUES, "new"} - {VALUES[3]} == {*await orders.read()}
+    assert {*await orders.read()} == {*VALUES, "new"} - {VALUES[3]}
     await orders.shows("log_repaired")
     await orders.is_healthy_soon()
     await orders.run("log verify orders --replicas")
@@ -125,7 +125,7 @@ async def test_a_stopped_replica_repairs_its_leader_before_it_is_emptied(orders)
     orders.cluster.act_as(2, lambda: orders.replica(2).log.mark_damaged(0))
     await orders.until(lambda: orders.replica(2).log.generation, "emptied")
     await orders.is_healthy_soon()
-    assert intact == orders.content(1) == orders.content(2)
+    assert orders.content(1) == orders.content(2) == intact
 
 
 @pytest.mark.ci
@@ -140,7 +140,7 @@ async def test_the_scrub_continues_after_restarts_and_repairs_what_nobody_reads(
     await orders.restart(3)
     for _ in range(2):
         await orders.cluster.run_for(4)
-        assert intact != orders.content(3)
+        assert orders.content(3) != intact
         await orders.restart(3)
     await orders.until(lambda: intact == orders.content(3), "repaired", 8)
     await orders.cluster.run_for(3)
@@ -158,7 +158,7 @@ async def test_a_single_node_repairs_its_disk_from_the_page_cache_and_only_repor
     orders.damage(1, 5, is_cached=True)
     await orders.shows("log_repaired")
     await orders.restart(1)
-    assert VALUES == await orders.read()
+    assert await orders.read() == VALUES
     orders.files(1)[0].unreadable_position = 100
     assert "has failed a read of orders-0" in await orders.shows("disk_failing")
     await orders.write("later")
@@ -172,7 +172,7 @@ async def test_a_replica_that_the_scrub_cannot_read_is_copied(orders):
     orders.files(2)[0].unreadable_position = 100
     await orders.until(lambda: orders.replica(2).log.generation, "emptied")
     await orders.until(lambda: len(orders.state.in_sync_replicas) == 3, "in sync")
-    assert orders.content(1) == orders.content(2)
+    assert orders.content(2) == orders.content(1)
 
 
 @pytest.mark.ci
@@ -205,7 +205,7 @@ async def test_the_scrub_pauses_while_the_disk_is_slow(orders):
 async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
     orders.damage(1, 3)
     with patch("broker.repair.donors.Donors.next_run", side_effect=AssertionError("0.9.0 does not know the call")):
-        assert VALUES == await orders.read()
+        assert await orders.read() == VALUES
         await orders.until(lambda: orders.replica(1).log.generation, "emptied")
     await orders.is_healthy_soon()
 
@@ -221,10 +221,10 @@ async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their
             orders.cluster.act_as(node_id, partial(orders.replica(node_id).log.mark_damaged, 0))
         await orders.until(lambda: orders.replica(1).log.gaps, "the copies have reached the gap")
         await orders.checkpoint()
-        assert [20, 20] == [orders.replica(one).log.log_end_offset for one in (2, 3)]
+        assert [orders.replica(one).log.log_end_offset for one in (2, 3)] == [20, 20]
     await orders.restart(1, 2, 3)
     await orders.is_healthy_soon()
-    assert [intact] * 3 == [orders.content(one) for one in (1, 2, 3)]
+    assert [orders.content(one) for one in (1, 2, 3)] == [intact] * 3
 
 
 @pytest.mark.ci
@@ -246,7 +246,7 @@ async def test_d2_a_schedule_that_is_damaged_during_its_delivery_is_written_once
         await orders.run("schedule create orders tick --id clock --every 1h --delay 1s")
         await orders.shows("log_repaired")
         await orders.cluster.run_for(10)
-    assert [*VALUES, "tick"] == await orders.read()
+    assert await orders.read() == [*VALUES, "tick"]
 
 
 @pytest.mark.ci

@@ -19,8 +19,8 @@ THIN = 500_000
 @story
 async def test_simulated_link_adds_its_delay_and_the_time_of_the_bytes(far):
     far.thin_link(0.1, THIN)
-    assert pytest.approx(0.1, abs=0.01) == await far.write("orders")
-    assert pytest.approx(1.1, abs=0.02) == await far.write("orders", size_bytes=THIN)
+    assert await far.write("orders") == pytest.approx(0.1, abs=0.01)
+    assert await far.write("orders", size_bytes=THIN) == pytest.approx(1.1, abs=0.02)
 
 
 @pytest.mark.sampled(1)
@@ -86,7 +86,7 @@ async def test_new_partition_ends_a_poll_without_a_new_connection_from_version_1
         await far.cluster.run_for(0.03)
     await far.create("new", (LEADER, NEAR, FAR))
     assert await far.write("new") < within_s
-    assert (case != "version 9") == (fetcher._connection is connection)
+    assert (fetcher._connection is connection) == (case != "version 9")
 
 
 class _SlowPace:
@@ -132,11 +132,11 @@ async def test_health_names_the_follower_that_writes_wait_for_and_the_cause(far,
     assert said[-1].startswith("writes with acks=all on node 1 wait")
     assert "s for node 3" in said[-1]
     assert text in said[-1]
-    assert (cause == "link") == any("link" in one for one in said)
-    assert (cause == "core") == bool(far.node(FAR).reporter.report().is_busy)
+    assert any("link" in one for one in said) == (cause == "link")
+    assert bool(far.node(FAR).reporter.report().is_busy) == (cause == "core")
     lags_s = await lag_metric(far)
     assert lags_s['follower="3",in_sync="true"'] >= 2
-    assert 0 == lags_s['follower="2",in_sync="true"']
+    assert lags_s['follower="2",in_sync="true"'] == 0
     monkeypatch.undo()
     far.cluster.heal()
     await far.cluster.until(lambda: not slow_followers(far), "the condition gone", 20)
@@ -167,7 +167,7 @@ async def test_s23_leader_is_confirmed_by_replicas_that_answer_after_the_barrier
     began_s = far.now_s()
     far.node()._link.ask = lambda *_, timeout_s, **__: asyncio.wait_for(asyncio.Event().wait(), timeout_s)
     assert await far.start(far.replica("orders").is_confirmed())
-    assert pytest.approx(0.4, abs=0.01) == far.now_s() - began_s
+    assert far.now_s() - began_s == pytest.approx(0.4, abs=0.01)
 
 
 @story
@@ -184,6 +184,6 @@ async def test_h3_recovery_is_advised_only_when_an_election_is_overdue(far, monk
     await far.cluster.run_for(5)
     monkeypatch.setattr(type(far.node().quorum), "leader_id", property(lambda _: None, lambda *_: None), raising=False)
     await far.cluster.run_for(2.5)
-    assert {Condition.NO_CONTROLLER} == conditions()
+    assert conditions() == {Condition.NO_CONTROLLER}
     await far.cluster.run_for(5)
     assert Condition.MAJORITY_MISSING in conditions()

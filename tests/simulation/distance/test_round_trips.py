@@ -78,8 +78,8 @@ async def test_q7_expired_lock_uses_a_delivery_only_if_its_renewal_was_stored(fa
         if is_coordinator_down:
             patches.setattr(StateWriter, "_save", property(lambda _: refuse), raising=False)
         renewed = await post(far, "share-groups/q/records:acknowledge", renew=[job["receipt"]])
-    assert is_coordinator_down == bool(renewed["failures"])
-    assert [1 if is_coordinator_down else 2] == [again["delivery_count"] for again in await acquire(far)]
+    assert bool(renewed["failures"]) == is_coordinator_down
+    assert [again["delivery_count"] for again in await acquire(far)] == [1 if is_coordinator_down else 2]
 
 
 @pytest.mark.parametrize("has_bug", [False, True], ids=["as built", "planted bug: a renewal needs no write either"])
@@ -95,10 +95,10 @@ async def test_q1_finished_job_from_a_replaced_leader_cannot_be_renewed(far, mon
     (finished,) = await acquire(far, node_id=NEAR)
     assert await settle("accept", finished, NEAR)
     (stale,) = await acquire(far, renews_first=True)
-    assert finished["offset"] == stale["offset"], "a worker that started before its renewal would run the job again"
+    assert stale["offset"] == finished["offset"], "a worker that started before its renewal would run the job again"
     if has_bug:
         monkeypatch.setattr(Queue, "changed", lambda queue: queue.sequence)
-    assert has_bug == await settle("renew", stale, LEADER)
+    assert await settle("renew", stale, LEADER) == has_bug
 
 
 @story
@@ -111,7 +111,7 @@ async def test_far_leader_gives_out_jobs_while_a_near_one_has_some(far):
         await post(far, "topics/jobs/records:batch", entries=entries)
     await acquire(far, "jobs")
     far.separate(PROMISED_S)
-    assert {0, 1} == {job["partition_id"] for _ in range(4) for job in await acquire(far, "jobs")}
+    assert {job["partition_id"] for _ in range(4) for job in await acquire(far, "jobs")} == {0, 1}
 
 
 @pytest.mark.parametrize("has_version_10", [True, False])
@@ -132,8 +132,8 @@ async def test_leaders_add_their_partitions_to_an_atomic_batch_from_version_10(f
     assert (await commit(far, node_id=NEAR))["is_readable"]
     assert far.now_s() - began_s < (8.5 if has_version_10 else 10) * PROMISED_S
     (append,) = (asked for asked in sent if isinstance(asked, AppendInTransaction))
-    assert has_version_10 == ("adds" in msgpack.decode(msgpack.encode(append)))
-    assert has_version_10 != any(asked.verify_only for asked in sent if isinstance(asked, AddPartitions))
+    assert ("adds" in msgpack.decode(msgpack.encode(append))) == has_version_10
+    assert any(asked.verify_only for asked in sent if isinstance(asked, AddPartitions)) != has_version_10
 
 
 @story
@@ -169,7 +169,7 @@ async def test_t5_atomic_batch_with_offsets_responds_only_after_their_marker(far
     await commit(far, "near", offsets=offsets(1))
     log = far.node(far.node().groups.coordinator_of("g").broker_id).groups.shard("g").replica.log
     with pytest.raises(AssertionError) if has_bug else contextlib.nullcontext():
-        assert log.log_end_offset == log.last_stable_offset
+        assert log.last_stable_offset == log.log_end_offset
 
 
 @story
@@ -177,7 +177,7 @@ async def test_q7_renewal_fails_if_its_lock_expires_while_it_is_stored(far):
     (job,) = await acquire(far, renews_first=True, lock_ms=100)
     far.separate(PROMISED_S)
     renewed = await post(far, "share-groups/q/records:acknowledge", renew=[job["receipt"]])
-    assert [40909] == [failure["error_code"] for failure in renewed["failures"]]
+    assert [failure["error_code"] for failure in renewed["failures"]] == [40909]
 
 
 @story
@@ -193,4 +193,4 @@ async def test_atomic_batch_does_not_keep_sending_its_records_while_the_coordina
 
     monkeypatch.setattr(BrokerCalls, "call", refuse)
     await commit(far)
-    assert 2 == sent.count(AppendInTransaction)
+    assert sent.count(AppendInTransaction) == 2

@@ -35,15 +35,15 @@ async def write():
 
 async def read_over_http():
     async with AsyncClient(SURVIVOR) as kraft:
-        assert COUNTS == Counter([record.partition async for record in kraft.read("t")])
+        assert Counter([record.partition async for record in kraft.read("t")]) == COUNTS
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(), read_bufsize=1 << 20) as session:
         stream = f"{TOPIC}/records:stream?offset=earliest"
         async with session.get(stream, headers={"Accept": "application/x-ndjson"}) as answer:
             *records, end = [json.loads(line) async for line in answer.content if line.strip()]
-        assert COUNTS == Counter(record["partition_id"] for record in records if "offset" in record)
-        assert "try again" == end["reason"]
+        assert Counter(record["partition_id"] for record in records if "offset" in record) == COUNTS
+        assert end["reason"] == "try again"
         async with session.get(f"{TOPIC}/partitions/0/records?offset=2&timeout=60000") as answer:
-            assert 503 == answer.status
+            assert answer.status == 503
             assert "ask another node" in (await answer.json())["message"]
 
 

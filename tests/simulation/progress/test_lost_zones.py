@@ -50,7 +50,8 @@ async def lose_each_zone(cluster):
         for node_id in lost:
             cluster.rng.choice([cluster.kill, cluster.fail_power])(node_id)
         written += [zone] * PARTITIONS
-        assert sorted(written) == await client.run(write_and_read(lost[0] + 1, zone), "writer")
+        expected_values = sorted(written)
+        assert await client.run(write_and_read(lost[0] + 1, zone), "writer") == expected_values
         await cluster.until(lambda zone=zone: are_all_in({*"abc"} - {zone}), "the repair", 90)
         cluster.heal()
         await cluster.until(lambda: cluster.is_ready() and are_all_in({*"abc"}), "the spread", 60, promise="V13")

@@ -32,7 +32,7 @@ def new_session():
 
 async def use_every_coordinator():
     async with new_session() as session, session.put(f"{SURVIVOR}/config", json={"compatibility": "NONE"}) as response:
-        assert 200 == response.status
+        assert response.status == 200
     async with AsyncClient(SURVIVOR) as kraft:
         await kraft.api.create_consumer_instance("other", {"name": "i"})
         await kraft.schedule(NAMES.topic, "x", delay_s=3600)

@@ -26,7 +26,7 @@ async def write_until_accepted():
                 async with session.post(url, json={"value": {"type": "STRING", "data": "v"}}) as answer:
                     if answer.status == 200:
                         return
-                    assert (503, "not_written") == (answer.status, (await answer.json())["outcome"])
+                    assert (answer.status, (await answer.json())["outcome"]) == (503, "not_written")
             await asyncio.sleep(0.05)
 
 

@@ -89,15 +89,15 @@ def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
     async def scenario(cluster, worker):
         receipt = await worker.acquire()
         if not holds_a_job:
-            assert 200 == await worker.settle("accept", receipt)
+            assert await worker.settle("accept", receipt) == 200
         BlockedPort(VICTIM_ID, "kafka", is_inbound=False, rejects=False).begin(cluster)
         blocked_since_s = cluster.loop.time()
         await asyncio.sleep(BUSY_S)  # sleeps: the worker comes back before the node hands its partitions over
         if holds_a_job:
-            assert 50003 == await worker.settle("accept", receipt)
+            assert await worker.settle("accept", receipt) == 50003
         assert await worker.acquire() is None
         worker.node_id = OTHER_ID
-        assert 200 == await worker.settle("accept", await worker.acquire())
+        assert await worker.settle("accept", await worker.acquire()) == 200
         assert cluster.loop.time() - blocked_since_s < PROGRESS_WITHIN_S
 
     simulate(scenario, replicas=(VICTIM_ID, COORDINATOR_ID, OTHER_ID))
@@ -108,7 +108,7 @@ def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
     async def scenario(cluster, worker):
         receipt = await worker.acquire()
         await block_link_to_coordinator(cluster, rejects=True)
-        assert 200 == await worker.settle("release", receipt)
+        assert await worker.settle("release", receipt) == 200
 
     simulate(scenario, replicas=(VICTIM_ID,))
 

@@ -88,7 +88,7 @@ class Worker(Client, ABC):
             for first, end, count in spans
             for offset in range(first, end)
         ]
-        assert list(values) == [one.offset for one in held]
+        assert [one.offset for one in held] == list(values)
         for one in held:
             self._ledger.on_delivery(one, values[one.offset])
         return held

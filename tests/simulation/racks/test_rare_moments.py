@@ -37,7 +37,7 @@ async def test_a_follower_whose_fsync_hangs_sends_its_consumers_to_the_leader(zo
     cluster.processes[FAR].os_process.resume()
     await zones.until(lambda: zones.replica(LEADER).high_watermark == END + 1)
     await consumer.gets([*WRITTEN, b"last"], 10)
-    assert LEADER == consumer.served_by[-1]
+    assert consumer.served_by[-1] == LEADER
     assert NEAR in zones.state.in_sync_replicas
 
 
@@ -75,5 +75,5 @@ async def test_a_consumer_does_not_spin_between_two_nodes_that_name_each_other(z
     until_s = cluster.loop.time() + 0.4
     while cluster.loop.time() < until_s:
         asked.append(await consumer.fetch(asked[-1], END, wait_ms=500))
-    assert [LEADER, successor, LEADER, successor] == asked[:4]
+    assert asked[:4] == [LEADER, successor, LEADER, successor]
     assert len(asked) <= 20, len(asked)

@@ -25,7 +25,7 @@ async def lose(zones, node_id):
     zones.cluster.kill(node_id)
     await zones.until(lambda: node_id not in zones.state.in_sync_replicas)
     await zones.run_for(1)
-    assert LEADER == zones.state.leader
+    assert zones.state.leader == LEADER
     return zones.state.leader_epoch
 
 
@@ -50,41 +50,41 @@ async def ask_queue(zones, action, **body):
 
 async def lock_jobs(zones):
     jobs = await ask_queue(zones, "acquire", topics=[TOPIC], max_records=END, timeout=5_000)
-    assert END == len(jobs["records"]), jobs
+    assert len(jobs["records"]) == END, jobs
     return [job["receipt"] for job in jobs["records"]]
 
 
 @pytest.mark.ci
 @scenario("offsets.topic.num.partitions=1", make=WholeInRacks)
 async def test_a_queue_keeps_its_locks_when_a_follower_without_consumers_dies(zones):
-    assert NEAR == await zones.fetch(LEADER, 0), "only the other follower has a consumer"
+    assert await zones.fetch(LEADER, 0) == NEAR, "only the other follower has a consumer"
     receipts = await lock_jobs(zones)
     epoch = await lose(zones, FAR)
-    assert [] == (await ask_queue(zones, "acquire", topics=[TOPIC], timeout=1_000))["records"]
-    assert [] == (await ask_queue(zones, "acknowledge", accept=receipts))["failures"]
-    assert 0 == epoch
+    assert (await ask_queue(zones, "acquire", topics=[TOPIC], timeout=1_000))["records"] == []
+    assert (await ask_queue(zones, "acknowledge", accept=receipts))["failures"] == []
+    assert epoch == 0
 
 
 @pytest.mark.ci
 @scenario("offsets.topic.num.partitions=1", make=WholeInRacks)
 async def test_q3_a_queue_keeps_its_locks_in_a_recall_and_the_next_leader_knows_the_jobs_of_the_new_epoch(zones):
-    assert NEAR == await zones.fetch(LEADER, 0)
+    assert await zones.fetch(LEADER, 0) == NEAR
     receipts = await lock_jobs(zones)
-    assert 1 == await lose(zones, NEAR)
+    assert await lose(zones, NEAR) == 1
     await zones.write(b"new")
     (new,) = (await ask_queue(zones, "acquire", topics=[TOPIC], max_records=END, timeout=5_000))["records"]
-    assert [] == (await ask_queue(zones, "acknowledge", accept=[*receipts, new["receipt"]]))["failures"]
+    assert (await ask_queue(zones, "acknowledge", accept=[*receipts, new["receipt"]]))["failures"] == []
 
     await zones.admin(election_of(FAR))
     await zones.write(b"last")
     again = await ask_queue(zones, "acquire", topics=[TOPIC], max_records=END, timeout=5_000)
-    assert (FAR, [END + 1]) == (zones.state.leader, [job["offset"] for job in again["records"]])
+    assert (zones.state.leader, [job["offset"] for job in again["records"]]) == (FAR, [END + 1])
 
 
 @pytest.mark.ci
 @scenario()
 async def test_the_epoch_ends_once_and_writes_transactions_and_other_consumers_continue(zones):
-    assert NEAR == await zones.fetch(LEADER, 0), "this consumer pauses, so its follower never hears of it"
+    assert await zones.fetch(LEADER, 0) == NEAR, "this consumer pauses, so its follower never hears of it"
     other = Consumer(zones, rack=f"rack-{FAR}", has_session=True, committed_only=True).start()
     await zones.write(b"open", producer_id=7, producer_epoch=0, base_sequence=0)
     leader, written = zones.replica(LEADER), [*WRITTEN, b"open"]
@@ -97,54 +97,54 @@ async def test_the_epoch_ends_once_and_writes_transactions_and_other_consumers_c
             written.append(value)
 
     writing = asyncio.ensure_future(zones.at(LEADER, write_without_pause))
-    assert 1 == await lose(zones, NEAR)
+    assert await lose(zones, NEAR) == 1
     writing.result()
     assert leader.end_offset_for_epoch(0).end_offset == len(written), (
         "the last write began in one epoch and ended in the next"
     )
     await zones.at(LEADER, lambda: leader.append_marker(COMMIT))
     await other.gets(written)
-    assert (True, 1) == (leader.knows_high_watermark, zones.node(LEADER).counts.in_sync_shrinks)
+    assert (leader.knows_high_watermark, zones.node(LEADER).counts.in_sync_shrinks) == (True, 1)
     await bring_back(zones, NEAR)
-    assert 1 == await lose(zones, NEAR), "it has got no consumer since"
+    assert await lose(zones, NEAR) == 1, "it has got no consumer since"
 
 
 @pytest.mark.ci
 @scenario(nodes_count=5)
 async def test_the_epoch_ends_only_when_enough_replicas_are_in_sync_to_know_the_high_watermark(zones):
-    assert NEAR == await zones.fetch(LEADER, 0)
-    assert 0 == await lose(zones, FAR) == await lose(zones, NEAR)
+    assert await zones.fetch(LEADER, 0) == NEAR
+    assert await lose(zones, FAR) == await lose(zones, NEAR) == 0
     await zones.write(b"uncommitted", acks=ACKS_LEADER)
-    assert END == zones.replica(LEADER).latest_offset(committed_only=False)
+    assert zones.replica(LEADER).latest_offset(committed_only=False) == END
     await bring_back(zones, FAR)
-    assert 1 == zones.state.leader_epoch
+    assert zones.state.leader_epoch == 1
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize(("off_s", "epoch"), [(0, 1), (65, 0)])
 @scenario()
 async def test_the_leader_forgets_the_consumers_a_minute_after_follower_reads_are_turned_off(zones, off_s, epoch):
-    assert NEAR == await zones.fetch(LEADER, 0)
+    assert await zones.fetch(LEADER, 0) == NEAR
     await zones.run_for(65 - off_s)
     off = ConfigChange(name="follower.reads.enable", value="false")
     await zones.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(off,)))
     await zones.run_for(off_s)
-    assert epoch == await lose(zones, NEAR)
+    assert await lose(zones, NEAR) == epoch
 
 
 @pytest.mark.ci
 @scenario()
 async def test_an_internal_topic_keeps_its_epoch(zones, monkeypatch):
     monkeypatch.setattr(rack_reader, "is_internal", lambda topic: topic.name == TOPIC)
-    assert NEAR == await zones.fetch(LEADER, 0)
-    assert 0 == await lose(zones, NEAR)
+    assert await zones.fetch(LEADER, 0) == NEAR
+    assert await lose(zones, NEAR) == 0
 
 
 @scenario()
 async def test_a_leader_that_is_handing_over_refuses_writes_in_its_new_epoch_too(zones):
     """Its successor might lack a write with acks=1."""
-    assert NEAR == await zones.fetch(LEADER, 0)
+    assert await zones.fetch(LEADER, 0) == NEAR
     zones.replica(LEADER).hold_writes(object())
-    assert 1 == await lose(zones, NEAR)
+    assert await lose(zones, NEAR) == 1
     with pytest.raises(RefusedError, match="hands"):
         await zones.write(b"late", acks=ACKS_LEADER)

@@ -46,10 +46,10 @@ def set_follower_reads(value):
 @scenario()
 async def test_the_leader_names_the_follower_in_the_consumers_rack_and_serves_all_others(zones):
     racks = ["rack-2", "rack-3", "rack-1", "elsewhere", ""]
-    assert [NEAR, FAR, WRITTEN, WRITTEN, WRITTEN] == [await zones.fetch(LEADER, 0, rack=rack) for rack in racks]
-    assert NEAR == await zones.fetch(LEADER, 0, version=11)
-    assert NEAR == await asyncio.wait_for(zones.fetch(LEADER, END, wait_ms=LONG_WAIT_MS), PROMPT_S), "KAFKA-13767"
-    assert "OFFSET_OUT_OF_RANGE" == await zones.fetch(LEADER, END + 1)
+    assert [await zones.fetch(LEADER, 0, rack=rack) for rack in racks] == [NEAR, FAR, WRITTEN, WRITTEN, WRITTEN]
+    assert await zones.fetch(LEADER, 0, version=11) == NEAR
+    assert await asyncio.wait_for(zones.fetch(LEADER, END, wait_ms=LONG_WAIT_MS), PROMPT_S) == NEAR, "KAFKA-13767"
+    assert await zones.fetch(LEADER, END + 1) == "OFFSET_OUT_OF_RANGE"
 
 
 @pytest.mark.ci
@@ -57,12 +57,12 @@ async def test_the_leader_names_the_follower_in_the_consumers_rack_and_serves_al
 @scenario()
 async def test_a_consumer_that_comes_back_is_served_and_is_sent_away_again_after_a_minute(zones, has_session):
     consumer = Consumer(zones, has_session=has_session)
-    assert [NEAR, WRITTEN, []] == [await consumer.fetch(LEADER, offset) for offset in (0, 0, END)]
+    assert [await consumer.fetch(LEADER, offset) for offset in (0, 0, END)] == [NEAR, WRITTEN, []]
     await zones.run_for(RETURN_S - 6)
-    assert [] == await consumer.fetch(LEADER, END)
+    assert await consumer.fetch(LEADER, END) == []
     await zones.run_for(6)
-    assert NEAR == await consumer.fetch(LEADER, END), "Redpanda 11748: nothing else is new to the session"
-    assert [] == await consumer.fetch(LEADER, END)
+    assert await consumer.fetch(LEADER, END) == NEAR, "Redpanda 11748: nothing else is new to the session"
+    assert await consumer.fetch(LEADER, END) == []
 
 
 @pytest.mark.ci
@@ -73,8 +73,8 @@ async def test_a_follower_that_is_out_of_sync_is_not_named_and_does_not_serve(zo
     zones.cluster.machines[NEAR].sync_s = (2.5, 2.5)
     await zones.write(b"slow")
     assert NEAR not in zones.state.in_sync_replicas
-    assert LEADER == await asyncio.wait_for(waiting, 0.3)
-    assert ([*WRITTEN, b"slow"], LEADER) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+    assert await asyncio.wait_for(waiting, 0.3) == LEADER
+    assert (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0)) == ([*WRITTEN, b"slow"], LEADER)
 
 
 @pytest.mark.sampled(1)
@@ -90,7 +90,7 @@ async def test_a_follower_that_is_dead_or_fenced_is_not_named(zones, ends):
     else:
         cluster.fail_power(NEAR) if ends == "without power" else cluster.processes[NEAR].terminate()
         await zones.until(lambda: not zones.node(LEADER).image.brokers[NEAR].in_service)
-    assert WRITTEN == await zones.fetch(LEADER, 0)
+    assert await zones.fetch(LEADER, 0) == WRITTEN
 
 
 @pytest.mark.ci
@@ -106,9 +106,9 @@ async def test_a_follower_is_named_only_once_it_serves(zones, event):
         await zones.until(lambda: NEAR not in zones.state.in_sync_replicas)
         zones.cluster.start(NEAR)
     async with asyncio.timeout(15):
-        while NEAR != await zones.fetch(zones.state.leader, 0):
+        while await zones.fetch(zones.state.leader, 0) != NEAR:
             await zones.run_for(0.05)
-    assert WRITTEN == await zones.fetch(NEAR, 0)
+    assert await zones.fetch(NEAR, 0) == WRITTEN
 
 
 # ---- what a follower serves
@@ -117,12 +117,12 @@ async def test_a_follower_is_named_only_once_it_serves(zones, event):
 @pytest.mark.ci
 @scenario(nodes_count=4)
 async def test_a_follower_serves_only_its_own_rack_and_every_other_node_names_the_leader(zones):
-    assert WRITTEN == await zones.fetch(NEAR, 0) == await zones.fetch(NEAR, 0, version=11)
-    assert LEADER == await zones.fetch(FAR, 0), "KAFKA-13778: a follower never names a follower"
-    assert LEADER == await zones.fetch(SPARE, 0, rack="rack-4")
-    assert NOT_LEADER == await zones.fetch(NEAR, 0, version=10), "KAFKA-9004"
-    assert NOT_LEADER == await zones.fetch(NEAR, 0, rack="") == await zones.fetch(SPARE, 0, rack="")
-    assert "UNKNOWN_TOPIC_OR_PARTITION" == await zones.fetch(NEAR, 0, partition=1)
+    assert await zones.fetch(NEAR, 0) == await zones.fetch(NEAR, 0, version=11) == WRITTEN
+    assert await zones.fetch(FAR, 0) == LEADER, "KAFKA-13778: a follower never names a follower"
+    assert await zones.fetch(SPARE, 0, rack="rack-4") == LEADER
+    assert await zones.fetch(NEAR, 0, version=10) == NOT_LEADER, "KAFKA-9004"
+    assert await zones.fetch(NEAR, 0, rack="") == await zones.fetch(SPARE, 0, rack="") == NOT_LEADER
+    assert await zones.fetch(NEAR, 0, partition=1) == "UNKNOWN_TOPIC_OR_PARTITION"
 
 
 @pytest.mark.sampled(1)
@@ -133,10 +133,10 @@ async def test_s31_a_follower_serves_nothing_beyond_its_high_watermark(zones, ha
     far.stop()
     await zones.write(b"uncommitted", acks=ACKS_LEADER)
     await zones.until(lambda: zones.replica(NEAR).log.durable_end_offset == END + 1)
-    assert WRITTEN == await consumer.fetch(NEAR, 0)
+    assert await consumer.fetch(NEAR, 0) == WRITTEN
     waiting = await consumer.begin_wait(NEAR, END)
     far.resume()
-    assert [b"uncommitted"] == await asyncio.wait_for(waiting, 0.5 + PROMPT_S), "KAFKA-14334"
+    assert await asyncio.wait_for(waiting, 0.5 + PROMPT_S) == [b"uncommitted"], "KAFKA-14334"
 
 
 @pytest.mark.ci
@@ -144,8 +144,8 @@ async def test_s31_a_follower_serves_nothing_beyond_its_high_watermark(zones, ha
 async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones):
     """Redpanda 16146. The consumer has read more at the leader than the follower knows to be committed."""
     await zones.write(b"new")
-    assert (END + 1, END) == (zones.replica(LEADER).high_watermark, zones.replica(NEAR).high_watermark)
-    assert [[], LEADER, LEADER] == [await zones.fetch(NEAR, offset) for offset in (END + 1, END + 2, -1)]
+    assert (zones.replica(LEADER).high_watermark, zones.replica(NEAR).high_watermark) == (END + 1, END)
+    assert [await zones.fetch(NEAR, offset) for offset in (END + 1, END + 2, -1)] == [[], LEADER, LEADER]
 
 
 @pytest.mark.ci
@@ -153,7 +153,7 @@ async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones
 async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
     with patch("broker.replication.fetcher.SHORT_POLL_MS", 400):  # delays the new leader's first response
         await zones.admin(election_of(FAR))
-        assert FAR == await zones.fetch(NEAR, 0), "the new leader has not confirmed the follower's log yet"
+        assert await zones.fetch(NEAR, 0) == FAR, "the new leader has not confirmed the follower's log yet"
     await zones.write(b"new", b"newer")
     await zones.run_for(1)
     now = zones.state.leader_epoch
@@ -161,12 +161,12 @@ async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
     async def outcomes(offset, **epochs):
         return await zones.fetch(NEAR, offset, **epochs), await zones.fetch(FAR, offset, **epochs)
 
-    assert ([b"new", b"newer"], NEAR) == await outcomes(END, current_leader_epoch=now, last_fetched_epoch=now - 1)
-    assert ([b"newer"], NEAR) == await outcomes(END + 1, last_fetched_epoch=now)
-    assert (FAR, "FENCED_LEADER_EPOCH") == await outcomes(END, current_leader_epoch=now - 1)
-    assert (NOT_LEADER, "UNKNOWN_LEADER_EPOCH") == await outcomes(END, current_leader_epoch=now + 1)
-    assert FAR == await zones.fetch(NEAR, END + 1, last_fetched_epoch=now - 1)
-    assert END == (await Consumer(zones).data(FAR, END + 1, last_fetched_epoch=now - 1)).diverging_epoch.end_offset
+    assert await outcomes(END, current_leader_epoch=now, last_fetched_epoch=now - 1) == ([b"new", b"newer"], NEAR)
+    assert await outcomes(END + 1, last_fetched_epoch=now) == ([b"newer"], NEAR)
+    assert await outcomes(END, current_leader_epoch=now - 1) == (FAR, "FENCED_LEADER_EPOCH")
+    assert await outcomes(END, current_leader_epoch=now + 1) == (NOT_LEADER, "UNKNOWN_LEADER_EPOCH")
+    assert await zones.fetch(NEAR, END + 1, last_fetched_epoch=now - 1) == FAR
+    assert (await Consumer(zones).data(FAR, END + 1, last_fetched_epoch=now - 1)).diverging_epoch.end_offset == END
 
 
 @pytest.mark.ci
@@ -180,8 +180,8 @@ async def test_l6_a_follower_that_loses_contact_redirects_its_waiting_consumers(
         zones.cluster.network.block_port(NEAR, port_of(LEADER), rejects=True)
     else:
         zones.cluster.metadata.rejected |= {(NEAR, LEADER), (NEAR, FAR)}
-    assert LEADER == await asyncio.wait_for(waiting, PROMPT_S if lost == "leader's port" else 4)
-    assert LEADER == await zones.fetch(NEAR, 0)
+    assert await asyncio.wait_for(waiting, PROMPT_S if lost == "leader's port" else 4) == LEADER
+    assert await zones.fetch(NEAR, 0) == LEADER
 
 
 @pytest.mark.ci
@@ -189,8 +189,8 @@ async def test_l6_a_follower_that_loses_contact_redirects_its_waiting_consumers(
 async def test_a_waiting_consumer_follows_the_leadership(zones):
     waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
     await zones.admin(election_of(FAR))
-    assert FAR == waiting.result()
-    assert WRITTEN == await zones.fetch(NEAR, 0), "a follower with consumers gets the new leader's response at once"
+    assert waiting.result() == FAR
+    assert await zones.fetch(NEAR, 0) == WRITTEN, "a follower with consumers gets the new leader's response at once"
 
 
 # ---- the rounds of replication
@@ -213,14 +213,14 @@ async def requests_per_write(zones, pause_s, consumer=None):
 @scenario()
 async def test_only_a_follower_with_consumers_gets_each_high_watermark_at_once(zones):
     """KAFKA-9731. Without consumers a write costs each follower one round, and two more if the polls after it end."""
-    assert [2, 6] == [await requests_per_write(zones, pause_s) for pause_s in (0.1, 1.2)]
+    assert [await requests_per_write(zones, pause_s) for pause_s in (0.1, 1.2)] == [2, 6]
     consumer = Consumer(zones, has_session=True).start()
-    assert 3 == await requests_per_write(zones, 0.1, consumer)
+    assert await requests_per_write(zones, 0.1, consumer) == 3
     assert await requests_per_write(zones, 1.2, consumer) < 7
-    assert {NEAR} == {*consumer.served_by}
+    assert {*consumer.served_by} == {NEAR}
     consumer.os_process.kill()
     await zones.run_for(75)
-    assert 2 == await requests_per_write(zones, 0.1)
+    assert await requests_per_write(zones, 0.1) == 2
 
 
 class WithoutSessions(InRacks):
@@ -232,8 +232,8 @@ class WithoutSessions(InRacks):
 @pytest.mark.ci
 @scenario(make=WithoutSessions)
 async def test_a_follower_without_a_fetch_session_gets_high_watermarks_at_once_and_does_not_spin(zones):
-    assert 0 == len(zones.cluster.processes[LEADER].kafka.sessions)
-    assert 3 == await requests_per_write(zones, 0.1, Consumer(zones).start())
+    assert len(zones.cluster.processes[LEADER].kafka.sessions) == 0
+    assert await requests_per_write(zones, 0.1, Consumer(zones).start()) == 3
 
 
 # ---- turning it on and off
@@ -245,12 +245,12 @@ async def test_disabling_follower_reads_brings_consumers_back_to_the_leader_with
     consumer = Consumer(zones, has_session=True).start()
     await consumer.gets(WRITTEN)
     await zones.admin(set_follower_reads("false"))
-    assert (LEADER, WRITTEN) == (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0))
+    assert (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0)) == (LEADER, WRITTEN)
     await zones.write(b"off")
     await consumer.gets([*WRITTEN, b"off"])
-    assert [NEAR, NEAR, NEAR, LEADER] == consumer.served_by
+    assert consumer.served_by == [NEAR, NEAR, NEAR, LEADER]
     await zones.admin(set_follower_reads(None))
-    assert ([*WRITTEN, b"off"], NEAR) == (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0))
+    assert (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0)) == ([*WRITTEN, b"off"], NEAR)
 
 
 @pytest.fixture
@@ -262,11 +262,11 @@ def _older_cluster(monkeypatch):
 @pytest.mark.usefixtures("_older_cluster")
 @scenario()
 async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones):
-    assert (WRITTEN, NOT_LEADER) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+    assert (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0)) == (WRITTEN, NOT_LEADER)
     await zones.write(b"next")
-    assert 17 == zones.node(NEAR)._fetchers._fetchers[LEADER]._version, "the first release serves no later Fetch"
+    assert zones.node(NEAR)._fetchers._fetchers[LEADER]._version == 17, "the first release serves no later Fetch"
     with pytest.raises(RefusedError, match="metadata version 8"):
         await zones.admin(set_follower_reads("false"))
     await zones.admin(SetMetadataVersionRequest(version=features.FOLLOWER_READS))
     await zones.run_for(1)
-    assert (NEAR, [*WRITTEN, b"next"]) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+    assert (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0)) == (NEAR, [*WRITTEN, b"next"])

@@ -58,16 +58,16 @@ async def test_t1_a_follower_holds_back_open_transactions_and_hides_aborted_ones
     await zones.write(b"plain")
     await end_transaction(zones, 8, commits=True)
     await zones.run_for(1)
-    assert WRITTEN == consumer.seen
-    assert [b"aborted", b"committed", b"plain"] == await zones.fetch(NEAR, END), "with read_uncommitted"
+    assert consumer.seen == WRITTEN
+    assert await zones.fetch(NEAR, END) == [b"aborted", b"committed", b"plain"], "with read_uncommitted"
     far = zones.cluster.processes[FAR].os_process
     far.stop()
     await end_transaction(zones, 7, commits=False)
     await zones.run_for(1)
-    assert WRITTEN == consumer.seen, "the follower has the marker, but it is not committed"
+    assert consumer.seen == WRITTEN, "the follower has the marker, but it is not committed"
     far.resume()
     await consumer.gets([*WRITTEN, b"committed", b"plain"], PROMPT_S)
-    assert {NEAR} == {*consumer.served_by}
+    assert {*consumer.served_by} == {NEAR}
 
 
 @pytest.mark.ci
@@ -90,7 +90,7 @@ async def test_after_an_unclean_election_a_follower_serves_only_the_new_history(
     cluster.kill(FAR)
     await zones.write(b"lost")
     await zones.run_for(1)
-    assert [b"lost"] == await zones.fetch(NEAR, END)
+    assert await zones.fetch(NEAR, END) == [b"lost"]
     cluster.kill(NEAR)
     await zones.until(lambda: zones.state.in_sync_replicas == (LEADER,))
     cluster.start(FAR)
@@ -100,13 +100,13 @@ async def test_after_an_unclean_election_a_follower_serves_only_the_new_history(
     cluster.start(NEAR)
     cluster.kill(LEADER)
     await zones.until(lambda: zones.state.leader == -1 and all(one.is_ready for one in cluster.processes.values()), 20)
-    assert "NOT_LEADER_OR_FOLLOWER" == await zones.fetch(NEAR, END)
+    assert await zones.fetch(NEAR, END) == "NOT_LEADER_OR_FOLLOWER"
     await zones.admin(election_of(FAR, "UNCLEAN"), at=FAR)
     await zones.write(b"new")
-    assert END + 1 == zones.replica(NEAR).log.log_end_offset
-    assert FAR == await zones.fetch(NEAR, END)
+    assert zones.replica(NEAR).log.log_end_offset == END + 1
+    assert await zones.fetch(NEAR, END) == FAR
     cluster.network.unblock_port(NEAR, port_of(FAR))
-    assert [b"new"] == await first_records(zones, NEAR, END)
+    assert await first_records(zones, NEAR, END) == [b"new"]
 
 
 @pytest.mark.ci
@@ -117,20 +117,20 @@ async def test_consumers_follow_a_reassignment_out_of_one_rack_and_into_another(
     target = PartitionReassignment(name=TOPIC, partition=0, replicas=(LEADER, SPARE, FAR))
     await zones.admin(ReassignPartitionsRequest(assignments=(target,)))
     await zones.until(lambda: not zones.node(NEAR).replicas())
-    assert LEADER == await asyncio.wait_for(waiting, PROMPT_S) == await zones.fetch(NEAR, 0)
+    assert await asyncio.wait_for(waiting, PROMPT_S) == await zones.fetch(NEAR, 0) == LEADER
     await zones.run_for(7)
     await zones.write(b"moved")
     for consumer in (leaving, arriving):
         await consumer.gets([*WRITTEN, b"moved"])
-    assert ([NEAR] * 3 + [LEADER], [LEADER] * 3 + [SPARE]) == (leaving.served_by, arriving.served_by)
+    assert (leaving.served_by, arriving.served_by) == ([NEAR] * 3 + [LEADER], [LEADER] * 3 + [SPARE])
 
 
 @pytest.mark.ci
 @scenario()
 async def test_trimmed_records_are_gone_at_the_follower_and_only_the_leader_says_so(zones):
     await zones.trim(2)
-    assert (LEADER, "OFFSET_OUT_OF_RANGE") == (await zones.fetch(NEAR, 1), await zones.fetch(LEADER, 1))
-    assert (WRITTEN[2:], NEAR) == (await zones.fetch(NEAR, 2), await zones.fetch(LEADER, 2))
+    assert (await zones.fetch(NEAR, 1), await zones.fetch(LEADER, 1)) == (LEADER, "OFFSET_OUT_OF_RANGE")
+    assert (await zones.fetch(NEAR, 2), await zones.fetch(LEADER, 2)) == (WRITTEN[2:], NEAR)
 
 
 @pytest.mark.ci
@@ -141,7 +141,7 @@ async def test_a_consumer_passes_the_holes_of_a_compacted_follower(zones):
     await zones.run_for(5)
     consumer = Consumer(zones).start(END + 1)
     await zones.until(lambda: b"newest" in consumer.seen)
-    assert (b"newest", {NEAR}) == (consumer.seen[0], {*consumer.served_by})
+    assert (consumer.seen[0], {*consumer.served_by}) == (b"newest", {NEAR})
 
 
 @pytest.mark.ci
@@ -153,10 +153,10 @@ async def test_s18_a_changed_byte_on_the_follower_reaches_no_consumer_and_is_rep
     await zones.at(NEAR, log.forget_reads)
     consumer = Consumer(zones, has_session=True).start()
     await consumer.gets(WRITTEN)
-    assert LEADER == consumer.served_by[-1]
+    assert consumer.served_by[-1] == LEADER
     await zones.until(lambda: log.damaged_from is None and log.high_watermark == END, 20)
     await zones.until(lambda: zones.replica(NEAR).is_readable_follower)
-    assert WRITTEN == await zones.fetch(NEAR, 0)
+    assert await zones.fetch(NEAR, 0) == WRITTEN
 
 
 @pytest.mark.ci
@@ -172,7 +172,7 @@ async def test_s19_a_follower_with_a_bad_disk_sends_its_consumers_to_the_leader(
         disk.fail("pwrite", errno.EIO, path=".log")
     await zones.write(b"new")
     await consumer.gets([*WRITTEN, b"new"], 1)
-    assert LEADER == consumer.served_by[-1] == await zones.fetch(NEAR, 0)
+    assert consumer.served_by[-1] == await zones.fetch(NEAR, 0) == LEADER
 
 
 @scenario()
@@ -180,7 +180,7 @@ async def test_a_consumer_that_loses_its_permission_is_refused_at_every_node(zon
     waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
     await zones.admin(SetAccessControlRequest(control=AccessControl.ON))
     outcomes = [waiting.result(), *[await zones.fetch(node_id, 0) for node_id in (LEADER, NEAR, FAR)]]
-    assert ["TOPIC_AUTHORIZATION_FAILED"] * 4 == outcomes
+    assert outcomes == ["TOPIC_AUTHORIZATION_FAILED"] * 4
 
 
 @pytest.mark.ci
@@ -191,7 +191,7 @@ async def test_a_quota_applies_at_the_follower_that_serves(zones):
     await zones.write(*[bytes(1_000)] * 60)
     consumer = Consumer(zones, has_session=True).start()
     await zones.run_for(10)
-    assert {NEAR} == {*consumer.served_by}
+    assert {*consumer.served_by} == {NEAR}
     assert 5 < len(consumer.seen) < 30
     assert await zones.fetch(LEADER, END, rack=""), "each node counts for itself"
 
@@ -204,14 +204,14 @@ async def test_r4_the_leader_serves_what_is_only_in_the_store_and_the_follower_t
     await zones.until(lambda: zones.replica(NEAR).log.log_start_offset > 10, 60)
     await zones.run_for(6)
     start = zones.replica(NEAR).log.log_start_offset
-    assert LEADER == await zones.fetch(NEAR, start - 1)
-    assert 0 == (await Consumer(zones).data(NEAR, start)).log_start_offset
+    assert await zones.fetch(NEAR, start - 1) == LEADER
+    assert (await Consumer(zones).data(NEAR, start)).log_start_offset == 0
     consumer = Consumer(zones, has_session=True).start()
     await consumer.gets(written)
-    assert (LEADER, NEAR) == (consumer.served_by[0], consumer.served_by[-1])
+    assert (consumer.served_by[0], consumer.served_by[-1]) == (LEADER, NEAR)
     await zones.trim(start + 1)
     await zones.until(lambda: zones.replica(NEAR).earliest_offset == start + 1)
-    assert (start, LEADER) == (zones.replica(NEAR).log.log_start_offset, await zones.fetch(NEAR, start))
+    assert (zones.replica(NEAR).log.log_start_offset, await zones.fetch(NEAR, start)) == (start, LEADER)
 
 
 @pytest.mark.ci
@@ -221,21 +221,21 @@ async def test_after_a_recovery_a_returning_follower_serves_only_the_recovered_h
     cluster.kill(FAR)
     await zones.write(b"lost")
     await zones.run_for(1)
-    assert [b"lost"] == await zones.fetch(NEAR, END)
+    assert await zones.fetch(NEAR, END) == [b"lost"]
     for node_id in (LEADER, NEAR):
         cluster.kill(node_id)
     cluster.start(FAR)
     await zones.run_for(10)
     recovered = await cluster.kraft("quorum", "recover", "--lost", f"{LEADER},{NEAR}", at=FAR)
-    assert 0 == recovered.exit_code, recovered
+    assert recovered.exit_code == 0, recovered
     await zones.until(lambda: zones.state.leader == FAR and cluster.processes[FAR].is_ready, 30)
     await zones.write(b"new", acks=ACKS_LEADER)
     cluster.start(NEAR)
     await zones.until(lambda: cluster.processes[NEAR].is_ready, 30)
-    assert FAR == await zones.fetch(NEAR, END), "the recovery has taken its replica away"
+    assert await zones.fetch(NEAR, END) == FAR, "the recovery has taken its replica away"
     target = PartitionReassignment(name=TOPIC, partition=0, replicas=(FAR, NEAR))
     await zones.admin(ReassignPartitionsRequest(assignments=(target,)), at=FAR)
-    assert [b"new"] == await first_records(zones, NEAR, END)
+    assert await first_records(zones, NEAR, END) == [b"new"]
 
 
 @pytest.mark.ci
@@ -247,10 +247,10 @@ async def test_the_metric_and_the_balance_count_reads_at_the_node_that_serves_th
     await zones.run_for(1)
     await zones.write(bytes(20_000))
     planned = await balance
-    assert [1] * 5 == [len(one.seen) for one in consumers]
+    assert [len(one.seen) for one in consumers] == [1] * 5
     # Each node receives the record. The leader also sends it to two followers and two consumers.
     loads = [one["before"]["bytes_per_s"] for one in json.loads(planned.stdout)["brokers"]]
-    assert [5, 4, 1] == [round(load / loads[2], 2) for load in loads]
+    assert [round(load / loads[2], 2) for load in loads] == [5, 4, 1]
 
     async def counts(node_id):
         reader, writer = await asyncio.open_connection("127.0.0.1", http_port_of(node_id))
@@ -260,4 +260,4 @@ async def test_the_metric_and_the_balance_count_reads_at_the_node_that_serves_th
         names = "kafka_server_brokertopicmetrics_bytesout_total", "kraft_follower_read_bytes_total"
         return [int(found[name]) // 20_000 for name in names]
 
-    assert [[2, 0], [3, 3]] == [await consumers[0].run(counts(node_id), "scrape") for node_id in (LEADER, NEAR)]
+    assert [await consumers[0].run(counts(node_id), "scrape") for node_id in (LEADER, NEAR)] == [[2, 0], [3, 3]]

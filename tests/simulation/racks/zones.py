@@ -104,7 +104,7 @@ class Consumer(Client):
 
     async def begin_wait(self, node_id: int, offset: int) -> asyncio.Task:
         """Begin a long poll that finds nothing yet, and return the task of its outcome."""
-        assert [] == await self.fetch(node_id, offset)
+        assert await self.fetch(node_id, offset) == []
         waiting = asyncio.ensure_future(self.fetch(node_id, offset, wait_ms=LONG_WAIT_MS))
         await self.cluster.run_for(PROMPT_S)
         assert not waiting.done()
@@ -136,7 +136,7 @@ class Consumer(Client):
         """Wait until it has as many records as `expected`, and check that they are those."""
         expected = list(expected)
         await self.cluster.until(lambda: len(self.seen) >= len(expected), "all records read", within_s)
-        assert expected == self.seen, self.seen
+        assert self.seen == expected, self.seen
 
 
 class Zones:

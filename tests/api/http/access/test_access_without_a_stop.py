@@ -68,7 +68,7 @@ async def load(api, headers=None):
         for user in users:
             user.cancel()
         await asyncio.gather(*users, return_exceptions=True)
-    assert {(200, "")} == set(made.statuses)
+    assert set(made.statuses) == {(200, "")}
 
 
 async def test_no_request_fails_on_the_way_to_access_control(api):
@@ -85,4 +85,4 @@ async def test_no_request_fails_on_the_way_to_access_control(api):
         for control in (AccessControl.REPORT, AccessControl.ON, AccessControl.OFF, AccessControl.ON):
             await node.admin(SetAccessControlRequest(control=control), timeout_s=30)
             await running.go_on()
-    assert 401 == (await api.fetch("t", 0)).status
+    assert (await api.fetch("t", 0)).status == 401

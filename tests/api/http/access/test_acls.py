@@ -45,7 +45,7 @@ class Client:
 
     async def acls(self, query=""):
         status, body = await self("GET", f"{C}/acls?{query}")
-        assert 200 == status
+        assert status == 200
         return [(one["resource_name"], one["principal"]) for one in body["data"]]
 
 
@@ -65,23 +65,23 @@ async def client(tmp_path):
 
 
 async def test_acls_are_created_found_and_deleted(client):
-    assert (201, None) == await client("POST", f"{C}/acls", ACL)
+    assert await client("POST", f"{C}/acls", ACL) == (201, None)
     link = client.headers["Location"]
     others = [
         ACL | {"principal": "User:bob", "permission": "deny"},
         ACL | {"resource_name": "or", "pattern_type": "PREFIXED"},
     ]
-    assert (201, None) == await client("POST", f"{C}/acls:batch", {"data": others})
-    assert [("or", "User:alice"), ("orders", "User:alice"), ("orders", "User:bob")] == sorted(await client.acls())
-    assert [("orders", "User:alice")] == await client.acls("resource_name=orders&principal=User:alice")
-    assert 3 == len(await client.acls("resource_type=topic&pattern_type=match&resource_name=orders"))
+    assert await client("POST", f"{C}/acls:batch", {"data": others}) == (201, None)
+    assert sorted(await client.acls()) == [("or", "User:alice"), ("orders", "User:alice"), ("orders", "User:bob")]
+    assert await client.acls("resource_name=orders&principal=User:alice") == [("orders", "User:alice")]
+    assert len(await client.acls("resource_type=topic&pattern_type=match&resource_name=orders")) == 3
     status, found = await client("GET", link.removeprefix(client.url))
-    assert (200, 1) == (status, len(found["data"]))
+    assert (status, len(found["data"])) == (200, 1)
     assert ACL.items() <= found["data"][0].items()
-    assert (link, "KafkaAcl") == (found["data"][0]["metadata"]["self"], found["data"][0]["kind"])
+    assert (found["data"][0]["metadata"]["self"], found["data"][0]["kind"]) == (link, "KafkaAcl")
     status, removed = await client("DELETE", f"{C}/acls?{EVERY}&principal=User:alice")
-    assert (200, ["or", "orders"]) == (status, sorted(one["resource_name"] for one in removed["data"]))
-    assert [("orders", "User:bob")] == await client.acls()
+    assert (status, sorted(one["resource_name"] for one in removed["data"])) == (200, ["or", "orders"])
+    assert await client.acls() == [("orders", "User:bob")]
 
 
 @pytest.mark.sampled(2)
@@ -100,44 +100,44 @@ async def test_acls_are_created_found_and_deleted(client):
 )
 async def test_an_invalid_acl_is_refused_with_its_reason(client, changed, named):
     status, error = await client("POST", f"{C}/acls:batch", {"data": [ACL, ACL | changed]})
-    assert (400, 40002) == (status, error["error_code"])
+    assert (status, error["error_code"]) == (400, 40002)
     assert named in error["message"]
-    assert [] == await client.acls()
+    assert await client.acls() == []
 
 
 async def test_a_filter_that_could_delete_too_much_must_be_complete(client):
     await client("POST", f"{C}/acls", ACL)
     status, error = await client("DELETE", f"{C}/acls?principal=User:bob")
-    assert 400 == status
+    assert status == 400
     assert "resource_type" in error["message"]
-    assert 400 == (await client("GET", f"{C}/acls?operation=FLY"))[0]
-    assert 400 == (await client("GET", f"{C}/acls?user=alice"))[0]
-    assert [("orders", "User:alice")] == await client.acls()
+    assert (await client("GET", f"{C}/acls?operation=FLY"))[0] == 400
+    assert (await client("GET", f"{C}/acls?user=alice"))[0] == 400
+    assert await client.acls() == [("orders", "User:alice")]
 
 
 async def test_a_check_names_the_acl(client):
     asked = f"{C}/acls:check?principal=User:alice&operation=describe&resource_name=orders"
     status, answer = await client("GET", asked)
-    assert (200, False, None) == (status, answer["is_allowed"], answer["acl"])
+    assert (status, answer["is_allowed"], answer["acl"]) == (200, False, None)
     await client("POST", f"{C}/acls", ACL)
     _, answer = await client("GET", asked)
-    assert (True, "WRITE", "off") == (answer["is_allowed"], answer["acl"]["operation"], answer["access_control"])
-    assert 400 == (await client("GET", f"{C}/acls:check?principal=User:alice"))[0]
+    assert (answer["is_allowed"], answer["acl"]["operation"], answer["access_control"]) == (True, "WRITE", "off")
+    assert (await client("GET", f"{C}/acls:check?principal=User:alice"))[0] == 400
 
 
 async def test_a_user_who_switches_access_control_on_can_switch_it_off_again(client):
     path = f"{C}/access-control"
-    assert "off" == (await client("GET", path))[1]["control"]
-    assert "report" == (await client("PUT", path, {"control": "report"}))[1]["control"]
+    assert (await client("GET", path))[1]["control"] == "off"
+    assert (await client("PUT", path, {"control": "report"}))[1]["control"] == "report"
     status, error = await client("PUT", path, {"control": "on"})
-    assert [] == (await client("GET", path))[1]["refusals"], "the report does not list the requests for it"
-    assert (409, 40903) == (status, error["error_code"])
+    assert (await client("GET", path))[1]["refusals"] == [], "the report does not list the requests for it"
+    assert (status, error["error_code"]) == (409, 40903)
     assert "kraft acl grant NAME admin" in error["message"]
     administrator = {"resource_type": "CLUSTER", "resource_name": "kafka-cluster", "operation": "ALTER"}
     await client("POST", f"{C}/acls", ACL | administrator | {"principal": "User:ANONYMOUS"})
-    assert "on" == (await client("PUT", path, {"control": "on"}))[1]["control"]
-    assert "off" == (await client("PUT", path, {"control": "off"}))[1]["control"]
-    assert 400 == (await client("PUT", path, {"control": "perhaps"}))[0]
+    assert (await client("PUT", path, {"control": "on"}))[1]["control"] == "on"
+    assert (await client("PUT", path, {"control": "off"}))[1]["control"] == "off"
+    assert (await client("PUT", path, {"control": "perhaps"}))[0] == 400
 
 
 @pytest.mark.ci
@@ -150,10 +150,10 @@ async def test_every_node_shows_the_refusals_of_all(tmp_path):
         _, shown = await third("GET", f"{C}/access-control")
         hers = [one for one in shown["refusals"] if one["principal"] == "User:alice"]
         counts = [(one["operation"], one["resource_type"], one["name"], one["count"]) for one in hers]
-        assert [("READ", "TOPIC", "orders", 2), ("READ", "TOPIC", "bills", 1)] == counts
+        assert counts == [("READ", "TOPIC", "orders", 2), ("READ", "TOPIC", "bills", 1)]
         await first("POST", f"{C}/acls", ACL | {"operation": "READ"})
         _, shown = await first("GET", f"{C}/access-control")
-        assert ["bills"] == [one["name"] for one in shown["refusals"] if one["principal"] == "User:alice"], (
+        assert [one["name"] for one in shown["refusals"] if one["principal"] == "User:alice"] == ["bills"], (
             "what is missing"
         )
 
@@ -165,7 +165,7 @@ async def test_a_wrong_password_is_logged_without_unknown_names(client):
         for user in ("alice", "hunter2"):
             login = {"Authorization": "Basic " + b64encode(f"{user}:wrong".encode()).decode()}
             async with client.session.get(f"{client.url}{C}/topics", headers=login) as response:
-                assert 401 == response.status
+                assert response.status == 401
     failed = [one for one in events if one["event"] == "login failed"]
-    assert ["alice", None] == [one["user"] for one in failed]
+    assert [one["user"] for one in failed] == ["alice", None]
     assert "hunter2" not in str(events)

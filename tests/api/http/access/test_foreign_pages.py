@@ -36,7 +36,7 @@ async def test_a_foreign_page_changes_nothing(api):
         for name, value in FOREIGN.items():
             assert is_refused(await api(method, path, headers={name: value})), (name_of(route), name)
         if method == "GET":
-            assert 403 == (await api("HEAD", path, headers=FOREIGN)).status, name_of(route)
+            assert (await api("HEAD", path, headers=FOREIGN)).status == 403, name_of(route)
 
 
 @pytest.mark.ci
@@ -52,26 +52,26 @@ async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
     """These routes say nothing about the cluster."""
     opened = [route.path for route in routes() if route.is_open]
     console = ["/console/operations.js", "/console", "/docs", "/console/{path:.+}", "/console/manual/{path:.+}"]
-    assert {"/healthz", "/readyz", "/caughtupz", "/openapi.json", *console} == set(opened)
+    assert set(opened) == {"/healthz", "/readyz", "/caughtupz", "/openapi.json", *console}
     for path in opened:
         file = "README.md" if "/manual/" in path else "main.js"
         answer = await api("GET", path.replace("{path:.+}", file), headers={"Host": "www.example.com"})
-        assert (302 if path == "/docs" else 200) == answer.status
+        assert answer.status == (302 if path == "/docs" else 200)
 
 
 @pytest.mark.ci
 async def test_clients_without_a_browser_are_let_in(api):
     for route in routes():
         answer = await api(route.method, path_of(route), params={"timeout": "1"})
-        assert 403 != answer.status, (name_of(route), answer)
+        assert answer.status != 403, (name_of(route), answer)
 
 
 def test_only_reading_methods_count_as_reads():
     """A GET that moves a consumer's position is a write; a new route with another method is one by itself."""
     reads = {route.method for route in routes() if not route.is_write}
-    assert {"GET"} == reads
-    assert ["GET /consumers/{group}/instances/{instance}/records"] == [
-        name_of(route) for route in routes() if route.is_write and route.method == "GET"
+    assert reads == {"GET"}
+    assert [name_of(route) for route in routes() if route.is_write and route.method == "GET"] == [
+        "GET /consumers/{group}/instances/{instance}/records"
     ]
 
 
@@ -109,7 +109,7 @@ async def test_pages_that_hide_their_origin_or_lie_beside_the_node_are_foreign(a
     ids=str,
 )
 async def test_pages_of_the_node_itself_may_write(api, headers):
-    assert 201 == (await create(api, **headers)).status
+    assert (await create(api, **headers)).status == 201
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ async def test_pages_of_the_node_itself_may_write(api, headers):
     ],
 )  # fmt: skip
 async def test_addresses_and_names_in_private_networks_need_no_setting(api, host):
-    assert 200 == (await api("GET", "/v3/clusters", headers={"Host": host})).status
+    assert (await api("GET", "/v3/clusters", headers={"Host": host})).status == 200
 
 
 @pytest.mark.parametrize(
@@ -140,16 +140,16 @@ async def test_other_names_are_refused(api, host):
 class TestASetting:
     async def test_the_setting_names_more_hosts_and_their_pages(self, api):
         answer = await api("GET", "/v3/clusters", headers={"Host": "Kafka.example.com:8082"})
-        assert 200 == answer.status
+        assert answer.status == 200
         proxied = {"Host": "10.1.2.3:8082", "Origin": "https://kafka.example.com", "Sec_Fetch_Site": "cross-site"}
-        assert 201 == (await create(api, **proxied)).status
+        assert (await create(api, **proxied)).status == 201
 
     async def test_the_setting_is_not_needed_for_the_configured_names(self, api):
-        assert 200 == (await api("GET", "/v3/clusters", headers={"Host": "node1.example.com"})).status
+        assert (await api("GET", "/v3/clusters", headers={"Host": "node1.example.com"})).status == 200
         assert is_refused(await create(api, Origin="http://node1.example.com:3000"))
 
 
 async def test_the_advertised_names_of_all_nodes_are_known(api):
     """Links and forwarded requests name other nodes."""
     api.cluster._register(9, 8082, host="node2.example.com")
-    assert 200 == (await api("GET", "/v3/clusters", headers={"Host": "node2.example.com:1"})).status
+    assert (await api("GET", "/v3/clusters", headers={"Host": "node2.example.com:1"})).status == 200

@@ -72,37 +72,37 @@ def tokens(closed):
 )  # fmt: skip
 async def test_credentials_that_are_none_are_refused_even_where_nothing_is_needed(closed, given):
     answer = await closed("GET", "/healthz", headers={"Authorization": given})
-    assert (401, 40101) == (answer.status, answer.body["error_code"])
-    assert 'Basic realm="kraft", charset="UTF-8"' == answer.headers["WWW-Authenticate"]
+    assert (answer.status, answer.body["error_code"]) == (401, 40101)
+    assert answer.headers["WWW-Authenticate"] == 'Basic realm="kraft", charset="UTF-8"'
 
 
 async def test_wrong_credentials_are_refused_while_access_control_is_off_but_not_before_there_are_users(two_nodes):
     """A proxy with logins of its own may forward them."""
     two_nodes.cluster.ask(SetMetadataVersionRequest(version=2))
-    assert 200 == (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status
+    assert (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status == 200
     two_nodes.cluster.ask(AlterUserRequest(name="bob", credentials=credentials_of("bob", salt=b"salt" * 4)))
-    assert 401 == (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status
+    assert (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status == 401
 
 
 async def test_a_certificate_that_names_no_user_is_refused_and_audited():
     node, request = Mock(), Mock(headers={}, remote="127.0.0.1")
     with pytest.raises(ApiError) as refused:
         await log_in(node, request, principal_of_certificate=Mock(side_effect=UnmappedCertificateError("CN=eve")))
-    assert 401 == refused.value.status
+    assert refused.value.status == 401
     assert "CN=eve" in str(node.audit.login_failed.call_args)
 
 
 async def test_too_many_logins_at_once_are_refused(closed, monkeypatch):
     monkeypatch.setattr(passwords, "CHECKS_PER_ADDRESS_MAX", 0)
     answer = await closed("GET", "/v3/clusters", headers=basic("alice"))
-    assert (429, "1") == (answer.status, answer.headers["Retry-After"])
+    assert (answer.status, answer.headers["Retry-After"]) == (429, "1")
 
 
 async def test_a_token_proves_its_user(closed, tokens):
-    assert 200 == (await closed.fetch("t", 0, headers={"Authorization": f"Bearer {signed()}"})).status
+    assert (await closed.fetch("t", 0, headers={"Authorization": f"Bearer {signed()}"})).status == 200
     answer = await closed.fetch("t", 0, headers={"Authorization": f"bearer {signed(exp=NOW_S - 1)}"})
-    assert (401, "the token has expired") == (answer.status, answer.body["message"])
-    assert 'Bearer realm="kraft", error="invalid_token"' == answer.headers["WWW-Authenticate"]
+    assert (answer.status, answer.body["message"]) == (401, "the token has expired")
+    assert answer.headers["WWW-Authenticate"] == 'Bearer realm="kraft", error="invalid_token"'
     anonymous = await closed.fetch("t", 0)
     assert anonymous.headers["WWW-Authenticate"].endswith('charset="UTF-8", Bearer realm="kraft"')
 
@@ -111,14 +111,14 @@ async def test_a_token_with_many_groups_is_taken_also_for_another_node(closed, t
     token = signed(groups=[f"{number:036}" for number in range(1200)])
     assert 60_000 < len(token) <= 64 * 1024
     for partition in (0, 1):
-        assert 200 == (await closed.fetch("t", partition, headers={"Authorization": f"Bearer {token}"})).status
+        assert (await closed.fetch("t", partition, headers={"Authorization": f"Bearer {token}"})).status == 200
 
 
 async def test_large_headers_do_not_add_up_without_end(closed):
     reader, writer = await asyncio.open_connection("127.0.0.1", closed.cluster.listeners[0].port)
     writer.write(b"GET /healthz HTTP/1.1\r\n" + b"".join(b"x-%d: %b\r\n" % (n, b"x" * 60_000) for n in range(20)))
     with contextlib.suppress(ConnectionError):
-        assert b"" == await asyncio.wait_for(reader.read(), 5), "closed long before the deadline of a head"
+        assert await asyncio.wait_for(reader.read(), 5) == b"", "closed long before the deadline of a head"
     writer.close()
 
 
@@ -157,9 +157,9 @@ async def test_a_long_poll_ends_with_the_right_and_with_the_user(closed, end, st
     end(closed.cluster)
     async with asyncio.timeout(SOON_S):
         answer = await poll
-    assert (status, "User:alice") == (
-        answer.status,
-        answer.body["message"][answer.body["message"].index("User") :][:10],
+    assert (answer.status, answer.body["message"][answer.body["message"].index("User") :][:10]) == (
+        status,
+        "User:alice",
     )
 
 
@@ -168,7 +168,7 @@ async def test_a_long_poll_ends_with_the_right_and_with_the_user(closed, end, st
 async def test_a_long_poll_ends_with_its_token(closed, tokens, node):
     poll = begin_poll(closed, node, {"Authorization": f"Bearer {signed(exp=NOW_S + 0.3)}"})
     async with asyncio.timeout(0.3 + SOON_S):
-        assert 401 == (await poll).status
+        assert (await poll).status == 401
 
 
 async def test_other_changes_of_users_and_acls_disturb_no_poll(closed):
@@ -180,7 +180,7 @@ async def test_other_changes_of_users_and_acls_disturb_no_poll(closed):
     written = await closed(
         "POST", RECORDS.format(closed.cluster.led_by("t", 1)), json={"value": None}, headers=basic("alice")
     )
-    assert (200, 200) == (written.status, (await poll).status)
+    assert (written.status, (await poll).status) == (200, 200)
 
 
 @pytest.mark.sampled(1)
@@ -191,13 +191,13 @@ async def test_a_stream_ends_with_the_right_and_with_the_user(closed, end, statu
         path = "/v3/clusters/-/topics/t/records"
         await connection.send_head("POST", path, "Transfer-Encoding: chunked", "Content-Type: application/json", login)
         await connection.send_chunk(document("v"))
-        assert 200 == (await connection.read_head()).status
-        assert 200 == json.loads(await connection.read_chunk())["error_code"]
+        assert (await connection.read_head()).status == 200
+        assert json.loads(await connection.read_chunk())["error_code"] == 200
         end(closed.cluster)
         async with asyncio.timeout(SOON_S):
             last = json.loads(await connection.read_chunk())
-            assert (status, "not_written") == (last["error_code"] // 100, last["outcome"])
-            assert b"" == await connection.read_chunk()
+            assert (last["error_code"] // 100, last["outcome"]) == (status, "not_written")
+            assert await connection.read_chunk() == b""
 
 
 @pytest.mark.sampled(2)
@@ -209,14 +209,14 @@ async def test_a_stream_of_records_ends_with_the_right_and_with_the_user(closed,
     url = closed.cluster.url(f"/v3/clusters/-/topics/t/partitions/{partition}/records:stream")
     headers = {**basic("alice"), "Accept": "application/x-ndjson"}
     async with closed.cluster.client.get(url, headers=headers) as response:
-        assert 200 == response.status
-        assert "start" == json.loads(await response.content.readline())["event"]
+        assert response.status == 200
+        assert json.loads(await response.content.readline())["event"] == "start"
         await is_waiting(closed, node)
         end(closed.cluster)
         async with asyncio.timeout(SOON_S):
             last = json.loads(await response.content.readline())
-            assert ("end", "error", status) == (last["event"], last["reason"], last["error_code"] // 100)
-            assert b"" == await response.content.read()
+            assert (last["event"], last["reason"], last["error_code"] // 100) == ("end", "error", status)
+            assert await response.content.read() == b""
 
 
 async def test_a_stream_of_writes_ends_if_its_permission_ends_during_a_write(closed, monkeypatch):
@@ -235,6 +235,6 @@ async def test_a_stream_of_writes_ends_if_its_permission_ends_during_a_write(clo
         await connection.send_head("POST", path, "Transfer-Encoding: chunked", "Content-Type: application/json", login)
         await connection.send_chunk(document("allowed"))
         await connection.read_head()
-        assert 200 == json.loads(await connection.read_chunk())["error_code"]
+        assert json.loads(await connection.read_chunk())["error_code"] == 200
         await connection.send_chunk(document("refused"))
-        assert 40301 == json.loads(await connection.read_chunk())["error_code"]
+        assert json.loads(await connection.read_chunk())["error_code"] == 40301

@@ -55,12 +55,12 @@ async def write_elsewhere(api, user="alice", **options):
 
 @pytest.mark.ci
 async def test_a_request_has_the_clients_rights_at_the_other_node_too(closed, sent):
-    assert 200 == (await write_elsewhere(closed)).status
-    assert 200 == (await closed.fetch("t", closed.cluster.led_by("t", 2), headers=login("bob"))).status
+    assert (await write_elsewhere(closed)).status == 200
+    assert (await closed.fetch("t", closed.cluster.led_by("t", 2), headers=login("bob"))).status == 200
     assert ",User%3Aalice,127.0.0.1," in sent[0][3][IDENTITY]
     assert ",User%3Abob," in sent[1][3][IDENTITY]
     closed.cluster.ask(AlterAclsRequest(added=(deny("alice", Operation.WRITE, ResourceType.TOPIC, "t"),)))
-    assert 403 == (await write_elsewhere(closed)).status
+    assert (await write_elsewhere(closed)).status == 403
 
 
 async def test_only_a_request_that_says_so_has_the_rights_of_a_node(closed):
@@ -69,7 +69,7 @@ async def test_only_a_request_that_says_so_has_the_rights_of_a_node(closed):
     principals = [
         signature.sign(receiver, "GET", "/", {}, as_node=as_node)[IDENTITY].split(",")[6] for as_node in (True, False)
     ]
-    assert ["", "User%3AANONYMOUS"] == principals
+    assert principals == ["", "User%3AANONYMOUS"]
 
 
 @pytest.mark.sampled(2)
@@ -77,14 +77,14 @@ async def test_only_a_request_that_says_so_has_the_rights_of_a_node(closed):
 async def test_a_client_cannot_send_the_headers_of_nodes(closed, name):
     for user in ("alice", "root"):
         answer = await closed("GET", "/v3/clusters", headers={**login(user), name: "1"})
-        assert (400, NODE_ONLY) == (answer.status, answer.body["error_code"])
+        assert (answer.status, answer.body["error_code"]) == (400, NODE_ONLY)
 
 
 async def test_a_copy_of_a_signed_request_is_refused(closed, sent):
-    assert 200 == (await write_elsewhere(closed)).status
+    assert (await write_elsewhere(closed)).status == 200
     node, method, path, headers = sent[0]
     answer = await closed(method, path, node=node, headers=headers, data=b"")
-    assert (400, NODE_ONLY) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (400, NODE_ONLY)
 
 
 @pytest.mark.sampled(2)
@@ -106,21 +106,21 @@ async def test_a_copy_of_a_signed_request_is_refused(closed, sent):
 async def test_a_signature_fits_one_request_only(closed, sent, monkeypatch, change):
     """The request has not arrived: only the change can be the reason."""
     monkeypatch.setattr(SequenceWindow, "accept", lambda *_: True)
-    assert 200 == (await write_elsewhere(closed)).status
+    assert (await write_elsewhere(closed)).status == 200
     node, method, path, headers = sent[0]
-    assert NODE_ONLY != (await closed(method, path, node=node, headers=headers, data=b"")).body.get("error_code")
+    assert (await closed(method, path, node=node, headers=headers, data=b"")).body.get("error_code") != NODE_ONLY
     node, method, path, headers = change(*sent[0])
     answer = await closed(method, path, node=node, headers=headers, data=b"")
-    assert (400, NODE_ONLY) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (400, NODE_ONLY)
 
 
 @pytest.mark.ci
 async def test_a_restart_of_the_receiver_makes_old_signatures_worthless(closed, sent, monkeypatch):
-    assert 200 == (await write_elsewhere(closed)).status
+    assert (await write_elsewhere(closed)).status == 200
     node, method, path, headers = sent[0]
     closed.cluster.context(node).node_signature._seen.clear()
     monkeypatch.setattr(FakeNode, "broker_epoch", 1_000)
-    assert NODE_ONLY == (await closed(method, path, node=node, headers=headers, data=b"")).body["error_code"]
+    assert (await closed(method, path, node=node, headers=headers, data=b"")).body["error_code"] == NODE_ONLY
 
 
 async def test_a_node_that_does_not_know_the_secret_yet_tries_again(closed, monkeypatch):
@@ -132,14 +132,14 @@ async def test_a_node_that_does_not_know_the_secret_yet_tries_again(closed, monk
         return {} if len(calls) == 1 else sign(self, *request, as_node=as_node)
 
     monkeypatch.setattr(NodeSignature, "sign", late)
-    assert 200 == (await write_elsewhere(closed)).status
-    assert 2 == len(calls)
+    assert (await write_elsewhere(closed)).status == 200
+    assert len(calls) == 2
 
 
 async def test_a_wrong_signature_is_refused_while_access_control_is_off_too(closed):
     """The node that sent it tries again; it must not become an anonymous client."""
     closed.cluster.ask(SetAccessControlRequest(control=AccessControl.OFF))
-    assert NODE_ONLY == (await closed("GET", "/v3/clusters", headers={IDENTITY: "1"})).body["error_code"]
+    assert (await closed("GET", "/v3/clusters", headers={IDENTITY: "1"})).body["error_code"] == NODE_ONLY
 
 
 async def test_a_cluster_without_a_secret_believes_every_client(two_nodes, sent):
@@ -147,14 +147,14 @@ async def test_a_cluster_without_a_secret_believes_every_client(two_nodes, sent)
     await two_nodes.topic("t", partitions=2)
     here = RECORDS.format(two_nodes.cluster.led_by("t", 1))
     for is_signed in (False, True):
-        assert 200 == (await write_elsewhere(two_nodes, None)).status
-        assert is_signed == (IDENTITY in sent.pop()[3])
-        assert 200 == (await two_nodes("POST", here, json={"value": None}, headers={FORWARDED: "2"})).status
+        assert (await write_elsewhere(two_nodes, None)).status == 200
+        assert (IDENTITY in sent.pop()[3]) == is_signed
+        assert (await two_nodes("POST", here, json={"value": None}, headers={FORWARDED: "2"})).status == 200
         two_nodes.cluster.ask(SetMetadataVersionRequest(version=2))
 
 
 def test_numbers_are_new_once_in_any_order():
     window = SequenceWindow()
-    assert [True, False, True, True, False] == [window.accept(number) for number in (5, 5, 3, 4, 3)]
+    assert [window.accept(number) for number in (5, 5, 3, 4, 3)] == [True, False, True, True, False]
     assert window.accept(3 + WINDOW_SIZE)
     assert not window.accept(3)

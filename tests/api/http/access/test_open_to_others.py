@@ -17,14 +17,14 @@ def settings():
 async def test_clients_on_other_machines_must_log_in(two_nodes, control, monkeypatch):
     two_nodes.cluster.apply_acls("alice")
     two_nodes.cluster.ask(SetAccessControlRequest(control=control))
-    assert 200 == (await two_nodes("GET", "/v3/clusters/-/topics")).status, "on this machine nothing changes"
+    assert (await two_nodes("GET", "/v3/clusters/-/topics")).status == 200, "on this machine nothing changes"
     monkeypatch.setattr("api.http.access.login.is_loopback", lambda _: False)
     topic, alice = {"topic_name": "t", "partitions_count": 2}, basic("alice")
-    assert 401 == (await two_nodes("POST", "/v3/clusters/-/topics", json=topic)).status
-    assert 201 == (await two_nodes("POST", "/v3/clusters/-/topics", json=topic, headers=alice)).status
+    assert (await two_nodes("POST", "/v3/clusters/-/topics", json=topic)).status == 401
+    assert (await two_nodes("POST", "/v3/clusters/-/topics", json=topic, headers=alice)).status == 201
     for partition in (0, 1):
         refused = await two_nodes.fetch("t", partition)
-        assert 401 == refused.status
+        assert refused.status == 401
         assert "WWW-Authenticate" in refused.headers
-        assert 200 == (await two_nodes.fetch("t", partition, headers=alice)).status, "forwarded or not"
-    assert 200 == (await two_nodes("GET", "/healthz")).status
+        assert (await two_nodes.fetch("t", partition, headers=alice)).status == 200, "forwarded or not"
+    assert (await two_nodes("GET", "/healthz")).status == 200

@@ -24,7 +24,7 @@ class Clock:
 
 @pytest.fixture(autouse=True)
 async def latest_version(api):
-    assert 200 == (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status
+    assert (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status == 200
 
 
 @pytest.fixture
@@ -38,25 +38,25 @@ def clock(cluster) -> Clock:
 async def test_a_writer_above_its_limit_is_refused_until_later(api, cluster, clock):
     await api.topic()
     await limit(api, {"client_id": None}, producer_byte_rate=KIB)
-    assert 200 == (await write(api, 15 * KIB)).status, "within the limit before, so it is written"
+    assert (await write(api, 15 * KIB)).status == 200, "within the limit before, so it is written"
     refused = await write(api, 1)
-    assert (429, 42901, "not_written") == (refused.status, refused.body["error_code"], refused.body["outcome"])
-    assert 11 == int(refused.headers["Retry-After"]), "20.1 KiB of Base64, less the 10 that it may use at once"
-    assert 1 == cluster.log("t").log_end_offset
+    assert (refused.status, refused.body["error_code"], refused.body["outcome"]) == (429, 42901, "not_written")
+    assert int(refused.headers["Retry-After"]) == 11, "20.1 KiB of Base64, less the 10 that it may use at once"
+    assert cluster.log("t").log_end_offset == 1
     clock.now_ms += 11_000
-    assert 200 == (await write(api, 1)).status
+    assert (await write(api, 1)).status == 200
 
 
 async def test_a_reader_above_its_limit_is_refused_on_each_way_to_read(api, clock):
     await api.topic()
     await write(api, 20 * KIB)
     await limit(api, {"client_id": None}, consumer_byte_rate=KIB)
-    assert 200 == (await api("GET", READS)).status
-    assert 429 == (await api("GET", READS)).status
-    assert 429 == (await api("GET", "/topics/t/partitions/0/records?offset=0")).status
-    assert 429 == (await api("POST", f"{READS}:consume", json={})).status
-    assert 429 == (await api("GET", "/consumers/g/instances/i/records")).status
-    assert 200 == (await write(api, 1)).status, "writes have a limit of their own"
+    assert (await api("GET", READS)).status == 200
+    assert (await api("GET", READS)).status == 429
+    assert (await api("GET", "/topics/t/partitions/0/records?offset=0")).status == 429
+    assert (await api("POST", f"{READS}:consume", json={})).status == 429
+    assert (await api("GET", "/consumers/g/instances/i/records")).status == 429
+    assert (await write(api, 1)).status == 200, "writes have a limit of their own"
 
 
 async def test_a_stream_above_its_limit_pauses(api, clock, monkeypatch):
@@ -69,7 +69,7 @@ async def test_a_stream_above_its_limit_pauses(api, clock, monkeypatch):
         await limit(api, {"client_id": None}, consumer_byte_rate=KIB)
         await write(api, 20 * KIB)
         await write(api, 1)
-        assert 20 * KIB < len(await response.content.readline())
+        assert len(await response.content.readline()) > 20 * KIB
         following = asyncio.ensure_future(response.content.readline())
         await asyncio.wait([following], timeout=0.3)
         assert not following.done()
@@ -87,20 +87,20 @@ async def test_a_search_counts_what_it_reads(api, clock, monkeypatch):
     searching = asyncio.ensure_future(api("GET", path, headers={"Accept": "application/x-ndjson"}))
     for _ in range(2):
         await until(lambda: api.cluster.context(1)._polls)
-        assert 6 == int((await api("GET", READS)).headers["Retry-After"]), "15.1 KiB, less 10 that it may use at once"
+        assert int((await api("GET", READS)).headers["Retry-After"]) == 6, "15.1 KiB, less 10 that it may use at once"
         assert not searching.done()
         clock.now_ms += 30_000
         await asyncio.wait([searching], timeout=0.1)
-    assert 2 == (await searching).body[-1]["searched_records"]
+    assert (await searching).body[-1]["searched_records"] == 2
 
 
 async def test_each_client_id_has_its_own_share(api, clock):
     await api.topic()
     await limit(api, {"client_id": None}, producer_byte_rate=KIB)
     await write(api, 20 * KIB, headers={CLIENT_ID: "billing"})
-    assert 429 == (await write(api, 1, headers={CLIENT_ID: "billing"})).status
-    assert 200 == (await write(api, 1, headers={CLIENT_ID: "shop"})).status
-    assert 200 == (await write(api, 1)).status
+    assert (await write(api, 1, headers={CLIENT_ID: "billing"})).status == 429
+    assert (await write(api, 1, headers={CLIENT_ID: "shop"})).status == 200
+    assert (await write(api, 1)).status == 200
 
 
 @pytest.mark.ci
@@ -111,9 +111,9 @@ async def test_a_forwarded_write_counts_once(two_nodes, clock):
     leader = api.cluster.leader_of("t", 0)
     await limit(api, {"client_id": None}, producer_byte_rate=KIB)
     other = 3 - leader
-    assert 200 == (await write(api, 20 * KIB, node=other)).status
-    assert 429 == (await write(api, 1, node=other)).status
-    assert 200 == (await write(api, 1, node=leader)).status
+    assert (await write(api, 20 * KIB, node=other)).status == 200
+    assert (await write(api, 1, node=other)).status == 429
+    assert (await write(api, 1, node=leader)).status == 200
 
 
 async def test_a_client_that_claims_to_be_a_node_has_its_quota(api, clock):
@@ -121,18 +121,18 @@ async def test_a_client_that_claims_to_be_a_node_has_its_quota(api, clock):
     await limit(api, {"client_id": None}, producer_byte_rate=KIB)
     claim = {FORWARDED: "1"}
     await write(api, 20 * KIB, headers=claim)
-    assert 429 == (await write(api, 1, headers=claim)).status
+    assert (await write(api, 1, headers=claim)).status == 429
 
 
 async def test_topics_and_partitions_are_limited_by_their_number(api, clock):
     await limit(api, {"user": None}, controller_mutation_rate=1)
     await api.topic("a", 20)
     refused = await api("POST", "/v3/clusters/-/topics", json={"topic_name": "b"})
-    assert (429, 42901, 9) == (refused.status, refused.body["error_code"], int(refused.headers["Retry-After"]))
-    assert 429 == (await api("DELETE", "/v3/clusters/-/topics/a")).status
-    assert 429 == (await api("PATCH", "/v3/clusters/-/topics/a", json={"partitions_count": 21})).status
+    assert (refused.status, refused.body["error_code"], int(refused.headers["Retry-After"])) == (429, 42901, 9)
+    assert (await api("DELETE", "/v3/clusters/-/topics/a")).status == 429
+    assert (await api("PATCH", "/v3/clusters/-/topics/a", json={"partitions_count": 21})).status == 429
     clock.now_ms += 9_000
-    assert 204 == (await api("DELETE", "/v3/clusters/-/topics/a")).status
+    assert (await api("DELETE", "/v3/clusters/-/topics/a")).status == 204
 
 
 async def test_a_stream_is_read_more_slowly(api, cluster, clock):
@@ -143,7 +143,7 @@ async def test_a_stream_is_read_more_slowly(api, cluster, clock):
     async with RawConnection(cluster.listeners[0].port) as connection:
         await connection.send_head("POST", path, "Transfer-Encoding: chunked", "Content-Type: application/json")
         await connection.send_chunk(record)
-        assert 200 == (await connection.read_head()).status
+        assert (await connection.read_head()).status == 200
         await connection.read_chunk()
         times_s = []
         for _ in range(2):
@@ -152,7 +152,7 @@ async def test_a_stream_is_read_more_slowly(api, cluster, clock):
             times_s.append(now_s())
         assert times_s[1] - times_s[0] >= 0.3, "104 KiB after the second record, and 100 may be used at once"
         await connection.send_chunk(b"")
-        assert b"" == await connection.read_chunk(), "the end does not wait"
+        assert await connection.read_chunk() == b"", "the end does not wait"
 
 
 async def test_quotas_are_listed_changed_and_removed(api):
@@ -160,12 +160,12 @@ async def test_quotas_are_listed_changed_and_removed(api):
     await limit(api, {"user": "ann", "client_id": None}, producer_byte_rate=6)
     await limit(api, {"ip": "::0001"}, connection_creation_rate=7)
     listed = (await api("GET", QUOTAS)).body
-    assert [
+    assert [(one["entity"], one["limits"]) for one in listed["data"]] == [
         ({"user": "ann", "client_id": None}, {"producer_byte_rate": 6, "request_percentage": 1.5}),
         ({"ip": "::1"}, {"connection_creation_rate": 7}),
-    ] == [(one["entity"], one["limits"]) for one in listed["data"]]
+    ]
     await limit(api, {"ip": "::1"}, connection_creation_rate=None)
-    assert 1 == len((await api("GET", QUOTAS)).body["data"])
+    assert len((await api("GET", QUOTAS)).body["data"]) == 1
 
 
 @pytest.mark.sampled(2)
@@ -183,6 +183,6 @@ async def test_quotas_are_listed_changed_and_removed(api):
 )
 async def test_an_impossible_quota_is_refused_with_its_reason(api, entity, limits, named):
     answer = await api("POST", f"{QUOTAS}:alter", json={"data": [{"entity": entity, "limits": limits}]})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert named in answer.body["message"]
-    assert [] == (await api("GET", QUOTAS)).body["data"]
+    assert (await api("GET", QUOTAS)).body["data"] == []

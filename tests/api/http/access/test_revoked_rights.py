@@ -44,7 +44,7 @@ async def test_a_consumer_instance_stops_reading_its_assignment(api, node):
     await api.produce("t", 0, "secret")
     await api("POST", "/consumers/g", json={"name": "i", "auto.offset.reset": "earliest"})
     wanted = {"partitions": [{"topic": "t", "partition": 0}]}
-    assert 204 == (await api("POST", "/consumers/g/instances/i/assignments", json=wanted)).status
+    assert (await api("POST", "/consumers/g/instances/i/assignments", json=wanted)).status == 204
     await revoke_reading(node, "t")
     assert_lacks_read(await api("GET", "/consumers/g/instances/i/records?format=string&timeout=30000"))
 
@@ -62,7 +62,7 @@ async def test_a_job_that_was_locked_for_a_worker_meanwhile_goes_back_without_a_
         patch.setattr(ShareContext, "ask_leader", revoke_after_the_lock)
         assert_lacks_read(await queue.ask(timeout=30_000))
     await set_acls(node, ALL_GROUPS, ALL_TOPICS)
-    assert [1] == [job["delivery_count"] for job in await queue.acquire(timeout=30_000)]
+    assert [job["delivery_count"] for job in await queue.acquire(timeout=30_000)] == [1]
 
 
 async def test_a_reset_of_all_offsets_needs_each_topic_of_the_group(api, node):

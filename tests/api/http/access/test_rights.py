@@ -56,7 +56,7 @@ class World:
         await transactions.init(NAMES.transactional_id)
         schema = {"schema_id": 1, "guid": NAMES.guid, "source": {"schema_type": "AVRO", "text": '"int"'}}
         part = {"schemas": [schema], "versions": [{"subject": f"{NAMES.topic}-value", "version": 1, "schema_id": 1}]}
-        assert 200 == (await self.api("POST", f"{C}/schemas:import", json=part, headers=ROOT)).status
+        assert (await self.api("POST", f"{C}/schemas:import", json=part, headers=ROOT)).status == 200
 
     async def restore(self, route):
         """What the last request may have deleted; alice has no rights then."""
@@ -74,7 +74,7 @@ class World:
             await self._acquire_a_job()
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
-            assert 200 == answer.status, answer
+            assert answer.status == 200, answer
         if route.path.endswith("/rack-reads"):  # which has only replicas that have served their rack
             node = self.api.cluster.members[1].node
             node.replica(node.image.topic_ids[NAMES.topic], 0).rack_bytes_out = 1
@@ -91,7 +91,7 @@ class World:
             answer = await self.api(
                 "POST", f"{instance}/assignments", json={"partitions": [partition]}, headers=ALICE, node=2
             )
-            assert 204 == answer.status, answer
+            assert answer.status == 204, answer
         await set_acls(self.node)
 
     async def _acquire_a_job(self):
@@ -116,7 +116,7 @@ class World:
             assert deleted.status in (204, 404), deleted
         if is_share:  # with its dead letters, so that no client needs to create them
             path = f"{C}/share-groups/{NAMES.group}/records:acquire"
-            assert 200 == (await self.api("POST", path, json={"topics": [NAMES.topic]}, headers=ROOT, node=2)).status
+            assert (await self.api("POST", path, json={"topics": [NAMES.topic]}, headers=ROOT, node=2)).status == 200
         else:
             await self.api.commit(NAMES.group, {(NAMES.topic, 0): 0}, headers=ROOT, node=2)
 
@@ -205,7 +205,7 @@ async def test_an_anonymous_client_is_asked_to_log_in(world, route):
     await world.restore(route)
     answer = await world.ask(route, None)
     if route.needs:
-        assert (401, 40101) == (answer.status, answer.body["error_code"])
+        assert (answer.status, answer.body["error_code"]) == (401, 40101)
         assert answer.headers["WWW-Authenticate"].startswith("Basic ")
     else:
         assert is_let_in(answer), answer
@@ -230,7 +230,7 @@ async def test_a_wrong_password_is_refused(world, route, user):
     if route.path.endswith("/records:acknowledge"):  # its receipt needs the topic, which another test may have deleted
         await world.restore(route)
     answer = await world.ask(route, {"Authorization": aiohttp.encode_basic_auth(user, "wrong")})
-    assert (401, "wrong user name or password") == (answer.status, answer.body["message"])
+    assert (answer.status, answer.body["message"]) == (401, "wrong user name or password")
     assert answer.headers["WWW-Authenticate"].startswith("Basic ")
 
 
@@ -241,11 +241,11 @@ async def test_a_user_without_rights_is_refused_and_learns_nothing(world, route)
     if route.needs:
         assert is_without(answer, route.needs[0]), answer
     if any(need.or_login for need in route.needs):
-        assert 401 == (await world.ask(route, None)).status
+        assert (await world.ask(route, None)).status == 401
     if answer.status == 403:
         unknown = await world.ask(route, ALICE, UNKNOWN)
         said = unknown.body["message"].replace("unknown-", "secret-")
-        assert (403, answer.body["message"]) == (unknown.status, said)
+        assert (unknown.status, said) == (403, answer.body["message"])
 
 
 @pytest.mark.sampled(24)
@@ -270,7 +270,7 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatc
         assert is_let_in(answer), answer
         for need in route.needs:
             assert need.named_in is not NamedIn.ANSWER or shown_by(need) in str(answer.body), answer
-    assert [] == refusals
+    assert refusals == []
 
 
 @pytest.mark.parametrize(
@@ -316,9 +316,9 @@ async def test_only_its_creator_resumes_an_instance_or_removes_its_stored_member
     await until(lambda: all(node.image.applied_index >= index for node in world.api.cluster.running_nodes))
     member = await NumberedClient(world.api, "resumed", [NAMES.topic], headers=ALICE).make()
     await reload_coordinator(world.api, "resumed")
-    assert 404 == (await member.resume(headers=ROOT)).status
+    assert (await member.resume(headers=ROOT)).status == 404
     await member.delete(headers=ROOT)
-    assert 200 == (await member.resume()).status
+    assert (await member.resume()).status == 200
     await member.delete()
     await world.api("DELETE", f"{C}/consumer-groups/resumed", headers=ROOT)
 
@@ -331,8 +331,8 @@ async def test_an_instance_is_unknown_to_all_but_its_creator(world, route):
     await world.restore(route)
     others = await world.ask(route, ROOT)
     unknown = await world.ask(route, ROOT, NAMES._replace(instance=UNKNOWN.instance))
-    assert (404, 40403) == (others.status, others.body["error_code"])
-    assert unknown.body["message"] == others.body["message"].replace(NAMES.instance, UNKNOWN.instance)
+    assert (others.status, others.body["error_code"]) == (404, 40403)
+    assert others.body["message"].replace(NAMES.instance, UNKNOWN.instance) == unknown.body["message"]
 
 
 async def test_a_transaction_hides_topics_that_the_client_may_not_describe(world):
@@ -342,14 +342,14 @@ async def test_a_transaction_hides_topics_that_the_client_may_not_describe(world
     await set_acls(world.node, allow("alice", Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, "open"))
     answers = [await world.api("GET", f"{C}/transactions/open", headers=user, node=2) for user in (ROOT, ALICE)]
     await transactions.commit("open", producer)
-    assert [1, 0] == [len(answer.body["partitions"]) for answer in answers]
+    assert [len(answer.body["partitions"]) for answer in answers] == [1, 0]
 
 
 async def test_the_list_of_partitions_does_not_reveal_which_topics_exist(world):
     await world.restore(routes()[0])
     await set_acls(world.node)
     for name in (NAMES.topic, UNKNOWN.topic):
-        assert 403 == (await world.api("GET", f"{C}/partitions?topic={name}", headers=ALICE, node=2)).status
+        assert (await world.api("GET", f"{C}/partitions?topic={name}", headers=ALICE, node=2)).status == 403
 
 
 async def test_needs_about_bodies_have_one():

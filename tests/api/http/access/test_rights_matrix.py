@@ -7,4 +7,4 @@ def test_each_route_needs_the_recorded_permissions():
     advice = (
         "if this is intended, run python -m tests.api.http.harness.rights_matrix --rewrite, and review the difference"
     )
-    assert RECORDED.read_text().splitlines() == declared_lines(), advice
+    assert declared_lines() == RECORDED.read_text().splitlines(), advice

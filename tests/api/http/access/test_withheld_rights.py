@@ -85,15 +85,15 @@ async def test_a_list_hides_a_field(
 ):
     held_up = property(lambda _: {queue.name: 7}, lambda *_: None)  # the coordinator would count them again
     monkeypatch.setattr("broker.groups.share.group.ShareGroup.held_up_counts", held_up, raising=False)
-    assert permitted == (await listed(api, path, queue.name))[field]
+    assert (await listed(api, path, queue.name))[field] == permitted
     await withhold(node, operation, resource_type, queue.name)
-    assert denied == (await listed(api, path, queue.name)).get(field)
+    assert (await listed(api, path, queue.name)).get(field) == denied
 
 
 async def test_the_list_of_queues_hides_a_group(api, node, queue):
     assert await listed(api, "/share-groups", queue.name)
     await set_acls(node, *EVERYTHING, deny("*", Operation.DESCRIBE, GROUP, "*"), deny("*", Operation.DESCRIBE, CLUSTER))
-    assert [] == (await api("GET", f"{C}/share-groups")).body["data"]
+    assert (await api("GET", f"{C}/share-groups")).body["data"] == []
 
 
 async def test_the_sizes_that_a_leader_gives_to_another_node_hide_a_topic(api, node, queue, monkeypatch):
@@ -109,28 +109,28 @@ async def test_the_sizes_that_a_leader_gives_to_another_node_hide_a_topic(api, n
     await api("GET", f"{C}/topics/-/summaries")
     await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
     await api("GET", f"{C}/topics/-/summaries")
-    assert [True, False] == found
+    assert found == [True, False]
 
 
 async def test_the_settings_of_all_brokers_are_refused_without_another_broker_to_ask(api, node):
-    assert 200 == (await api("GET", f"{C}/brokers/-/configs")).status
+    assert (await api("GET", f"{C}/brokers/-/configs")).status == 200
     await withhold(node, Operation.DESCRIBE_CONFIGS, CLUSTER)
-    assert 403 == (await api("GET", f"{C}/brokers/-/configs")).status
+    assert (await api("GET", f"{C}/brokers/-/configs")).status == 403
 
 
 async def test_a_summary_of_lags_does_not_count_a_hidden_topic(api, node, queue):
     path = f"{C}/consumer-groups/lagging/lag-summary"
     await api.commit("lagging", {(queue.name, 0): 0})
-    assert 1 == (await api("GET", path)).body["partitions_count"]
+    assert (await api("GET", path)).body["partitions_count"] == 1
     await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
-    assert 0 == (await api("GET", path)).body["partitions_count"]
+    assert (await api("GET", path)).body["partitions_count"] == 0
 
 
 async def test_a_topic_names_the_operations_that_the_client_may_do(api, node, queue):
     await withhold(node, Operation.WRITE, TOPIC, queue.name)
     answer = await api("GET", f"{C}/topics/{queue.name}?include_authorized_operations=true")
     others = {"READ", "CREATE", "DELETE", "ALTER", "DESCRIBE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS"}
-    assert others == set(answer.body["authorized_operations"])
+    assert set(answer.body["authorized_operations"]) == others
 
 
 @pytest.mark.parametrize("resource_type", [GROUP, TOPIC])
@@ -149,7 +149,7 @@ async def test_a_hanging_transaction_has_its_id_only_for_a_client_that_may_descr
     monkeypatch.setattr(
         node.coordinators.hanging_watch, "list_all", AsyncMock(return_value=(HangingList([found], 1), []))
     )
-    assert "pay" == (await listed(api, "/hanging-transactions", "t"))["transactional_id"]
+    assert (await listed(api, "/hanging-transactions", "t"))["transactional_id"] == "pay"
     await withhold(node, Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, "pay")
     assert (await listed(api, "/hanging-transactions", "t"))["transactional_id"] is None
 
@@ -167,17 +167,17 @@ async def test_a_declaration_needs_the_permission_for_each_of_its_effects(api, n
     body = {"topics": [queue.name], "configs": configs}
     await set_acls(node, *EVERYTHING, deny("*", operation, resource_type, "*"), deny("*", Operation.CREATE, CLUSTER))
     refused = await api("PUT", queue.path, json=body)
-    assert 403 == refused.status
+    assert refused.status == 403
     assert f"needs {operation.name} on" in refused.body["message"]
     await set_acls(node, *EVERYTHING)
-    assert 200 == (await api("PUT", queue.path, json=body)).status
+    assert (await api("PUT", queue.path, json=body)).status == 200
 
 
 async def test_a_reader_may_declare_the_settings_that_an_operator_has_set(api, node):
     queue = await HttpQueue(api).create(**{LIMIT: 3})
     await withhold(node, Operation.ALTER_CONFIGS, GROUP, queue.name)
     body = {"topics": [queue.name], "configs": {LIMIT: "3"}, "overwrite": "declared"}
-    assert 200 == (await api("PUT", queue.path, json=body)).status
+    assert (await api("PUT", queue.path, json=body)).status == 200
 
 
 async def test_only_an_administrator_restores_schedules_for_another_owner(api, node):
@@ -189,12 +189,12 @@ async def test_only_an_administrator_restores_schedules_for_another_owner(api, n
         page = page_of(topic.topic_id, [Raw(msgpack.encode(schedule))])
         binary = {"Content-Type": "application/octet-stream"}
         answer = await api("POST", f"{C}/topics/{name}/schedules:restore", data=page.packed, headers=binary)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return await listed(api, "/schedule-owners", name)
 
-    assert "User:bob" == (await restored("kept"))["owner"]
+    assert (await restored("kept"))["owner"] == "User:bob"
     await withhold(node, Operation.ALTER, CLUSTER)
-    assert "User:ANONYMOUS" == (await restored("taken"))["owner"]
+    assert (await restored("taken"))["owner"] == "User:ANONYMOUS"
 
 
 async def test_the_list_of_owners_says_who_may_no_longer_write(api, node):
@@ -214,7 +214,7 @@ async def test_a_waiting_read_ends_when_a_denial_takes_effect(api, node, at_firs
     await until(lambda: api.cluster.nodes[0].http._app[CONTEXT].interruptions._waits)
     await withhold(node, Operation.READ, TOPIC, name)
     await node.admin(SetAccessControlRequest(control=AccessControl.ON), timeout_s=30)
-    assert 403 == (await waiting).status
+    assert (await waiting).status == 403
 
 
 async def test_a_leader_checks_the_client_of_a_forwarded_read_again(api, node, queue):
@@ -225,7 +225,7 @@ async def test_a_leader_checks_the_client_of_a_forwarded_read_again(api, node, q
     await withhold(node, Operation.READ, TOPIC, queue.name)
     with pytest.raises(RefusedError) as refused:
         await answer_fetch(context, call)
-    assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == refused.value.code
+    assert refused.value.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 @pytest.mark.parametrize("of_topic", [True, False])
@@ -234,7 +234,7 @@ async def test_a_preview_of_retention_counts_no_records_of_a_hidden_topic(api, n
     assert (await api("GET", path)).body["compacted_count"] > 0
     await withhold(node, Operation.DESCRIBE, TOPIC, "*")
     found = (await api("GET", path)).body
-    assert (0, True) == (found["compacted_count"], "you may not describe" in found["warning"])
+    assert (found["compacted_count"], "you may not describe" in found["warning"]) == (0, True)
 
 
 async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_topic(api, node, monkeypatch):

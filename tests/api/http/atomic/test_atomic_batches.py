@@ -105,12 +105,12 @@ async def test_each_entry_is_where_the_answer_says_also_in_a_repeat_after_the_to
     first = await api.atomic(*entries, writer=out, sequence=0)
     for sent, at in zip(entries, first.body["successes"], strict=True):
         found = (await api.fetch(sent["topic_name"], at["partition_id"], f"offset={at['offset']}")).body["records"][0]
-        assert (sent["value"], at["timestamp"]) == (found["value"], found["timestamp"])
+        assert (found["value"], found["timestamp"]) == (sent["value"], at["timestamp"])
     plain = (await api("POST", f"{C}/topics/{out}/records", json={"key": keys[2]})).body
-    assert plain["partition_id"] == first.body["successes"][2]["partition_id"]
-    assert 200 == (await api("PATCH", f"{C}/topics/{out}", json={"partitions_count": 5}, node=2)).status
+    assert first.body["successes"][2]["partition_id"] == plain["partition_id"]
+    assert (await api("PATCH", f"{C}/topics/{out}", json={"partitions_count": 5}, node=2)).status == 200
     again = await api.atomic(*entries, writer=out, sequence=0, node=2)
-    assert (first.body["successes"], True) == (again.body["successes"], again.body["duplicate"])
+    assert (again.body["successes"], again.body["duplicate"]) == (first.body["successes"], True)
 
 
 @pytest.mark.ci
@@ -134,10 +134,10 @@ async def test_one_refusal_refuses_all_before_anything_is_written(api, out):
         (400, "key", [entry(strict, "")], {}),
     ]:
         answer = await api.atomic(*both(out), *wrong, **fields)
-        assert (status, "not_written") == (answer.status, answer.body["outcome"]), answer
+        assert (answer.status, answer.body["outcome"]) == (status, "not_written"), answer
         assert words in answer.body["message"]
-    assert [2] == [one["index"] for one in answer.body["record_errors"]]
-    assert 0 == log_of(api, out).log_end_offset
+    assert [one["index"] for one in answer.body["record_errors"]] == [2]
+    assert log_of(api, out).log_end_offset == 0
 
 
 async def test_a_failure_in_the_middle_aborts_what_was_written(api, out, after):
@@ -145,9 +145,9 @@ async def test_a_failure_in_the_middle_aborts_what_was_written(api, out, after):
         raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is full")
 
     after("AppendInTransaction", fail)
-    assert (507, 50003, "not_written") == refusal(await api.atomic(*both(out)))
+    assert refusal(await api.atomic(*both(out))) == (507, 50003, "not_written")
     await until_ended(api, out)
-    assert [[], []] == await values(api, out)
+    assert await values(api, out) == [[], []]
 
 
 @pytest.mark.ci
@@ -160,7 +160,7 @@ async def test_batches_side_by_side_can_be_read_after_their_answers_and_use_few_
     await asyncio.gather(*(write(str(n)) for n in range(2 * AT_ONCE)))
     hosts = [node.transactions for node in api.cluster.running_nodes]
     names = [one.transactional_id for host in hosts for one in host.transactions()]
-    assert 2 * AT_ONCE > sum(name.startswith("__http.node.1.") for name in names)
+    assert sum(name.startswith("__http.node.1.") for name in names) < 2 * AT_ONCE
 
 
 @pytest.mark.ci
@@ -168,7 +168,7 @@ async def test_batches_side_by_side_can_be_read_after_their_answers_and_use_few_
 async def test_the_answer_waits_for_an_older_transaction_but_not_for_a_long_one(api, out, monkeypatch):
     older = await api.open(out, "older")
     writing = asyncio.ensure_future(api.atomic(*both(out)))
-    await until(lambda: 3 == log_of(api, out).high_watermark)
+    await until(lambda: log_of(api, out).high_watermark == 3)
     assert not (await asyncio.wait([writing], timeout=0.1))[0]
     await older.end(commits=False)
     assert (await writing).body["is_readable"]
@@ -176,7 +176,7 @@ async def test_the_answer_waits_for_an_older_transaction_but_not_for_a_long_one(
     older = await api.open(out, "older")
     assert not (await api.atomic(*both(out, "y"))).body["is_readable"]
     await older.end(commits=False)
-    assert [["x", "y"]] * 2 == await values(api, out)
+    assert await values(api, out) == [["x", "y"]] * 2
 
 
 # -- overload (L9) ----------------------------------------------------------------------------------------------------
@@ -196,9 +196,9 @@ async def test_a_writers_batch_that_gets_no_slot_is_refused_and_keeps_its_sequen
 
     after("AppendInTransaction", send_second)
     await api.atomic(*both(out), writer=out, sequence=1)
-    assert [(429, 42901, "not_written")] == refusals
+    assert refusals == [(429, 42901, "not_written")]
     assert not (await api.atomic(*both(out, "y"), **second)).body["duplicate"]
-    assert [["x", "y"]] * 2 == await values(api, out)
+    assert await values(api, out) == [["x", "y"]] * 2
 
 
 @pytest.mark.usefixtures("one_slot")
@@ -213,9 +213,9 @@ async def test_a_batch_that_waits_for_an_offline_partition_holds_no_slot(api, ou
         )
         waiting = asyncio.create_task(api.atomic(*both(out, "y")))
         await is_waiting.wait()
-        assert 200 == (await api.atomic(both(out)[0])).status
-    assert 200 == (await waiting).status
-    assert [["x", "y"], ["y"]] == await values(api, out)
+        assert (await api.atomic(both(out)[0])).status == 200
+    assert (await waiting).status == 200
+    assert await values(api, out) == [["x", "y"], ["y"]]
 
 
 @pytest.mark.parametrize(
@@ -227,8 +227,8 @@ async def test_overload_extends_only_the_default_timeout(
 ):
     monkeypatch.setattr(api.cluster.members[1].node.reporter, "is_any_node_overloaded", lambda: is_overloaded)
     after("InitProducer", (calls := asyncio.Queue()).put)
-    assert 200 == (await api.atomic(*both(out), writer=out, sequence=1, query=query)).status
-    assert timeout_ms == calls.get_nowait().timeout_ms
+    assert (await api.atomic(*both(out), writer=out, sequence=1, query=query)).status == 200
+    assert calls.get_nowait().timeout_ms == timeout_ms
 
 
 # -- lost answers -----------------------------------------------------------------------------------------------------
@@ -255,11 +255,11 @@ async def test_a_writer_whose_connection_breaks_after_the_commit_repeats_through
     await send_and_disconnect(api, after, "EndTransaction", {"entries": both(out), "writer": out, "sequence": 7})
     for node in (1, 2, 3):
         answer = (await api.atomic(*both(out), writer=out, sequence=7, node=node)).body
-        assert (True, [0, 0]) == (answer["duplicate"], [one["offset"] for one in answer["successes"]])
+        assert (answer["duplicate"], [one["offset"] for one in answer["successes"]]) == (True, [0, 0])
     for sequence, value in ((6, "x"), (7, "other")):
         answer = await api.atomic(*both(out, value), writer=out, sequence=sequence)
-        assert ((409, 40907, "not_written"), 7) == (refusal(answer), answer.body["sequence"])
-    assert [["x"]] * 2 == await values(api, out)
+        assert (refusal(answer), answer.body["sequence"]) == ((409, 40907, "not_written"), 7)
+    assert await values(api, out) == [["x"]] * 2
 
 
 @pytest.mark.ci
@@ -269,12 +269,12 @@ async def test_a_move_whose_connection_breaks_after_the_commit_is_not_made_again
     await send_and_disconnect(api, after, "EndTransaction", {"entries": both(out, "a"), "offsets": offsets})
     for node in (1, 2, 3):
         answer = await api.atomic(*both(out, "a"), offsets=offsets, node=node)
-        assert (MOVED, 1) == (refusal(answer), answer.body["offsets"][0]["offset"])
-    assert {1: "b", 2: "c"} == await api.poll(path)
+        assert (refusal(answer), answer.body["offsets"][0]["offset"]) == (MOVED, 1)
+    assert await api.poll(path) == {1: "b", 2: "c"}
     await api("DELETE", path)
-    assert MOVED == refusal(await api.atomic(*both(out, "a"), offsets=offsets))
+    assert refusal(await api.atomic(*both(out, "a"), offsets=offsets)) == MOVED
     await until_ended(api, out)
-    assert [["a"]] * 2 == await values(api, out)
+    assert await values(api, out) == [["a"]] * 2
 
 
 async def test_a_client_that_disconnects_in_the_middle_leaves_no_open_transaction(api, out, after):
@@ -294,20 +294,20 @@ async def test_a_lost_answer_between_brokers_writes_nothing_twice(api, source, a
     await api.instance(source)
     after(step, lose)
     entries = [entry(small, value) for value in sent]
-    assert 200 == (await api.atomic(*entries, offsets=consumed(source, 0, 3), writer=small, sequence=1)).status
-    assert (sent, {(source, 0): 3}) == (await api.values(small), await api.committed(source))
+    assert (await api.atomic(*entries, offsets=consumed(source, 0, 3), writer=small, sequence=1)).status == 200
+    assert (await api.values(small), await api.committed(source)) == (sent, {(source, 0): 3})
 
 
 @pytest.mark.ci
 async def test_a_repeat_fences_the_attempt_that_it_overtakes_and_a_late_copy_fences_nothing(api, out, after):
     async def repeat(_):
-        assert 200 == (await api.atomic(*both(out), writer=out, sequence=1, node=2)).status
+        assert (await api.atomic(*both(out), writer=out, sequence=1, node=2)).status == 200
 
     after("AppendInTransaction", repeat)
-    assert (503, 50003, "unknown") == refusal(await api.atomic(*both(out), writer=out, sequence=1))
+    assert refusal(await api.atomic(*both(out), writer=out, sequence=1)) == (503, 50003, "unknown")
     after("AppendInTransaction", repeat)
-    assert 200 == (await api.atomic(*both(out, "y"), writer=out, sequence=2)).status
-    assert [["x", "y"]] * 2 == await values(api, out)
+    assert (await api.atomic(*both(out, "y"), writer=out, sequence=2)).status == 200
+    assert await values(api, out) == [["x", "y"]] * 2
 
 
 @pytest.mark.ci
@@ -315,7 +315,7 @@ async def test_a_writer_notices_a_commit_between_its_check_and_its_start(api, ou
     await api.atomic(*both(out), writer=out, sequence=1)
     after("AwaitEnd", lambda _: api.atomic(*both(out, "y"), writer=out, sequence=2, node=2))
     assert (await api.atomic(*both(out, "y"), writer=out, sequence=2)).body["duplicate"]
-    assert [["x", "y"]] * 2 == await values(api, out)
+    assert await values(api, out) == [["x", "y"]] * 2
 
 
 @pytest.mark.ci
@@ -326,8 +326,8 @@ async def test_a_transaction_that_its_coordinator_aborts_is_followed_by_another(
 
     for value, fields in (("x", {}), ("y", {"writer": out, "sequence": 1})):
         after("AppendInTransaction", abort)
-        assert 200 == (await api.atomic(entry(out, value, partition_id=0), **fields)).status
-    assert (["x", "y"], 8) == (await api.values(out), log_of(api, out).log_end_offset)
+        assert (await api.atomic(entry(out, value, partition_id=0), **fields)).status == 200
+    assert (await api.values(out), log_of(api, out).log_end_offset) == (["x", "y"], 8)
 
 
 @pytest.mark.ci
@@ -342,9 +342,9 @@ async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, afte
         monkeypatch.setattr("api.http.atomic.atomic_write.wait_until_stable", lambda *_: asyncio.Event().wait())
 
     after("EndTransaction", expire_in_next_step)
-    assert (503, 50003, "written") == refusal(await api.atomic(*both(out), writer=out, sequence=2))
+    assert refusal(await api.atomic(*both(out), writer=out, sequence=2)) == (503, 50003, "written")
     after("EndTransaction", expire)
-    assert (503, 50003, "unknown") == refusal(await api.atomic(*both(out)))
+    assert refusal(await api.atomic(*both(out))) == (503, 50003, "unknown")
 
 
 # -- offsets ----------------------------------------------------------------------------------------------------------
@@ -354,8 +354,8 @@ async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, afte
 async def test_of_many_batches_for_the_same_records_one_is_written(api, source, out):
     await api.instance(source)
     racing = [api.atomic(*both(out), offsets=consumed(source, 0, 3), node=1 + n % 3) for n in range(6)]
-    assert [200] + [409] * 5 == sorted(answer.status for answer in await asyncio.gather(*racing))
-    assert [["x"]] * 2 == await values(api, out)
+    assert sorted(answer.status for answer in await asyncio.gather(*racing)) == [200] + [409] * 5
+    assert await values(api, out) == [["x"]] * 2
 
 
 @pytest.mark.ci
@@ -363,27 +363,27 @@ async def test_a_range_may_skip_markers_and_aborted_or_deleted_records_but_no_ot
     await api.abort(source, "aborted")
     await api.produce(source, 0, "d")
     path = await api.instance(source)
-    assert {0: "a", 1: "b", 2: "c", 5: "d"} == await api.poll(path)
+    assert await api.poll(path) == {0: "a", 1: "b", 2: "c", 5: "d"}
     answer = await api.atomic(offsets=consumed(source, 1, 2))
-    assert (MOVED, None) == (refusal(answer), answer.body["offsets"][0]["offset"])
-    assert {0: "a"} == await api.poll(path, max_records=1)
-    assert 200 == (await api.atomic(offsets=consumed(source, 0, 2))).status
-    assert {2: "c", 5: "d"} == await api.poll(path)
-    assert MOVED == refusal(await api.atomic(offsets=consumed(source, 5, 6)))
+    assert (refusal(answer), answer.body["offsets"][0]["offset"]) == (MOVED, None)
+    assert await api.poll(path, max_records=1) == {0: "a"}
+    assert (await api.atomic(offsets=consumed(source, 0, 2))).status == 200
+    assert await api.poll(path) == {2: "c", 5: "d"}
+    assert refusal(await api.atomic(offsets=consumed(source, 5, 6))) == MOVED
     await api("POST", f"{C}/topics/{source}/partitions/0/records:trim", json={"before_offset": 3})
-    assert 200 == (await api.atomic(offsets=consumed(source, 5, 6))).status
+    assert (await api.atomic(offsets=consumed(source, 5, 6))).status == 200
 
 
 @pytest.mark.ci
 async def test_only_the_owner_of_a_partition_commits_it_and_not_beside_automatic_commits(api, source):
     await api.instance(source, "auto", settings={"auto.commit.enable": True})
-    assert 400 == (await api.atomic(offsets=consumed(source, 0, 1, "auto"))).status
+    assert (await api.atomic(offsets=consumed(source, 0, 1, "auto"))).status == 400
     await api.instance(source, "alone")
     await api.poll(await api.instance(source, "b", subscribes=True))
-    assert (409, 40905, "not_written") == refusal(await api.atomic(offsets=consumed(source, 0, 1, "alone")))
+    assert refusal(await api.atomic(offsets=consumed(source, 0, 1, "alone"))) == (409, 40905, "not_written")
     await api.instance(source, "a", subscribes=True)  # the range assignor prefers the first name
-    assert 200 == (await api.atomic(offsets=consumed(source, 0, 1, "a"))).status
-    assert (409, 40904, "not_written") == refusal(await api.atomic(offsets=consumed(source, 1, 2, "b")))
+    assert (await api.atomic(offsets=consumed(source, 0, 1, "a"))).status == 200
+    assert refusal(await api.atomic(offsets=consumed(source, 1, 2, "b"))) == (409, 40904, "not_written")
 
 
 @pytest.mark.ci
@@ -391,9 +391,9 @@ async def test_a_batch_waits_for_a_pending_offset(api, source):
     await api.instance(source)
     pending = await api.open(source, offset=2)
     late = await api.atomic(offsets=consumed(source, 0, 1), query=LONG_TIMEOUTS | {"timeout": 100})
-    assert (503, 50003, "unknown") == refusal(late)
+    assert refusal(late) == (503, 50003, "unknown")
     await pending.end(commits=False)
-    assert 200 == (await api.atomic(offsets=consumed(source, 0, 1))).status
+    assert (await api.atomic(offsets=consumed(source, 0, 1))).status == 200
 
 
 # -- the manual -------------------------------------------------------------------------------------------------------
@@ -413,4 +413,4 @@ async def test_the_lines_of_the_page_print_what_it_shows(api):
     printed = re.findall(r"(.*) shown", (await shell.communicate())[0].decode())
     for expected, found in zip(shown, printed, strict=True):
         assert re.fullmatch(".*".join(map(re.escape, expected.split("..."))), found), (expected, found)
-    assert ["two lamps"] == await api.values("invoices")
+    assert await api.values("invoices") == ["two lamps"]

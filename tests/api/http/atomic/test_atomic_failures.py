@@ -33,9 +33,9 @@ async def test_a_restart_aborts_what_the_node_left_and_keeps_receipts(tmp_path):
         await api.cluster.members[1].stop()
         started = await api.cluster.start_node(1)
         await until(lambda: started.is_ready)
-        assert 3 == (await api.fetch("t", 0, "offset=2&timeout=60000")).body["records"][0]["offset"]
-        assert first.body | {"duplicate": True} == (await api.atomic(entry("t", "a"), writer="w", sequence=1)).body
-        assert ["a", "b"] == await api.values("t")
+        assert (await api.fetch("t", 0, "offset=2&timeout=60000")).body["records"][0]["offset"] == 3
+        assert (await api.atomic(entry("t", "a"), writer="w", sequence=1)).body == first.body | {"duplicate": True}
+        assert await api.values("t") == ["a", "b"]
 
 
 @pytest.mark.sampled(1)
@@ -65,8 +65,8 @@ async def test_the_aborts_of_a_start_spare_a_new_batch_with_the_same_id(tmp_path
         monkeypatch.setattr(AtomicWrite, "_commit", commit_last)
         started = await api.cluster.start_node(1)
         await until(lambda: started.is_ready and "__http.node.1.0" in waiting)
-        assert 200 == (await api.atomic(entry("t", "new"))).status
-        assert ["new"] == await api.values("t")
+        assert (await api.atomic(entry("t", "new"))).status == 200
+        assert await api.values("t") == ["new"]
 
 
 async def test_a_single_node_needs_no_kafka_listener(tmp_path, monkeypatch):
@@ -75,8 +75,8 @@ async def test_a_single_node_needs_no_kafka_listener(tmp_path, monkeypatch):
     async with transaction_cluster(tmp_path, size=1) as api:
         await api.ready("t", 1)
         await api.instance("t")
-        assert 200 == (await api.atomic(entry("t", "a"), offsets=consumed("t", 0, 1))).status
-        assert ["a"] == await api.values("t")
+        assert (await api.atomic(entry("t", "a"), offsets=consumed("t", 0, 1))).status == 200
+        assert await api.values("t") == ["a"]
 
 
 async def test_writers_and_instances_belong_to_their_users(tmp_path):
@@ -91,12 +91,14 @@ async def test_writers_and_instances_belong_to_their_users(tmp_path):
         await set_acls(node, *reads, allow("alice", Operation.WRITE, ResourceType.TOPIC, "out"))
         for user in (root, alice):
             assert not (await api.atomic(entry("out", "a"), writer="w", sequence=1, headers=user)).body["duplicate"]
-        assert (403, 40301, "not_written") == refusal(
-            await api.atomic(entry("out", ""), entry("in", ""), headers=alice)
+        assert refusal(await api.atomic(entry("out", ""), entry("in", ""), headers=alice)) == (
+            403,
+            40301,
+            "not_written",
         )
         await api.instance("in", headers=alice)
         for user, status in ((root, 404), (alice, 200)):
-            assert status == (await api.atomic(entry("out", "b"), offsets=consumed("in", 0, 1), headers=user)).status
+            assert (await api.atomic(entry("out", "b"), offsets=consumed("in", 0, 1), headers=user)).status == status
 
 
 @pytest.mark.long
@@ -110,9 +112,9 @@ async def test_an_offline_partition_refuses_its_batch_and_holds_no_reader_of_the
         node = api.cluster.running_nodes[0]
         await until(lambda: node.image.leader_of(node.image.topic("t"), 1) is None)
         answer = await api.atomic(*entries, query=LONG_TIMEOUTS | {"timeout": 500})
-        assert (503, 50003, "not_written") == refusal(answer)
+        assert refusal(answer) == (503, 50003, "not_written")
         assert "t-1 has no leader" in answer.body["message"]
-        assert 2 == (await api.atomic(entries[0])).body["successes"][0]["offset"]
+        assert (await api.atomic(entries[0])).body["successes"][0]["offset"] == 2
 
 
 class Mover:
@@ -179,4 +181,4 @@ async def test_records_move_exactly_once_while_each_node_fails(tmp_path):
                 await mover.step()
                 await until(lambda: failing.done() or mover.next_offset < goal + 50, timeout_s=120)
         count = (await api.committed("in"))["in", 0]
-        assert [sent[:count]] * 3 == [await api.values("out", partition) for partition in range(3)]
+        assert [await api.values("out", partition) for partition in range(3)] == [sent[:count]] * 3

@@ -31,25 +31,25 @@ async def test_settings_are_shown_set_and_deleted(api):
                     await asyncio.sleep(0.01)  # sleeps: a change reaches each node by itself
 
     await becomes("15000", "DEFAULT_CONFIG")
-    assert [] == (await api("GET", ALL)).body["data"]
-    assert 404 == (await api("GET", f"{ALL}/{NAME}")).status
-    assert 204 == (await api("PUT", f"{ALL}/{NAME}", json={"value": 6000}, node=3)).status
+    assert (await api("GET", ALL)).body["data"] == []
+    assert (await api("GET", f"{ALL}/{NAME}")).status == 404
+    assert (await api("PUT", f"{ALL}/{NAME}", json={"value": 6000}, node=3)).status == 204
     await becomes("6000", "DYNAMIC_DEFAULT_BROKER_CONFIG")
-    assert ("6000", "DYNAMIC_DEFAULT_BROKER_CONFIG") == await shown(ALL, 3)
-    assert 204 == (await api("PUT", f"{TWO}/{NAME}", json={"value": "7000"})).status
+    assert await shown(ALL, 3) == ("6000", "DYNAMIC_DEFAULT_BROKER_CONFIG")
+    assert (await api("PUT", f"{TWO}/{NAME}", json={"value": "7000"})).status == 204
     await becomes("7000", "DYNAMIC_BROKER_CONFIG")
-    assert "6000" == (await shown(f"{C}/brokers/1/configs"))[0], "the others keep theirs"
+    assert (await shown(f"{C}/brokers/1/configs"))[0] == "6000", "the others keep theirs"
     changes = {"data": [{"name": NAME, "operation": "DELETE"}, {"name": "max.connections", "value": "77"}]}
-    assert 204 == (await api("POST", f"{TWO}:alter", json=changes | {"validate_only": True})).status
-    assert 204 == (await api("POST", f"{TWO}:alter", json=changes)).status
+    assert (await api("POST", f"{TWO}:alter", json=changes | {"validate_only": True})).status == 204
+    assert (await api("POST", f"{TWO}:alter", json=changes)).status == 204
     await becomes("6000", "DYNAMIC_DEFAULT_BROKER_CONFIG")
-    assert 204 == (await api("DELETE", f"{ALL}/{NAME}")).status
+    assert (await api("DELETE", f"{ALL}/{NAME}")).status == 204
     await becomes("15000", "DEFAULT_CONFIG")
     by_broker = {}
     for one in (await api("GET", f"{C}/brokers/-/configs")).body["data"]:
         if one["name"] in ("node.id", "max.connections"):
             by_broker.setdefault(one["broker_id"], []).append(one["value"])
-    assert {1: ["10000", "1"], 2: ["77", "2"], 3: ["10000", "3"]} == by_broker
+    assert by_broker == {1: ["10000", "1"], 2: ["77", "2"], 3: ["10000", "3"]}
 
     for path, body, status, said in (
         (f"{TWO}/{NAME}", {"value": "soon"}, 400, NAME),
@@ -58,10 +58,10 @@ async def test_settings_are_shown_set_and_deleted(api):
         (f"{C}/brokers/9/configs/{NAME}", {"value": "7"}, 404, "broker 9 is not registered"),
     ):
         refused = await api("PUT", path, json=body)
-        assert status == refused.status, refused
+        assert refused.status == status, refused
         assert said in refused.body["message"], refused
-    assert 204 == (await api("PUT", f"{ALL}/ssl.client.auth", json={"value": "none"})).status
-    assert 404 == (await api("GET", f"{TWO}/no.such.setting")).status
+    assert (await api("PUT", f"{ALL}/ssl.client.auth", json={"value": "none"})).status == 204
+    assert (await api("GET", f"{TWO}/no.such.setting")).status == 404
 
 
 @pytest.mark.ci
@@ -77,7 +77,7 @@ async def test_a_broker_that_is_away_is_named(api):
     await api.cluster.nodes[1].stop()
     for path in (TWO, f"{TWO}/{NAME}"):
         answer = await api("GET", path)
-        assert 503 == answer.status
+        assert answer.status == 503
         assert "broker 2" in answer.body["message"]
 
 

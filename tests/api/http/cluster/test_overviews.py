@@ -17,7 +17,7 @@ async def api(tmp_path_factory):
     """A minute in which each of the leaders got 60 records."""
     async with group_cluster(tmp_path_factory.mktemp("rates"), replicas=1) as api:
         body = {"topic_name": "t", "replicas_assignments": {"0": [LEADERS[0]], "1": [LEADERS[1]]}}
-        assert 201 == (await api("POST", f"{C}/topics", json=body)).status
+        assert (await api("POST", f"{C}/topics", json=body)).status == 201
         await api.cluster.led("t", 2)
         for node in api.cluster.running_nodes:
             node.traffic = HandHistory(node.counts, existing_topics=lambda node=node: node.image.topic_ids)
@@ -32,69 +32,69 @@ async def test_any_node_answers_for_any_broker(api):
     for node in (1, 2, 3):
         for broker in (1, 2, 3):
             answer = await api("GET", f"{C}/brokers/{broker}/rates", node=node)
-            assert (200, broker) == (answer.status, answer.body["broker_id"]), answer
+            assert (answer.status, answer.body["broker_id"]) == (200, broker), answer
             assert answer.body["metadata"]["self"].startswith(api.cluster.url("/v3", node=node))
             rates = [sample["records_in_per_s"] for sample in answer.body["samples"]]
-            assert [12.0 if broker in LEADERS else 0.0, *[0.0] * 11] == rates
+            assert rates == [12.0 if broker in LEADERS else 0.0, *[0.0] * 11]
 
 
 @pytest.mark.ci
 async def test_one_request_has_all_brokers(api):
     answer = await api("GET", f"{C}/brokers/-/rates?seconds=5", node=3)
-    assert {1: 1, 2: 1, 3: 1} == {one["broker_id"]: len(one["samples"]) for one in answer.body["data"]}
+    assert {one["broker_id"]: len(one["samples"]) for one in answer.body["data"]} == {1: 1, 2: 1, 3: 1}
 
 
 async def test_a_topic_has_the_sum_of_its_leaders(api):
     for node in (1, 3):
         answer = await api("GET", f"{C}/topics/t/rates", node=node)
         (minute,) = answer.body["samples"]
-        assert 2.0 == minute["records_in_per_s"]
+        assert minute["records_in_per_s"] == 2.0
         assert 2_000 < minute["bytes_in_per_s"] < 2_400
 
 
 async def test_topics_that_are_busy_now_are_listed(api):
-    assert [] == (await api("GET", f"{C}/topics/-/rates")).body["data"], "the records came a minute ago"
+    assert (await api("GET", f"{C}/topics/-/rates")).body["data"] == [], "the records came a minute ago"
     for partition in (0, 1):
         await api.produce("t", partition, *["x"] * 60)
     (topic,) = (await api("GET", f"{C}/topics/-/rates", node=3)).body["data"]
-    assert ("t", 2 * 60 / 20) == (topic["topic_name"], topic["records_in_per_s"])
+    assert (topic["topic_name"], topic["records_in_per_s"]) == ("t", 2 * 60 / 20)
 
 
 @pytest.mark.ci
 async def test_a_request_that_makes_no_sense_says_why(api):
     answer = await api("GET", f"{C}/brokers/1/rates?seconds=9999")
-    assert (400, "seconds is 9999: it must be between 1 and 3600") == (answer.status, answer.body["message"])
-    assert 404 == (await api("GET", f"{C}/brokers/9/rates")).status
-    assert 404 == (await api("GET", f"{C}/topics/nothing/rates")).status
+    assert (answer.status, answer.body["message"]) == (400, "seconds is 9999: it must be between 1 and 3600")
+    assert (await api("GET", f"{C}/brokers/9/rates")).status == 404
+    assert (await api("GET", f"{C}/topics/nothing/rates")).status == 404
 
 
 async def test_the_summary_of_a_topic_has_its_size_retention_and_state(api):
     answers = [(await api("GET", f"{C}/topics/-/summaries", node=node)).body["data"] for node in (1, 2, 3)]
     assert answers[0] == answers[1] == answers[2]
-    topic = next(one for one in answers[0] if "t" == one["topic_name"])
+    topic = next(one for one in answers[0] if one["topic_name"] == "t")
     assert 2 * 60 * 1_000 < topic.pop("size_bytes") < 2 * 60 * 1_100
-    assert {
+    assert topic == {
         "topic_name": "t", "is_internal": False, "partitions_count": 2, "replication_factor": 1,
         "leaderless_partitions_count": 0, "under_replicated_partitions_count": 0,
         "cleanup_policy": "delete", "retention_ms": 7 * 86_400_000, "retention_bytes": -1, "remote_size_bytes": None,
-    } == topic  # fmt: skip
+    }  # fmt: skip
 
 
 async def test_any_node_knows_how_full_the_disks_are(api):
     for node in (1, 3):
         brokers = (await api("GET", f"{C}/brokers/-/log-directories", node=node)).body["data"]
-        assert [1, 2, 3] == [one["broker_id"] for one in brokers]
+        assert [one["broker_id"] for one in brokers] == [1, 2, 3]
         for broker in brokers:
             (directory,) = broker["log_directories"]
             assert directory["path"].startswith(str(api.cluster.directories[broker["broker_id"]]))
             assert 0 < directory["usable_bytes"] < directory["total_bytes"]
             alone = (await api("GET", f"{C}/brokers/{broker['broker_id']}/log-directories", node=node)).body
-            assert broker["log_directories"][0]["path"] == alone["log_directories"][0]["path"]
+            assert alone["log_directories"][0]["path"] == broker["log_directories"][0]["path"]
 
 
 async def test_any_node_knows_the_release_of_each_broker(api):
     brokers = (await api("GET", f"{C}/brokers/-/versions", node=2)).body["data"]
-    assert dict.fromkeys((1, 2, 3), kraft_log.__version__) == {one["broker_id"]: one["version"] for one in brokers}
+    assert {one["broker_id"]: one["version"] for one in brokers} == dict.fromkeys((1, 2, 3), kraft_log.__version__)
 
 
 async def test_settings_say_whether_they_have_an_effect(api):

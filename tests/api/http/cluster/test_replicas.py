@@ -34,7 +34,7 @@ def in_sync(api: Api, *broker_ids: int, topic: str = "t", partition: int = 0) ->
     )
     epoch = image.brokers[state.leader].epoch
     request = AlterPartitionRequest(broker_id=state.leader, broker_epoch=epoch, changes=(change,))
-    assert () == api.cluster.ask(request).refusals
+    assert api.cluster.ask(request).refusals == ()
 
 
 def followers(api: Api, topic: str = "t", **log_ends: int) -> None:
@@ -48,7 +48,7 @@ def followers(api: Api, topic: str = "t", **log_ends: int) -> None:
 
 async def three_records(api: Api) -> None:
     for _ in range(3):
-        assert 200 == (await api("POST", f"{P}/records", json={})).status
+        assert (await api("POST", f"{P}/records", json={})).status == 200
 
 
 # -- replicas ---------------------------------------------------------------------------------------------------------
@@ -60,25 +60,26 @@ async def test_a_partition_shows_how_far_each_follower_is(api, node):
     await three_records(api)
     followers(api, b2=3, b3=1)
     partition = (await api("GET", P, node=node)).body
-    assert (1, [1, 2, 3], [1, 2, 3], 1) == tuple(
+    assert tuple(
         partition[name] for name in ("leader_id", "replica_ids", "in_sync_replica_ids", "min_in_sync_replicas")
-    )
-    assert [(2, 3, 0), (3, 1, 2)] == [(f["broker_id"], f["log_end_offset"], f["lag"]) for f in partition["followers"]]
+    ) == (1, [1, 2, 3], [1, 2, 3], 1)
+    assert [(f["broker_id"], f["log_end_offset"], f["lag"]) for f in partition["followers"]] == [(2, 3, 0), (3, 1, 2)]
     replicas = (await api("GET", f"{P}/replicas", node=node)).body["data"]
     names = ("broker_id", "is_leader", "is_in_sync", "log_end_offset", "lag")
     expected = [(1, True, True, 3, 0), (2, False, True, 3, 0), (3, False, True, 1, 2)]
-    assert expected == [tuple(replica[name] for name in names) for replica in replicas]
-    assert replicas[2] == (await api("GET", f"{P}/replicas/3", node=node)).body
+    assert [tuple(replica[name] for name in names) for replica in replicas] == expected
+    assert (await api("GET", f"{P}/replicas/3", node=node)).body == replicas[2]
     (listed,) = (await api("GET", f"{C}/partitions", node=node)).body["data"]
-    assert partition["followers"] == listed["followers"]
+    assert listed["followers"] == partition["followers"]
 
 
 async def test_a_follower_that_has_not_fetched_has_no_offset(api):
     await three_records(api)
     followers(api, b2=-1, b3=3)
     partition = (await api("GET", P)).body
-    assert [(2, None, None, None), (3, 3, 0, None)] == [
-        (f["broker_id"], f["log_end_offset"], f["lag"], f["caught_up_ms_ago"]) for f in partition["followers"]
+    assert [(f["broker_id"], f["log_end_offset"], f["lag"], f["caught_up_ms_ago"]) for f in partition["followers"]] == [
+        (2, None, None, None),
+        (3, 3, 0, None),
     ]
 
 
@@ -88,22 +89,22 @@ async def test_partitions_are_listed_by_what_is_the_matter_with_them(api):
 
     async def listed(query: str) -> list[tuple[str, int]]:
         answer = await api("GET", f"{C}/partitions?{query}")
-        assert 200 == answer.status, answer.body
+        assert answer.status == 200, answer.body
         return [(p["topic_name"], p["partition_id"]) for p in answer.body["data"]]
 
-    assert [("t", 0), ("u", 0), ("u", 1)] == await listed("")
-    assert [("u", 0)] == await listed("state=under-replicated")
-    assert [("u", 0)] == await listed("state=under-min-isr")
-    assert [] == await listed("state=unavailable")
-    assert [("u", 0), ("u", 1)] == await listed("topic=u")
-    assert [("u", 1)] == await listed("broker_id=4")
+    assert await listed("") == [("t", 0), ("u", 0), ("u", 1)]
+    assert await listed("state=under-replicated") == [("u", 0)]
+    assert await listed("state=under-min-isr") == [("u", 0)]
+    assert await listed("state=unavailable") == []
+    assert await listed("topic=u") == [("u", 0), ("u", 1)]
+    assert await listed("broker_id=4") == [("u", 1)]
     await api("POST", f"{C}/partitions:elect-leaders", json=election("DESIGNATED", leader_id=2))
-    assert [("t", 0)] == await listed("state=not-preferred-leader")
+    assert await listed("state=not-preferred-leader") == [("t", 0)]
     await api.replicated("v", [[4]])
     api.cluster.fence(4)
-    assert [("v", 0)] == await listed("state=unavailable")
+    assert await listed("state=unavailable") == [("v", 0)]
     (partition,) = (await api("GET", f"{C}/partitions?state=unavailable")).body["data"]
-    assert (None, None, None) == tuple(partition[name] for name in ("leader_id", "leader", "log_end_offset"))
+    assert tuple(partition[name] for name in ("leader_id", "leader", "log_end_offset")) == (None, None, None)
 
 
 async def test_many_partitions_come_in_pages(api):
@@ -115,9 +116,9 @@ async def test_many_partitions_come_in_pages(api):
         following = body["metadata"]["next"]
         query = None if following is None else "?" + following.partition("?")[2]
         pages += 1
-    assert (list(range(25)), 3) == (found, pages)
+    assert (found, pages) == (list(range(25)), 3)
     (last,) = (await api("GET", f"{C}/partitions?after=many/24")).body["data"]
-    assert "t" == last["topic_name"]
+    assert last["topic_name"] == "t"
 
 
 @pytest.mark.sampled(2)
@@ -135,7 +136,7 @@ async def test_many_partitions_come_in_pages(api):
 )
 async def test_what_is_wrong_with_a_listing_is_named(api, query, status, word):
     answer = await api("GET", f"{C}/partitions?{query}")
-    assert status == answer.status, answer.body
+    assert answer.status == status, answer.body
     assert word in answer.body["message"], answer.body
 
 
@@ -145,31 +146,31 @@ async def test_what_is_wrong_with_a_listing_is_named(api, query, status, word):
 async def test_a_move_is_begun_watched_and_finished(api):
     await three_records(api)
     begun = await api("PUT", f"{P}/reassignment", json={"replicas": [2, 3, 4], "throttle_bytes_per_s": 1000}, node=3)
-    assert 202 == begun.status, begun.body
+    assert begun.status == 202, begun.body
     followers(api, b2=3, b3=3, b4=1)
     for node in (1, 4):
         going_on = (await api("GET", f"{P}/reassignment", node=node)).body
         names = ("target_replica_ids", "adding_replica_ids", "removing_replica_ids", "remaining_offsets", "leader_id")
-        assert ([2, 3, 4], [4], [1], 2, 1) == tuple(going_on[name] for name in names)
+        assert tuple(going_on[name] for name in names) == ([2, 3, 4], [4], [1], 2, 1)
         for listing in (f"{C}/topics/-/partitions/-/reassignment", f"{C}/topics/t/partitions/-/reassignment"):
             listed = (await api("GET", listing, node=node)).body
-            assert ["KafkaReassignmentList", going_on] == [listed["kind"], *listed["data"]]
+            assert [listed["kind"], *listed["data"]] == ["KafkaReassignmentList", going_on]
     assert {"bytes_per_s": 1000}.items() <= (await api("GET", f"{C}/replication-throttle")).body.items()
-    assert 1 == (await api("GET", f"{C}/health")).body["reassigning_partitions_count"]
+    assert (await api("GET", f"{C}/health")).body["reassigning_partitions_count"] == 1
     in_sync(api, 1, 2, 3, 4)
     api.cluster.settle()
-    assert (2, 3, 4) == api.cluster.image.topic("t").partitions[0].replicas
+    assert api.cluster.image.topic("t").partitions[0].replicas == (2, 3, 4)
     answer = await api("GET", f"{P}/reassignment")
-    assert (404, 404) == (answer.status, answer.body["error_code"])
-    assert [] == (await api("GET", f"{C}/topics/-/partitions/-/reassignment")).body["data"]
+    assert (answer.status, answer.body["error_code"]) == (404, 404)
+    assert (await api("GET", f"{C}/topics/-/partitions/-/reassignment")).body["data"] == []
 
 
 async def test_a_move_is_cancelled(api):
     await api("PUT", f"{P}/reassignment", json={"replicas": [4]})
-    assert 204 == (await api("DELETE", f"{P}/reassignment")).status
-    assert (1, 2, 3) == api.cluster.image.topic("t").partitions[0].replicas
+    assert (await api("DELETE", f"{P}/reassignment")).status == 204
+    assert api.cluster.image.topic("t").partitions[0].replicas == (1, 2, 3)
     again = await api("DELETE", f"{P}/reassignment")
-    assert (404, 404) == (again.status, again.body["error_code"]), again.body
+    assert (again.status, again.body["error_code"]) == (404, 404), again.body
 
 
 async def test_many_moves_each_with_its_own_outcome(api):
@@ -184,10 +185,10 @@ async def test_many_moves_each_with_its_own_outcome(api):
     body = {"reassignments": wanted, "validate_only": True}
     for validate_only in (True, False):
         answer = await api("POST", f"{C}/partitions:reassign", json={**body, "validate_only": validate_only})
-        assert 207 == answer.status, answer.body
-        assert [("u", 0)] == [(s["topic_name"], s["partition_id"]) for s in answer.body["successes"]]
+        assert answer.status == 207, answer.body
+        assert [(s["topic_name"], s["partition_id"]) for s in answer.body["successes"]] == [("u", 0)]
         failures = {(f["topic_name"], f["partition_id"]): f["error_code"] for f in answer.body["failures"]}
-        assert {("u", 1): 404, ("u", 7): 40402, ("none", 0): 40401, ("t", 0): 40002} == failures
+        assert failures == {("u", 1): 404, ("u", 7): 40402, ("none", 0): 40401, ("t", 0): 40002}
         assert all(failure["message"] for failure in answer.body["failures"])
         assert (not validate_only) is api.cluster.image.topic("u").partitions[0].is_reassigning
 
@@ -209,7 +210,7 @@ async def test_many_moves_each_with_its_own_outcome(api):
 async def test_what_is_wrong_with_a_move_is_named_and_nothing_moves(api, body, word):
     before = api.cluster.image.topics
     answer = await api("PUT", f"{P}/reassignment", json=body)
-    assert (400, 40002) == (answer.status, answer.body["error_code"]), answer.body
+    assert (answer.status, answer.body["error_code"]) == (400, 40002), answer.body
     assert word in answer.body["message"], answer.body
     assert before is api.cluster.image.topics
 
@@ -217,7 +218,7 @@ async def test_what_is_wrong_with_a_move_is_named_and_nothing_moves(api, body, w
 async def test_a_partition_is_not_to_be_moved_to_two_targets_at_once(api):
     one = {"topic_name": "t", "partition_id": 0, "replicas": [4]}
     answer = await api("POST", f"{C}/partitions:reassign", json={"reassignments": [one, one]})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "twice" in answer.body["message"]
     assert not api.cluster.image.topic("t").partitions[0].is_reassigning
 
@@ -227,7 +228,7 @@ async def test_a_partition_is_not_to_be_moved_to_two_targets_at_once(api):
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 async def test_what_is_not_there_does_not_move(api, method, path):
     answer = await api(method, C + path, json={"replicas": [1]})
-    assert 404 == answer.status
+    assert answer.status == 404
     assert answer.body["error_code"] in (40401, 40402)
 
 
@@ -235,15 +236,15 @@ async def test_the_throttle_is_set_and_lifted(api):
     assert (await api("GET", f"{C}/replication-throttle")).body["bytes_per_s"] is None
     for rate in (5_000_000, None):
         answer = await api("PUT", f"{C}/replication-throttle", json={"bytes_per_s": rate}, node=2)
-        assert (200, rate) == (answer.status, answer.body["bytes_per_s"])
-        assert rate == (await api("GET", f"{C}/replication-throttle")).body["bytes_per_s"]
+        assert (answer.status, answer.body["bytes_per_s"]) == (200, rate)
+        assert (await api("GET", f"{C}/replication-throttle")).body["bytes_per_s"] == rate
     for body, word in (
         ({}, "bytes_per_s is missing"),
         ({"bytes_per_s": 0}, "bytes_per_s"),
         ({"bytes_per_s": 2**63}, "by"),
     ):
         answer = await api("PUT", f"{C}/replication-throttle", json=body)
-        assert 400 == answer.status, answer.body
+        assert answer.status == 400, answer.body
         assert word in answer.body["message"], answer.body
 
 
@@ -259,24 +260,24 @@ async def test_leadership_goes_to_whom_an_operator_names_and_back(api):
     path = f"{C}/partitions:elect-leaders"
     answer = await api("POST", path, json=election("DESIGNATED", leader_id=3))
     expected = {"topic_name": "t", "partition_id": 0, "leader_id": 3, "changed": True}
-    assert (207, [expected], []) == (answer.status, answer.body["successes"], answer.body["failures"])
-    assert 3 == api.cluster.leader_of("t", 0)
+    assert (answer.status, answer.body["successes"], answer.body["failures"]) == (207, [expected], [])
+    assert api.cluster.leader_of("t", 0) == 3
     again = await api("POST", path, json=election("DESIGNATED", leader_id=3))
-    assert [(3, False)] == [(s["leader_id"], s["changed"]) for s in again.body["successes"]]
+    assert [(s["leader_id"], s["changed"]) for s in again.body["successes"]] == [(3, False)]
     assert again.body["successes"][0]["message"]
     everywhere = await api("POST", path, json={})
-    assert [("t", 1)] == [(s["topic_name"], s["leader_id"]) for s in everywhere.body["successes"]]
+    assert [(s["topic_name"], s["leader_id"]) for s in everywhere.body["successes"]] == [("t", 1)]
     nothing = await api("POST", path)
-    assert (207, [], []) == (nothing.status, nothing.body["successes"], nothing.body["failures"])
+    assert (nothing.status, nothing.body["successes"], nothing.body["failures"]) == (207, [], [])
 
 
 async def test_the_refusal_of_a_leader_is_reported_by_partition(api):
     in_sync(api, 1, 2)
     body = election("DESIGNATED", ("t", 0), ("t", 5), ("none", 0), leader_id=3)
     answer = await api("POST", f"{C}/partitions:elect-leaders", json=body)
-    assert (207, []) == (answer.status, answer.body["successes"])
-    assert [50003, 40402, 40401] == [failure["error_code"] for failure in answer.body["failures"]]
-    assert 1 == api.cluster.leader_of("t", 0)
+    assert (answer.status, answer.body["successes"]) == (207, [])
+    assert [failure["error_code"] for failure in answer.body["failures"]] == [50003, 40402, 40401]
+    assert api.cluster.leader_of("t", 0) == 1
 
 
 async def test_data_is_not_given_up_by_accident(api):
@@ -284,11 +285,11 @@ async def test_data_is_not_given_up_by_accident(api):
     in_sync(api, 1)
     api.cluster.fence(1)
     refused = await api("POST", path, json=election("UNCLEAN"), node=2)
-    assert 400 == refused.status
+    assert refused.status == 400
     assert "accept_data_loss" in refused.body["message"]
-    assert -1 == api.cluster.leader_of("t", 0)
+    assert api.cluster.leader_of("t", 0) == -1
     done = await api("POST", path, json=election("UNCLEAN", accept_data_loss=True, leader_id=2), node=2)
-    assert [2] == [success["leader_id"] for success in done.body["successes"]], done.body
+    assert [success["leader_id"] for success in done.body["successes"]] == [2], done.body
 
 
 @pytest.mark.sampled(2)
@@ -308,7 +309,7 @@ async def test_data_is_not_given_up_by_accident(api):
 )
 async def test_what_is_wrong_with_an_election_is_named(api, body, word):
     answer = await api("POST", f"{C}/partitions:elect-leaders", json=body)
-    assert (400, 40002) == (answer.status, answer.body["error_code"]), answer.body
+    assert (answer.status, answer.body["error_code"]) == (400, 40002), answer.body
     assert word in answer.body["message"], answer.body
 
 
@@ -324,31 +325,31 @@ async def test_a_broker_shows_its_replicas_and_their_lag(api):
     for node in (1, 4):
         brokers = (await api("GET", f"{C}/brokers?lag=1", node=node)).body["data"]
         expected = [(1, 2, 2, 0), (2, 2, 1, 0), (3, 3, 0, 1), (4, 0, 0, 0)]
-        assert [(*row, False, False) for row in expected] == [tuple(b[name] for name in names) for b in brokers]
+        assert [tuple(b[name] for name in names) for b in brokers] == [(*row, False, False) for row in expected]
         lags = [(b["lag_offsets_max"], b["lag_offsets_total"]) for b in brokers]
-        assert [(None, None), (0, 0), (2, 2), (None, None)] == lags
+        assert lags == [(None, None), (0, 0), (2, 2), (None, None)]
     assert "lag_offsets_max" not in (await api("GET", f"{C}/brokers/3")).body
 
 
 async def test_a_broker_is_forgotten_when_it_is_stopped_and_empty(api):
     running = await api("DELETE", f"{C}/brokers/4")
-    assert (400, 40002) == (running.status, running.body["error_code"]), running.body
+    assert (running.status, running.body["error_code"]) == (400, 40002), running.body
     assert "4" in running.body["message"]
     api.cluster.fence(4)
     api.cluster.fence(3)
     holding = await api("DELETE", f"{C}/brokers/3")
-    assert (400, 40002) == (holding.status, holding.body["error_code"]), holding.body
-    assert 204 == (await api("DELETE", f"{C}/brokers/4")).status
-    assert [1, 2, 3] == sorted(api.cluster.image.brokers)
-    assert 404 == (await api("DELETE", f"{C}/brokers/4")).status
-    assert 400 == (await api("DELETE", f"{C}/brokers/four")).status
+    assert (holding.status, holding.body["error_code"]) == (400, 40002), holding.body
+    assert (await api("DELETE", f"{C}/brokers/4")).status == 204
+    assert sorted(api.cluster.image.brokers) == [1, 2, 3]
+    assert (await api("DELETE", f"{C}/brokers/4")).status == 404
+    assert (await api("DELETE", f"{C}/brokers/four")).status == 400
 
 
 async def test_health_counts_all_and_names_the_first(api):
     await api.replicated("u", [[1, 4]] * 5, min_insync_replicas="2")
     api.cluster.fence(4)
     health = (await api("GET", f"{C}/health?limit=2")).body
-    assert (False, [4], 6, 5, 5) == tuple(
+    assert tuple(
         health[name]
         for name in (
             "healthy",
@@ -357,11 +358,11 @@ async def test_health_counts_all_and_names_the_first(api):
             "under_replicated_partitions_count",
             "under_min_isr_partitions_count",
         )
-    )
+    ) == (False, [4], 6, 5, 5)
     first = [{"topic_name": "u", "partition_id": index} for index in range(2)]
-    assert (first, first) == (health["under_replicated_partitions"], health["under_min_isr_partitions"])
-    assert (0, []) == (health["leaderless_partitions_count"], health["leaderless_partitions"])
-    assert 400 == (await api("GET", f"{C}/health?limit=x")).status
+    assert (health["under_replicated_partitions"], health["under_min_isr_partitions"]) == (first, first)
+    assert (health["leaderless_partitions_count"], health["leaderless_partitions"]) == (0, [])
+    assert (await api("GET", f"{C}/health?limit=x")).status == 400
 
 
 async def test_a_draining_broker_is_shown_as_such(api):
@@ -369,7 +370,7 @@ async def test_a_draining_broker_is_shown_as_such(api):
     leaving = Heartbeat(broker_id=3, broker_epoch=broker.epoch, applied_index=10**6, wants_shutdown=True)
     api.cluster.on_heartbeat(leaving)
     assert (await api("GET", f"{C}/brokers/3")).body["is_draining"]
-    assert [3] == (await api("GET", f"{C}/health")).body["draining_brokers"]
+    assert (await api("GET", f"{C}/health")).body["draining_brokers"] == [3]
 
 
 # -- producers --------------------------------------------------------------------------------------------------------
@@ -378,14 +379,14 @@ async def test_a_draining_broker_is_shown_as_such(api):
 async def test_every_producer_gets_an_id_of_its_own_and_the_next_epoch_of_it(api):
     path = f"{C}/producers"
     ids = [(await api("POST", path, node=node)).body["producer_id"] for node in (1, 2, 1, 2)]
-    assert 4 == len(set(ids))
+    assert len(set(ids)) == 4
     bumped = await api("POST", path, json={"producer_id": ids[0], "producer_epoch": 0})
-    assert (200, ids[0], 1) == (bumped.status, bumped.body["producer_id"], bumped.body["producer_epoch"])
+    assert (bumped.status, bumped.body["producer_id"], bumped.body["producer_epoch"]) == (200, ids[0], 1)
     worn_out = await api("POST", path, json={"producer_id": ids[0], "producer_epoch": 32766})
     assert worn_out.body["producer_id"] not in ids
-    assert 0 == worn_out.body["producer_epoch"]
+    assert worn_out.body["producer_epoch"] == 0
     unknown = await api("POST", path, json={"producer_id": 10**12, "producer_epoch": 5})
-    assert (200, 0) == (unknown.status, unknown.body["producer_epoch"])
+    assert (unknown.status, unknown.body["producer_epoch"]) == (200, 0)
     assert unknown.body["producer_id"] < 10**12
 
 
@@ -401,5 +402,5 @@ async def test_every_producer_gets_an_id_of_its_own_and_the_next_epoch_of_it(api
 )
 async def test_what_is_wrong_with_a_producer_is_named(api, body, word):
     answer = await api("POST", f"{C}/producers", json=body)
-    assert 400 == answer.status, answer.body
+    assert answer.status == 400, answer.body
     assert word in answer.body["message"], answer.body

@@ -88,9 +88,9 @@ async def test_s19_a_runaway_topic_is_refused_and_named_while_others_continue_un
     batches = [build_batch([(None, b"v", (), 1)], producer_id=7, producer_epoch=0, base_sequence=n) for n in (0, 1)]
     await replica.append(bytearray(batches[0]), acks=ACKS_ALL, timeout_ms=60_000)
     count, refused = await fill(api, "runaway")
-    assert (7, 507) == (count, refused.status)
+    assert (count, refused.status) == (7, 507)
     assert "topic runaway has used up its share" in refused.body["message"]
-    assert 200 == (await write(api, "orders")).status
+    assert (await write(api, "orders")).status == 200
     await until(lambda: "topic_fills_disk: topic runaway has taken 2.0 MiB" in health(api))
     await until(lambda: "largest topics are runaway (2.0 MiB), orders (0.3 MiB)" in health(api))
     assert (await replica.append(batches[0], acks=ACKS_ALL, timeout_ms=60_000)).is_duplicate
@@ -99,7 +99,7 @@ async def test_s19_a_runaway_topic_is_refused_and_named_while_others_continue_un
     # The trim ends within the only segment, which the node then shortens although its disk is not full.
     replica.log.begin_trim(6, lambda _: replica.announce_start())
     await until(lambda: not any(node.short_disks.outgrown_topic_ids for node in api.cluster.running_nodes))
-    assert 200 == (await write(api, "runaway")).status
+    assert (await write(api, "runaway")).status == 200
 
 
 @pytest.mark.ci
@@ -114,7 +114,7 @@ async def test_s21_a_runaway_topic_is_not_shortened_by_a_limit_that_may_be_stale
         rounds = Mock(wraps=space._run_retention)
         patch.setattr(space, "_run_retention", rounds)
         await until(lambda: rounds.call_count > 2 or log.log_start_offset)
-        assert 0 == log.log_start_offset
+        assert log.log_start_offset == 0
     await until(lambda: log.log_start_offset)
 
 
@@ -122,26 +122,26 @@ async def test_s21_a_runaway_topic_is_not_shortened_by_a_limit_that_may_be_stale
 async def test_an_operator_lifts_the_refusal_without_a_restart(api):
     await api.ready("runaway", 1)
     await fill(api, "runaway")
-    assert 204 == (await api("PUT", f"{C}/broker-configs/log.dir.shared.percent", json={"value": "0"})).status
+    assert (await api("PUT", f"{C}/broker-configs/log.dir.shared.percent", json={"value": "0"})).status == 204
     await until(lambda: not api.cluster.running_nodes[0].short_disks.outgrown_topic_ids)
-    assert 200 == (await write(api, "runaway")).status
+    assert (await write(api, "runaway")).status == 200
     assert "disk_filling" in health(api)
 
 
 async def test_a_refused_queue_accepts_its_workers_sends_names_its_oldest_job_and_drains(api):
     queue = HttpQueue(api)
     await queue.create(topic={"retention_queue": queue.name, "segment_bytes": "400000"})
-    assert 7 == (await fill(api, queue.name))[0]
+    assert (await fill(api, queue.name))[0] == 7
     count, refused = await fill(api, queue.name, headers=[{"name": "__worker.send", "value": None}])
-    assert (3, 507) == (count, refused.status)
-    assert 200 == (await write(api, "orders")).status
+    assert (count, refused.status) == (3, 507)
+    assert (await write(api, "orders")).status == 200
     first = await queue.acquire(1, timeout=30_000)
     await until(lambda: f"keeps 2.9 MiB of {queue.name}-0 for its oldest unfinished job, at offset 0" in health(api))
     await queue.acknowledge("accept", first)
     for _ in range(6):
         await queue.acknowledge("accept", await queue.acquire(1, timeout=30_000))
     await until(lambda: not api.cluster.running_nodes[0].short_disks.outgrown_topic_ids)
-    assert 200 == (await write(api, queue.name)).status
+    assert (await write(api, queue.name)).status == 200
     await queue.described(lag=4, expired_count=0)
 
 

@@ -64,7 +64,7 @@ def test_limit_keeps_room_for_the_replicas_that_the_node_does_not_lead(nodes, fa
     placements = [tuple((index + step) % nodes for step in range(factor)) for index in range(12)]
     partitions = tuple(Partition(replicas=replicas, in_sync_replicas=replicas) for replicas in placements)
     topic = Topic(topic_id=uuid4(), name="t", partitions=partitions)
-    assert expected_bytes == limit_bytes(topic, broker_id=0, loaded_count=loaded_count, memory_bytes=1200)
+    assert limit_bytes(topic, broker_id=0, loaded_count=loaded_count, memory_bytes=1200) == expected_bytes
 
 
 @given(st.lists(st.tuples(st.sampled_from(["a", "bb"]), st.integers(0, 2), st.none() | st.integers(0, 9))))
@@ -77,7 +77,7 @@ def test_estimate_of_offsets_does_not_depend_on_their_history(changes):
             changed.commit(TopicPartition(topic, index), CommittedOffset(1, metadata="x" * length))
     for partition, offset in changed:
         loaded.commit(partition, offset)
-    assert loaded.memory_bytes == changed.memory_bytes
+    assert changed.memory_bytes == loaded.memory_bytes
 
 
 def test_high_memory_is_reported_after_a_minute_without_a_break(monkeypatch):
@@ -87,10 +87,10 @@ def test_high_memory_is_reported_after_a_minute_without_a_break(monkeypatch):
     def is_reported(now_s, used_mib):
         node.loop = SimpleNamespace(time=lambda: now_s)
         monkeypatch.setattr(node_memory, "anonymous_bytes", lambda: used_mib << 20)
-        return [Condition.MEMORY_HIGH] == [finding.condition for finding in memory.findings()]
+        return [finding.condition for finding in memory.findings()] == [Condition.MEMORY_HIGH]
 
     samples = {0: 99, 59: 99, 60: 84, 61: 86, 120: 86, 121: 86, 122: 84}
-    assert [121] == [now_s for now_s, used_mib in samples.items() if is_reported(now_s, used_mib)]
+    assert [now_s for now_s, used_mib in samples.items() if is_reported(now_s, used_mib)] == [121]
 
 
 @pytest.mark.parametrize(("count", "is_named"), [(300, False), (4000, True)])
@@ -100,7 +100,7 @@ def test_high_memory_names_the_connections_only_if_they_can_be_its_cause(count, 
     config = SimpleNamespace(memory_bytes=512 << 20, memory_share_bytes=512 << 20)
     memory = node_memory.NodeMemory(SimpleNamespace(broker_id=1, config=config, loop=SimpleNamespace(time=float)), list)
     memory.count_connections = lambda: count
-    assert [is_named] == [f"{count:,} connections" in finding.text for finding in memory.findings()]
+    assert [f"{count:,} connections" in finding.text for finding in memory.findings()] == [is_named]
 
 
 @pytest.mark.ci
@@ -113,29 +113,29 @@ async def test_l10_new_groups_of_every_kind_are_refused_while_existing_ones_grow
         await queue.acquire(1, timeout=30_000)
         await until(lambda: len(node.groups.loaded_shards()) == 6)
         fill(node, node.groups, 0.79)
-        assert {} == warnings(node)
+        assert warnings(node) == {}
         fill(node, node.groups, 0.815)
         assert "2 groups and queues take 81%" in warnings(node)["state_nearly_full"]
         fill(node, node.groups, 0.99)
-        assert 200 == (await api.commit("last", OFFSETS)).status
-        assert ["state_full"] == list(warnings(node))
+        assert (await api.commit("last", OFFSETS)).status == 200
+        assert list(warnings(node)) == ["state_full"]
 
-        assert ErrorCode.POLICY_VIOLATION == await commit(client, 0, group="new")
+        assert await commit(client, 0, group="new") == ErrorCode.POLICY_VIOLATION
         for key, request in {
             ApiKey.JOIN_GROUP: joining(group="new"),
             ApiKey.CONSUMER_GROUP_HEARTBEAT: consumer_joining("new"),
             ApiKey.SHARE_GROUP_HEARTBEAT: ShareGroupHeartbeatRequest("new", "m", 0, subscribed_topic_names=["t"]),
         }.items():
-            assert ErrorCode.POLICY_VIOLATION == (await client.ask(key, request)).error_code
+            assert (await client.ask(key, request)).error_code == ErrorCode.POLICY_VIOLATION
         for refused in (await api.commit("new", OFFSETS), await new_queue.ask()):
-            assert (400, True) == (refused.status, "node.memory.bytes" in refused.body["message"])
+            assert (refused.status, "node.memory.bytes" in refused.body["message"]) == (400, True)
         assert node.image.topic(f"dlq.{new_queue.name}") is None
-        assert 3 == node.groups.state_use().names_count
+        assert node.groups.state_use().names_count == 3
 
-        assert 204 == (await api("DELETE", f"{C}/consumer-groups/last")).status
-        assert 200 == (await api.commit("new", OFFSETS)).status
-        assert ["state_full"] == list(warnings(node))
-        assert 200 == (await api.commit("g", {("t", 1): 0})).status
+        assert (await api("DELETE", f"{C}/consumer-groups/last")).status == 204
+        assert (await api.commit("new", OFFSETS)).status == 200
+        assert list(warnings(node)) == ["state_full"]
+        assert (await api.commit("g", {("t", 1): 0})).status == 200
         await stable(client)
         assert not (await client.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, consumer_joining("new"))).error_code
         assert await queue.acquire(1, timeout=30_000)
@@ -151,7 +151,7 @@ async def test_l10_state_above_the_limit_loads_with_the_same_estimate_and_deleti
         for epoch in (0, -1):
             before = node.groups.state_use()
             await client.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, consumer_joining("left", epoch))
-            assert (epoch == 0) == (before < node.groups.state_use())
+            assert (before < node.groups.state_use()) == (epoch == 0)
         for index in (0, 1):
             body = {"partitions": [{"topic_name": "t", "partition_id": index, "next_offset": 0}]}
             assert (await api("POST", f"{C}/share-groups/q/offsets:restore", json=body)).status < 300
@@ -161,10 +161,10 @@ async def test_l10_state_above_the_limit_loads_with_the_same_estimate_and_deleti
 
         node = await restart(api)
         await until(lambda: len(node.groups.loaded_shards()) == 6)
-        assert before == node.groups.state_use()
-        assert 204 == (await api("DELETE", f"{C}/topics/t")).status
+        assert node.groups.state_use() == before
+        assert (await api("DELETE", f"{C}/topics/t")).status == 204
         for path in ("share-groups/q", "consumer-groups/left"):
-            assert 204 == (await api("DELETE", f"{C}/{path}")).status
+            assert (await api("DELETE", f"{C}/{path}")).status == 204
         await until(lambda: node.groups.state_use().ratio == 0)
 
 
@@ -177,17 +177,17 @@ async def test_l10_new_transactional_ids_and_writers_are_refused_until_old_ones_
     async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
         node = api.cluster.running_nodes[0]
         await api.ready("t", 1)
-        assert 200 == (await write(writer="old", sequence=1)).status
+        assert (await write(writer="old", sequence=1)).status == 200
         await until(lambda: len(node.transactions.loaded_shards()) == 3)
         fill(node, node.transactions, 1.5)
         response = await client.ask(ApiKey.INIT_PRODUCER_ID, InitProducerIdRequest("new", 60_000))
-        assert ErrorCode.POLICY_VIOLATION == response.error_code
+        assert response.error_code == ErrorCode.POLICY_VIOLATION
         refused = await write(writer="new", sequence=1)
-        assert (400, "not_written") == (refused.status, refused.body["outcome"])
+        assert (refused.status, refused.body["outcome"]) == (400, "not_written")
         assert "transactional.id.expiration.ms" in refused.body["message"]
         assert "transactional.id.expiration.ms" in warnings(node)["state_full"]
-        assert 200 == (await write(writer="old", sequence=2)).status
-        assert 200 == (await write()).status
+        assert (await write(writer="old", sequence=2)).status == 200
+        assert (await write()).status == 200
 
         node = await restart(api, "transactional.id.expiration.ms=1")
         await until(lambda: len(node.transactions.loaded_shards()) == 3 and node.transactions.state_use().ratio == 0)
@@ -205,15 +205,15 @@ async def test_limits_begin_with_the_upgrade_which_warns_first(tmp_path, monkeyp
         await api.ready("t", 1)
         node.config = replace(node.config, memory_bytes=2**31 // 500_000)
         monkeypatch.setattr("broker.schedules.client._shard_of", lambda *_: 0)
-        assert [200, 200] == [(await api.commit(name, OFFSETS)).status for name in "ab"]
-        assert 200 == (await schedule(3)).status
+        assert [(await api.commit(name, OFFSETS)).status for name in "ab"] == [200, 200]
+        assert (await schedule(3)).status == 200
 
         code, output = await run_command(api, capfd, "cluster", "upgrade")
-        assert (True, 10) == (code != 0, node.image.cluster_metadata_version)
+        assert (code != 0, node.image.cluster_metadata_version) == (True, 10)
         for words in ("warning: 2 groups and queues", "warning: 3 pending schedules", "node.memory.bytes"):
             assert words in output
-        assert 0 == (await run_command(api, capfd, "cluster", "upgrade", "-y"))[0]
-        assert [200, 400] == [(await api.commit(name, OFFSETS)).status for name in "ac"]
+        assert (await run_command(api, capfd, "cluster", "upgrade", "-y"))[0] == 0
+        assert [(await api.commit(name, OFFSETS)).status for name in "ac"] == [200, 400]
         assert "node.memory.bytes" in (await schedule(1)).body["message"]
 
 
@@ -227,7 +227,7 @@ async def test_restore_names_the_groups_that_do_not_fit_and_adds_them_with_more_
         await source.commit("billing", OFFSETS)
         entries = [{"value": {"type": "STRING", "data": "a"}, "delay_s": 3600}] * 20
         await source("POST", f"{C}/topics/t/schedules:batch", json={"entries": entries})
-        assert 0 == (await run_command(source, capfd, "backup", tmp_path / "backup"))[0]
+        assert (await run_command(source, capfd, "backup", tmp_path / "backup"))[0] == 0
         await target.ready("other", 1)
         await target.commit("g", {("other", 0): 0})
         node = target.cluster.running_nodes[0]
@@ -237,10 +237,10 @@ async def test_restore_names_the_groups_that_do_not_fit_and_adds_them_with_more_
         assert code
         for words in ("1 item was not restored", "1 group: billing", "node.memory.bytes", "--checkpoint 1"):
             assert words in output
-        assert 20 == len((await target("GET", f"{C}/topics/t/schedules")).body["data"])
+        assert len((await target("GET", f"{C}/topics/t/schedules")).body["data"]) == 20
         node.config = replace(node.config, memory_bytes=2**31)
-        assert 0 == (await run_command(target, capfd, "restore", tmp_path / "backup", "--checkpoint", 1, "-y"))[0]
-        assert OFFSETS == await target.committed("billing")
+        assert (await run_command(target, capfd, "restore", tmp_path / "backup", "--checkpoint", 1, "-y"))[0] == 0
+        assert await target.committed("billing") == OFFSETS
 
 
 @pytest.mark.ci
@@ -271,16 +271,16 @@ async def test_backup_and_restore_name_a_memory_with_which_all_groups_fit(tmp_pa
         set_memory(source, 1)
         set_memory(target, 1)
         code, output = await run_command(source, capfd, "--quiet", "backup", "backup")
-        assert (0, True) == (code, "these 40 groups needs about 5 MiB in each node: a node of this" in output)
+        assert (code, "these 40 groups needs about 5 MiB in each node: a node of this" in output) == (0, True)
 
         code, output = await run_command(target, capfd, "restore", "backup", "-y")
         [script] = tmp_path.glob("kraft-groups-*.sh")
-        assert (1, True, True) == (code, "about 5 MiB" in output, str(script) in output)
+        assert (code, "about 5 MiB" in output, str(script) in output) == (1, True, True)
         assert len(output) < 12 * 80
         left_out = {f"g{number}" for number in range(40)} - await group_ids()
-        assert left_out == set(re.findall(r"kraft group seek (\w+) -t t:0,1,2,3,4 --to 0\n", script.read_text()))
+        assert set(re.findall(r"kraft group seek (\w+) -t t:0,1,2,3,4 --to 0\n", script.read_text())) == left_out
         set_memory(target, 5)
-        assert 0 == (await run_command(target, capfd, "restore", "backup", "-y"))[0]
+        assert (await run_command(target, capfd, "restore", "backup", "-y"))[0] == 0
         assert left_out < await group_ids()
 
 

@@ -20,7 +20,7 @@ async def test_each_runbook_opens_without_a_login_and_has_its_heading(api):
     for condition in Condition:
         path, _, anchor = condition.recipe.replace("docs/", "/console/manual/").partition("#")
         page = await api("GET", path)
-        assert (200, "text/html; charset=utf-8") == (page.status, page.headers["Content-Type"]), path
+        assert (page.status, page.headers["Content-Type"]) == (200, "text/html; charset=utf-8"), path
         assert "default-src 'self'" in page.headers["Content-Security-Policy"]
         assert not anchor or f' id="{anchor}">' in page.body.decode(), condition
 
@@ -31,10 +31,10 @@ async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api
     html = (await api("GET", f"/console/manual/{page}")).body.decode()
     links = {urljoin(f"/proxy/console/manual/{page}", one) for one in re.findall(r'(?:href|src)="([^"#:]+)["#]', html)}
     assert len(links) > 5
-    assert [] == [link for link in links if not link.startswith("/proxy/console")]
+    assert [link for link in links if not link.startswith("/proxy/console")] == []
     for link in links:
         if not link.endswith(".md"):  # rendering all pages takes seconds
-            assert 200 == (await api("GET", link.removeprefix("/proxy"))).status, link
+            assert (await api("GET", link.removeprefix("/proxy"))).status == 200, link
 
 
 @pytest.mark.sampled(2)
@@ -44,7 +44,7 @@ async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api
     ids=lambda name: name[:20],
 )
 async def test_the_manual_serves_no_other_files(api, name):
-    assert 404 == (await api("GET", f"/console/manual/{name}")).status
+    assert (await api("GET", f"/console/manual/{name}")).status == 404
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ async def test_the_manual_serves_no_other_files(api, name):
     ],
 )
 def test_markup_stays_text_and_a_link_that_leaves_the_manual_is_plain(markdown, html):
-    assert html == article(markdown)
+    assert article(markdown) == html
 
 
 def test_a_table_has_no_inline_styles():

@@ -35,20 +35,20 @@ async def test_an_instance_reads_commits_and_hands_over_through_any_node(api):
         await api.produce("t", partition, *(f"{partition}:{n}" for n in range(5)))
     first = await Client(api).make(["t"])
     everything = {f"{partition}:{n}" for partition in range(3) for n in range(5)}
-    assert everything == set(await first.values(15)), "the first poll waits for the assignment"
-    assert {0, 1, 2} == await first.assigned()
+    assert set(await first.values(15)) == everything, "the first poll waits for the assignment"
+    assert await first.assigned() == {0, 1, 2}
     done = [{"topic": "t", "partition": 0, "offset": 2}, {"topic": "t", "partition": 1, "offset": 4}]
-    assert 204 == (await first("POST", "/offsets", json={"offsets": done})).status
-    assert {("t", 0): 3, ("t", 1): 5} == await api.committed("g"), "the record 2 is done: 3 is next"
+    assert (await first("POST", "/offsets", json={"offsets": done})).status == 204
+    assert await api.committed("g") == {("t", 0): 3, ("t", 1): 5}, "the record 2 is done: 3 is next"
     busy = await api.commit("g", {("t", 0): 0})
-    assert (409, 40905, 1) == (busy.status, busy.body["error_code"], busy.body["members_count"])
-    assert 204 == (await first("DELETE")).status
+    assert (busy.status, busy.body["error_code"], busy.body["members_count"]) == (409, 40905, 1)
+    assert (await first("DELETE")).status == 204
     gone = await first("GET", "/records")
-    assert (404, 40403) == (gone.status, gone.body["error_code"])
+    assert (gone.status, gone.body["error_code"]) == (404, 40403)
     second = await Client(api).make(["t"])
-    assert everything - {"0:0", "0:1", "0:2", *(f"1:{n}" for n in range(5))} == set(await second.values(7))
-    assert 204 == (await second("POST", "/offsets")).status
-    assert {("t", 0): 5, ("t", 1): 5, ("t", 2): 5} == await api.committed("g"), "no body: all that was given out"
+    assert set(await second.values(7)) == everything - {"0:0", "0:1", "0:2", *(f"1:{n}" for n in range(5))}
+    assert (await second("POST", "/offsets")).status == 204
+    assert await api.committed("g") == {("t", 0): 5, ("t", 1): 5, ("t", 2): 5}, "no body: all that was given out"
 
 
 @pytest.mark.ci
@@ -58,19 +58,19 @@ async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_th
     client = await Client(api).make(["t"])
     for first in (0, 9):
         answer = await client("GET", "/records?timeout=30000&max_bytes=10000")
-        assert list(range(first, first + 9)) == [record["offset"] for record in answer.body]
+        assert [record["offset"] for record in answer.body] == list(range(first, first + 9))
 
 
 @pytest.mark.ci
 async def test_a_long_poll_ends_as_soon_as_there_is_something(api):
     await api.ready("t", 2)
     client = await Client(api).make(["t"], auto_offset_reset="latest")
-    assert [] == await client.poll(0)
+    assert await client.poll(0) == []
     began_s = time.monotonic()
     polling = asyncio.create_task(client.poll(30_000, headers=JSON_V2))
     await until(lambda: len(instance_of(api, client).positions) == 2)
     await api("POST", "/topics/t", json={"records": [{"key": "k", "value": {"n": 1}, "partition": 1}]})
-    assert [{"topic": "t", "key": "k", "value": {"n": 1}, "partition": 1, "offset": 0}] == await polling
+    assert await polling == [{"topic": "t", "key": "k", "value": {"n": 1}, "partition": 1, "offset": 0}]
     assert time.monotonic() - began_s < 20
 
 
@@ -86,9 +86,9 @@ async def test_an_answer_that_a_forwarding_node_cannot_hold_is_in_doubt(api, mon
 
     monkeypatch.setattr(coordinating, "request_bytes", lambda: SimpleNamespace(reserve_answer=refuse))
     poll = await client("GET", "/records?timeout=0", node=between)
-    assert (429, "unknown") == (poll.status, poll.body["outcome"])
+    assert (poll.status, poll.body["outcome"]) == (429, "unknown")
     shown = await client("GET", "/subscription", node=between)
-    assert (429, None) == (shown.status, shown.body.get("outcome"))
+    assert (shown.status, shown.body.get("outcome")) == (429, None)
 
 
 @pytest.mark.ci
@@ -104,7 +104,7 @@ async def test_no_records_are_delivered_to_a_client_that_has_disconnected(api):
         await asyncio.gather(polling, return_exceptions=True)
         await until(lambda one=instance: not one.polling.locked())
         await api.produce("t", 0, f"for {node}")
-        assert [f"for {node}"] == await client.values(1)
+        assert await client.values(1) == [f"for {node}"]
         await client("DELETE")
 
 
@@ -139,9 +139,9 @@ async def test_members_over_http_and_of_librdkafka_share_a_group(api):
         async with asyncio.timeout(60):
             while (len(theirs), len(ours := await client.assigned())) != (2, 2):
                 theirs = await asyncio.to_thread(polled)
-        assert {0, 1, 2, 3} == theirs | ours, strategy
+        assert theirs | ours == {0, 1, 2, 3}, strategy
         listed = (await api("GET", f"{C}/consumer-groups/{group}")).body
-        assert ("STABLE", strategy, 2) == (listed["state"], listed["partition_assignor"], listed["members_count"])
+        assert (listed["state"], listed["partition_assignor"], listed["members_count"]) == ("STABLE", strategy, 2)
         await asyncio.to_thread(consumer.close)
         async with asyncio.timeout(60):
             while await client.assigned() != {0, 1, 2, 3}:  # noqa: ASYNC110 - the state of another end of a socket
@@ -155,16 +155,16 @@ async def test_a_group_whose_coordinator_stops_goes_on_at_its_committed_offsets(
     for partition in range(2):
         await api.produce("t", partition, "a", "b", "c")
     client = await Client(api).make(["t"])
-    assert 6 == len(await client.values(6))
+    assert len(await client.values(6)) == 6
     done = [{"topic": "t", "partition": 0, "offset": 1}]
-    assert 204 == (await client("POST", "/offsets", json={"offsets": done})).status
+    assert (await client("POST", "/offsets", json={"offsets": done})).status == 204
     stopped = api.coordinator("g")
     others = tuple({1, 2, 3} - {stopped})
     await api.cluster.members[stopped].leave()
     await until(lambda: api.coordinator("g") != stopped)
     gone = await client("GET", "/records", node=others[0])
-    assert (404, 40403) == (gone.status, gone.body["error_code"]), gone.body
-    assert {("t", 0): 2} == await api.committed("g", node=others[1])
+    assert (gone.status, gone.body["error_code"]) == (404, 40403), gone.body
+    assert await api.committed("g", node=others[1]) == {("t", 0): 2}
     again = await Client(api, nodes=others).make(["t"])
-    assert {"a", "b", "c"} == set(await again.values(4))
-    assert {0, 1} == await again.assigned()
+    assert set(await again.values(4)) == {"a", "b", "c"}
+    assert await again.assigned() == {0, 1}

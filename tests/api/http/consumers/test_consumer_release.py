@@ -35,14 +35,14 @@ async def test_the_next_owner_begins_after_the_release_and_at_the_last_commit(ap
     held = instance_of(api, first)
     await until(held.polling.locked)
     second = await member(api)
-    assert (409, 40911) == failure(await waiting)
-    assert [] == await second.poll(1_200), "more than two of the coordinator's heartbeats"
+    assert failure(await waiting) == (409, 40911)
+    assert await second.poll(1_200) == [], "more than two of the coordinator's heartbeats"
     assert (await first("GET", "/assignments")).body["must_release"] is True
-    assert {"partitions": []} == (await second("GET", "/assignments")).body
+    assert (await second("GET", "/assignments")).body == {"partitions": []}
     done = [{"topic": "t", "partition": partition, "offset": 0} for partition in range(2)]
-    assert 204 == (await first("POST", "/offsets", json={"offsets": done})).status
-    assert 204 == (await first("POST", "/release")).status
-    assert ["0:1", "0:2", "1:1", "1:2"] == sorted(await first.values(2) + await second.values(2))
+    assert (await first("POST", "/offsets", json={"offsets": done})).status == 204
+    assert (await first("POST", "/release")).status == 204
+    assert sorted(await first.values(2) + await second.values(2)) == ["0:1", "0:2", "1:1", "1:2"]
 
 
 @pytest.mark.ci
@@ -50,19 +50,19 @@ async def test_an_instance_that_does_not_release_in_time_is_deleted_and_cannot_c
     first = await member(api, rebalance_timeout_ms=1_000)
     await first.values(6)
     second = await member(api)
-    assert 6 == len(await second.values(6))
-    assert (404, 40403) == failure(await first("POST", "/offsets"))
-    assert {("t", 0): 0, ("t", 1): 0} == await api.committed("g")
+    assert len(await second.values(6)) == 6
+    assert failure(await first("POST", "/offsets")) == (404, 40403)
+    assert await api.committed("g") == {("t", 0): 0, ("t", 1): 0}
 
 
 @pytest.mark.ci
 async def test_latest_is_committed_before_a_record_is_delivered_and_release_goes_back_to_it(api):
     first = await member(api, rebalance_timeout_ms=60_000, auto_offset_reset="latest")
     await api.produce("t", 0, "new")
-    assert ["new"] == await first.values(1)
-    assert {("t", 0): 3, ("t", 1): 3} == await api.committed("g")
-    assert 204 == (await first("POST", "/release")).status
-    assert ["new"] == await first.values(1)
+    assert await first.values(1) == ["new"]
+    assert await api.committed("g") == {("t", 0): 3, ("t", 1): 3}
+    assert (await first("POST", "/release")).status == 204
+    assert await first.values(1) == ["new"]
 
 
 @pytest.mark.sampled(1)
@@ -71,7 +71,7 @@ async def test_latest_is_committed_before_a_record_is_delivered_and_release_goes
 )
 async def test_a_timeout_that_cannot_work_is_refused(api, settings):
     answer = await api("POST", "/consumers/g", node=1, json=settings)
-    assert (422, 42204) == failure(answer)
+    assert failure(answer) == (422, 42204)
     assert "rebalance.timeout.ms" in answer.body["message"]
 
 
@@ -79,5 +79,5 @@ async def test_the_timeout_is_refused_while_some_node_may_not_know_the_release(a
     version = api.cluster.running_nodes[0].image.cluster_metadata_version
     monkeypatch.setattr("metadata.features.HTTP_REBALANCE_TIMEOUT", version + 1)
     answer = await api("POST", "/consumers/g", node=1, json={"rebalance.timeout.ms": 1000})
-    assert (422, 42204) == failure(answer)
+    assert failure(answer) == (422, 42204)
     assert "kraft cluster upgrade" in answer.body["message"]

@@ -32,13 +32,13 @@ async def test_a_consumer_starts_when_the_replicas_have_confirmed_the_coordinato
         patch.setattr(GroupShard, "confirm_leadership", refuse)
         for path in ("/records?timeout=50", "/offsets"):
             answer = await consumer("GET", path)
-            assert 503 == answer.status
+            assert answer.status == 503
             assert "still coordinates group 'g'" in answer.body["message"]
     log = consumer.api.cluster.running_nodes[0].groups.shard("g").replica.log
     before = log.log_end_offset
-    assert ["b", "c"] == await consumer.values(2)
-    assert [] == await consumer.poll(10)
-    assert before + 1 == log.log_end_offset, "one write confirms the start, and later polls need none"
+    assert await consumer.values(2) == ["b", "c"]
+    assert await consumer.poll(10) == []
+    assert log.log_end_offset == before + 1, "one write confirms the start, and later polls need none"
 
 
 async def test_an_offset_that_moves_during_the_confirmation_is_read_again(consumer, monkeypatch):
@@ -51,4 +51,4 @@ async def test_an_offset_that_moves_during_the_confirmation_is_read_again(consum
         return await confirm(shard)
 
     monkeypatch.setattr(GroupShard, "confirm_leadership", move_first)
-    assert ["c"] == await consumer.values(1)
+    assert await consumer.values(1) == ["c"]

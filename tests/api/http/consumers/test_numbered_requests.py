@@ -69,7 +69,7 @@ async def test_each_record_comes_once_although_requests_are_lost_repeated_and_la
 
     while len(got) < COUNT:
         polled = await send("GET", "/records", {"max_records": 3, "timeout": 30_000})
-        assert len(got) == polled[0]["offset"]
+        assert polled[0]["offset"] == len(got)
         got += polled
         if chance.random() < 0.3:
             await send("POST", "/positions", json=position(len(got)))
@@ -77,8 +77,8 @@ async def test_each_record_comes_once_although_requests_are_lost_repeated_and_la
             await member.prepare("GET", "/records", {"timeout": 0})()  # the commit must not cover this lost answer
             await send("POST", "/offsets")
             await send("POST", "/release")
-            assert {("t", 0): len(got)} == await api.committed("g")
-    assert 1 == group_of(api).generation_id
+            assert await api.committed("g") == {("t", 0): len(got)}
+    assert group_of(api).generation_id == 1
 
 
 async def test_a_poll_that_the_client_has_given_up_does_not_delay_the_next_request(api, member):
@@ -86,16 +86,16 @@ async def test_a_poll_that_the_client_has_given_up_does_not_delay_the_next_reque
     waiting = asyncio.ensure_future(member.prepare("GET", "/records", {"timeout": 60_000})())
     await until(instance_of(api, member).polling.locked)
     async with asyncio.timeout(30):
-        assert 204 == (await member("POST", "/offsets")).status
-        assert [] == (await waiting).body
+        assert (await member("POST", "/offsets")).status == 204
+        assert (await waiting).body == []
 
 
 @pytest.mark.ci
 async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
     for query in ("", "sequence=5", f"incarnation={member.incarnation}&sequence=5&received=5"):
-        assert 400 == (await api("GET", f"{member.path}/records?{query}")).status
-    assert 200 == (await api("GET", f"{member.path}/assignments")).status
-    assert (422, 42204) == failure(await api("POST", "/consumers/g", json={"numbered.requests": True}))
+        assert (await api("GET", f"{member.path}/records?{query}")).status == 400
+    assert (await api("GET", f"{member.path}/assignments")).status == 200
+    assert failure(await api("POST", "/consumers/g", json={"numbered.requests": True})) == (422, 42204)
     version = api.cluster.running_nodes[0].image.cluster_metadata_version
     monkeypatch.setattr("metadata.features.NUMBERED_REQUESTS", version + 1)
     assert "kraft cluster upgrade" in (await api("POST", "/consumers/h", json=member.settings)).body["message"]
@@ -106,14 +106,14 @@ async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
 
 @pytest.mark.ci
 async def test_an_instance_resumes_after_a_restart_without_a_rebalance_and_still_leads(api, member):
-    assert [0, 1] == await member.offsets(2)
+    assert await member.offsets(2) == [0, 1]
     await api.cluster.members[1].stop()
     await api.cluster.start_node(1)
     await api.cluster.led("t", 1)
-    assert GONE == failure(await member("POST", "/offsets"))
-    assert 200 == (await member.resume(2)).status
-    assert ([2], 1) == (await member.offsets(1), group_of(api).generation_id)
-    assert 200 == (await api("PATCH", f"{C}/topics/t", json={"partitions_count": 2})).status
+    assert failure(await member("POST", "/offsets")) == GONE
+    assert (await member.resume(2)).status == 200
+    assert (await member.offsets(1), group_of(api).generation_id) == ([2], 1)
+    assert (await api("PATCH", f"{C}/topics/t", json={"partitions_count": 2})).status == 200
     await until(lambda: instance_of(api, member).must_release)
 
 
@@ -124,12 +124,12 @@ async def test_a_late_resumption_does_not_move_the_positions(api, member):
     await member.resume(9)
     late = member.send_copy
     await member("POST", "/release")
-    assert USED_UP == failure(await late())
+    assert failure(await late()) == USED_UP
     await reload_coordinator(api, "g")
-    assert 200 == (await late()).status
-    assert GONE == failure(await member("GET", "/records"))
+    assert (await late()).status == 200
+    assert failure(await member("GET", "/records")) == GONE
     await member.resume()
-    assert [0] == await member.offsets(1)
+    assert await member.offsets(1) == [0]
 
 
 @pytest.mark.ci
@@ -138,23 +138,23 @@ async def test_a_rebalance_waits_for_a_member_that_has_not_resumed_yet(api, memb
     await reload_coordinator(api, "g")
     second = await Client(api, nodes=(1,)).make(["t"], name="a")
     await member.resume(2)
-    assert (409, 40911) == failure(await member("GET", "/records"))
-    assert 204 == (await member("POST", "/offsets")).status
+    assert failure(await member("GET", "/records")) == (409, 40911)
+    assert (await member("POST", "/offsets")).status == 204
     await member("POST", "/release")
-    assert "2" == (await second.values(1))[0]
+    assert (await second.values(1))[0] == "2"
 
 
 @pytest.mark.ci
 async def test_a_member_leaves_without_resuming_and_cannot_take_over_from_its_namesake(api, member):
     await reload_coordinator(api, "g")
     await member.delete()
-    assert 0 == len(group_of(api).members)
+    assert len(group_of(api).members) == 0
     namesake = await NumberedClient(api).make()
     await member.delete()
     await reload_coordinator(api, "g")
-    assert GONE == failure(await member.resume(2))
-    assert GONE == failure(await namesake.resume(2, 2)), "it does not own the second partition"
-    assert 200 == (await namesake.resume(2)).status
+    assert failure(await member.resume(2)) == GONE
+    assert failure(await namesake.resume(2, 2)) == GONE, "it does not own the second partition"
+    assert (await namesake.resume(2)).status == 200
 
 
 @pytest.mark.ci
@@ -163,7 +163,7 @@ async def test_a_member_whose_session_has_ended_does_not_resume(api, monkeypatch
     member = await NumberedClient(api).make()
     await reload_coordinator(api, "g")
     await (await Client(api, nodes=(1,)).make(["t"])).values(1)
-    assert GONE == failure(await member.resume())
+    assert failure(await member.resume()) == GONE
 
 
 @pytest.mark.ci
@@ -178,11 +178,11 @@ async def test_no_position_is_resumed_in_another_log(api, member, monkeypatch):
 
         with monkeypatch.context() as patch:
             patch.setattr(Image, "topic", with_log_loss)
-            assert GONE == failure(await member.resume(2))
+            assert failure(await member.resume(2)) == GONE
     await api("DELETE", f"{C}/topics/t")
     await api.ready("t", 1)
-    assert GONE == failure(await member.resume(2))
-    assert 1 == len(group_of(api).members)
+    assert failure(await member.resume(2)) == GONE
+    assert len(group_of(api).members) == 1
 
 
 @pytest.mark.parametrize("waiting", [(1,), (2, 3)], ids=["a copy of the running request", "an overtaken request"])
@@ -197,5 +197,5 @@ async def test_p3_a_request_whose_number_is_used_up_while_it_waits_in_line_does_
     requests = [asyncio.create_task(order.run(sequence, 0, partial(work, sequence))) for sequence in (1, *waiting)]
     asyncio.get_running_loop().call_soon(may_end.set)
     _, refusal, *_ = await asyncio.gather(*requests, return_exceptions=True)
-    assert [1, *waiting[1:]] == ran
-    assert USED_UP == (refusal.status, refusal.error_code)
+    assert ran == [1, *waiting[1:]]
+    assert (refusal.status, refusal.error_code) == USED_UP

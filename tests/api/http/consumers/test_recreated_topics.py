@@ -20,7 +20,7 @@ async def api(tmp_path, monkeypatch):
 
 
 async def recreate(api):
-    assert 204 == (await api("DELETE", f"{C}/topics/t")).status
+    assert (await api("DELETE", f"{C}/topics/t")).status == 204
     await api.ready("t", 1)
     await api.produce("t", 0, "new 0", "new 1", "new 2")
 
@@ -38,11 +38,11 @@ async def test_no_request_of_the_instance_works_and_a_new_one_of_its_name_gets_e
         await old("POST", "/offsets", json={"offsets": [{"topic": "t", "partition": 0, "offset": 1}]}),
         await api("POST", f"{C}/records:batch", json={"atomic": True, "entries": [], "offsets": offsets}),
     ]
-    assert [GONE] * 4 == [response.body["error_code"] for response in responses]
-    assert {} == await api.committed("g")
+    assert [response.body["error_code"] for response in responses] == [GONE] * 4
+    assert await api.committed("g") == {}
     new = await Client(api, nodes=(1,)).make(["t"], name="i")
-    assert ["new 0", "new 1", "new 2"] == await new.values(3)
-    assert 1 == len(api.cluster.running_nodes[0].groups.group("g").members)
+    assert await new.values(3) == ["new 0", "new 1", "new 2"]
+    assert len(api.cluster.running_nodes[0].groups.group("g").members) == 1
 
 
 async def test_a_position_from_a_seek_belongs_to_the_old_topic_too(api):
@@ -50,11 +50,11 @@ async def test_a_position_from_a_seek_belongs_to_the_old_topic_too(api):
     await client("POST", "/assignments", json={"partitions": [{"topic": "t", "partition": 0}]})
     await client("POST", "/positions", json={"offsets": [{"topic": "t", "partition": 0, "offset": 2}]})
     await recreate(api)
-    assert GONE == (await client("GET", "/records")).body["error_code"]
+    assert (await client("GET", "/records")).body["error_code"] == GONE
 
 
 @pytest.mark.ci
 async def test_an_instance_that_has_read_nothing_of_the_old_topic_stays(api):
     client = await Client(api, nodes=(1,)).make(["t"])
     await recreate(api)
-    assert ["new 0"] == (await client.values(1))[:1]
+    assert (await client.values(1))[:1] == ["new 0"]

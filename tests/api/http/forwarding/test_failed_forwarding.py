@@ -43,9 +43,9 @@ async def test_h2_every_kind_of_failure_to_forward_is_reported_with_its_address(
         def reasons():
             return [one.text for one in node.health().findings if one.condition is Condition.CLIENTS_UNSERVED]
 
-        assert 200 == (await api("GET", f"{C}/brokers/2/configs")).status
-        assert 404 == (await api("GET", f"{C}/brokers/2/configs/unknown")).status
-        assert [] == reasons(), "a client's own mistake is no failure"
+        assert (await api("GET", f"{C}/brokers/2/configs")).status == 200
+        assert (await api("GET", f"{C}/brokers/2/configs/unknown")).status == 404
+        assert reasons() == [], "a client's own mistake is no failure"
         for port, problem in (
             (free_ports(1)[0], "refused the connection"),
             (hangs_up, "did not respond"),
@@ -67,5 +67,5 @@ async def test_h3_a_node_that_is_down_causes_no_advice_about_ports(tmp_path, mon
         node = api.cluster.members[1].node
         await api.cluster.members[2].stop()
         await until(lambda: node.image.brokers[2].fenced)
-        assert 503 == (await api("GET", f"{C}/brokers/2/configs")).status
-        assert [] == [one.text for one in node.health().findings if one.condition is Condition.CLIENTS_UNSERVED]
+        assert (await api("GET", f"{C}/brokers/2/configs")).status == 503
+        assert [one.text for one in node.health().findings if one.condition is Condition.CLIENTS_UNSERVED] == []

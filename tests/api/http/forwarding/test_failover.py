@@ -51,36 +51,36 @@ async def test_a_write_for_a_dead_leader_is_answered_by_the_next_one(api):
     writing = await waits(api, 3)
     api.cluster.fence(1)
     answer = await asyncio.wait_for(writing, 10)
-    assert (200, "2", 0) == (answer.status, answer.headers["X-Leader-Id"], answer.body["offset"])
-    assert [b"a"] == values(api)
+    assert (answer.status, answer.headers["X-Leader-Id"], answer.body["offset"]) == (200, "2", 0)
+    assert values(api) == [b"a"]
 
 
 async def test_a_write_while_a_leader_is_elected_waits_for_it(api, monkeypatch):
     monkeypatch.setattr(type(api.cluster.image), "leader_of", lambda *_: None)
     writing = await waits(api, 3)
     monkeypatch.undo()
-    assert 200 == (await asyncio.wait_for(writing, 10)).status
+    assert (await asyncio.wait_for(writing, 10)).status == 200
 
 
 async def test_an_isolated_leader_forwards_writes_to_its_successor_and_still_serves_reads(api):
     old, heir = api.cluster.nodes[:2]
     old.presumed_leader = heir.presumed_leader = lambda image, *_: image.brokers[2]
     refused = await asyncio.wait_for(api("POST", RECORDS, node=1, json={}), 10)
-    assert (503, "not_written") == (refused.status, refused.body["outcome"]), "the heir knows of no election yet"
+    assert (refused.status, refused.body["outcome"]) == (503, "not_written"), "the heir knows of no election yet"
     heir.replica = old.replica
     written = await api("POST", RECORDS, node=1, json={})
-    assert (200, "2") == (written.status, written.headers["X-Leader-Id"])
+    assert (written.status, written.headers["X-Leader-Id"]) == (200, "2")
     read = await api("GET", f"{RECORDS}?offset=0", node=1)
-    assert (200, "1") == (read.status, read.headers["X-Leader-Id"])
+    assert (read.status, read.headers["X-Leader-Id"]) == (200, "1")
 
 
 async def test_a_write_waits_no_longer_than_its_own_timeout(api):
     await api.cluster.listeners[0].stop()
     began_s = asyncio.get_running_loop().time()
     answer = await api("POST", f"{RECORDS}?timeout=300", node=3, json={})
-    assert (503, 50003, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "not_written")
     assert 0.05 < asyncio.get_running_loop().time() - began_s < 30
-    assert "1" == answer.headers["Retry-After"]
+    assert answer.headers["Retry-After"] == "1"
 
 
 async def test_without_a_possible_leader_the_refusal_comes_soon(api):
@@ -88,11 +88,11 @@ async def test_without_a_possible_leader_the_refusal_comes_soon(api):
     await api.cluster.listeners[0].stop()
     path = "/v3/clusters/-/topics/alone/partitions/0/records?timeout=60000"
     answer = await asyncio.wait_for(api("POST", path, node=3, json={}), 10)
-    assert (503, "not_written") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (503, "not_written")
     api.cluster.fence(1)
     api.cluster.fence(2)
     answer = await asyncio.wait_for(api("POST", f"{RECORDS}?timeout=60000", node=3, json={}), 10)
-    assert (503, "not_written") == (answer.status, answer.body["outcome"]), "the other replica is gone, too"
+    assert (answer.status, answer.body["outcome"]) == (503, "not_written"), "the other replica is gone, too"
 
 
 async def test_a_write_at_a_broker_that_stops_goes_to_its_successor(api):
@@ -104,18 +104,18 @@ async def test_a_write_at_a_broker_that_stops_goes_to_its_successor(api):
     api.cluster.on_heartbeat(
         Heartbeat(broker_id=1, broker_epoch=broker.epoch, applied_index=10**6, wants_shutdown=True)
     )
-    assert 2 == api.cluster.leader_of("t", 0)
+    assert api.cluster.leader_of("t", 0) == 2
     for writing in (asked_here, asked_elsewhere):
         answer = await asyncio.wait_for(writing, 10)
-        assert (200, "2") == (answer.status, answer.headers["X-Leader-Id"])
-    assert [b"a", b"b"] == sorted(values(api))
+        assert (answer.status, answer.headers["X-Leader-Id"]) == (200, "2")
+    assert sorted(values(api)) == [b"a", b"b"]
 
 
 async def test_a_listener_that_closes_waits_for_no_write(api):
     await api.cluster.listeners[0].stop()
     api.cluster.context(3).is_draining = True
     answer = await asyncio.wait_for(api("POST", f"{RECORDS}?timeout=60000", node=3, json={}), 10)
-    assert (503, "not_written") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (503, "not_written")
 
 
 @pytest.fixture
@@ -141,8 +141,8 @@ async def test_an_idempotent_write_is_taken_from_a_paused_leader_when_it_leads_n
     writing = await waits(api, 3, headers=IDEMPOTENT)
     api.cluster.fence(1)
     answer = await asyncio.wait_for(writing, 10)
-    assert (200, "2", 0) == (answer.status, answer.headers["X-Leader-Id"], answer.body["offset"])
-    assert [b"a"] == values(api)
+    assert (answer.status, answer.headers["X-Leader-Id"], answer.body["offset"]) == (200, "2", 0)
+    assert values(api) == [b"a"]
 
 
 async def test_a_plain_write_at_a_paused_leader_is_unknown_when_it_leads_no_longer(paused_leader):
@@ -151,8 +151,8 @@ async def test_a_plain_write_at_a_paused_leader_is_unknown_when_it_leads_no_long
     writing = await waits(api, 3)
     api.cluster.fence(1)
     answer = await asyncio.wait_for(writing, 10)
-    assert (503, 50003, "unknown") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert [] == values(api), "it was not sent to another"
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "unknown")
+    assert values(api) == [], "it was not sent to another"
 
 
 @pytest.mark.parametrize("node", [1, 3])
@@ -161,14 +161,14 @@ async def test_too_few_replicas_are_refused_at_once(api, node):
     refused = RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, "has 1 in-sync replica, too few")
     api.cluster.nodes[0].append_failures = [refused]
     answer = await asyncio.wait_for(api("POST", f"{RECORDS}?timeout=60000", node=node, json={}), 10)
-    assert (503, 50003, "not_written", "1") == (
+    assert (
         answer.status, answer.body["error_code"], answer.body["outcome"], answer.headers["Retry-After"],
-    )  # fmt: skip
-    assert [] == values(api)
+    ) == (503, 50003, "not_written", "1")  # fmt: skip
+    assert values(api) == []
     unknown = OutcomeUnknownError(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, "written, but too few have it")
     api.cluster.nodes[0].append_failures = [unknown]
     answer = await api("POST", RECORDS, node=node, json={})
-    assert (503, 50003, "unknown") == (answer.status, answer.body["error_code"], answer.body["outcome"])
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "unknown")
 
 
 @pytest.mark.sampled(1)
@@ -188,15 +188,15 @@ async def test_an_idempotent_write_survives_the_death_of_its_leader_in_the_middl
     assert not writing.done()
     api.cluster.fence(1)
     answer = await asyncio.wait_for(writing, 10)
-    assert (200, 0, True) == (answer.status, answer.body["offset"], answer.body["duplicate"])
-    assert [b"a"] == values(api)
+    assert (answer.status, answer.body["offset"], answer.body["duplicate"]) == (200, 0, True)
+    assert values(api) == [b"a"]
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 3])
 async def test_a_new_leader_does_not_report_the_latest_offset_before_it_knows_it(api, node):
     """KIP-207: its high watermark may be below offsets that were readable before."""
-    assert 200 == (await api("POST", RECORDS, json={})).status
+    assert (await api("POST", RECORDS, json={})).status == 200
     log = api.cluster.log("t")
     log.led_since = 2
     partition = "/v3/clusters/-/topics/t/partitions/0"
@@ -206,9 +206,9 @@ async def test_a_new_leader_does_not_report_the_latest_offset_before_it_knows_it
         f"{partition}/records?offset=latest",
     ):
         answer = await api("GET", path, node=node)
-        assert (503, 50003) == (answer.status, answer.body["error_code"]), answer.body
+        assert (answer.status, answer.body["error_code"]) == (503, 50003), answer.body
     assert (await api("GET", partition, node=node)).body["high_watermark"] is None
-    assert 200 == (await api("GET", f"{partition}/records?offset=0", node=node)).status, "it serves what it knows"
+    assert (await api("GET", f"{partition}/records?offset=0", node=node)).status == 200, "it serves what it knows"
 
 
 class TestMoment:
@@ -218,7 +218,7 @@ class TestMoment:
 
     @pytest.mark.parametrize("node", [1, 3])
     async def test_the_moment_until_it_knows_is_waited_out(self, api, node):
-        assert 200 == (await api("POST", RECORDS, json={})).status
+        assert (await api("POST", RECORDS, json={})).status == 200
         log = api.cluster.log("t")
         log.led_since = 2
         asked = asyncio.create_task(api("GET", "/v3/clusters/-/topics/t/partitions/0/offset", node=node))
@@ -226,4 +226,4 @@ class TestMoment:
         assert not asked.done()
         log.led_since = 1
         answer = await asyncio.wait_for(asked, 10)
-        assert (200, 1) == (answer.status, answer.body["latest_offset"])
+        assert (answer.status, answer.body["latest_offset"]) == (200, 1)

@@ -32,21 +32,21 @@ async def test_a_record_for_another_nodes_partition_is_written_there(led_by_two)
     api = led_by_two
     record = {"partition_id": api.there, "key": {"type": "STRING", "data": "k"}, "timestamp": 5}
     answer = await api("POST", RECORDS, json=record)
-    assert (200, api.there, 0, 5) == (answer.status, *(answer.body[n] for n in ("partition_id", "offset", "timestamp")))
-    assert ("2", api.cluster.url("", node=2)) == (answer.headers["X-Leader-Id"], answer.headers["X-Leader-Url"])
-    assert [b"k"] == [stored.key for stored in api.cluster.records("t", api.there)]
-    assert 1 == (await api("POST", RECORDS, json=record)).body["offset"]
+    assert (answer.status, *(answer.body[n] for n in ("partition_id", "offset", "timestamp"))) == (200, api.there, 0, 5)
+    assert (answer.headers["X-Leader-Id"], answer.headers["X-Leader-Url"]) == ("2", api.cluster.url("", node=2))
+    assert [stored.key for stored in api.cluster.records("t", api.there)] == [b"k"]
+    assert (await api("POST", RECORDS, json=record)).body["offset"] == 1
 
 
 async def test_one_request_reaches_partitions_of_both_nodes(led_by_two):
     api = led_by_two
     entries = [{"id": str(i), "partition_id": i % 2, "value": {"type": "STRING", "data": str(i)}} for i in range(100)]
     answer = await api("POST", "/v3/clusters/-/topics/t/records:batch", json={"entries": entries})
-    assert (207, []) == (answer.status, answer.body["failures"])
-    assert [(i % 2, i // 2) for i in range(100)] == [(s["partition_id"], s["offset"]) for s in answer.body["successes"]]
+    assert (answer.status, answer.body["failures"]) == (207, [])
+    assert [(s["partition_id"], s["offset"]) for s in answer.body["successes"]] == [(i % 2, i // 2) for i in range(100)]
     for partition in range(2):
         expected = [str(i).encode() for i in range(partition, 100, 2)]
-        assert expected == [record.value for record in api.cluster.records("t", partition)]
+        assert [record.value for record in api.cluster.records("t", partition)] == expected
 
 
 async def test_the_leader_and_a_forwarding_node_answer_the_same(led_by_two):
@@ -62,16 +62,18 @@ async def test_the_leader_and_a_forwarding_node_answer_the_same(led_by_two):
         f"/topics/t/partitions/{api.there}/offsets",
     ):
         first, second = await api("GET", path), await api("GET", path, node=2)
-        assert (200, 200) == (first.status, second.status), path
+        assert (first.status, second.status) == (200, 200), path
         for body in (first.body, second.body):
             if isinstance(body, dict):
                 body.pop("metadata", None)  # links begin where the client asked
-        assert first.body == second.body, path
-        assert ("2", "2") == (first.headers["X-Leader-Id"], second.headers["X-Leader-Id"]), path
+        assert second.body == first.body, path
+        assert (first.headers["X-Leader-Id"], second.headers["X-Leader-Id"]) == ("2", "2"), path
     answer = await api("GET", f"{partition}/records?offset=99")
-    assert (416, 41601, 0, 2) == (
-        answer.status,
-        *(answer.body[name] for name in ("error_code", "earliest_offset", "latest_offset")),
+    assert (answer.status, *(answer.body[name] for name in ("error_code", "earliest_offset", "latest_offset"))) == (
+        416,
+        41601,
+        0,
+        2,
     )
 
 
@@ -81,9 +83,9 @@ async def test_batches_pass_through_both_ways(led_by_two):
     kind = "application/vnd.kafka.recordbatch"
     batch = build_batch([(None, b"x" * 100_000, (), 7)] * 3)
     answer = await api("POST", path, data=bytes(batch), headers={"Content-Type": kind})
-    assert (200, 0, 2) == (answer.status, answer.body["base_offset"], answer.body["last_offset"])
+    assert (answer.status, answer.body["base_offset"], answer.body["last_offset"]) == (200, 0, 2)
     answer = await api("GET", path + "?offset=0", headers={"Accept": kind})
-    assert [3] == [found.record_count for found in iterate_batches(answer.body)]
+    assert [found.record_count for found in iterate_batches(answer.body)] == [3]
 
 
 async def test_a_long_poll_waits_at_the_leader(led_by_two):
@@ -93,7 +95,7 @@ async def test_a_long_poll_waits_at_the_leader(led_by_two):
     assert not waiting.done()
     await api("POST", RECORDS, json={"partition_id": api.there}, node=2)
     answer = await asyncio.wait_for(waiting, 30)
-    assert 1 == len(answer.body["records"])
+    assert len(answer.body["records"]) == 1
 
 
 async def test_a_description_knows_the_offsets_of_every_leader(led_by_two):
@@ -101,33 +103,33 @@ async def test_a_description_knows_the_offsets_of_every_leader(led_by_two):
     await api("POST", RECORDS, json={"partition_id": api.there})
     await api("POST", RECORDS, json={"partition_id": api.here})
     listed = (await api("GET", "/v3/clusters/-/topics/t/partitions")).body["data"]
-    assert [1, 1] == [partition["high_watermark"] for partition in listed]
+    assert [partition["high_watermark"] for partition in listed] == [1, 1]
     await api.cluster.listeners[1].stop()
     listed = (await api("GET", "/v3/clusters/-/topics/t/partitions")).body["data"]
-    assert {api.there: None, api.here: 1} == {p["partition_id"]: p["high_watermark"] for p in listed}
+    assert {p["partition_id"]: p["high_watermark"] for p in listed} == {api.there: None, api.here: 1}
 
 
 async def test_a_client_that_prefers_a_redirect_is_redirected_to_the_leader(led_by_two):
     api = led_by_two
     path = f"/v3/clusters/-/topics/t/partitions/{api.there}/records?offset=0&redirect=1&max_records=5"
     answer = await api("GET", path)
-    assert 307 == answer.status
-    assert api.cluster.url(path.replace("&redirect=1", ""), node=2) == answer.headers["Location"]
-    assert 200 == (await api("GET", path, node=2)).status, "the leader itself answers"
+    assert answer.status == 307
+    assert answer.headers["Location"] == api.cluster.url(path.replace("&redirect=1", ""), node=2)
+    assert (await api("GET", path, node=2)).status == 200, "the leader itself answers"
     answer = await api("POST", RECORDS + "?redirect=1", json={"partition_id": api.there})
-    assert (307, "2") == (answer.status, answer.headers["X-Leader-Id"])
-    assert [] == api.cluster.records("t", api.there)
-    assert 200 == (await api("POST", RECORDS + "?redirect=1", json={"partition_id": api.here})).status
+    assert (answer.status, answer.headers["X-Leader-Id"]) == (307, "2")
+    assert api.cluster.records("t", api.there) == []
+    assert (await api("POST", RECORDS + "?redirect=1", json={"partition_id": api.here})).status == 200
     for method, path in (
         ("GET", f"/v3/clusters/-/topics/t/partitions/{api.there}/offset"),
         ("POST", f"/topics/t/partitions/{api.there}"),
     ):
-        assert 307 == (await api(method, path + "?redirect=true")).status
+        assert (await api(method, path + "?redirect=true")).status == 307
     for media_type in ("application/octet-stream", "application/vnd.kafka.recordbatch"):
         write = {"data": build_batch([(None, b"v", (), 1)]), "headers": {"Content-Type": media_type}}
         refusal = await api("POST", RECORDS + "?partition_id=70", **write)
         redirected = await api("POST", RECORDS + "?partition_id=70&redirect=true", **write)
-        assert (404, refusal.body) == (redirected.status, redirected.body), "a missing partition has no leader"
+        assert (redirected.status, redirected.body) == (404, refusal.body), "a missing partition has no leader"
 
 
 # -- S15: a produce reaches the leader at most once --------------------------------------------------------------------
@@ -145,18 +147,18 @@ async def test_a_refusal_of_the_leader_is_passed_on(led_by_two):
     for _ in range(3):
         answer = await api("POST", RECORDS, json={"partition_id": api.there})
         outcomes.append((answer.status, answer.body["error_code"], answer.body["outcome"]))
-    assert [(503, 50003, "not_written"), (503, 50003, "unknown"), (500, 500, "unknown")] == outcomes
+    assert outcomes == [(503, 50003, "not_written"), (503, 50003, "unknown"), (500, 500, "unknown")]
     conflict = await api("POST", RECORDS + "?expected_offset=7", json={"partition_id": api.there})
-    assert (412, 1) == (conflict.status, conflict.body["log_end_offset"]), "what was in doubt had been written"
+    assert (conflict.status, conflict.body["log_end_offset"]) == (412, 1), "what was in doubt had been written"
 
 
 async def test_a_leader_that_cannot_be_reached_got_nothing(led_by_two):
     api = led_by_two
     await api.cluster.listeners[1].stop()
     answer = await api("POST", RECORDS, json={"partition_id": api.there})
-    assert (503, 50003, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert "1" == answer.headers["Retry-After"]
-    assert 503 == (await api.fetch(partition=api.there)).status
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "not_written")
+    assert answer.headers["Retry-After"] == "1"
+    assert (await api.fetch(partition=api.there)).status == 503
 
 
 async def test_a_connection_that_breaks_after_the_records_left_is_unknown_and_not_tried_again(led_by_two):
@@ -172,8 +174,8 @@ async def test_a_connection_that_breaks_after_the_records_left_is_unknown_and_no
     server = await asyncio.start_server(swallow, "127.0.0.1", port)
     async with server:
         answer = await api("POST", RECORDS, json={"partition_id": api.there})
-    assert (503, 50003, "unknown") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert 1 == len(heads)
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "unknown")
+    assert len(heads) == 1
 
 
 async def test_a_leader_that_answers_nothing_is_unknown_at_the_timeout(led_by_two, monkeypatch):
@@ -189,7 +191,7 @@ async def test_a_leader_that_answers_nothing_is_unknown_at_the_timeout(led_by_tw
     server = await asyncio.start_server(silent, "127.0.0.1", port)
     async with server:
         answer = await api("POST", RECORDS + "?timeout=50", json={"partition_id": api.there})
-    assert (503, "unknown") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (503, "unknown")
 
 
 async def test_a_node_that_does_not_lead_passes_nothing_on_twice(led_by_two):
@@ -198,8 +200,8 @@ async def test_a_node_that_does_not_lead_passes_nothing_on_twice(led_by_two):
     path = f"/v3/clusters/-/topics/t/partitions/{api.there}/records"
     batch = bytes(build_batch([(None, b"x", (), 7)]))
     answer = await api("POST", path, data=batch, headers=headers)
-    assert (503, True, "not_written") == (answer.status, answer.body["stale_route"], answer.body["outcome"])
-    assert [] == api.cluster.records("t", api.there)
+    assert (answer.status, answer.body["stale_route"], answer.body["outcome"]) == (503, True, "not_written")
+    assert api.cluster.records("t", api.there) == []
 
 
 @waits_for_leaders
@@ -207,10 +209,10 @@ async def test_a_leader_that_learns_of_it_a_moment_later_is_asked_again(led_by_t
     api = led_by_two
     leader = api.cluster.nodes[1]
     leader.replica_failures = [RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "not yet")] * 3
-    assert 200 == (await api("POST", RECORDS, json={"partition_id": api.there})).status
+    assert (await api("POST", RECORDS, json={"partition_id": api.there})).status == 200
     leader.replica_failures = [RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "not yet")] * 3
-    assert 200 == (await api.fetch(partition=api.there)).status
-    assert 1 == len(api.cluster.records("t", api.there))
+    assert (await api.fetch(partition=api.there)).status == 200
+    assert len(api.cluster.records("t", api.there)) == 1
 
 
 async def test_records_for_a_topic_of_the_same_name_but_another_id_are_not_taken(led_by_two):
@@ -224,8 +226,8 @@ async def test_records_for_a_topic_of_the_same_name_but_another_id_are_not_taken
     path = f"/v3/clusters/-/topics/t/partitions/{api.there}/records"
     batch = bytes(build_batch([(None, b"x", (), 7)]))
     answer = await api("POST", path, data=batch, headers=headers, node=2)
-    assert (503, "not_written") == (answer.status, answer.body["outcome"])
-    assert [] == api.cluster.records("t", api.there)
+    assert (answer.status, answer.body["outcome"]) == (503, "not_written")
+    assert api.cluster.records("t", api.there) == []
 
 
 async def test_the_way_to_others_is_made_only_when_needed(api):
@@ -246,8 +248,8 @@ class TestSmallBody:
         headers = {"Content-Type": "application/x-ndjson"}
         path = f"{RECORDS}?partition_id={api.there}"
         answer = await api("POST", path, data=b"1\n" * 9000, headers=headers)
-        assert 200 == answer.status, answer.body
-        assert 9000 == len(api.cluster.records("t", api.there))
+        assert answer.status == 200, answer.body
+        assert len(api.cluster.records("t", api.there)) == 9000
         assert msgspec.json.encode(answer.body)
 
 
@@ -292,7 +294,7 @@ class TestSlowLeader:
             began_s = loop.time()
             answer = await asked
             assert loop.time() - began_s < timeout_ms / 1000 + 10
-            assert (503, 50003) == (answer.status, answer.body["error_code"])
+            assert (answer.status, answer.body["error_code"]) == (503, 50003)
             assert re.match(r"broker 2 at \S+ did not respond within", answer.body["message"])
 
 
@@ -327,7 +329,7 @@ class TestSlowLink:
         async with await asyncio.start_server(slow, "127.0.0.1", port):
             answer = await api.fetch(partition=api.there)
             await closed.wait()
-        assert (200, 1) == (answer.status, len(answer.body["records"]))
+        assert (answer.status, len(answer.body["records"])) == (200, 1)
 
 
 async def test_a_node_that_refuses_a_connection_is_named_without_a_librarys_words(led_by_two):
@@ -338,7 +340,7 @@ async def test_a_node_that_refuses_a_connection_is_named_without_a_librarys_word
         await api("POST", RECORDS, json={"partition_id": api.there}),
         await api.fetch(partition=api.there),
     ):
-        assert f"broker 2 at 127.0.0.1:{port} refused the connection" == answer.body["message"]
+        assert answer.body["message"] == f"broker 2 at 127.0.0.1:{port} refused the connection"
 
 
 async def test_a_fetch_that_is_cancelled_in_the_leaders_answer_releases_its_bytes_once(led_by_two):
@@ -363,6 +365,6 @@ async def test_a_fetch_that_is_cancelled_in_the_leaders_answer_releases_its_byte
         consuming = asyncio.ensure_future(api("POST", f"{CONSUME}?timeout=30000", json={"from_beginning": True}))
         await until(lambda: account.answer_bytes == 50_000)
         await api("POST", RECORDS, json={"partition_id": api.here})
-        assert 200 == (await consuming).status
+        assert (await consuming).status == 200
         await closed.wait()
-    assert (0, 0) == (account.held_bytes, account.answer_bytes)
+    assert (account.held_bytes, account.answer_bytes) == (0, 0)

@@ -30,15 +30,15 @@ async def write(api):
 async def test_s19_a_write_waits_until_a_full_leader_has_handed_over_unless_all_replicas_are_full(api):
     fill_disk(api, 1)
     answer = await api("POST", f"{C}/topics/t/records?acks=1", json={"value": {"type": "STRING", "data": "a"}})
-    assert (200, 0) == (answer.status, answer.body.get("offset")), answer
+    assert (answer.status, answer.body.get("offset")) == (200, 0), answer
     fill_disk(api, 2)
     await until(lambda: api.cluster.members[1].node.reporter.full_broker_ids == {1, 2})
-    assert (507, 50003, "not_written") == refusal(await write(api))
+    assert refusal(await write(api)) == (507, 50003, "not_written")
 
 
 @pytest.mark.ci
 async def test_s19_an_atomic_batch_waits_until_a_full_leader_has_handed_over(api):
-    assert 200 == (await api.atomic(entry("t", "first"))).status
+    assert (await api.atomic(entry("t", "first"))).status == 200
     fill_disk(api, 1)
     answer = await api.atomic(entry("t", "second"))
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer

@@ -38,7 +38,7 @@ async def proxy_to(nodes, node_id, plan, meanwhile=None):
             proxy.before_answer = lambda: asyncio.run_coroutine_threadsafe(meanwhile(), loop).result()
         yield proxy
         await asyncio.to_thread(proxy.deliver_late)
-        assert 1 == proxy.hits.total()
+        assert proxy.hits.total() == 1
 
 
 @contextlib.asynccontextmanager
@@ -60,7 +60,7 @@ async def broken_link(nodes, node_id, pattern, meanwhile=None):
 async def group_at_2(nodes):
     """Return the name of a topic with ten records, and of a group that has committed offset 2 in it."""
     name = (await HttpQueue(nodes).create(*"0123456789")).name
-    assert 200 == (await nodes.commit(name, {(name, 0): 2})).status
+    assert (await nodes.commit(name, {(name, 0): 2})).status == 200
     return name
 
 
@@ -72,7 +72,7 @@ async def reader_of(nodes, name):
 
 
 async def test_every_write_declares_what_a_second_copy_does():
-    assert [] == [route.name for route in routes() if route.is_write != (route.second_copy is not None)]
+    assert [route.name for route in routes() if route.is_write != (route.second_copy is not None)] == []
 
 
 @pytest.mark.ci
@@ -80,26 +80,26 @@ async def test_p5_a_forwarded_poll_is_sent_once(nodes):
     poll = await reader_of(nodes, name := await group_at_2(nodes))
     async with broken_link(nodes, nodes.coordinator(name), "/records") as other:
         answer = await nodes("GET", poll, node=other)
-    assert (503, "unknown") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (503, "unknown")
 
 
 @pytest.mark.ci
 async def test_p5_a_node_repeats_a_commit_but_no_shift(nodes):
     name = await group_at_2(nodes)
     async with broken_link(nodes, nodes.coordinator(name), ":commit") as other:
-        assert 200 == (await nodes.commit(name, {(name, 0): 3}, node=other)).status
+        assert (await nodes.commit(name, {(name, 0): 3}, node=other)).status == 200
     async with broken_link(nodes, nodes.coordinator(name), ":reset") as other:
         answer = await nodes("POST", f"{C}/consumer-groups/{name}/offsets:reset", json={"shift": 2}, node=other)
-    assert ("unknown", {(name, 0): 5}) == (answer.body["outcome"], await nodes.committed(name))
+    assert (answer.body["outcome"], await nodes.committed(name)) == ("unknown", {(name, 0): 5})
 
 
 @pytest.mark.ci
 async def test_p5_head_takes_no_record_and_no_cache_keeps_an_answer(nodes):
     poll = await reader_of(nodes, await group_at_2(nodes))
-    assert 405 == (await nodes("HEAD", poll)).status
-    assert [2] == [record["offset"] for record in (await nodes("GET", poll)).body]
+    assert (await nodes("HEAD", poll)).status == 405
+    assert [record["offset"] for record in (await nodes("GET", poll)).body] == [2]
     for path in (poll, f"{C}/topics", f"{C}/consumer-groups/none", "/metrics", "/readyz"):
-        assert "no-store" == (await nodes("GET", path)).headers["Cache-Control"], path
+        assert (await nodes("GET", path)).headers["Cache-Control"] == "no-store", path
 
 
 async def test_p4_a_forwarded_trim_of_everything_spares_later_records(nodes):
@@ -107,7 +107,7 @@ async def test_p4_a_forwarded_trim_of_everything_spares_later_records(nodes):
     leader_id, path = nodes.cluster.leader(queue.topic).node.broker_id, f"{C}/topics/{queue.name}/partitions/0"
     async with broken_link(nodes, leader_id, ":trim", lambda: queue.produce("later")) as other:
         answer = await nodes("POST", f"{path}/records:trim", json={"before_offset": None}, node=other)
-    assert (1, 2) == (answer.body["log_start_offset"], answer.body["high_watermark"])
+    assert (answer.body["log_start_offset"], answer.body["high_watermark"]) == (1, 2)
 
 
 @pytest.mark.sampled(2)
@@ -117,7 +117,7 @@ async def test_p4_a_seek_moves_once(nodes, kraft, fault, words, offset):
     name = await group_at_2(nodes)
     async with proxy_to(nodes, 1, once(fault, THE_CHANGE), lambda: nodes.produce(name, 0, "later")) as proxy:
         ended = await kraft(proxy, "group", "seek", name, *words)
-    assert (["2", str(offset)], {(name, 0): offset}) == (ended.out.split()[-2:], await nodes.committed(name))
+    assert (ended.out.split()[-2:], await nodes.committed(name)) == (["2", str(offset)], {(name, 0): offset})
 
 
 @pytest.mark.sampled(1)
@@ -134,7 +134,7 @@ async def test_p4_all_dead_letters_are_those_that_wait_at_the_start(nodes, kraft
     await fail_a_job()
     async with proxy_to(nodes, 1, once(fault, THE_CHANGE), fail_a_job) as proxy:
         await kraft(proxy, "-y", "group", "retry", queue.name, *words)
-    assert [1] == [letter["offset"] for letter in (await nodes("GET", f"{queue.path}/dead-letters")).body["letters"]]
+    assert [letter["offset"] for letter in (await nodes("GET", f"{queue.path}/dead-letters")).body["letters"]] == [1]
 
 
 @pytest.mark.sampled(1)
@@ -143,7 +143,7 @@ async def test_p4_a_deletion_spares_a_new_topic_of_the_same_name(nodes, kraft, f
     name = (await HttpQueue(nodes).create()).name
     async with proxy_to(nodes, 1, once(fault, THE_CHANGE), lambda: nodes.ready(name, 2)) as proxy:
         await kraft(proxy, "-y", "topic", "delete", name)
-    assert 2 == (await nodes("GET", f"{C}/topics/{name}")).body["partitions_count"]
+    assert (await nodes("GET", f"{C}/topics/{name}")).body["partitions_count"] == 2
 
 
 @pytest.mark.ci
@@ -163,6 +163,6 @@ async def test_contradictory_resets_and_cursors_are_refused(nodes):
     name = await group_at_2(nodes)
     one = {"topic_name": name, "partition_id": 0, "offset": 1}
     for body in ({"offsets": [one, one]}, {"offsets": [one], "shift": 1}, {"offsets": [one], "topics": [name]}):
-        assert 400 == (await nodes("POST", f"{C}/consumer-groups/{name}/offsets:reset", json=body)).status
+        assert (await nodes("POST", f"{C}/consumer-groups/{name}/offsets:reset", json=body)).status == 400
     for body in ({"cursor": "0-0-d"}, {"cursor": "0-0-r,1"}, {"dry_run": True, "letters": []}):
-        assert 400 == (await nodes("POST", f"{C}/share-groups/{name}/dead-letters:retry", json=body)).status
+        assert (await nodes("POST", f"{C}/share-groups/{name}/dead-letters:retry", json=body)).status == 400

@@ -22,7 +22,7 @@ async def api(tmp_path_factory):
     """`t` has 10 records on each of three nodes; the groups have read 0, 1, 2 and 3 of each, and `a` all of `u`."""
     async with group_cluster(tmp_path_factory.mktemp("lags"), replicas=1) as api:
         samplers = [task for task in asyncio.all_tasks() if task.get_name() == "lag history"]
-        assert len(api.cluster.nodes) == len(samplers)
+        assert len(samplers) == len(api.cluster.nodes)
         for task in samplers:
             task.cancel()  # the tests choose the times
         await api.ready("t", 3)
@@ -30,15 +30,15 @@ async def api(tmp_path_factory):
         for partition in range(3):
             await api.produce("t", partition, *"0123456789")
         for offset, group in enumerate(GROUPS):
-            assert 200 == (await api.commit(group, {("t", partition): offset for partition in range(3)})).status
+            assert (await api.commit(group, {("t", partition): offset for partition in range(3)})).status == 200
         await api.commit("a", {("u", 0): 0})
-        assert 1 < len({api.coordinator(group) for group in GROUPS})
+        assert len({api.coordinator(group) for group in GROUPS}) > 1
         yield api
 
 
 async def lags(api, query="", node=1):
     answer = await api("GET", f"{C}/consumer-lags?{query}", node=node)
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer
     return answer.body
 
 
@@ -54,13 +54,13 @@ async def take_samples(api, at_ms):
 async def test_any_node_lists_all_lags_the_largest_first(api):
     for node in (1, 2, 3):
         answer = await lags(api, node=node)
-        assert [("a", "t", 30), ("b", "t", 27), ("c", "t", 24), ("d", "t", 21), ("a", "u", 0)] == lines(answer)
+        assert lines(answer) == [("a", "t", 30), ("b", "t", 27), ("c", "t", 24), ("d", "t", 21), ("a", "u", 0)]
         assert answer["is_complete"]
     first = await lags(api, "limit=2")
-    assert ([("a", "t", 30), ("b", "t", 27)], 5) == (lines(first), first["total_count"])
-    assert [("a", "u", 0)] == lines(await lags(api, "topic=u"))
-    assert [("c", "t", 24)] == lines(await lags(api, "group=c"))
-    assert [] == lines(await lags(api, "topic=none"))
+    assert (lines(first), first["total_count"]) == ([("a", "t", 30), ("b", "t", 27)], 5)
+    assert lines(await lags(api, "topic=u")) == [("a", "u", 0)]
+    assert lines(await lags(api, "group=c")) == [("c", "t", 24)]
+    assert lines(await lags(api, "topic=none")) == []
 
 
 async def test_a_member_that_has_committed_nothing_reads_the_topic_with_an_unknown_lag(api):
@@ -69,7 +69,7 @@ async def test_a_member_that_has_committed_nothing_reads_the_topic_with_an_unkno
     coordinator = api.cluster.running_nodes[api.coordinator("new") - 1]
     await until(lambda: (group := coordinator.groups.group("new")) and group.state == "Stable")
     (one,) = (await lags(api, "group=new"))["data"]
-    assert ("u", None, 1, "STABLE") == (one["topic_name"], one["lag"], one["members_count"], one["state"])
+    assert (one["topic_name"], one["lag"], one["members_count"], one["state"]) == ("u", None, 1, "STABLE")
     await api("DELETE", "/consumers/new/instances/i")
 
 
@@ -80,10 +80,10 @@ async def test_the_samples_of_the_last_hour_are_kept(api):
         await api.produce("u", 0, "x")
         await take_samples(api, at_ms)
     (one,) = (await lags(api, "topic=u&seconds=3600", node=3))["data"]
-    assert [{"timestamp": times[1], "lag": 2}, {"timestamp": times[2], "lag": 3}] == one["samples"]
-    assert 1 == len((await lags(api, "topic=u&seconds=60"))["data"][0]["samples"])
+    assert one["samples"] == [{"timestamp": times[1], "lag": 2}, {"timestamp": times[2], "lag": 3}]
+    assert len((await lags(api, "topic=u&seconds=60"))["data"][0]["samples"]) == 1
     history = api.cluster.nodes[api.coordinator("a") - 1].http._app[LAG_HISTORY]
-    assert 2 == len(history.samples(("a", "u"), since_ms=0)), "older ones take no memory"
+    assert len(history.samples(("a", "u"), since_ms=0)) == 2, "older ones take no memory"
 
 
 async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_their_last_sample(api, monkeypatch):
@@ -93,7 +93,7 @@ async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_their_l
     before = lines(await lags(api, "topic=u"))[0][2]
     await api.produce("u", 0, "x")
     found = (await lags(api, "group=a&seconds=3600"))["data"]
-    assert [(30, True), (before, False)] == [(one["lag"], bool(one["samples"])) for one in found]
+    assert [(one["lag"], bool(one["samples"])) for one in found] == [(30, True), (before, False)]
 
 
 async def test_a_coordinator_that_gains_no_partition_lists_its_groups_while_it_learns_of_a_changed_broker(
@@ -105,7 +105,7 @@ async def test_a_coordinator_that_gains_no_partition_lists_its_groups_while_it_l
         node.groups.on_image_change(node.image, Delta(changed_brokers=frozenset({3})))
     answer = await lags(api, "topic=t")
     roles_are_applied.set()
-    assert (set(GROUPS), True) == ({group for group, _, _ in lines(answer)}, answer["is_complete"])
+    assert ({group for group, _, _ in lines(answer)}, answer["is_complete"]) == (set(GROUPS), True)
 
 
 async def test_what_a_stopped_node_knew_is_not_guessed(api):
@@ -113,4 +113,4 @@ async def test_what_a_stopped_node_knew_is_not_guessed(api):
     others = {group for group in GROUPS if api.coordinator(group) != stopped}
     await api.cluster.nodes[stopped - 1].stop()
     answer = await lags(api, "topic=t")
-    assert ({(group, "t", None) for group in others}, False) == (set(lines(answer)), answer["is_complete"])
+    assert (set(lines(answer)), answer["is_complete"]) == ({(group, "t", None) for group in others}, False)

@@ -47,9 +47,9 @@ class Events:
 
     async def values(self, count: int) -> list[str]:
         found = [await self.next() for _ in range(count)]
-        assert {"message"} == {name for name, _ in found}, found
+        assert {name for name, _ in found} == {"message"}, found
         return [record["value"]["data"] for _, record in found]
 
     async def begun(self):
-        assert ("start", {}) == await self.next_of_any_kind()
+        assert await self.next_of_any_kind() == ("start", {})
         return self

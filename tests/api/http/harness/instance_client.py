@@ -29,19 +29,19 @@ class Client:
     async def _made(self, options, topics):
         self.path = f"/consumers/{self.group}"
         answer = await self("POST", json=options)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         self.path += f"/instances/{answer.body['instance_id']}"
         assert answer.body["base_uri"].endswith(self.path)
         if topics:
             answer = await self("POST", "/subscription", json={"topics": list(topics)})
-            if (404, 40403) == (answer.status, answer.body["error_code"] if answer.status == 404 else None):
+            if (answer.status, answer.body["error_code"] if answer.status == 404 else None) == (404, 40403):
                 return False
-            assert 204 == answer.status, answer
+            assert answer.status == 204, answer
         return True
 
     async def poll(self, timeout_ms=500, **options):
         answer = await self("GET", f"/records?timeout={timeout_ms}", **options)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return answer.body
 
     async def values(self, count):
@@ -86,13 +86,13 @@ class NumberedClient:
     async def make(self, *, waits=True):
         answer = await self.api("POST", f"/consumers/{self.group}", json=self.settings, **self._options)
         self.incarnation = answer.body["incarnation"]
-        assert 204 == (await self("POST", "/subscription", json={"topics": self._topics})).status
+        assert (await self("POST", "/subscription", json={"topics": self._topics})).status == 204
         await until(lambda: not waits or instance_of(self.api, self).assignment)
         return self
 
     async def offsets(self, count):
         answer = await self("GET", "/records", {"timeout": 30_000, "max_records": count})
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return [record["offset"] for record in answer.body]
 
     async def resume(self, *offsets, **options):
@@ -108,7 +108,7 @@ class NumberedClient:
         answer = await self.api(
             "DELETE", self.path, params={"incarnation": self.incarnation}, **self._options | options
         )
-        assert 204 == answer.status, answer
+        assert answer.status == 204, answer
 
 
 async def reload_coordinator(api, group):

@@ -70,7 +70,7 @@ class Prometheus:
     async def get(self, path: str, **parameters: str) -> Any:
         async with self._client.get(f"http://{self._address}/api/v1/{path}", params=parameters) as answer:
             body = await answer.json()
-            assert "success" == body["status"], (body, parameters)
+            assert body["status"] == "success", (body, parameters)
             return body["data"]
 
     async def query(self, expression: str) -> list[tuple[dict[str, str], float]]:
@@ -110,7 +110,7 @@ class Dashboard:
             series, _, label = inner.rpartition(",")
             found = await prometheus.query(self._filled(series))
             return sorted({labels[label.strip()] for labels, _ in found if label.strip() in labels})
-        assert "query_result" == function, query
+        assert function == "query_result", query
         pattern = re.compile(self._filled(variable["regex"].strip("/")))
         texts = (
             "{" + ",".join(f'{name}="{value}"' for name, value in labels.items()) + "}"

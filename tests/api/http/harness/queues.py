@@ -38,7 +38,7 @@ class HttpQueue:
         changes = [{"name": name.replace("_", "."), "value": str(value)} for name, value in settings.items()]
         if changes:
             answer = await self.api("POST", f"{C}/groups/{self.name}/configs:alter", json={"data": changes})
-            assert 204 == answer.status, answer
+            assert answer.status == 204, answer
             nodes = self.api.cluster.running_nodes
             await until(lambda: len({node.image.applied_index for node in nodes}) == 1)
 
@@ -56,7 +56,7 @@ class HttpQueue:
 
     async def job(self, offset):
         answer = await self.api("GET", f"{self.path}/jobs", params={"partition": 0, "offset": offset}, node=2)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return answer.body["jobs"][0]
 
     async def ask(self, max_records=10, *, node=1, headers=None, **fields):
@@ -65,7 +65,7 @@ class HttpQueue:
 
     async def acquire(self, max_records=10, **fields):
         answer = await self.ask(max_records, **fields)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return answer.body["records"]
 
     async def acknowledge(self, verdict, records, *, node=1, **fields):
@@ -73,7 +73,7 @@ class HttpQueue:
         receipts = [record["receipt"] for record in records]
         body = {verdict: receipts, **fields}
         answer = await self.api("POST", f"{self.path}/records:acknowledge", json=body, node=node)
-        assert 207 == answer.status, answer
+        assert answer.status == 207, answer
         codes = {one["receipt"]: one["error_code"] for one in answer.body["successes"] + answer.body["failures"]}
         return [codes[receipt] for receipt in receipts]
 
@@ -128,7 +128,7 @@ async def retry(queue, *offsets, node=2, **body):
     if offsets:
         body["letters"] = [{"offset": offset} for offset in offsets]
     answer = await queue.api("POST", f"{queue.path}/dead-letters:retry", json=body, node=node)
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer
     return answer.body
 
 

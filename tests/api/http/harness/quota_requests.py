@@ -8,7 +8,7 @@ WRITES = "/topics/t"
 
 async def limit(api, entity, **limits):
     answer = await api("POST", f"{QUOTAS}:alter", json={"data": [{"entity": entity, "limits": limits}]})
-    assert 204 == answer.status, answer
+    assert answer.status == 204, answer
 
 
 async def write(api, size_bytes, **options):

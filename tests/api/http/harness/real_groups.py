@@ -18,7 +18,7 @@ class GroupApi(Api):
         """A topic that every node knows and whose partitions are led."""
         body = {"topic_name": name, "partitions_count": partitions, "replication_factor": replicas}
         answer = await self("POST", f"{C}/topics", json=body)
-        assert 201 == answer.status, answer
+        assert answer.status == 201, answer
         await self.cluster.led(name, partitions)
 
     def coordinator(self, group_id: str) -> int:
@@ -31,7 +31,7 @@ class GroupApi(Api):
             for n, value in enumerate(values)
         ]
         answer = await self("POST", f"{C}/topics/{topic}/records:batch", json={"entries": entries})
-        assert (207, []) == (answer.status, answer.body["failures"])
+        assert (answer.status, answer.body["failures"]) == (207, [])
 
     async def commit(self, group_id: str, offsets: dict[tuple[str, int], int], **options) -> Answer:
         body = [{"topic_name": t, "partition_id": p, "offset": offset} for (t, p), offset in offsets.items()]
@@ -40,7 +40,7 @@ class GroupApi(Api):
 
     async def committed(self, group_id: str, **options) -> dict[tuple[str, int], int]:
         answer = await self("GET", f"{C}/consumer-groups/{group_id}/offsets", **options)
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         return {(one["topic_name"], one["partition_id"]): one["offset"] for one in answer.body["data"]}
 
 

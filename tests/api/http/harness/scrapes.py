@@ -12,7 +12,7 @@ from api.http.metrics.declarations import METRICS
 async def scrape(api, node, **options):
     """The node's samples by name and labels."""
     answer = await api("GET", "/metrics", node=node, **options)
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer
     is_open = "openmetrics" in answer.headers["Content-Type"]
     parse = openmetrics_parser.text_string_to_metric_families if is_open else parser.text_string_to_metric_families
     samples = {}

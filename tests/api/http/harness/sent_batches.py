@@ -10,4 +10,4 @@ async def send(api, *values: bytes | None, key: bytes | None = None, timestamp: 
     """One batch of these values."""
     batch = build_batch([(key, value, (), timestamp + n) for n, value in enumerate(values)])
     answer = await api("POST", PATH, data=bytes(batch), headers=BATCHES)
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer

@@ -78,20 +78,20 @@ class TransactionApi(GroupApi):
     async def instance(self, topic, name="i", *, subscribes=False, settings=None, **options):
         """Its path; it reads partition 0 in the group that is named as the topic."""
         body = {"name": name, "auto.offset.reset": "earliest", **(settings or {})}
-        assert 200 == (await self("POST", f"/consumers/{topic}", json=body, **options)).status
+        assert (await self("POST", f"/consumers/{topic}", json=body, **options)).status == 200
         path = f"/consumers/{topic}/instances/{name}"
         if subscribes:
             answer = await self("POST", f"{path}/subscription", json={"topics": [topic]}, **options)
         else:
             partitions = [{"topic": topic, "partition": 0}]
             answer = await self("POST", f"{path}/assignments", json={"partitions": partitions}, **options)
-        assert 204 == answer.status, answer
+        assert answer.status == 204, answer
         return path
 
     async def poll(self, path, **query):
         """The values by offset."""
         answer = await self("GET", f"{path}/records", params={"format": "string", "timeout": 60_000, **query})
-        assert 200 == answer.status, answer
+        assert answer.status == 200, answer
         parts = answer.body["partition_data_list"]
         return {record["offset"]: record["value"]["data"] for part in parts for record in part["records"]}
 

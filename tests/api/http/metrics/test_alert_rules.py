@@ -249,12 +249,12 @@ def run_promtool(folder, story, checks):
     file = folder / "story.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "30s", "tests": [test]}))
     ended = subprocess.run([promtool, "test", "rules", file], capture_output=True, text=True, check=False)
-    assert 0 == ended.returncode, ended.stdout + ended.stderr
+    assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
 def test_every_alert_has_a_story_and_names_only_conditions_that_exist():
     rules = RULES.read_text()
-    assert set(re.findall(r"- alert: (\w+)", rules)) == {alert for story in STORIES.values() for alert in story.alerts}
+    assert {alert for story in STORIES.values() for alert in story.alerts} == set(re.findall(r"- alert: (\w+)", rules))
     assert CONDITIONS.keys() >= set("|".join(re.findall(r'condition[!=~]+"(.*?)"', rules)).split("|"))
 
 

@@ -45,7 +45,7 @@ async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_pa
             async with asyncio.timeout(60):
                 while not await prometheus.query("job:kraft_restarted_nodes:count"):  # noqa: ASYNC110 - Prometheus polls
                     await asyncio.sleep(0.1)  # sleeps: until the rules have run
-            assert set() == await firing(prometheus, rules)
+            assert await firing(prometheus, rules) == set()
             working.cancel()
             leaving = next(one for one in api.cluster.nodes if not one.node.quorum.is_leader)
             await leaving.leave()

@@ -59,22 +59,22 @@ async def test_sums_over_all_nodes_are_what_was_written_and_read(api):
         read_bytes += len((await api.fetch("orders", 2, node=node, headers=BATCHES)).body)
     after = await Scraped.all(api)
     written = [after.sum(f"{TRAFFIC}_messagesin_total", topic=topic) for topic in ("orders", "logs.eu", "")]
-    assert [7, 2, 9] == written
-    assert read_bytes == after.sum(f"{TRAFFIC}_bytesout_total", topic="orders")
+    assert written == [7, 2, 9]
+    assert after.sum(f"{TRAFFIC}_bytesout_total", topic="orders") == read_bytes
     stored = [len((await api.fetch("orders", partition, headers=BATCHES)).body) for partition in range(4)]
-    assert sum(stored) == after.sum(f"{TRAFFIC}_bytesin_total", topic="orders")
+    assert after.sum(f"{TRAFFIC}_bytesin_total", topic="orders") == sum(stored)
     for partition, end in enumerate((1, 2, 3, 1)):
-        assert end == after.sum("kafka_topic_partition_current_offset", topic="orders", partition=str(partition))
-        assert 0 == after.sum("kafka_topic_partition_oldest_offset", topic="orders", partition=str(partition))
-    assert [4, 2] == [after.sum("kafka_topic_partitions", topic=topic) for topic in ("orders", "logs.eu")]
-    assert {
+        assert after.sum("kafka_topic_partition_current_offset", topic="orders", partition=str(partition)) == end
+        assert after.sum("kafka_topic_partition_oldest_offset", topic="orders", partition=str(partition)) == 0
+    assert [after.sum("kafka_topic_partitions", topic=topic) for topic in ("orders", "logs.eu")] == [4, 2]
+    assert {name.removeprefix(f"{REPLICAS}_"): after.sum(name) for name in names_of(after, REPLICAS, but="_total")} == {
         "partitioncount": 4 * 3 + 2,
         "leadercount": 6,
         "underreplicatedpartitions": 0,
         "underminisrpartitioncount": 0,
         "offlinereplicacount": 0,
         "partitionswithlatetransactionscount": 0,
-    } == {name.removeprefix(f"{REPLICAS}_"): after.sum(name) for name in names_of(after, REPLICAS, but="_total")}
+    }
 
 
 def names_of(scraped, prefix, *, but):
@@ -86,9 +86,9 @@ async def test_what_describes_the_cluster_comes_from_one_node(api):
     """Dashboards sum over all nodes of a job."""
     await api.ready("orders", 6, replicas=3)
     found = await Scraped.all(api, headers=PROMETHEUS)
-    assert SIZE == found.sum("kafka_brokers")
-    assert 1 == found.sum("kafka_controller_kafkacontroller_activecontrollercount")
-    assert 0 == found.sum("kafka_controller_kafkacontroller_offlinepartitionscount")
+    assert found.sum("kafka_brokers") == SIZE
+    assert found.sum("kafka_controller_kafkacontroller_activecontrollercount") == 1
+    assert found.sum("kafka_controller_kafkacontroller_offlinepartitionscount") == 0
     described = {
         "kafka_topic_partitions": 1,
         "kafka_topic_partition_current_offset": 6,
@@ -100,17 +100,17 @@ async def test_what_describes_the_cluster_comes_from_one_node(api):
         "kafka_broker_info": SIZE,
     }
     for name, count in described.items():
-        assert [1] * count == [len(by_node) for by_node in found.series(name).values()], name
+        assert [len(by_node) for by_node in found.series(name).values()] == [1] * count, name
 
 
 @pytest.mark.ci
 async def test_a_leader_that_may_have_been_replaced_has_no_series_of_its_partitions(api, monkeypatch):
     """Otherwise there are two, for as long as it has no link to the controller."""
     await api.ready("orders", 3, replicas=3)
-    assert 3 == len((await Scraped.all(api)).series("kafka_topic_partition_current_offset"))
+    assert len((await Scraped.all(api)).series("kafka_topic_partition_current_offset")) == 3
     monkeypatch.setattr(replica_role, "is_isolated", lambda _leader, context: context.broker_id == 2)
     found = (await Scraped.all(api)).series("kafka_topic_partition_current_offset")
-    assert {1, 3} == {node for by_node in found.values() for node in by_node}
+    assert {node for by_node in found.values() for node in by_node} == {1, 3}
 
 
 async def test_a_node_that_leaves_takes_no_partition_out_of_the_figures(api):
@@ -123,26 +123,26 @@ async def test_a_node_that_leaves_takes_no_partition_out_of_the_figures(api):
 
     def are_in_sync_replicas_known():
         partitions = [node.image.topic("orders").partitions for node in others]
-        return all(2 == len(one.in_sync_replicas) for found in partitions for one in found)
+        return all(len(one.in_sync_replicas) == 2 for found in partitions for one in found)
 
     await until(are_in_sync_replicas_known)
     await api.cluster.led("orders", 3)
-    await until(lambda: 3 == sum(one.is_leader for node in others for one in node.replicas()))
+    await until(lambda: sum(one.is_leader for node in others for one in node.replicas()) == 3)
     for partition in range(3):
         await api.produce("orders", partition, "c")
     found = await Scraped.all(api)
-    assert [3.0] * 3 == [
+    assert [
         found.sum("kafka_topic_partition_current_offset", topic="orders", partition=str(index)) for index in range(3)
-    ]
-    assert 3 == found.sum("kafka_topic_partitions", topic="orders")
-    assert 2 == found.sum("kafka_brokers")
-    assert 3 == found.sum(f"{REPLICAS}_underreplicatedpartitions")
+    ] == [3.0] * 3
+    assert found.sum("kafka_topic_partitions", topic="orders") == 3
+    assert found.sum("kafka_brokers") == 2
+    assert found.sum(f"{REPLICAS}_underreplicatedpartitions") == 3
     by_replicas = ("under_replicated_partition", "replicas", "in_sync_replica")
-    assert [3, 9, 6] == [found.sum(f"kafka_topic_partition_{name}", topic="orders") for name in by_replicas]
-    assert 3 == found.sum("kafka_cluster_partition_atminisr", topic="orders")
-    assert 0 == found.sum("kafka_cluster_partition_underminisr", topic="orders")
-    assert 2 <= found.sum(f"{REPLICAS}_isrshrinks_total")
-    assert 2 <= found.sum("kraft_replica_dropouts_total")
+    assert [found.sum(f"kafka_topic_partition_{name}", topic="orders") for name in by_replicas] == [3, 9, 6]
+    assert found.sum("kafka_cluster_partition_atminisr", topic="orders") == 3
+    assert found.sum("kafka_cluster_partition_underminisr", topic="orders") == 0
+    assert found.sum(f"{REPLICAS}_isrshrinks_total") >= 2
+    assert found.sum("kraft_replica_dropouts_total") >= 2
 
 
 async def test_lags_come_from_the_coordinators_and_any_group_name_is_readable(api):
@@ -151,15 +151,15 @@ async def test_lags_come_from_the_coordinators_and_any_group_name_is_readable(ap
         await api.produce("orders", partition, *"abcd")
     groups = ["billing", 'a "b" \\n\\', "zwei\nZeilen", "größe"]
     for number, group in enumerate(groups):
-        assert 200 == (await api.commit(quote(group), {("orders", 0): 1, ("orders", 2): number})).status
+        assert (await api.commit(quote(group), {("orders", 0): 1, ("orders", 2): number})).status == 200
     found = await scraped_with_lags(api, 2 * len(groups))
     for number, group in enumerate(groups):
         for partition, offset in ((0, 1), (2, number)):
             labels = {"consumergroup": group, "topic": "orders", "partition": str(partition)}
-            assert offset == found.sum("kafka_consumergroup_current_offset", **labels)
-            assert 4 - offset == found.sum("kafka_consumergroup_lag", **labels)
+            assert found.sum("kafka_consumergroup_current_offset", **labels) == offset
+            assert found.sum("kafka_consumergroup_lag", **labels) == 4 - offset
             (by_node,) = [v for k, v in found.series("kafka_consumergroup_lag").items() if dict(k) == labels]
-            assert [api.coordinator(group)] == list(by_node)
+            assert list(by_node) == [api.coordinator(group)]
 
 
 async def test_kafka_requests_are_counted_by_api(api):
@@ -173,10 +173,10 @@ async def test_kafka_requests_are_counted_by_api(api):
     finally:
         await client.stop()
     found = await Scraped.all(api, headers=PROMETHEUS)
-    assert 5 == found.sum(f"{REQUESTS}_requests_total", request="Produce")
-    assert 5 == found.sum(f"{TRAFFIC}_messagesin_total", topic="orders")
+    assert found.sum(f"{REQUESTS}_requests_total", request="Produce") == 5
+    assert found.sum(f"{TRAFFIC}_messagesin_total", topic="orders") == 5
     (times,) = [v for k, v in found.series(f"{REQUESTS}_totaltimems").items() if dict(k) == PRODUCE_MEDIAN]
-    assert [leader.node.broker_id] == list(times)
+    assert list(times) == [leader.node.broker_id]
     assert 0 < times[leader.node.broker_id] < 60_000
 
 
@@ -189,21 +189,21 @@ async def test_fetches_and_errors_have_the_names_that_kafka_gives_them(api):
     )  # fmt: skip
     await client.start()
     try:
-        assert b"a" == (await client.getone()).value
+        assert (await client.getone()).value == b"a"
         waiting = asyncio.create_task(client.getone())
         leader = api.cluster.leader(api.cluster.running_nodes[0].image.topic("orders"))
-        await until(lambda: SIZE <= leader.context.fetches.waiting_count)  # the consumer and the followers
+        await until(lambda: leader.context.fetches.waiting_count >= SIZE)  # the consumer and the followers
         found = await Scraped.all(api, headers=PROMETHEUS)
         waiting.cancel()
     finally:
         await client.stop()
-    assert 1 == found.sum(f"{REQUESTS}_errors_total", request="JoinGroup", error="MEMBER_ID_REQUIRED")
+    assert found.sum(f"{REQUESTS}_errors_total", request="JoinGroup", error="MEMBER_ID_REQUIRED") == 1
     parts = [found.sum(f"{REQUESTS}_requests_total", request=f"Fetch{client}") for client in ("Consumer", "Follower")]
     assert min(parts) >= 1
-    assert sum(parts) == found.sum(f"{REQUESTS}_requests_total", request="Fetch")
-    assert 1 <= found.sum("kafka_server_delayedoperationpurgatory_purgatorysize", delayedOperation="Fetch")
-    assert 2 == found.sum("kraft_fetch_cached_partitions"), "the consumer's topic and its partition"
-    assert 1 <= found.sum("kafka_server_socket_server_metrics_connection_count", listener="PLAINTEXT")
+    assert found.sum(f"{REQUESTS}_requests_total", request="Fetch") == sum(parts)
+    assert found.sum("kafka_server_delayedoperationpurgatory_purgatorysize", delayedOperation="Fetch") >= 1
+    assert found.sum("kraft_fetch_cached_partitions") == 2, "the consumer's topic and its partition"
+    assert found.sum("kafka_server_socket_server_metrics_connection_count", listener="PLAINTEXT") >= 1
 
 
 async def test_syncs_and_changes_of_metadata_are_timed(api):
@@ -218,7 +218,7 @@ async def test_syncs_and_changes_of_metadata_are_timed(api):
         while found.sum("kafka_server_raftmetrics_current_state", current_state="follower") < SIZE - 1:
             await asyncio.sleep(0.05)  # sleeps: a node is not notified when another one learns who leads
             found = await Scraped.all(api, headers=PROMETHEUS)
-    assert 1 == found.sum("kafka_server_raftmetrics_current_state", current_state="leader")
+    assert found.sum("kafka_server_raftmetrics_current_state", current_state="leader") == 1
 
 
 @pytest.mark.ci
@@ -237,15 +237,15 @@ async def test_deliveries_are_counted_by_their_leader_also_after_the_queue_has_r
     with monkeypatch.context() as before_upgrade:  # a node of release 0.6.0 refuses samples with unknown fields
         before_upgrade.setattr("metadata.features.DETAILED_RATES", 99)
         (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
-    assert {"timestamp", "lag"} == lag["samples"][-1].keys()
+    assert lag["samples"][-1].keys() == {"timestamp", "lag"}
 
     queue.at_leader().close_as_follower()
     await api.cluster.leader(queue.topic).node.shares.leader.sweep()
     await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
     found, names = await Scraped.all(api, headers=PROMETHEUS), {"sharegroup": queue.name, "topic": queue.name}
     expected = {"accepted": 3, "released": 0, "rejected": 1, "lock_expired": 0, "given_back": 0}
-    assert expected == {one: found.sum("kraft_share_group_deliveries_total", outcome=one, **names) for one in expected}
-    assert 4 == found.sum("kraft_share_group_delivery_seconds_bucket", le="+Inf", **names)
+    assert {one: found.sum("kraft_share_group_deliveries_total", outcome=one, **names) for one in expected} == expected
+    assert found.sum("kraft_share_group_delivery_seconds_bucket", le="+Inf", **names) == 4
     monkeypatch.setattr(share_series, "SERIES_MAX", 0)
     assert None is (await Scraped.all(api)).sum("kraft_share_group_deliveries_total")
 
@@ -254,7 +254,7 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     api.cluster.running_nodes[0].counts.certificate_lifetimes = {"peer link": [Lifetime(end_s=1, start_s=0)]}
     await api.ready("orders", 1)
     await api.produce("orders", 0, "a")
-    assert 200 == (await api.commit("g", {("orders", 0): 0})).status
+    assert (await api.commit("g", {("orders", 0): 0})).status == 200
     await api("PUT", "/v3/clusters/-/groups/q/configs/share.paused", json={"value": "true"})
     await api("POST", "/v3/clusters/-/share-groups/q/records:acquire", json={"topics": ["orders"]})
     await api.cluster.members[api.coordinator("q")].node.shares.coordinator.watch()
@@ -264,7 +264,7 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     served |= {"kraft_store_checkpoint_age_seconds", "kraft_store_checkpoint_interval_seconds"}  # there is no store
     for name in ("dashboard.json", "alerts.yml"):
         asked = set(re.findall(r"(?<![\w:])(?:kafka|kraft|process)_\w+", (DOCS / name).read_text()))
-        assert set() == asked - served, name
+        assert asked - served == set(), name
         assert len(asked) >= 8
 
 
@@ -287,10 +287,10 @@ async def test_a_large_scrape_is_sent_in_blocks(tmp_path, monkeypatch, encoding)
     for name in ("write", "write_eof"):
         monkeypatch.setattr(StreamWriter, name, measured(getattr(StreamWriter, name)))
     async with group_cluster(tmp_path, size=1) as api:
-        assert 200 == (await api("HEAD", "/metrics")).status
+        assert (await api("HEAD", "/metrics")).status == 200
         answer = await api("GET", "/metrics", headers={"Accept-Encoding": encoding} | PROMETHEUS)
-    assert encoding == answer.headers.get("Content-Encoding", "identity")
-    assert (300, b"# EOF\n") == (answer.body.count(b"\nkraft_quorum_term{"), answer.body[-6:])
+    assert answer.headers.get("Content-Encoding", "identity") == encoding
+    assert (answer.body.count(b"\nkraft_quorum_term{"), answer.body[-6:]) == (300, b"# EOF\n")
     assert max(sizes) < 100_000 < sum(sizes)
 
 
@@ -300,12 +300,12 @@ async def test_names_without_bound_are_summed(api, monkeypatch):
     for number, name in enumerate(("first", "second", "third", "fourth"), start=1):
         await api.ready(name, number)
         await api.produce(name, 0, *"abcd"[:number])
-    assert 200 == (await api.commit("g", {("third", 0): 0, ("second", 0): 0})).status
+    assert (await api.commit("g", {("third", 0): 0, ("second", 0): 0})).status == 200
     found = await scraped_with_lags(api, 1)
-    assert {"first", "second"} == {
+    assert {
         topic for samples in found.by_node.values() for _, labels in samples for key, topic in labels if key == "topic"
-    }
-    assert [1, 2, 3 + 4 + 6] == [found.sum("kafka_topic_partitions", topic=name) for name in ("first", "second", "")]
-    assert 3 + 2 == found.sum("kafka_consumergroup_lag", consumergroup="", topic="")
-    assert [1, 0] == [found.sum("kraft_groups_omitted", series=name) for name in ("lag", "members")]
-    assert 1 + 2 + 3 + 4 + 2 == found.sum(f"{TRAFFIC}_messagesin_total", topic=""), "with the two committed offsets"
+    } == {"first", "second"}
+    assert [found.sum("kafka_topic_partitions", topic=name) for name in ("first", "second", "")] == [1, 2, 3 + 4 + 6]
+    assert found.sum("kafka_consumergroup_lag", consumergroup="", topic="") == 3 + 2
+    assert [found.sum("kraft_groups_omitted", series=name) for name in ("lag", "members")] == [1, 0]
+    assert found.sum(f"{TRAFFIC}_messagesin_total", topic="") == 1 + 2 + 3 + 4 + 2, "with the two committed offsets"

@@ -28,7 +28,7 @@ def served_by(route):
 
 def test_every_route_of_the_document_is_served_or_left_out_for_a_reason():
     missing = {route for route in DOCUMENT["routes"] if not served_by(route)}
-    assert set(LEFT_OUT) == missing
+    assert missing == set(LEFT_OUT)
     assert all(LEFT_OUT.values())
 
 
@@ -37,12 +37,12 @@ async def api(tmp_path):
     """Three nodes, with at least one of each kind of resource."""
     async with group_cluster(tmp_path, replicas=1) as api:
         body = {"topic_name": "t", "replicas_assignments": {"0": [1], "1": [2]}}
-        assert 201 == (await api("POST", f"{C}/topics", json=body)).status
+        assert (await api("POST", f"{C}/topics", json=body)).status == 201
         await api.cluster.led("t", 2)
         await api.produce("t", 0, *["x" * 1000] * 100)
         moved = {"replicas": [2], "throttle_bytes_per_s": 1}
-        assert 202 == (await api("PUT", f"{C}/topics/t/partitions/0/reassignment", json=moved)).status
-        assert 204 == (await api("PUT", f"{C}/broker-configs/{SETTING}", json={"value": 5000})).status
+        assert (await api("PUT", f"{C}/topics/t/partitions/0/reassignment", json=moved)).status == 202
+        assert (await api("PUT", f"{C}/broker-configs/{SETTING}", json={"value": 5000})).status == 204
         await api.commit("g", {("t", 0): 1})
         await api("POST", "/consumers/g", json={"name": "i"})
         await api("POST", "/consumers/g/instances/i/subscription", json={"topics": ["t"]})
@@ -72,11 +72,11 @@ async def test_every_answer_has_the_fields_that_the_document_requires(api):
         path = PARAMETER.sub(lambda part, name=name: (parts | {"name": name})[part[0][1:-1]], path)
         for node in (1, 2):
             answer = await api("GET", path, node=node)
-            assert 200 == answer.status, (path, answer)
+            assert answer.status == 200, (path, answer)
             for resource in (answer.body, *answer.body.get("data", [])):
                 kind = resource["kind"]
                 seen.add(kind)
-                assert set() == set(DOCUMENT["required"][kind]) - set(resource), (path, kind)
+                assert set(DOCUMENT["required"][kind]) - set(resource) == set(), (path, kind)
                 base = api.cluster.url("/v3/clusters", node=node)
                 assert resource["metadata"]["self"].startswith(base), "links begin where the client asked"
-    assert set() == set(DOCUMENT["required"]) - seen - {"KafkaAcl", "KafkaAclList"}, "these have tests of their own"
+    assert set(DOCUMENT["required"]) - seen - {"KafkaAcl", "KafkaAclList"} == set(), "these have tests of their own"

@@ -23,7 +23,7 @@ def generate(document, folder):
         *("--meta", "none", "--output-path", "made_client"),
     ]
     ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-    assert 0 == ended.returncode, ended.stdout + ended.stderr
+    assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
 def use(url):
@@ -47,7 +47,7 @@ async def test_a_generated_client_reads_the_record_that_it_wrote(tmp_path, monke
         await asyncio.to_thread(generate, document, tmp_path / "client")
         monkeypatch.syspath_prepend(tmp_path / "client")
         created, written, fetched = await asyncio.to_thread(use, api.cluster.url(""))
-    assert ("orders", 1) == (created.topic_name, created.partitions_count)
-    assert 0 == written.offset
+    assert (created.topic_name, created.partitions_count) == ("orders", 1)
+    assert written.offset == 0
     (record,) = fetched.records
-    assert "hello" == record.value.data
+    assert record.value.data == "hello"

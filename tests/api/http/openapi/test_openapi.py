@@ -47,12 +47,12 @@ def lacking(route):
 
 def test_every_route_is_declared_whole():
     incomplete = [f"{route.method} {route.path} lacks {what}" for route in routes() if (what := lacking(route))]
-    assert [] == incomplete
+    assert incomplete == []
 
 
 def test_an_operation_has_a_name_of_its_own():
     names = [route.name for route in routes() if route.name]
-    assert sorted(set(names)) == sorted(names)
+    assert sorted(names) == sorted(set(names))
 
 
 def schemas_in(node, location=""):
@@ -87,14 +87,14 @@ def test_every_array_has_one_schema_for_its_items(document):
     """Generators of clients do not understand tuples."""
     arrays = {location: schema for location, schema in schemas_in(document) if schema.get("type") == "array"}
     assert arrays
-    assert [] == [at for at, array in arrays.items() if "prefixItems" in array or array.get("items") is False]
+    assert [at for at, array in arrays.items() if "prefixItems" in array or array.get("items") is False] == []
 
 
 @pytest.mark.ci
 def test_only_the_data_of_a_record_may_be_anything(document):
     says_something = {"type", "$ref", "anyOf", "const", "enum"}
     anything = {location for location, schema in schemas_in(document) if not says_something & set(schema)}
-    assert RECORD_DATA == {location for location in anything if not location.endswith("/application/x-ndjson")}
+    assert {location for location in anything if not location.endswith("/application/x-ndjson")} == RECORD_DATA
 
 
 def reached_from(part, document):
@@ -116,10 +116,10 @@ def test_responses_allow_new_fields_and_values_but_requests_do_not(document):
     requests = reached_from([one.get("requestBody") for one in operations_in(document)], document)
     for name, schema in (requests | responses).items():
         if "properties" in schema:
-            assert (name in responses) == schema["additionalProperties"], name
+            assert schema["additionalProperties"] == (name in responses), name
             assert "required" in schema, name
     closed = [location for location, schema in schemas_in({"schemas": responses}) if {"enum", "const"} & schema.keys()]
-    assert [] == [location for location in closed if not location.endswith(".kind")]
+    assert [location for location in closed if not location.endswith(".kind")] == []
     assert "`CREATE_TIME`" in responses["FetchedRecord"]["properties"]["timestamp_type"]["description"]
     assert "STRING" in requests["ProduceRequestData"]["properties"]["type"]["enum"]
 
@@ -131,62 +131,62 @@ def test_generated_clients_can_write_each_parameter_and_parse_each_response(docu
             types = [name for name in response.get("content", ()) if name.endswith("json")]
             assert "application/json" not in types[1:], "Java asks for the first type, and TypeScript for this one"
     poll = document["paths"]["/consumers/{group}/instances/{instance}/records"]["get"]
-    assert ["format"] == [one["name"] for one in poll["parameters"] if one.get("required")]
+    assert [one["name"] for one in poll["parameters"] if one.get("required")] == ["format"]
 
 
 def test_the_text_under_a_field_describes_it(document):
     described = document["components"]["schemas"]["Error"]["properties"]["next_offset"]["description"]
-    assert "The offset at which a reader can continue." == described == texts_of_fields(Error)["next_offset"]
+    assert described == texts_of_fields(Error)["next_offset"] == "The offset at which a reader can continue."
     renamed = document["components"]["schemas"]["ConsumedRange"]["properties"]["to"]
     assert renamed["description"].startswith("The offset to commit")
 
 
 def test_typed_clients_leave_out_what_has_a_default_and_find_what_is_always_there(document):
     schemas = document["components"]["schemas"]
-    assert ["topic_name"] == schemas["NewTopic"]["required"]
+    assert schemas["NewTopic"]["required"] == ["topic_name"]
     assert not [location for location, schema in schemas_in({"schemas": schemas}) if "default" in schema], (
         "TypeScript would demand these"
     )
-    assert {"partition", "offset", "error_code", "error", "outcome"} == set(schemas["OffsetV2"]["required"])
+    assert set(schemas["OffsetV2"]["required"]) == {"partition", "offset", "error_code", "error", "outcome"}
     assert "duplicate" not in schemas["OffsetsV2"]["required"]
     assert "key" not in schemas["FetchedRecord"]["required"], "clients in Java would refuse a null"
 
 
 def test_answers_name_the_headers_that_programs_read(document):
     responses = document["paths"]["/topics/{topic}/partitions/{partition}/records"]["get"]["responses"]
-    assert "Where to continue." == responses["200"]["headers"]["Stream-Next-Offset"]["description"]
+    assert responses["200"]["headers"]["Stream-Next-Offset"]["description"] == "Where to continue."
     assert "Retry-After" in document["components"]["responses"]["Unavailable"]["headers"]
 
 
 def test_integers_say_their_width(document):
     offset = document["components"]["schemas"]["Error"]["properties"]["next_offset"]
-    assert ("integer", "int64") == (offset["type"], offset["format"]), "a Java client would truncate offsets to 32 bits"
+    assert (offset["type"], offset["format"]) == ("integer", "int64"), "a Java client would truncate offsets to 32 bits"
 
 
 @pytest.mark.ci
 async def test_a_client_gets_the_document_without_a_login(api):
     answer = await api("GET", "/openapi.json")
-    assert (200, "application/json") == (answer.status, answer.headers["Content-Type"])
-    assert "3.1.0" == answer.body["openapi"]
-    assert {} == answer.body["components"]["securitySchemes"]
+    assert (answer.status, answer.headers["Content-Type"]) == (200, "application/json")
+    assert answer.body["openapi"] == "3.1.0"
+    assert answer.body["components"]["securitySchemes"] == {}
     again = await api("GET", "/openapi.json", headers={"If-None-Match": answer.headers["ETag"]})
-    assert (304, b"") == (again.status, again.body)
+    assert (again.status, again.body) == (304, b"")
 
 
 @pytest.mark.ci
 def test_the_document_says_how_clients_log_in():
     document = make_document(routes(), Logins(password=True, certificate=True, are_optional=False))
-    assert [{"password": []}, {"certificate": []}] == document["security"]
-    assert {"type": "mutualTLS"} == document["components"]["securitySchemes"]["certificate"]
+    assert document["security"] == [{"password": []}, {"certificate": []}]
+    assert document["components"]["securitySchemes"]["certificate"] == {"type": "mutualTLS"}
     assert {} in make_document(routes(), Logins(password=True))["security"], "clients may be anonymous"
 
 
 async def test_the_console_finds_each_operation_that_it_calls(api):
     answer = await api("GET", "/console/operations.js")
-    assert (200, "text/javascript; charset=utf-8") == (answer.status, answer.headers["Content-Type"])
+    assert (answer.status, answer.headers["Content-Type"]) == (200, "text/javascript; charset=utf-8")
     table = json.loads(re.fullmatch(rb"export const OPERATIONS = (.*);\n", answer.body)[1])
-    assert ["GET", "topics/{topic}"] == table["getKafkaTopic"]
+    assert table["getKafkaTopic"] == ["GET", "topics/{topic}"]
     scripts = "".join(path.read_text() for path in ASSETS.glob("*.js"))
     called = set(re.findall(r'\b(?:call|stream|send|addressOf)\(\s*"(\w+)"', scripts))
-    assert set() == called - set(table)
+    assert called - set(table) == set()
     assert called, "how do pages call operations now?"

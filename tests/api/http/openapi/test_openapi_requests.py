@@ -82,9 +82,9 @@ async def api(tmp_path, monkeypatch):
             "source": {"schema_type": "AVRO", "text": '"long"'},
         }
         part = {"schemas": [named], "versions": [{"subject": "other", "version": 2, "schema_id": 42}]}
-        assert 200 == (await api("POST", f"{C}/schemas:import", json=part)).status
+        assert (await api("POST", f"{C}/schemas:import", json=part)).status == 200
         user = {"user_name": "alice", "password": "correct horse battery"}
-        assert 201 == (await api("POST", f"{C}/users", json=user)).status
+        assert (await api("POST", f"{C}/users", json=user)).status == 201
         yield api
 
 
@@ -150,7 +150,7 @@ def load_document(url):
 
 
 def is_no_bug(_context, response, _case):
-    assert 500 != response.status_code
+    assert response.status_code != 500
 
 
 def check_operation(operation, mode):
@@ -193,7 +193,7 @@ async def test_the_answers_to_made_up_requests_are_described_ones(api):
     failures = []
     for name in in_a_sensible_order():
         if name == CLOSING[0]:
-            assert 200 == (await api("GET", C)).status, "the requests before this one were refused, and showed little"
+            assert (await api("GET", C)).status == 200, "the requests before this one were refused, and showed little"
         for mode in ("positive", "negative"):
             try:
                 await asyncio.to_thread(check_operation, operations[name], mode)

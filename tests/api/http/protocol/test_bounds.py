@@ -42,23 +42,23 @@ class TestDeadlines:
         async with RawConnection(cluster.listeners[0].port) as connection:
             request = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
             for _ in range(3):
-                assert 200 == (await connection.ask(request))[0]
+                assert (await connection.ask(request))[0] == 200
             await connection.send(request[:10])
             assert await connection.is_closed()
 
     async def test_an_idle_kept_connection_is_not_closed_by_the_head_deadline(self, cluster):
         async with RawConnection(cluster.listeners[0].port) as connection:
             request = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
-            assert 200 == (await connection.ask(request))[0]
+            assert (await connection.ask(request))[0] == 200
             assert not await connection.is_closed(within_s=0.5)
-            assert 200 == (await connection.ask(request))[0]
+            assert (await connection.ask(request))[0] == 200
 
     async def test_an_idle_connection_stays_open_after_a_body_that_came_after_its_head(self, api, cluster):
         await api.topic()
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, "Content-Length: 2", "Content-Type: application/json")
             await until(lambda: cluster.listeners[0]._count.total == 2)
-            assert 200 == (await connection.ask(b"{}"))[0]
+            assert (await connection.ask(b"{}"))[0] == 200
             assert not await connection.is_closed(within_s=0.5)
 
     async def test_a_slow_body_is_refused_and_disconnected(self, api, cluster):
@@ -66,16 +66,16 @@ class TestDeadlines:
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, "Content-Length: 1000", "Content-Type: application/json")
             status, body = await connection.ask(b"{")
-            assert (408, 408) == (status, json.loads(body)["error_code"])
+            assert (status, json.loads(body)["error_code"]) == (408, 408)
             assert await connection.is_closed()
-        assert 0 == cluster.context(1).in_flight.held_bytes
+        assert cluster.context(1).in_flight.held_bytes == 0
 
     async def test_a_request_that_waits_for_records_is_no_slow_loris(self, api, cluster):
         await api.topic()
         async with RawConnection(cluster.listeners[0].port) as connection:
             path = f"{TOPICS}/t/partitions/0/records?offset=0&timeout=600"
             request = f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode()
-            assert 200 == (await connection.ask(request + request[:20]))[0], "the next head is late, not this one"
+            assert (await connection.ask(request + request[:20]))[0] == 200, "the next head is late, not this one"
             assert await connection.is_closed()
 
 
@@ -105,7 +105,7 @@ class TestSlowBodies:
                     connection.writer.write(bytes(piece_bytes))
             found_status, body = await response
         in_flight.change(-held_bytes)
-        assert status == found_status
+        assert found_status == status
         assert text in body
 
 
@@ -124,9 +124,9 @@ class TestCaps:
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", BATCH, "Content-Length: 100000000000")
             head = await connection.read_head()
-            assert 413 == head.status
+            assert head.status == 413
             body = json.loads(await connection.read_body(head))
-            assert (413, "not_written") == (body["error_code"], body["outcome"])
+            assert (body["error_code"], body["outcome"]) == (413, "not_written")
             assert "100000 bytes" in body["message"]
 
     async def test_a_chunked_body_above_the_cap_is_refused_when_it_passes_it(self, api):
@@ -137,7 +137,7 @@ class TestCaps:
                 yield b"x" * 10_000
 
         answer = await api("POST", BATCH, data=pieces())
-        assert (413, 413) == (answer.status, answer.body["error_code"])
+        assert (answer.status, answer.body["error_code"]) == (413, 413)
 
     @pytest.mark.ci
     @pytest.mark.parametrize("path", [BATCH, "/topics/t", TOPICS, RECORDS])
@@ -149,7 +149,7 @@ class TestCaps:
             answer = await api("POST", path, data=data, headers=headers)
             assert answer.status in (400, 413), answer
         answer = await api("POST", path, data=gzip.compress(b" " * 1_000_000), headers=headers)
-        assert (413, 413) == (answer.status, answer.body["error_code"])
+        assert (answer.status, answer.body["error_code"]) == (413, 413)
 
     @pytest.mark.parametrize(
         "data",
@@ -160,7 +160,7 @@ class TestCaps:
         await api.topic()
         headers = {"Content-Encoding": "gzip", "Content-Type": "application/json"}
         answer = await api("POST", RECORDS, data=data, headers=headers)
-        assert (400, 40002) == (answer.status, answer.body["error_code"])
+        assert (answer.status, answer.body["error_code"]) == (400, 40002)
         assert "gzip" in answer.body["message"]
 
     async def test_good_gzip_is_good(self, api):
@@ -168,8 +168,8 @@ class TestCaps:
         headers = {"Content-Encoding": "gzip", "Content-Type": "application/json"}
         members = gzip.compress(b'{"value":') + gzip.compress(b'{"type":"STRING","data":"x"}}')
         for data in (members, zlib.compress(b'{"value":{"type":"STRING","data":"x"}}')):
-            assert 200 == (await api("POST", RECORDS, data=data, headers=headers)).status
-        assert 415 == (await api("POST", RECORDS, data=b"{}", headers={"Content-Encoding": "br"})).status
+            assert (await api("POST", RECORDS, data=data, headers=headers)).status == 200
+        assert (await api("POST", RECORDS, data=b"{}", headers={"Content-Encoding": "br"})).status == 415
 
     async def test_bytes_in_flight_have_a_bound_and_are_given_back(self, api, cluster):
         await api.topic()
@@ -183,11 +183,11 @@ class TestCaps:
             await until(lambda: cluster.context(1).in_flight.held_bytes == 180_000)
             body = json.dumps({"entries": [{"id": "a", "value": {"type": "STRING", "data": "x" * 90_000}}]})
             answer = await api("POST", BATCH, data=body.encode())
-            assert (429, 42901, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-            assert "1" == answer.headers["Retry-After"]
+            assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (429, 42901, "not_written")
+            assert answer.headers["Retry-After"] == "1"
         await until(lambda: cluster.context(1).in_flight.held_bytes == 0)
-        assert 207 == (await api("POST", BATCH, data=body.encode())).status
-        assert 0 == cluster.context(1).in_flight.held_bytes
+        assert (await api("POST", BATCH, data=body.encode())).status == 207
+        assert cluster.context(1).in_flight.held_bytes == 0
 
     async def test_one_address_has_a_bound_of_connections(self, cluster):
         port = cluster.listeners[0].port
@@ -198,12 +198,12 @@ class TestCaps:
         async with RawConnection(port) as fifth:
             await fifth.send_head("GET", RECORDS)
             head = await fifth.read_head()
-            assert (429, 42901) == (head.status, json.loads(await fifth.read_body(head))["error_code"])
+            assert (head.status, json.loads(await fifth.read_body(head))["error_code"]) == (429, 42901)
             assert await fifth.is_closed()
         await opened[0].__aexit__()
         await until(lambda: cluster.listeners[0]._count.total == 3)
         async with RawConnection(port) as again:
-            assert 200 == (await again.ask(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"))[0]
+            assert (await again.ask(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"))[0] == 200
         for connection in opened[1:]:
             await connection.__aexit__()
 
@@ -217,7 +217,7 @@ class TestSlowReader:
     async def test_a_client_that_does_not_read_the_answer_is_disconnected(self, api, cluster):
         await api.topic()
         octets = {"Content-Type": "application/octet-stream"}
-        assert 200 == (await api("POST", RECORDS, data=b"x" * 900_000, headers=octets)).status
+        assert (await api("POST", RECORDS, data=b"x" * 900_000, headers=octets)).status == 200
         with socket.socket() as sock:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             sock.connect(("127.0.0.1", cluster.listeners[0].port))
@@ -236,7 +236,7 @@ async def test_a_client_that_goes_away_is_no_error_of_this_node(cluster, api, ca
         sent = await api(
             "POST", f"{RECORDS}?partition_id=0", data=data, headers={"Content-Type": "application/x-ndjson"}
         )
-        assert 200 == sent.status, sent
+        assert sent.status == 200, sent
     with caplog.at_level("INFO"):
         async with RawConnection(cluster.listeners[0].port) as connection:
             path = f"{TOPICS}/t/partitions/0/records?offset=0&max_bytes=8000000"
@@ -245,4 +245,4 @@ async def test_a_client_that_goes_away_is_no_error_of_this_node(cluster, api, ca
             connection.writer.transport.abort()
         await until(lambda: not cluster.context(1).in_flight.held_bytes)
         await until(lambda: cluster.listeners[0]._count.total == 1)  # the test's own pooled client holds it
-    assert [] == [record.getMessage() for record in caplog.records]
+    assert [record.getMessage() for record in caplog.records] == []

@@ -76,11 +76,11 @@ async def fuzz(api: Any, *, seed: int, count: int) -> None:
         assert answer.status < 500, said
         taken += answer.status < 300
         if answer.status >= 400:
-            assert answer.status == answer.body["error_code"] // 100, said
+            assert answer.body["error_code"] // 100 == answer.status, said
             assert 5 < len(answer.body["message"]) < 2100, said
     assert 0 < taken < count, "some are good, some are not"
     answer = await api("POST", f"{TOPICS}/t/records", json=RECORD)
-    assert 200 == answer.status, "the node goes on"
+    assert answer.status == 200, "the node goes on"
 
 
 async def test_what_is_refused_is_not_said_back_at_length(api):
@@ -92,7 +92,7 @@ async def test_what_is_refused_is_not_said_back_at_length(api):
         (TOPICS, {"topic_name": long}),
     ):
         answer = await api("POST", path, json=body)
-        assert 400 == answer.status
+        assert answer.status == 400
         assert len(answer.body["message"]) < 2100
 
 

@@ -70,8 +70,8 @@ async def test_a_refusal_of_bad_json_names_the_mistake(api, name):
         if path == CONSUME and not body:
             continue  # no body asks to consume from the end
         answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
-        assert 400 == answer.status, (path, answer)
-        assert 40002 == answer.body["error_code"], path
+        assert answer.status == 400, (path, answer)
+        assert answer.body["error_code"] == 40002, path
         assert 10 < len(answer.body["message"]) < 500, path
         assert not api.cluster.logs
 
@@ -91,10 +91,10 @@ async def test_a_bad_record_among_good_ones_writes_nothing(api, shape):
             body = shape % body
             path = BATCH if b"entries" in shape else "/topics/t"
         answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
-        if path == RECORDS and 200 == answer.status:  # a row of objects: each has its own answer
-            assert {400} == {receipt["error_code"] // 100 for receipt in answer.body}, name
+        if path == RECORDS and answer.status == 200:  # a row of objects: each has its own answer
+            assert {receipt["error_code"] // 100 for receipt in answer.body} == {400}, name
         else:
-            assert (400, 40002) == (answer.status, answer.body["error_code"]), (name, answer)
+            assert (answer.status, answer.body["error_code"]) == (400, 40002), (name, answer)
         assert not api.cluster.logs, name
 
 
@@ -103,10 +103,10 @@ async def test_what_is_strange_but_valid_is_taken(api):
     for text in (b'{"a":1,"a":2}', b'"' + b"7" * 5000 + b'"', b"1e400", b"-0.0", b'"\\u0000"', '"\U0001f600"'.encode()):
         body = b'{"value":{"type":"JSON","data":' + text + b"}}"
         answer = await api("POST", RECORDS, data=body, headers={"Content-Type": "application/json"})
-        assert 200 == answer.status, answer
-        assert text == api.cluster.records("t")[-1].value
+        assert answer.status == 200, answer
+        assert api.cluster.records("t")[-1].value == text
     stored = await api.cluster.client.get(api.cluster.url(f"{TOPICS}/t/partitions/0/records?format=json"))
-    assert 200 == stored.status
+    assert stored.status == 200
     json.loads(await stored.read(), parse_float=str)
 
 
@@ -127,7 +127,7 @@ async def test_a_refusal_of_bad_msgpack_names_the_mistake(api, body):
     await api.topic()
     for path in (RECORDS, "/topics/t"):
         answer = await api("POST", path, data=body, headers={"Content-Type": "application/msgpack"})
-        assert (400, 40002) == (answer.status, answer.body["error_code"]), answer
+        assert (answer.status, answer.body["error_code"]) == (400, 40002), answer
 
 
 async def test_the_error_about_an_untyped_value_has_an_example_that_works(api):
@@ -135,19 +135,21 @@ async def test_the_error_about_an_untyped_value_has_an_example_that_works(api):
     message = (await api("POST", RECORDS, json={"value": "hello"})).body["message"]
     assert message.startswith("value must be an object or null, not a string. For example: ")
     example = message.partition("For example: ")[2].partition(". To write")[0]
-    assert 200 == (await api("POST", RECORDS, json={"value": json.loads(example)})).status
+    assert (await api("POST", RECORDS, json={"value": json.loads(example)})).status == 200
     assert (await api.values())[-1] == "hello"
 
 
 def test_a_wrong_type_is_explained_to_a_person():
-    assert "entries[3].key.data must be a string or null, not an integer" == explain(
-        "Expected `str | null`, got `int` - at `$.entries[3].key.data`"
+    assert (
+        explain("Expected `str | null`, got `int` - at `$.entries[3].key.data`")
+        == "entries[3].key.data must be a string or null, not an integer"
     )
-    assert "value.type must be BINARY, JSON or STRING, or the type of its schema, not 'TEXT'" == explain(
-        "Invalid value 'TEXT' - at `$.value.type`"
+    assert (
+        explain("Invalid value 'TEXT' - at `$.value.type`")
+        == "value.type must be BINARY, JSON or STRING, or the type of its schema, not 'TEXT'"
     )
-    assert "entries[0].id is missing: it is required" == explain(
-        "Object missing required field `id` - at `$.entries[0]`"
+    assert (
+        explain("Object missing required field `id` - at `$.entries[0]`") == "entries[0].id is missing: it is required"
     )
 
 
@@ -210,7 +212,7 @@ async def test_what_is_not_there_has_its_code(api, cluster, path, code):
     await api.topic()
     async with RawConnection(cluster.listeners[0].port) as connection:
         status, body = await connection.ask(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
-    assert code == json.loads(body)["error_code"], body
+    assert json.loads(body)["error_code"] == code, body
     assert status == code if code < 1000 else status == code // 100
 
 
@@ -222,7 +224,7 @@ async def test_a_refusal_of_a_wrong_method_names_the_right_ones(api):
         ("POST", f"{TOPICS}/t", "DELETE, GET, PATCH"),
     ):
         answer = await api(method, path)
-        assert (405, 405, allowed) == (answer.status, answer.body["error_code"], answer.headers["Allow"])
+        assert (answer.status, answer.body["error_code"], answer.headers["Allow"]) == (405, 405, allowed)
         assert allowed in answer.body["message"]
 
 
@@ -236,7 +238,7 @@ BAD_TYPES = [
 async def test_a_refusal_of_an_unknown_content_type_names_the_known_ones(api, kind):
     await api.topic()
     answer = await api("POST", RECORDS, data=b"{}", headers={"Content-Type": kind})
-    assert (415, 415) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (415, 415)
     assert "application/json" in answer.body["message"]
 
 
@@ -262,7 +264,7 @@ async def test_a_refusal_of_an_unknown_content_type_names_the_known_ones(api, ki
 async def test_invalid_http_is_answered_in_json(cluster, request_bytes):
     async with RawConnection(cluster.listeners[0].port) as connection:
         status, body = await connection.ask(request_bytes)
-        assert (400, 40002) == (status, json.loads(body)["error_code"]), body
+        assert (status, json.loads(body)["error_code"]) == (400, 40002), body
         assert await connection.is_closed()
     await until(lambda: cluster.listeners[0]._count.total == 0)
 
@@ -270,13 +272,13 @@ async def test_invalid_http_is_answered_in_json(cluster, request_bytes):
 async def test_an_expectation_that_cannot_be_met_is_refused_in_json(cluster):
     async with RawConnection(cluster.listeners[0].port) as connection:
         status, body = await connection.ask(b"GET /healthz HTTP/1.1\r\nHost: x\r\nExpect: wonders\r\n\r\n")
-    assert (417, 417) == (status, json.loads(body)["error_code"])
+    assert (status, json.loads(body)["error_code"]) == (417, 417)
 
 
 async def test_an_upgrade_is_not_offered(cluster):
     async with RawConnection(cluster.listeners[0].port) as connection:
         upgrade = b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
-        assert 200 == (await connection.ask(upgrade))[0]
+        assert (await connection.ask(upgrade))[0] == 200
 
 
 @pytest.mark.parametrize("chunk", [b"zz\r\nab\r\n", b"-1\r\n\r\n", b"ffffffffffffffffff\r\n", b"5\r\nabcdefgh\r\n"])
@@ -285,7 +287,7 @@ async def test_broken_chunks_write_nothing(api, cluster, chunk):
     async with RawConnection(cluster.listeners[0].port) as connection:
         await connection.send_head("POST", RECORDS, "Transfer-Encoding: chunked", "Content-Type: application/json")
         status, _ = await connection.ask(chunk)
-        assert 400 == status
+        assert status == 400
     assert not cluster.logs
 
 

@@ -30,21 +30,18 @@ async def test_too_many_items_are_refused(api, name):
     path, kind, body, message = REFUSED[name]
     await api.topic()
     answer = await api("POST", path, data=body, headers={"Content-Type": kind})
-    assert 4 == answer.status // 100, answer
+    assert answer.status // 100 == 4, answer
     assert message in answer.body["message"], answer
-    assert [] == api.cluster.records("t")
+    assert api.cluster.records("t") == []
 
 
 async def test_what_records_hold_does_not_count(api):
     await api.topic()
     text = b"[%b{}]" % (b"{}," * 210_000)
     assert (
-        200
-        == (
-            await api("POST", "/topics/t", data=b'{"records":[{"value":%b}]}' % text, headers={"Content-Type": JSON})
-        ).status
-    )
-    assert [text] == [record.value for record in api.cluster.records("t")]
+        await api("POST", "/topics/t", data=b'{"records":[{"value":%b}]}' % text, headers={"Content-Type": JSON})
+    ).status == 200
+    assert [record.value for record in api.cluster.records("t")] == [text]
 
 
 @pytest.mark.parametrize("size", [1, 3, 7, 20, 1000])
@@ -52,7 +49,7 @@ async def test_lines_are_the_same_wherever_they_are_split(monkeypatch, size):
     monkeypatch.setattr(json_guard, "LINES_BYTES", size)
     documents = [b"12", b'{"a":\n[1,\n2]}', b'"x\\n"', b"345", b"{}", b"true"]
     found = await json_guard.decode_lines(b'12\n{"a":\n[1,\n2]}\n"x\\n" 345 {}true\n', count_max=10)
-    assert documents == list(map(bytes, found))
+    assert list(map(bytes, found)) == documents
 
 
 @pytest.mark.sampled(2)
@@ -64,7 +61,7 @@ async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encod
     monkeypatch.setattr(long_lists, "WHOLE_BYTES_MAX", size)
     monkeypatch.setattr(long_lists, "CHUNK_BYTES", size)
     chunked = await api("GET", f"{C}/topics/t/partitions", headers={"Accept-Encoding": encoding})
-    assert (whole.body, "chunked") == (chunked.body, chunked.headers["Transfer-Encoding"])
+    assert (chunked.body, chunked.headers["Transfer-Encoding"]) == (whole.body, "chunked")
 
 
 @pytest.mark.ci
@@ -77,8 +74,8 @@ async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
     while len(read) < len(values):
         body = (await api.fetch(query=f"offset={len(read)}&format=json")).body
         read, answers = read + [record["value"]["data"] for record in body["records"]], answers + 1
-        assert len(read) == body["next_offset"]
-    assert values == read
+        assert body["next_offset"] == len(read)
+    assert read == values
     assert answers > 3
 
 
@@ -89,7 +86,7 @@ async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_re
     records = [(None, b"%d" % number, (), 10 + number) for number in range(3)]
     records[position] = (None, None, [("", None)] * (RUN_HEADERS_MAX + 1), 10 + position)
     batch = bytes(build_batch(records, compression=Compression.GZIP))
-    assert 200 == (await api("POST", RECORDS, data=batch, headers={"Content-Type": BATCHES})).status
+    assert (await api("POST", RECORDS, data=batch, headers={"Content-Type": BATCHES})).status == 200
     read, offset = [], 0
     for _ in range(3):
         answer = await api.fetch(query=f"offset={offset}")
@@ -99,5 +96,5 @@ async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_re
             else [one["value"]["data"] for one in answer.body["records"]]
         )
         offset = answer.body["next_offset"]
-    assert [number if number == position else str(number) for number in range(3)] == read
-    assert 3 == offset
+    assert read == [number if number == position else str(number) for number in range(3)]
+    assert offset == 3

@@ -37,7 +37,7 @@ def tls(request):
 async def filled(api, megabytes: int) -> None:
     await api.topic()
     for _ in range(megabytes):
-        assert 200 == (await api("POST", f"{RECORDS}", data=b"x" * 1_000_000, headers=OCTETS)).status
+        assert (await api("POST", f"{RECORDS}", data=b"x" * 1_000_000, headers=OCTETS)).status == 200
 
 
 @pytest.mark.sampled(1)
@@ -48,7 +48,7 @@ async def test_a_client_that_leaves_during_a_large_answer_causes_no_warning(api,
         await until(lambda: listener._count.total)
         send_and_leave(sock, fetching()[-1:])
     await until(lambda: not listener._count.total and not cluster.context(1).in_flight.held_bytes)
-    assert [] == [record.message for record in caplog.records if record.name == "asyncio"]
+    assert [record.message for record in caplog.records if record.name == "asyncio"] == []
 
 
 class TestSlowReader:
@@ -61,7 +61,7 @@ class TestSlowReader:
         """The deadline counts from the last byte that was taken."""
         await filled(api, 2)
         reading = asyncio.to_thread(read_slowly, listener.port, tls, fetching(), wanted_bytes=2_000_000, slow_s=3 * 2.0)
-        assert 2_000_000 <= await reading
+        assert await reading >= 2_000_000
 
     @pytest.mark.sampled(1)
     @pytest.mark.parametrize("megabytes", [1, 2])
@@ -103,8 +103,8 @@ class TestFullOfAnswers:
                 await asyncio.to_thread(sock.recv, 1)
             assert max(counter.count() for counter in counters) < MIB // 2, "a transport has a copy of a whole response"
             assert MIB < account.answer_bytes + account.large.held_bytes < 4 * MIB
-            assert 200 == (await api("GET", f"{RECORDS}?offset=4")).status
-            assert 200 == (await api("POST", RECORDS, data=b"y" * 1_000_000, headers=OCTETS)).status
+            assert (await api("GET", f"{RECORDS}?offset=4")).status == 200
+            assert (await api("POST", RECORDS, data=b"y" * 1_000_000, headers=OCTETS)).status == 200
         await until(lambda: not (account.answer_bytes or account.large.held_bytes))
 
     @pytest.mark.ci
@@ -118,17 +118,17 @@ class TestFullOfAnswers:
                 await asyncio.to_thread(stack.enter_context, asking(cluster.listeners[0].port, None, fetching()))
             await until(lambda: account.is_pressed)
             await until(lambda: not account.is_pressed)
-            assert 200 == (await api("GET", f"{RECORDS}?offset=0")).status
+            assert (await api("GET", f"{RECORDS}?offset=0")).status == 200
 
 
 async def test_what_waits_for_its_leader_counts_as_a_body_and_as_a_batch(two_nodes):
     """Both are there until the leader has answered."""
     await two_nodes.replicated("t", [[2]])
-    assert 200 == (await two_nodes("POST", RECORDS, data=b"x", headers=OCTETS)).status
+    assert (await two_nodes("POST", RECORDS, data=b"x", headers=OCTETS)).status == 200
     cluster = two_nodes.cluster
     log = cluster.logs[cluster.image.topic_ids["t"], 0]
     async with log.grown:  # the leader does not come to its end
         writing = asyncio.create_task(two_nodes("POST", RECORDS, data=b"x" * 1_000_000, headers=OCTETS))
         await until(lambda: cluster.context(1).in_flight.held_bytes > 2_000_000)
-    assert 200 == (await writing).status
-    assert 0 == cluster.context(1).in_flight.held_bytes
+    assert (await writing).status == 200
+    assert cluster.context(1).in_flight.held_bytes == 0

@@ -107,10 +107,10 @@ def test_the_quick_look_at_records_is_exact(case):
 async def test_the_field_that_is_given_twice_is_named(api, path, body, field):
     await api.topic()
     answer = await api("POST", path, data=body, headers={"Content-Type": "application/json"})
-    assert (400, 40002) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (400, 40002)
     assert answer.body["message"].startswith(field)
     assert "is given twice" in answer.body["message"]
-    assert [] == api.cluster.records("t")
+    assert api.cluster.records("t") == []
 
 
 async def test_what_a_user_stores_as_json_is_taken_as_it_is(api):
@@ -123,7 +123,7 @@ async def test_what_a_user_stores_as_json_is_taken_as_it_is(api):
     ):
         answer = await api("POST", path, data=body % text, headers={"Content-Type": "application/json"})
         assert answer.status in (200, 207), answer
-    assert [text] * 3 == [record.value for record in api.cluster.records("t")]
+    assert [record.value for record in api.cluster.records("t")] == [text] * 3
 
 
 @pytest.mark.sampled(2)

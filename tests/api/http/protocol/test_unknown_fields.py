@@ -25,7 +25,7 @@ async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_
     async with group_cluster(tmp_path, replicas=1, proxy_dialect="strimzi") as api:
         await api.replicated("t", [[1]])
         await api.cluster.led("t", 1)
-        assert 200 == (await api("POST", "/consumers/g", json={"name": "i"})).status
+        assert (await api("POST", "/consumers/g", json={"name": "i"})).status == 200
         wrong, bodies_count = {}, 0
         for route in routes():
             path = path_of(route, Names())
@@ -42,7 +42,7 @@ async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_
                     of_dialects = {"partitions"} if kind is InstanceOffsets and path.endswith("/offsets") else set()
                     if listed(answer) != set(kind.__struct_encode_fields__) | of_dialects:
                         wrong[name_of(route), media_type] = answer.body
-    assert {} == wrong
+    assert wrong == {}
     assert bodies_count > 50
 
 
@@ -77,6 +77,6 @@ async def test_the_listed_fields_are_those_of_the_object_that_has_the_unknown_fi
 async def test_a_long_name_that_looks_like_a_path_is_shortened_and_not_followed(api):
     """Splitting such a path into its steps takes quadratic time."""
     answer = await api("POST", "/v3/clusters/-/topics", json={"x` - at `$" + "[" * 20_000: 1})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "topic_name" in listed(answer)
     assert len(answer.body["message"]) < 500

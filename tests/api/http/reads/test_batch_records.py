@@ -73,7 +73,7 @@ def test_an_answer_is_what_parsing_whole_batches_gives(seed, monkeypatch):
     answers = [take(data, *some) for some in limits]
     monkeypatch.setattr(batch_records, "SMALL_BATCH_RECORDS", 0)
     monkeypatch.setattr(RecordBatch, "parse_runs", lambda batch, *_: [batch.records()])
-    assert [take(data, *some) for some in limits] == answers
+    assert answers == [take(data, *some) for some in limits]
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.GZIP])
@@ -83,7 +83,7 @@ def test_one_record_of_a_large_batch_is_parsed_without_the_others(monkeypatch, c
     parsed, new_record = [], wire_records._new_record
     monkeypatch.setattr(wire_records, "_new_record", lambda fields: parsed.append(fields) or new_record(fields))
     [(_, record)], following, _ = take(data, 30, 1)
-    assert (30, b"%100d" % 30, 31, 2) == (record.offset, record.value, following, len(parsed))
+    assert (record.offset, record.value, following, len(parsed)) == (30, b"%100d" % 30, 31, 2)
 
 
 def test_a_small_batch_with_any_wrong_byte_is_read_or_refused_as_by_the_whole_parser(monkeypatch):
@@ -100,8 +100,8 @@ def test_a_small_batch_with_any_wrong_byte_is_read_or_refused_as_by_the_whole_pa
 
     found = list(outcomes())
     monkeypatch.setattr(batch_records, "SMALL_BATCH_RECORDS", 0)
-    assert list(outcomes()) == found
-    assert {str, tuple} == set(map(type, found))
+    assert found == list(outcomes())
+    assert set(map(type, found)) == {str, tuple}
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.GZIP])
@@ -116,5 +116,5 @@ def test_max_bytes_ends_an_answer_inside_a_batch_but_not_before_its_first_record
     )
     runs, following = records_in(fetched(data, 0), max_records=999, allowance=Allowance(max_bytes))
     offsets = [record.offset for _, records in runs for record in records]
-    assert list(range(following)) == offsets
+    assert offsets == list(range(following))
     assert count - (count == 10) <= following <= count  # the headers of many batches may take a record's place

@@ -38,7 +38,7 @@ async def test_a_worker_that_does_not_wait_gets_a_cold_job_and_can_reject_it(api
     await queue.produce("old")
     files = ColdFiles(monkeypatch, queue.name)
     jobs = await queue.acquire()
-    assert [("old", 1)] == deliveries(jobs)
+    assert deliveries(jobs) == [("old", 1)]
     files.check_and_drop()
     await queue.acknowledge("reject", jobs)
     await queue.described(lag=0, dead_count=1)
@@ -63,7 +63,7 @@ async def test_a_cold_log_is_digested(api, monkeypatch):
     files, call = ColdFiles(monkeypatch, queue.name), DigestLog(queue.topic.topic_id, 0, OffsetRange(0, 0, 2))
     while (digest := await api.cluster.nodes[0].node.calls.call(1, call)) is None:
         pass  # each call waits for some time
-    assert 2 == digest.records_count
+    assert digest.records_count == 2
     files.check_and_drop()
 
 

@@ -32,16 +32,18 @@ def damage_of(answer) -> tuple[object, ...]:
 async def test_a_reader_of_a_damaged_range_learns_where_to_continue(damaged, node):
     api = damaged
     before = await api.fetch(partition=api.bad, node=node)
-    assert ["0"] == [record["value"]["data"] for record in before.body["records"]]
+    assert [record["value"]["data"] for record in before.body["records"]] == ["0"]
     answer = await api.fetch(partition=api.bad, query="offset=1", node=node)
-    assert (500, 50002, 3) == damage_of(answer)
+    assert damage_of(answer) == (500, 50002, 3)
     assert "offsets 1 to 2" in answer.body["message"]
     v2 = {"Accept": "application/vnd.kafka.binary.v2+json"}
-    assert (500, 50002, 3) == damage_of(
-        await api("GET", f"/topics/t/partitions/{api.bad}/records?offset=2", node=node, headers=v2)
+    assert damage_of(await api("GET", f"/topics/t/partitions/{api.bad}/records?offset=2", node=node, headers=v2)) == (
+        500,
+        50002,
+        3,
     )
     after = await api.fetch(partition=api.bad, query="offset=3", node=node)
-    assert ["3"] == [record["value"]["data"] for record in after.body["records"]]
+    assert [record["value"]["data"] for record in after.body["records"]] == ["3"]
 
 
 @pytest.mark.sampled(1)
@@ -50,13 +52,13 @@ async def test_a_pull_reports_damage_in_the_entry_of_its_partition(damaged, node
     api = damaged
     positions = [{"partition_id": partition, "offset": 1} for partition in range(2)]
     answer = await api("POST", CONSUME, json={"offsets": positions}, node=node)
-    assert 200 == answer.status
+    assert answer.status == 200
     parts = {part["partition_id"]: part for part in answer.body["partition_data_list"]}
-    assert (50002, 3) == (parts[api.bad]["error_code"], parts[api.bad]["next_offset"])
-    assert 3 == len(parts[api.good]["records"])
+    assert (parts[api.bad]["error_code"], parts[api.bad]["next_offset"]) == (50002, 3)
+    assert len(parts[api.good]["records"]) == 3
     alone = await api("POST", CONSUME, json={"offsets": positions[api.bad : api.bad + 1]}, node=node)
-    assert (500, 50002, 3) == damage_of(alone)
-    assert api.bad == alone.body["partition_id"]
+    assert damage_of(alone) == (500, 50002, 3)
+    assert alone.body["partition_id"] == api.bad
 
 
 @pytest.mark.sampled(1)
@@ -68,16 +70,16 @@ async def test_an_unreadable_batch_does_not_hold_up_what_lies_around_it(two_node
     for value in (b"a", b"b", b"c"):
         path = "/v3/clusters/-/topics/t/partitions/0/records"
         written = await api("POST", path, data=good_batch(value), headers={"Content-Type": RECORDBATCH})
-        assert 200 == written.status, written
+        assert written.status == 200, written
     batches = api.cluster.log("t").batches
     batches[1] = unreadable(batches[1])
     first = await api.fetch(node=node)
-    assert (["a"], 1) == ([r["value"]["data"] for r in first.body["records"]], first.body["next_offset"])
+    assert ([r["value"]["data"] for r in first.body["records"]], first.body["next_offset"]) == (["a"], 1)
     answer = await api.fetch(query="offset=1", node=node)
-    assert (500, 50002, 2) == damage_of(answer)
+    assert damage_of(answer) == (500, 50002, 2)
     alone = await api("POST", CONSUME, json={"offsets": [{"partition_id": 0, "offset": 1}]}, node=node)
-    assert (500, 50002, 2) == damage_of(alone)
-    assert ["c"] == [r["value"]["data"] for r in (await api.fetch(query="offset=2", node=node)).body["records"]]
+    assert damage_of(alone) == (500, 50002, 2)
+    assert [r["value"]["data"] for r in (await api.fetch(query="offset=2", node=node)).body["records"]] == ["c"]
 
 
 async def test_bytes_that_a_client_broke_are_its_own_mistake(damaged):
@@ -85,7 +87,7 @@ async def test_bytes_that_a_client_broke_are_its_own_mistake(damaged):
     batch[-1] ^= 1
     path = f"/v3/clusters/-/topics/t/partitions/{damaged.bad}/records"
     answer = await damaged("POST", path, data=bytes(batch), headers={"Content-Type": RECORDBATCH})
-    assert (400, 40002, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (400, 40002, "not_written")
 
 
 def good_batch(value: bytes) -> bytes:

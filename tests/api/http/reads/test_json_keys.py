@@ -46,7 +46,7 @@ async def test_every_read_of_v3_returns_a_key_that_is_not_json_as_auto_does(tmp_
 
     expected = [(key, {"type": "JSON", "data": {"lamps": 2}}) for key in KEYS.values()]
     for name, records in reads.items():
-        assert expected == [(record["key"], record["value"]) for record in records], name
+        assert [(record["key"], record["value"]) for record in records] == expected, name
 
 
 @pytest.mark.parametrize(
@@ -64,5 +64,5 @@ async def test_the_error_says_whether_the_key_or_the_value_does_not_fit(api, pat
     await api.topic()
     await send(api, value, key=key)
     refused = await api("GET", path)
-    assert (422, 1) == (refused.status, refused.body["next_offset"])
+    assert (refused.status, refused.body["next_offset"]) == (422, 1)
     assert f"the {part} of the record at offset 0 of partition 0 of topic 't' is not {form}:" in refused.body["message"]

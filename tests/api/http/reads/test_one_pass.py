@@ -144,7 +144,7 @@ def compare(monkeypatch):
         monkeypatch.setattr(answer_records, "IS_COMPILED", False)
         expected = await answer(*arguments)
         monkeypatch.setattr(answer_records, "IS_COMPILED", True)
-        assert expected == await answer(*arguments)
+        assert await answer(*arguments) == expected
         return expected
 
     compare.passes = Counter()
@@ -167,7 +167,7 @@ async def test_one_pass_and_full_parsing_give_the_same_answer(compare, is_damage
             gave_up_count = compare.passes[False]
             await compare(fetches, shape, (max_records, max_bytes, weight))
             if not is_damaged and shape not in ("string", "cut string", "json", "v2 JSON"):
-                assert gave_up_count == compare.passes[False], "the pass must be able to take every intact batch"
+                assert compare.passes[False] == gave_up_count, "the pass must be able to take every intact batch"
     assert compare.passes[True] > logs_count
     assert compare.passes[False] > 0
 
@@ -208,7 +208,7 @@ async def test_other_requests_run_while_a_large_answer_is_built(
         weights_left.append(taken._allowance.left)
         assert weights_left[-2] - weights_left[-1] < step_weight_max
     records, next_offset = building.result()
-    assert (list(range(total)), total) == ([record.offset for record in records], next_offset)
+    assert ([record.offset for record in records], next_offset) == (list(range(total)), total)
 
 
 @pytest.mark.sampled(1)
@@ -220,11 +220,11 @@ async def test_answers_that_pause_count_with_their_decompressed_batches(monkeypa
     answers = [AnswerRecords(in_flight, max_records=NO_LIMIT, max_bytes=NO_LIMIT) for _ in range(5)]
     building = [asyncio.ensure_future(one.take(fetched(data, 0, 20), SHAPES["binary"]())) for one in answers]
     await asyncio.sleep(0)
-    assert [False, False, True, True, True] == [task.done() for task in building]
+    assert [task.done() for task in building] == [False, False, True, True, True]
     assert 2 * 2_500_000 < in_flight.answer_bytes <= 6_000_000
     building[0].cancel()
-    assert [20] * 4 == [len(records) for records, _ in await asyncio.gather(*building[1:])]
-    assert 0 == in_flight.held_bytes
+    assert [len(records) for records, _ in await asyncio.gather(*building[1:])] == [20] * 4
+    assert in_flight.held_bytes == 0
 
 
 @pytest.mark.sampled(2)
@@ -232,4 +232,4 @@ async def test_answers_that_pause_count_with_their_decompressed_batches(monkeypa
 async def test_an_answer_ends_before_a_mismatch_in_any_of_its_steps(compare, offset):
     batches = [build_batch([(None, b"x" if at == offset else b"1", (), 0)], base_offset=at) for at in range(500)]
     (body, next_offset), _ = await compare([fetched(b"".join(batches), 0, 500)], "json", (NO_LIMIT, NO_LIMIT, 10_000))
-    assert (offset, offset) == (len(msgspec.json.decode(body)), next_offset)
+    assert (len(msgspec.json.decode(body)), next_offset) == (offset, offset)

@@ -68,12 +68,12 @@ async def write(api, topic, batches, partition=0):
     answer = await api(
         "POST", records_path(topic, partition), data=data, headers={"Content-Type": RECORD_BATCH}, node=2
     )
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer
 
 
 async def consume(api, topic, query="", *, node=2, **body):
     answer = await api("POST", f"{records_path(topic, '-')}:consume{query}", json=body, node=node)
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer
     return [record for part in answer.body["partition_data_list"] for record in part.get("records", ())]
 
 
@@ -88,8 +88,8 @@ async def consume(api, topic, query="", *, node=2, **body):
 )
 async def test_a_route_reads_the_batches_that_it_returns(api, batches_read, path, accept, node):
     answer = await api("GET", f"{path}?offset=40&max_records=3", headers={"Accept": accept}, node=node)
-    assert [40, 41, 42] == [record["offset"] for record in answer.body if "event" not in record]
-    assert [40, 41, 42] == [batch.base_offset for batch in batches_read]
+    assert [record["offset"] for record in answer.body if "event" not in record] == [40, 41, 42]
+    assert [batch.base_offset for batch in batches_read] == [40, 41, 42]
 
 
 @pytest.mark.parametrize(("max_records", "node", "batches_max"), [(3, 2, 3), (150, 2, 150), (3, 1, 8 * 3)])
@@ -102,7 +102,7 @@ async def test_the_partitions_of_a_pull_share_its_limit(api, batches_read, max_r
 @pytest.mark.ci
 async def test_a_consumer_instance_reads_few_batches(api, batches_read):
     path = await api.instance("singles", subscribes=True)
-    assert [0, 1, 2] == list(await api.poll(path, max_records=3))
+    assert list(await api.poll(path, max_records=3)) == [0, 1, 2]
     assert 3 <= len(batches_read) <= (3 if api.coordinator("singles") == 2 else 8 * 3)
 
 
@@ -111,13 +111,13 @@ async def test_records_that_do_not_fit_the_format_do_not_keep_out_those_of_other
     await write(api, "halves", [[(None, b"\xff")]] * 5, 0)
     await write(api, "halves", [[(None, b"1")]] * 5, 1)
     for _ in range(2):  # each partition is the first once
-        assert 2 == len(await consume(api, "halves", "?format=json", from_beginning=True, max_poll_records=2))
+        assert len(await consume(api, "halves", "?format=json", from_beginning=True, max_poll_records=2)) == 2
 
 
 async def test_a_leader_of_an_earlier_release_is_not_sent_the_limit():
     wanted = leader_reads.FetchQuery(0, None, 1000, 1, 0, "read_committed", max_records=5)
     images = [SimpleNamespace(cluster_metadata_version=version, has_transactions=True) for version in (3, 4)]
-    assert [None, "5"] == [leader_reads.forwarded_query(image, wanted).get("max_records") for image in images]
+    assert [leader_reads.forwarded_query(image, wanted).get("max_records") for image in images] == [None, "5"]
 
 
 async def test_a_long_poll_waits_for_min_bytes_although_it_has_its_records(api, batches_read):
@@ -126,7 +126,7 @@ async def test_a_long_poll_waits_for_min_bytes_although_it_has_its_records(api, 
     poll = asyncio.ensure_future(api.fetch("slow", query="max_records=1&min_bytes=1000&timeout=60000", node=2))
     await until(lambda: batches_read)
     await write(api, "slow", [[(None, bytes(1000))]])
-    assert (1, 4) == tuple(map((await poll).body.get, ("next_offset", "high_watermark")))
+    assert tuple(map((await poll).body.get, ("next_offset", "high_watermark"))) == (1, 4)
 
 
 async def assert_as_without_the_limit(api, monkeypatch, topic, queries):
@@ -140,7 +140,7 @@ async def assert_as_without_the_limit(api, monkeypatch, topic, queries):
         return read(context, replica, offset, wanted._replace(max_records=MAX_INT32), batch_bytes_max)
 
     monkeypatch.setattr(leader_reads, "_read_visible", read_all)
-    assert await answers() == limited
+    assert limited == await answers()
 
 
 @pytest.mark.ci
@@ -152,10 +152,10 @@ async def test_markers_and_aborted_records_do_not_count(api, monkeypatch, batche
     await api.abort("mixed", "13")
     await write(api, "mixed", [[(None, b"1")]] * 100)
     await api.abort("mixed", "115")
-    await until(lambda: 117 == log_of(api, "mixed").last_stable_offset)
+    await until(lambda: log_of(api, "mixed").last_stable_offset == 117)
     batches_read.clear()
     answer = await api.fetch("mixed", query="offset=1&max_records=3")
-    assert ([1, 10, 11], 15) == ([record["offset"] for record in answer.body["records"]], answer.body["next_offset"])
+    assert ([record["offset"] for record in answer.body["records"]], answer.body["next_offset"]) == ([1, 10, 11], 15)
     assert len(batches_read) < 50
     queries = [
         f"offset={offset}&max_records={count}{more}"

@@ -30,17 +30,17 @@ async def test_long_values_are_truncated_between_characters(api, value, shown):
     await api.topic()
     await send(api, value)
     fetched = await api.fetch(query="offset=0&max_value_bytes=4")
-    assert [shown] == [record["value"] for record in fetched.body["records"]]
+    assert [record["value"] for record in fetched.body["records"]] == [shown]
     path = "/v3/clusters/-/topics/t/records:stream?offset=earliest&timeout=0&max_value_bytes=4"
     lines = (await api("GET", path, headers={"Accept": "application/x-ndjson"})).body
-    assert [shown] == [line["value"] for line in lines if "offset" in line]
+    assert [line["value"] for line in lines if "offset" in line] == [shown]
 
 
 async def test_a_part_of_a_document_is_refused_as_json(api):
     await api.topic()
     await send(api, b'{"a":1}')
     answer = await api.fetch(query="offset=0&format=json&max_value_bytes=4")
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "max_value_bytes" in answer.body["message"]
 
 
@@ -48,7 +48,7 @@ async def test_other_topics_have_nothing_to_decode(api):
     await api.topic()
     await send(api, b'{"a":1}', b"\xff")
     records = (await api.fetch(query="offset=0&format=decoded")).body["records"]
-    assert ["STRING", "BINARY"] == [record["value"]["type"] for record in records]
+    assert [record["value"]["type"] for record in records] == ["STRING", "BINARY"]
 
 
 def decoded(stored):
@@ -61,14 +61,14 @@ def test_the_records_of_a_group_are_its_offsets_and_members():
     key = {"group": "billing", "topic": "orders", "partition": 2}
     value = {"offset": 42, "leader_epoch": 3, "metadata": "m", "commit_timestamp_ms": 9, "expire_timestamp_ms": None}
     value |= {"topic_id": None}
-    assert (key, value) == decoded(offset_record("billing", at, CommittedOffset(42, 3, "m", 9)))
-    assert (key, None) == decoded(offset_record("billing", at, None))
+    assert decoded(offset_record("billing", at, CommittedOffset(42, 3, "m", 9))) == (key, value)
+    assert decoded(offset_record("billing", at, None)) == (key, None)
     member = MemberMetadata(
         "m1", None, "app", "/10.0.0.1", 1, 2, encode_subscription(["orders"]), encode_assignment([at])
     )
     for protocol, shown in (("consumer", ["orders"]), ("connect", "AAEAAAABAAZvcmRlcnP/////AAAAAA==")):
         group, described = decoded(group_record("billing", GroupMetadataValue(protocol, 1, "range", "m1", 3, [member])))
-        assert ({"group": "billing"}, shown) == (group, described["members"][0]["subscription"])
+        assert (group, described["members"][0]["subscription"]) == ({"group": "billing"}, shown)
 
 
 @pytest.mark.parametrize("key", [None, b"", b"\x00", b"\x00\x09new kind", b"\x00\x01\xff"])

@@ -24,7 +24,7 @@ async def test_long_polls_beyond_the_budget_share_one_wait_for_each_partition(tm
         async def begin_polls():
             await until(lambda: not (app[CONTEXT].own_waits_count or app[TAILS]._waits))
             polls = asyncio.gather(*(poll() for _ in range(5)))
-            await until(lambda: [4, 4, 4] == [len(wait.watchers) for wait in app[TAILS]._waits.values()])
+            await until(lambda: [len(wait.watchers) for wait in app[TAILS]._waits.values()] == [4, 4, 4])
             return polls
 
         def values_in(response):
@@ -32,9 +32,9 @@ async def test_long_polls_beyond_the_budget_share_one_wait_for_each_partition(tm
 
         for partition in range(3):  # each node leads one
             polls = await begin_polls()
-            assert [] == values_in(await poll(50))
+            assert values_in(await poll(50)) == []
             await api.produce("t", partition, f"in {partition}")
-            assert [[f"in {partition}"]] * 5 == [*map(values_in, await polls)]
+            assert [*map(values_in, await polls)] == [[f"in {partition}"]] * 5
         polls = await begin_polls()
         await api("DELETE", f"{C}/topics/t")
         assert all("error_code" in str(response.body) for response in await polls)

@@ -32,19 +32,19 @@ async def test_links_begin_with_the_announced_url_if_it_is_valid(api, headers, r
 async def test_the_root_links_to_the_api_the_console_and_the_documentation(api):
     paths = {"clusters": "/v3/clusters", "console": "/console", "docs": "/docs"}
     links = (await api("GET", "/", headers=ANNOUNCED)).body
-    assert {name: {"related": f"https://front/a/b{path}"} for name, path in paths.items()} == links
-    assert [200, 200, 302] == [(await api("GET", path)).status for path in paths.values()]
+    assert links == {name: {"related": f"https://front/a/b{path}"} for name, path in paths.items()}
+    assert [(await api("GET", path)).status for path in paths.values()] == [200, 200, 302]
 
 
 async def test_an_announced_url_passes_no_check_of_host_or_origin(api):
-    assert 403 == (await api("GET", f"{C}/topics", headers=ANNOUNCED | {"Host": "foreign.example"})).status
-    assert 403 == (await api("POST", f"{C}/topics", json={}, headers=ANNOUNCED | {"Origin": "https://front"})).status
+    assert (await api("GET", f"{C}/topics", headers=ANNOUNCED | {"Host": "foreign.example"})).status == 403
+    assert (await api("POST", f"{C}/topics", json={}, headers=ANNOUNCED | {"Origin": "https://front"})).status == 403
 
 
 @pytest.mark.ci
 async def test_the_api_document_names_the_prefix_as_its_server(api):
-    assert [{"url": "/a/b"}] == (await api("GET", "/openapi.json", headers=ANNOUNCED)).body["servers"]
-    assert [{"url": "/"}] == (await api("GET", "/openapi.json")).body["servers"]
+    assert (await api("GET", "/openapi.json", headers=ANNOUNCED)).body["servers"] == [{"url": "/a/b"}]
+    assert (await api("GET", "/openapi.json")).body["servers"] == [{"url": "/"}]
 
 
 @pytest.mark.ci
@@ -53,6 +53,6 @@ async def test_an_instance_has_the_public_url_whichever_node_is_asked(tmp_path):
     async with group_cluster(tmp_path, replicas=1) as api:
         for node in (1, 2):
             answer = await api("POST", "/consumers/g", json={"name": f"i{node}"}, headers=ANNOUNCED, node=node)
-            assert f"https://front/a/b/consumers/g/instances/i{node}" == answer.body["base_uri"]
+            assert answer.body["base_uri"] == f"https://front/a/b/consumers/g/instances/i{node}"
             answer = await api("POST", "/consumers/g", json={"name": f"p{node}"}, headers=default_port, node=node)
-            assert f"http://node/consumers/g/instances/p{node}" == answer.body["base_uri"]
+            assert answer.body["base_uri"] == f"http://node/consumers/g/instances/p{node}"

@@ -48,8 +48,8 @@ def test_a_route_is_made_from_the_docstring_and_the_signature(declared):
         """
 
     (made,) = declared
-    assert ("Set the count.", "A description may have several lines.\n\nAnd paragraphs.") == (made.summary, made.about)
-    assert (Flags, Wanted, {202: list[int]}) == (made.query, made.body, made.answers)
+    assert (made.summary, made.about) == ("Set the count.", "A description may have several lines.\n\nAnd paragraphs.")
+    assert (made.query, made.body, made.answers) == (Flags, Wanted, {202: list[int]})
 
 
 @pytest.mark.parametrize("result", [Wanted | Raw, Reply[Wanted], Reply[Wanted | Raw], ListReply[Wanted]])
@@ -57,7 +57,7 @@ def test_the_document_names_the_type_of_the_body_however_it_is_sent(declared, re
     @route("GET", "/count", "getCount", needs=LOGIN, other_status=503)
     async def get_count() -> result: ...
 
-    assert {200: Wanted, 503: Wanted} == declared[0].answers
+    assert declared[0].answers == {200: Wanted, 503: Wanted}
 
 
 def test_an_incomplete_declaration_fails_at_its_import(declared):
@@ -76,13 +76,13 @@ def test_an_incomplete_declaration_fails_at_its_import(declared):
     ):
         with pytest.raises(AssertionError, match=missing):
             route(method, "/count", "count", needs=LOGIN)(handler)
-    assert [] == declared
+    assert declared == []
 
 
 def test_every_declared_route_is_served_once():
     sources = [path.read_text() for path in Path(api.http.__file__).parent.rglob("*.py")]
     count = sum(len(re.findall(r"^@\w*route\(", source, re.MULTILINE)) for source in sources)
-    assert count == len(routes()) == len(set(map(name_of, routes()))), "list each module in api/http/routes.py, once"
+    assert len(routes()) == len(set(map(name_of, routes()))) == count, "list each module in api/http/routes.py, once"
 
 
 def literals_of(path):
@@ -104,7 +104,7 @@ def test_no_two_routes_are_ambiguous():
     assert is_ambiguous("/topics/-/{config}", "/topics/{topic}/rates")
     assert is_ambiguous("/topics/{topic}", "/topics/{name}")
     assert not is_ambiguous("/topics/-/rates", "/topics/{topic}/rates")
-    assert [] == [(one.path, other.path) for one, other in pairs_of_one_method() if is_ambiguous(one.path, other.path)]
+    assert [(one.path, other.path) for one, other in pairs_of_one_method() if is_ambiguous(one.path, other.path)] == []
 
 
 @pytest.mark.sampled(1)
@@ -118,4 +118,4 @@ async def test_a_literal_wins_over_a_parameter_in_any_order_of_the_routes(order)
     for pair in overlapping:
         wanted = max(pair, key=lambda one: len(literals_of(one.path)))
         match = await router.resolve(make_mocked_request(wanted.method, re.sub(r"\{\w+\}", "x", wanted.path)))
-        assert name_of(wanted) == name_of(app[ROUTES][match.route])
+        assert name_of(app[ROUTES][match.route]) == name_of(wanted)

@@ -20,12 +20,12 @@ async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_pa
     cluster = RealCluster(tmp_path, 3, http=HttpSettings())
     try:
         member = await cluster.start_node(1)  # alone it has no quorum
-        assert ALWAYS_SERVED <= {route.path for route in routes()}
+        assert {route.path for route in routes()} >= ALWAYS_SERVED
         for route in routes():
             if not route.is_open and route.path not in ALWAYS_SERVED:
                 path = re.sub(r"\{\w+\}", "1", route.path.replace("{cluster_id}", "-"))
                 answer = await cluster.client.request(route.method, cluster.url(path))
-                assert 503 == answer.status, route.path
+                assert answer.status == 503, route.path
                 assert "Retry-After" in answer.headers, route.path
                 assert "node 1 has no metadata yet" in await answer.text()
         await until(lambda: "kraft quorum recover" in member.node.health().reasons[-1])  # not during a usual election
@@ -46,11 +46,11 @@ async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_pa
 async def test_a_node_that_has_not_registered_does_not_say_that_a_topic_is_missing(tmp_path: Path):
     async with RealCluster(tmp_path, 3, http=HttpSettings()) as cluster:
         await cluster.create("t")
-        assert 404 == (await cluster.client.get(cluster.url(f"{CLUSTER}/topics/later"))).status
+        assert (await cluster.client.get(cluster.url(f"{CLUSTER}/topics/later"))).status == 404
         for member in cluster.nodes:
             await member.stop()
         await cluster.start_node(1)
-        assert 503 == (await cluster.client.get(cluster.url(f"{CLUSTER}/topics/later"))).status
+        assert (await cluster.client.get(cluster.url(f"{CLUSTER}/topics/later"))).status == 503
 
 
 async def test_a_node_without_metadata_does_not_refuse_a_password_that_it_cannot_check(tmp_path: Path, monkeypatch):
@@ -59,9 +59,9 @@ async def test_a_node_without_metadata_does_not_refuse_a_password_that_it_cannot
     try:
         await cluster.start_node(1)
         url = cluster.url(f"{CLUSTER}/health")
-        assert 401 == (await cluster.client.get(url)).status
+        assert (await cluster.client.get(url)).status == 401
         answer = await cluster.client.get(url, headers={"Authorization": "Basic YW5uOnNlY3JldA=="})
-        assert 503 == answer.status
+        assert answer.status == 503
         assert "can't check a password" in await answer.text()
     finally:
         await cluster.__aexit__()

@@ -39,9 +39,9 @@ async def test_a_schema_comes_with_all_that_it_refers_to_and_is_asked_for_once(a
     registry.add("a%2Fb", "int", "c")
     registry.add("c", "long", "a/b")
     expected = {"schema_id": 42, "schema_type": "AVRO", "schema": '"Order"', "references": ['"long"', '"int"']}
-    assert [expected] * 2 == [(await api("GET", f"{SCHEMAS}/42")).body for _ in range(2)]
+    assert [(await api("GET", f"{SCHEMAS}/42")).body for _ in range(2)] == [expected] * 2
     login = f"Basic {base64.b64encode(b'kraft:s3cret').decode()}"
-    assert [login] * 3 == [request.headers["Authorization"] for request in registry.requests]
+    assert [request.headers["Authorization"] for request in registry.requests] == [login] * 3
 
 
 @pytest.mark.ci
@@ -54,7 +54,7 @@ async def test_a_registry_over_https_is_trusted_by_the_authorities_of_the_system
         with pytest.raises(reads.ForeignRegistryError, match="no certificate that this node trusts"):
             await before.find(1)
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
-        assert '"int"' == (await after.find(1)).schema.source.text
+        assert (await after.find(1)).schema.source.text == '"int"'
     finally:
         await asyncio.gather(before.close(), after.close(), server.close())
 
@@ -63,13 +63,13 @@ async def test_only_the_last_schemas_are_kept(api, registry, monkeypatch):
     monkeypatch.setattr("broker.schemas.client.KEPT_BYTES_MAX", 2000)
     for schema_id in (1, 2, 2, 1):
         registry.add(schema_id, "int")
-        assert 200 == (await api("GET", f"{SCHEMAS}/{schema_id}")).status
-    assert ["1", "2", "1"] == [request.path[-1] for request in registry.requests]
+        assert (await api("GET", f"{SCHEMAS}/{schema_id}")).status == 200
+    assert [request.path[-1] for request in registry.requests] == ["1", "2", "1"]
 
 
 @pytest.mark.parametrize(("schema_id", "status"), [("7", 404), ("-1", 400), ("..%2Fconfig", 400), ("2147483648", 400)])
 async def test_an_id_without_a_schema_is_refused(api, schema_id, status):
-    assert status == (await api("GET", f"{SCHEMAS}/{schema_id}")).status
+    assert (await api("GET", f"{SCHEMAS}/{schema_id}")).status == status
 
 
 FAILURES = {
@@ -97,11 +97,11 @@ async def test_a_failure_of_the_registry_is_named_and_not_kept(api, registry, pr
             patch.setattr(reads, "ANSWER_S", 0.01)
         answer = await api("GET", f"{SCHEMAS}/42")
     is_over.set()
-    assert 502 == answer.status
+    assert answer.status == 502
     assert problem in answer.body["message"]
     assert "s3cret" not in answer.body["message"]
     registry.add(42, "int")
-    assert 200 == (await api("GET", f"{SCHEMAS}/42")).status
+    assert (await api("GET", f"{SCHEMAS}/42")).status == 200
 
 
 async def test_references_have_an_end(api, registry, monkeypatch):
@@ -114,7 +114,7 @@ async def test_references_have_an_end(api, registry, monkeypatch):
 @pytest.mark.parametrize("settings", [quick()], ids=[""])
 async def test_without_the_setting_the_schemas_are_those_of_our_registry(api):
     answer = await api("GET", f"{SCHEMAS}/42")
-    assert 404 == answer.status
+    assert answer.status == 404
     assert "lacks schema 42" in answer.body["message"]
 
 
@@ -138,12 +138,12 @@ async def test_a_password_may_have_any_character(registry, password):
         await client.find(1)
         await client.close()
         sent = base64.b64decode(registry.requests[-1].headers["Authorization"].removeprefix("Basic "))
-        assert f"KEY:{password}" == sent.decode("utf-8" if password == "€" else "latin-1")
+        assert sent.decode("utf-8" if password == "€" else "latin-1") == f"KEY:{password}"
 
 
 @pytest.mark.parametrize("url", ["https://host/a@b", "https://host:8081/a@b/c", "https://u:p@host/a@b"])
 def test_an_at_sign_in_the_path_begins_no_host(url):
-    assert url == load_config(None, {}, [f"schema.registry.url={url}"])[0].schema_registry_url
+    assert load_config(None, {}, [f"schema.registry.url={url}"])[0].schema_registry_url == url
 
 
 @pytest.mark.parametrize(

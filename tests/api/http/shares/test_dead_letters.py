@@ -78,12 +78,12 @@ async def test_a_letter_has_the_last_reason_of_a_valid_lock_also_at_a_new_leader
     first = await queue.acquire()
     await queue.acknowledge("release", first, reason="first")
     await queue.acknowledge("release", await queue.acquire(), reason="é" * 600)
-    assert [40909] == await queue.acknowledge("reject", first, reason="from a lock that has ended")
+    assert await queue.acknowledge("reject", first, reason="from a lock that has ended") == [40909]
     await replace_leader(queue)
     await queue.acquire(lock_ms=100, timeout=30_000)
     await queue.described(dead_count=1)
-    assert ["é" * 500] == await reasons(queue)
-    assert [] == stored_state(queue).reasons
+    assert await reasons(queue) == ["é" * 500]
+    assert stored_state(queue).reasons == []
 
 
 @pytest.mark.ci
@@ -92,22 +92,22 @@ async def test_chosen_and_then_all_letters_run_once_more_beside_a_worker(nodes, 
     queue = await failed_queue(nodes, *"abc")
     await queue.produce("held")
     held = await queue.acquire()
-    assert (1, {}, 2) == outcome(await retry(queue, 1))
-    assert (0, {}, 2) == outcome(await retry(queue, 1))
-    assert ["a", "c"] == await reasons(queue)
+    assert outcome(await retry(queue, 1)) == (1, {}, 2)
+    assert outcome(await retry(queue, 1)) == (0, {}, 2)
+    assert await reasons(queue) == ["a", "c"]
     again = await queue.acquire()
-    assert [("b", 1)] == deliveries(again)
-    assert [200, 200] == await queue.acknowledge("accept", again + held)
+    assert deliveries(again) == [("b", 1)]
+    assert await queue.acknowledge("accept", again + held) == [200, 200]
     await replace_leader(queue)  # the former one is asked first, and its change is fenced
-    assert (2, {}, 0) == outcome(await retry(queue))
+    assert outcome(await retry(queue)) == (2, {}, 0)
     await replace_leader(queue)
     again = await queue.acquire(timeout=30_000)
-    assert [("a", 1), ("c", 1)] == deliveries(again)
+    assert deliveries(again) == [("a", 1), ("c", 1)]
     await queue.acknowledge("accept", again[:1])
     await queue.acknowledge("reject", again[1:], reason="again")
     await queue.described(dead_count=1, lag=0)
-    assert ["again"] == await reasons(queue)
-    assert 4 == leader_queue(queue).replica.high_watermark
+    assert await reasons(queue) == ["again"]
+    assert leader_queue(queue).replica.high_watermark == 4
     coordinator = nodes.cluster.members[nodes.coordinator(queue.name)].node
     await coordinator.shares.coordinator.watch()
     metrics = (await nodes("GET", "/metrics", node=coordinator.broker_id)).body.decode()
@@ -128,11 +128,11 @@ async def test_a_writer_of_the_letters_can_neither_forge_a_job_nor_repeat_one(no
     for headers in genuine, moved, unsealed, moved | {"__dlq.errors.seal": b"\xff.."}, {"__dlq.errors.group": None}:
         await forge(queue, headers)
     unknown = dict.fromkeys((2, 3, 4), "the group does not")
-    assert (0, unknown, 1) == outcome(await retry(queue, 2, 3, 4))
-    assert (1, unknown, 0) == outcome(await retry(queue))
-    assert [("failed", 1)] == deliveries(await queue.acquire())
+    assert outcome(await retry(queue, 2, 3, 4)) == (0, unknown, 1)
+    assert outcome(await retry(queue)) == (1, unknown, 0)
+    assert deliveries(await queue.acquire()) == [("failed", 1)]
     answer = await nodes("POST", f"{queue.path}/dead-letters:retry", json={"letters": [{"offset": 5}]})
-    assert (404, 40406) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (404, 40406)
 
 
 @pytest.mark.ci
@@ -146,11 +146,11 @@ async def test_a_letter_whose_record_is_gone_or_replaced_is_kept_until_it_is_dis
     last = (await queue.dead_letters())[-1]
     headers = {header["name"]: base64.b64decode(header["value"]) for header in last["headers"]}
     await forge(queue, headers | {"__dlq.errors.seal": seal.encode()})
-    assert (2, dict.fromkeys((0, 3), "its record is gone"), 2) == outcome(await retry(queue))
-    assert (1, {}, 1) == outcome(await retry(queue, 0, discard=True))
-    assert (1, {}, 0) == outcome(await retry(queue, discard=True))
-    assert (0, {}, 0) == outcome(await retry(queue))
-    assert [("b", 1), ("c", 1)] == deliveries(await queue.acquire())
+    assert outcome(await retry(queue)) == (2, dict.fromkeys((0, 3), "its record is gone"), 2)
+    assert outcome(await retry(queue, 0, discard=True)) == (1, {}, 1)
+    assert outcome(await retry(queue, discard=True)) == (1, {}, 0)
+    assert outcome(await retry(queue)) == (0, {}, 0)
+    assert deliveries(await queue.acquire()) == [("b", 1), ("c", 1)]
 
 
 @pytest.mark.ci
@@ -163,8 +163,8 @@ async def test_a_letter_whose_record_compaction_has_removed_is_kept(nodes):
         await queue.acknowledge(verdict, await queue.acquire(timeout=30_000))
         await queue.described(dead_count=2)
     await until(lambda: read_header(replica.fetch_now(0, max_bytes=1).slice.data).record_count == 1)
-    assert (1, {0: "its record is gone"}, 1) == outcome(await retry(queue))
-    assert [("b", 1)] == deliveries(await queue.acquire())
+    assert outcome(await retry(queue)) == (1, {0: "its record is gone"}, 1)
+    assert deliveries(await queue.acquire()) == [("b", 1)]
 
 
 @pytest.mark.ci
@@ -174,20 +174,20 @@ async def test_the_letters_of_a_deleted_topic_name_no_record_of_its_successor(no
     await until(lambda: not any(node.image.topic(queue.name) for node in nodes.cluster.running_nodes))
     await queue.create("a")
     await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
-    assert (0, {0: "the group does not"}, 0) == outcome(await retry(queue))
-    assert [] == await queue.acquire()
+    assert outcome(await retry(queue)) == (0, {0: "the group does not"}, 0)
+    assert await queue.acquire() == []
 
 
 @pytest.mark.ci
 async def test_a_retry_keeps_the_limit_of_unfinished_jobs_and_ends_with_the_letters_of_its_start(nodes):
     queue = await failed_queue(nodes, *"ab", share_partition_max_record_locks=1)
     answer = await retry(queue)
-    assert ((1, {}, 1), True) == (outcome(answer), answer["waits_for_space"])
+    assert (outcome(answer), answer["waits_for_space"]) == ((1, {}, 1), True)
     await queue.acknowledge("reject", await queue.acquire())
     await queue.described(dead_count=2)
     answer = await retry(queue, cursor=answer["cursor"])
-    assert ((1, {}, 1), None) == (outcome(answer), answer["cursor"])
-    assert [("b", 1)] == deliveries(await queue.acquire())
+    assert (outcome(answer), answer["cursor"]) == ((1, {}, 1), None)
+    assert deliveries(await queue.acquire()) == [("b", 1)]
 
 
 @pytest.mark.ci
@@ -195,17 +195,17 @@ async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
     queue = await failed_queue(nodes, *"ab")
     await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "latest"})
-    assert (1, {}, 1) == outcome(await retry(queue, 0))
+    assert outcome(await retry(queue, 0)) == (1, {}, 1)
     group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.coordinator.group(queue.name)
     (copy,) = group.copies()
     copy = msgspec.msgpack.decode(msgspec.msgpack.encode(copy), type=type(copy))
     await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "earliest"})
-    assert (0, {}, 0) == outcome(await retry(queue))
-    assert 204 == (await nodes("DELETE", queue.path)).status
+    assert outcome(await retry(queue)) == (0, {}, 0)
+    assert (await nodes("DELETE", queue.path)).status == 204
     (call,) = _queue_restores(queue.name, [(copy, 2)])
-    assert 204 == (await nodes("POST", call.target, json=json.loads(call.body))).status
-    assert (1, {}, 0) == outcome(await retry(queue))
-    assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
+    assert (await nodes("POST", call.target, json=json.loads(call.body))).status == 204
+    assert outcome(await retry(queue)) == (1, {}, 0)
+    assert deliveries(await queue.acquire()) == [("a", 1), ("b", 1)]
 
 
 @pytest.mark.ci
@@ -215,19 +215,19 @@ async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_
         patch.setattr("metadata.features.QUEUE_DETAILS", 99)
         queue = await failed_queue(nodes, *"ab")
         state = stored_state(queue)
-        assert (0, [], []) == (state.seal_key, state.waiting_letters, state.reasons)
-    assert (0, dict.fromkeys((0, 1), "it has no seal"), 2) == outcome(await retry(queue))
-    assert (1, {}, 1) == outcome(await retry(queue, 1))
+        assert (state.seal_key, state.waiting_letters, state.reasons) == (0, [], [])
+    assert outcome(await retry(queue)) == (0, dict.fromkeys((0, 1), "it has no seal"), 2)
+    assert outcome(await retry(queue, 1)) == (1, {}, 1)
     again = await queue.acquire()
-    assert [("b", 1)] == deliveries(again)
+    assert deliveries(again) == [("b", 1)]
     await queue.acknowledge("accept", again)
     await replace_leader(queue)
     for discard in False, True:
-        assert (0, {}, 1) == outcome(await retry(queue, 1, discard=discard))
-    assert 1 == len(await reasons(queue))
-    assert (1, {}, 0) == outcome(await retry(queue, 0))
-    assert [("a", 1)] == deliveries(await queue.acquire())
-    assert [] == stored_state(queue).cleared_unsealed_offsets
+        assert outcome(await retry(queue, 1, discard=discard)) == (0, {}, 1)
+    assert len(await reasons(queue)) == 1
+    assert outcome(await retry(queue, 0)) == (1, {}, 0)
+    assert deliveries(await queue.acquire()) == [("a", 1)]
+    assert stored_state(queue).cleared_unsealed_offsets == []
 
 
 @pytest.mark.ci
@@ -246,7 +246,7 @@ async def test_http_workers_are_listed_with_their_jobs(nodes):
     for agent, count in ("busy", 3), ("idle", 1):
         await queue.ask(count, headers={"User-Agent": agent})
     workers = (await queue.described())["http_workers"]
-    assert [("busy", 3), ("idle", 0)] == [(worker["user_agent"], worker["acquired_count"]) for worker in workers]
+    assert [(worker["user_agent"], worker["acquired_count"]) for worker in workers] == [("busy", 3), ("idle", 0)]
 
 
 async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read_the_letters(tmp_path):
@@ -261,26 +261,26 @@ async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read
         for acl in reading:
             await set_acls(node, acl)
             for body in {}, {"letters": [{"offset": 0}]}, {"discard": True}:
-                assert 403 == (await api("POST", f"{path}:retry", json=body, headers=bob)).status
+                assert (await api("POST", f"{path}:retry", json=body, headers=bob)).status == 403
         await set_acls(node, *reading, *(allow("ANONYMOUS", Operation.ALL, kind, "*") for kind in KINDS))
         await queue.produce("secret")
         await queue.acknowledge("release", await queue.acquire(), reason="secret", delay_ms=600_000)
         for shown in path, f"{queue.path}/jobs", f"{queue.path}/jobs?offset=0":
             assert "secret" in str((await api("GET", shown)).body)
             answer = await api("GET", shown, headers=bob)
-            assert 200 == answer.status
+            assert answer.status == 200
             assert "secret" not in str(answer.body)
         for query in "summary=true", "reason=secret", "key=a":
-            assert 403 == (await api("GET", f"{path}?{query}", headers=bob)).status
-        assert 403 == (await api("POST", f"{path}:retry", json={"reason": "secret"}, headers=bob)).status
+            assert (await api("GET", f"{path}?{query}", headers=bob)).status == 403
+        assert (await api("POST", f"{path}:retry", json={"reason": "secret"}, headers=bob)).status == 403
         await set_acls(node, reading[0])
         key = {"topic_name": queue.name, "partition_id": 0, "key": "a", "end_offset": 1}
-        assert 403 == (await api("POST", f"{queue.path}/jobs:cancel-key", json=key, headers=bob)).status
+        assert (await api("POST", f"{queue.path}/jobs:cancel-key", json=key, headers=bob)).status == 403
         copy = {"topic_name": queue.name, "partition_id": 0, "offset": 0, "seal": ""}
-        assert 403 == (await api("POST", f"{path}:check-copy", json=copy, headers=bob)).status
-        assert [0] == [row["dead_count"] for row in (await api("GET", f"{C}/share-groups", headers=bob)).body["data"]]
+        assert (await api("POST", f"{path}:check-copy", json=copy, headers=bob)).status == 403
+        assert [row["dead_count"] for row in (await api("GET", f"{C}/share-groups", headers=bob)).body["data"]] == [0]
         await set_acls(node, *reading)
-        assert 1 == (await api("POST", f"{path}:retry", json={}, headers=bob)).body["cleared_count"]
+        assert (await api("POST", f"{path}:retry", json={}, headers=bob)).body["cleared_count"] == 1
 
 
 async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_backup_loses_no_letter(tmp_path):
@@ -299,15 +299,15 @@ async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_ba
         assert (await backed_up()).queue.letters.seal_key
         await set_acls(node, everything[1], allow("ANONYMOUS", Operation.DESCRIBE, ResourceType.GROUP, "*"))
         entry = await backed_up()
-        assert (None, 1) == (entry.queue.letters, entry.queue.dead_count)
+        assert (entry.queue.letters, entry.queue.dead_count) == (None, 1)
         await set_acls(node, *everything)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
-            assert 204 == (await api("DELETE", queue.path)).status
+            assert (await api("DELETE", queue.path)).status == 204
         (call,) = _queue_restores(queue.name, [(entry, 1)])
-        assert 204 == (await api("POST", call.target, json=json.loads(call.body))).status
-        assert (0, {0: "it has no seal"}, 1) == outcome(await retry(queue, node=1))
-        assert (1, {}, 0) == outcome(await retry(queue, 0, node=1))
+        assert (await api("POST", call.target, json=json.loads(call.body))).status == 204
+        assert outcome(await retry(queue, node=1)) == (0, {0: "it has no seal"}, 1)
+        assert outcome(await retry(queue, 0, node=1)) == (1, {}, 0)
 
 
 @pytest.mark.ci
@@ -329,7 +329,7 @@ async def test_dead_letters_for_an_unavailable_topic_take_only_a_part_of_the_mem
             await queue.produce("x" * 10_000, partition=partition)
             await queue.acknowledge("reject", await queue.acquire(1, timeout=30_000))
         await failed_queue(api, "of another queue")
-        assert 2 == len(stuck)
+        assert len(stuck) == 2
         is_back.set()
         await queue.described(dead_count=10, lag=0)
-        assert 0 == budget.held_bytes
+        assert budget.held_bytes == 0

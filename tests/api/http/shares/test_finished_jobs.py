@@ -70,18 +70,18 @@ async def hand_over(queue, capfd):
     former = leader_of(queue)
     successor_id = next(one for one in queue.topic.partitions[0].replicas if one != former.broker_id)
     words = "partition", "transfer-leader", f"{queue.name}-0", "--to", successor_id
-    assert 0 == (await run_command(queue.api, capfd, *words))[0]
+    assert (await run_command(queue.api, capfd, *words))[0] == 0
     await until(lambda: leader_of(queue) is not former and replica_of(queue).knows_high_watermark)
 
 
 async def test_q10_all_replicas_lose_the_jobs_before_the_first_unfinished_one_at_a_retention_check(nodes):
     queue = await trimmed_queue(nodes, *"abcde", replicas=3, share_retry_delays_ms=3_600_000)
     await finish(queue, "accept", "accept", "release", "accept")
-    assert 0 == await check(queue, is_check=False)
-    assert 2 == await check(queue)
+    assert await check(queue, is_check=False) == 0
+    assert await check(queue) == 2
     logs = [node.replica(queue.topic.topic_id, 0).log for node in nodes.cluster.running_nodes]
     await until(lambda: all(log.log_start_offset == 2 for log in logs))
-    assert ["e"] == values(await queue.acquire())
+    assert values(await queue.acquire()) == ["e"]
     await queue.described(expired_count=0, delayed_count=1)
 
 
@@ -90,9 +90,9 @@ async def test_another_queue_of_the_topic_deletes_nothing_and_counts_the_jobs_th
     other = HttpQueue(nodes)
     await other.acknowledge("accept", await other.acquire(1, topics=[queue.name], timeout=30_000))
     await leader_of(queue).shares.leader.finished_jobs.trim_all(is_check=True)
-    assert 0 == replica_of(queue).earliest_offset
+    assert replica_of(queue).earliest_offset == 0
     await finish(queue, "accept", "accept", "accept")
-    assert 3 == await check(queue)
+    assert await check(queue) == 3
     await other.described(expired_count=2, expired_count_min=2)
 
 
@@ -100,8 +100,8 @@ async def test_q10_a_job_that_waits_for_its_key_stays(nodes):
     queue = await trimmed_queue(nodes, share_order="key")
     await queue.produce_keyed("a1", "a2", "b1")
     await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
-    assert 1 == await check(queue)
-    assert ["a2"] == values(await queue.acquire(timeout=30_000))
+    assert await check(queue) == 1
+    assert values(await queue.acquire(timeout=30_000)) == ["a2"]
 
 
 async def test_the_records_of_an_open_transaction_stay_even_if_the_queue_has_finished_them(nodes):
@@ -110,20 +110,20 @@ async def test_the_records_of_an_open_transaction_stay_even_if_the_queue_has_fin
     replica = replica_of(queue)
     replica.append_now(build_batch([(None, b"t", (), 1)], **stamp), acks=ACKS_ALL, in_transaction=True)
     await finish(queue, "accept", "accept")
-    assert 1 == await check(queue)
+    assert await check(queue) == 1
     replica.append_marker(Marker(7, 0, commits=True, coordinator_epoch=0))
     await queue.described(lag=0)
     await until(lambda: replica.log.last_stable_offset == 3)
-    assert 3 == await check(queue)
+    assert await check(queue) == 3
 
 
 async def test_a_new_or_deleted_queue_begins_at_the_oldest_record_whatever_its_settings_say(nodes):
     queue = await trimmed_queue(nodes, *"abc", share_auto_offset_reset="latest")
     await finish(queue, "accept")
-    assert 1 == await check(queue)
+    assert await check(queue) == 1
     await finish(queue, "accept")
-    assert 204 == (await nodes("DELETE", queue.path)).status
-    assert ["b", "c"] == values(await queue.acquire(timeout=30_000))
+    assert (await nodes("DELETE", queue.path)).status == 204
+    assert values(await queue.acquire(timeout=30_000)) == ["b", "c"]
 
 
 @pytest.mark.parametrize("topic", [{"cleanup_policy": "compact"}, {"cleanup_policy": ""}, {"retention_queue": "other"}])
@@ -131,18 +131,18 @@ async def test_a_topic_that_does_not_delete_or_names_another_queue_keeps_its_job
     queue = await trimmed_queue(nodes, topic=topic)
     await queue.produce_keyed("a")
     await finish(queue, "accept")
-    assert 0 == await check(queue)
-    assert 200 == (await seek(queue, to="earliest")).status
+    assert await check(queue) == 0
+    assert (await seek(queue, to="earliest")).status == 200
 
 
 async def test_q6_a_dead_letter_with_a_copy_frees_its_job_and_is_resent(nodes, capfd):
     queue = await trimmed_queue(nodes, *"ab")
     await finish(queue, "reject", "accept")
-    assert 2 == await check(queue)
+    assert await check(queue) == 2
     code, output = await run_command(nodes, capfd, "group", "retry", queue.name, "-y")
-    assert (1, True) == (code, "needs --resend" in output), output
-    assert 0 == (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0]
-    assert ["a"] == values(await queue.acquire(timeout=30_000))
+    assert (code, "needs --resend" in output) == (1, True), output
+    assert (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0] == 0
+    assert values(await queue.acquire(timeout=30_000)) == ["a"]
 
 
 @pytest.mark.parametrize("cause", ["no copy", "compacted", "before version 13", "no seal"])
@@ -156,8 +156,8 @@ async def test_q10_a_dead_letter_that_could_not_be_resent_keeps_its_job_until_it
         await finish(queue, "accept", "reject")
     await queue.configure(errors_deadletterqueue_copy_record_enable=True)
     await finish(queue, "reject", "accept")
-    assert (0 if cause == "no seal" else 1) == await check(queue)
-    assert 1 == (await retry(queue, 0))["cleared_count"]
+    assert await check(queue) == (0 if cause == "no seal" else 1)
+    assert (await retry(queue, 0))["cleared_count"] == 1
     await finish(queue, "accept")
     assert await check(queue) in ((1, 2) if cause == "compacted" else (4,))  # the letter of offset 2 still waits
 
@@ -172,8 +172,8 @@ async def test_q10_nothing_is_deleted_while_the_state_cannot_be_stored(nodes, mo
     with monkeypatch.context() as patch:
         patch.setattr("broker.shares.state_writer.SAVE_WAIT_S", 0)
         patch.setattr(queue.at_leader().writer, "_save", refuse)
-        assert 0 == await check(queue)
-    assert 1 == await check(queue, is_check=False)
+        assert await check(queue) == 0
+    assert await check(queue, is_check=False) == 1
 
 
 async def test_q10_a_seek_or_retry_is_refused_once_a_trim_is_stored_and_the_next_leader_completes_it(
@@ -187,16 +187,16 @@ async def test_q10_a_seek_or_retry_is_refused_once_a_trim_is_stored_and_the_next
 
     with monkeypatch.context() as patch:
         patch.setattr(finished_jobs, "trim", fail)
-        assert 0 == await check(queue)
+        assert await check(queue) == 0
     await hand_over(queue, capfd)
     for _ in range(2):  # a seek that is allowed must not forget the trim
         refused = await seek(queue, to="earliest")
-        assert (400, True) == (refused.status, "before offset 2" in refused.body["message"])
-        assert (0, {0: "its record is gone"}, 1) == outcome(await retry(queue))
-        assert 200 == (await seek(queue, offset=2)).status
-    assert 2 == await check(queue, is_check=False)
-    assert 200 == (await seek(queue, to="earliest")).status
-    assert ["c"] == values(await queue.acquire(timeout=30_000))
+        assert (refused.status, "before offset 2" in refused.body["message"]) == (400, True)
+        assert outcome(await retry(queue)) == (0, {0: "its record is gone"}, 1)
+        assert (await seek(queue, offset=2)).status == 200
+    assert await check(queue, is_check=False) == 2
+    assert (await seek(queue, to="earliest")).status == 200
+    assert values(await queue.acquire(timeout=30_000)) == ["c"]
 
 
 async def test_q10_a_retry_that_has_read_its_job_before_a_trim_is_refused(nodes, monkeypatch):
@@ -205,11 +205,11 @@ async def test_q10_a_retry_that_has_read_its_job_before_a_trim_is_refused(nodes,
 
     async def read_and_trim(reader, offset):
         fields = await read(reader, offset)
-        assert 1 == await check(queue)
+        assert await check(queue) == 1
         return fields
 
     monkeypatch.setattr(JobReader, "read", read_and_trim)
-    assert (0, {0: "its record is gone"}, 1) == outcome(await retry(queue))
+    assert outcome(await retry(queue)) == (0, {0: "its record is gone"}, 1)
 
 
 async def test_q10_a_seek_that_is_stored_before_a_trim_keeps_its_jobs(nodes, monkeypatch):
@@ -225,10 +225,10 @@ async def test_q10_a_seek_that_is_stored_before_a_trim_keeps_its_jobs(nodes, mon
     monkeypatch.setattr(StateWriter, "_write", write_late)
     checking = asyncio.create_task(check(queue))
     await is_writing.wait()
-    assert 200 == (await seek(queue, to="earliest")).status
+    assert (await seek(queue, to="earliest")).status == 200
     has_moved.set()
-    assert 0 == await checking
-    assert ["a", "b"] == values(await queue.acquire(timeout=30_000))
+    assert await checking == 0
+    assert values(await queue.acquire(timeout=30_000)) == ["a", "b"]
 
 
 async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_and_name_the_other_groups(nodes, capfd):
@@ -238,11 +238,11 @@ async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_an
     assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", 1))[1]
     await nodes.commit(f"{queue.name}-audit", {(queue.name, 0): 1})
     code, output = await run_command(nodes, capfd, *configure)
-    assert (0, True, True) == (code, "About 3 records will go" in output, f"them: {queue.name}-audit." in output)
+    assert (code, "About 3 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
     assert "Warning" not in (await run_command(nodes, capfd, *configure))[1]
     assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", -1))[1]
     code, output = await run_command(nodes, capfd, "group", "seek", queue.name, "--to", "end")
-    assert (0, True, True) == (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output)
+    assert (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
 
 
 async def test_q10_jobs_that_wait_behind_an_urgent_topic_stay(nodes):
@@ -253,7 +253,7 @@ async def test_q10_jobs_that_wait_behind_an_urgent_topic_stay(nodes):
     await queue.described(lag=2)
     await queue.acknowledge("accept", await queue.acquire(1, topics=[queue.name, urgent.name], timeout=30_000))
     await leader_of(urgent).shares.leader.finished_jobs.trim_all(is_check=True)
-    assert (1, 0) == (replica_of(urgent).earliest_offset, await check(queue))
+    assert (replica_of(urgent).earliest_offset, await check(queue)) == (1, 0)
 
 
 ODD_JOBS = {
@@ -276,8 +276,8 @@ async def test_q10_a_dead_letter_whose_copy_would_be_refused_keeps_its_job(nodes
         monkeypatch.setattr(node, "config", replace(node.config, http_body_max_bytes=2_500))
     await queue.acknowledge("reject", await queue.acquire(1, timeout=30_000))
     await queue.described(dead_count=1)
-    assert 0 == await check(queue)
-    assert 1 == (await retry(queue, 0))["cleared_count"]
+    assert await check(queue) == 0
+    assert (await retry(queue, 0))["cleared_count"] == 1
 
 
 async def test_q10_the_largest_job_that_a_dead_letter_frees_is_resent(nodes, capfd):
@@ -287,8 +287,8 @@ async def test_q10_the_largest_job_that_a_dead_letter_frees_is_resent(nodes, cap
     await queue.acknowledge("reject", await queue.acquire(timeout=30_000))
     await queue.described(dead_count=10)
     assert 0 < await check(queue) < 10
-    assert 0 == (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0]
-    assert 10 == len(await queue.acquire(timeout=30_000))
+    assert (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0] == 0
+    assert len(await queue.acquire(timeout=30_000)) == 10
 
 
 async def test_s21_a_leader_whose_metadata_may_be_stale_decides_no_trim(nodes, monkeypatch):
@@ -297,8 +297,8 @@ async def test_s21_a_leader_whose_metadata_may_be_stale_decides_no_trim(nodes, m
     with monkeypatch.context() as patch:
         patch.setattr(ControllerSession, "is_up_to_date", lambda *_: False)
         await leader_of(queue).shares.leader.finished_jobs.trim_all(is_check=True)
-    assert 0 == await check(queue, is_check=False)
-    assert 1 == await check(queue)
+    assert await check(queue, is_check=False) == 0
+    assert await check(queue) == 1
 
 
 async def notices_of(queue):

@@ -45,7 +45,7 @@ async def queue(nodes):
 
 async def listed(queue, status=200, **query):
     answer = await queue.api("GET", f"{queue.path}/jobs", params=query, node=2)
-    assert status == answer.status, answer
+    assert answer.status == status, answer
     return answer.body
 
 
@@ -56,19 +56,19 @@ async def found(queue, offset):
 
 async def test_the_list_has_running_jobs_first_and_delayed_jobs_by_their_next_try(queue):
     running, waiting, soon, later = (await listed(queue))["jobs"]
-    assert (1, "running", "mailer at 127.0.0.1") == (running["partition_id"], running["state"], running["worker"])
-    assert ("waiting", 1) == (waiting["state"], waiting["delivery_count"])
+    assert (running["partition_id"], running["state"], running["worker"]) == (1, "running", "mailer at 127.0.0.1")
+    assert (waiting["state"], waiting["delivery_count"]) == ("waiting", 1)
     assert "idle worker" in waiting["note"]
     assert HOUR_MS / 2 < soon["next_try_ms"] <= HOUR_MS < later["next_try_ms"]
     first = await listed(queue, state="delayed", limit=1)
-    assert ([3], 2) == ([job["offset"] for job in first["jobs"]], first["total_count"])
+    assert ([job["offset"] for job in first["jobs"]], first["total_count"]) == ([3], 2)
 
 
 async def test_each_record_has_a_state(queue):
     states = [await found(queue, offset) for offset in range(7)]
     expected = ["finished", "dead", "delayed", "delayed", "waiting", "waiting", "unwritten"]
-    assert expected == [job["state"] for job in states]
-    assert "no address" == states[1]["reason"]
+    assert [job["state"] for job in states] == expected
+    assert states[1]["reason"] == "no address"
     assert "behind offset 4" in states[5]["note"]
     assert "2 partitions" in (await listed(queue, 400, offset=0))["message"]
     assert "'other'" in (await listed(queue, 404, topic="other"))["message"]
@@ -76,7 +76,7 @@ async def test_each_record_has_a_state(queue):
 
 async def test_a_job_whose_letter_is_not_found_is_not_called_finished(queue, monkeypatch):
     monkeypatch.setattr(dead_letters, "WORK_S", -1)
-    assert "ended" == (await found(queue, 1))["state"]
+    assert (await found(queue, 1))["state"] == "ended"
 
 
 async def test_a_leader_that_does_not_answer_is_named(queue, monkeypatch):
@@ -84,7 +84,7 @@ async def test_a_leader_that_does_not_answer_is_named(queue, monkeypatch):
         raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "not now")
 
     monkeypatch.setattr(ShareLeader, "list_jobs", refuse)
-    assert [f"{queue.name}-1"] == (await listed(queue, partition=1))["unanswered"]
+    assert (await listed(queue, partition=1))["unanswered"] == [f"{queue.name}-1"]
 
 
 @pytest.mark.ci
@@ -98,12 +98,12 @@ async def test_a_record_of_an_open_or_aborted_transaction_says_so(nodes):
         EndTransaction(transactional_id="aborted", producer=producer, commits=False, raises_epoch=True)
     )
     await transactions.ask(AwaitEnd("aborted"))
-    assert "gone" == (await found(queue, 0))["state"]
+    assert (await found(queue, 0))["state"] == "gone"
 
 
 async def test_a_letter_shows_the_beginning_of_its_value_and_when_its_job_failed(queue):
     (letter,) = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
-    assert (None, {"type": "STRING", "data": LONG_TEXT[:256], "size": 2001}) == (letter["key"], letter["value"])
+    assert (letter["key"], letter["value"]) == (None, {"type": "STRING", "data": LONG_TEXT[:256], "size": 2001})
     assert abs(time.time() * 1000 - letter["failure_timestamp"]) < HOUR_MS
 
 
@@ -114,7 +114,7 @@ async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
     await queue.configure(errors_deadletterqueue_topic_name="dlq.missing")
     await queue.acknowledge("reject", held)
     await queue.described(dying_count=1)
-    assert "dying" == (await found(queue, 0))["state"]
+    assert (await found(queue, 0))["state"] == "dying"
     await queue.configure(errors_deadletterqueue_topic_name=f"dlq.{queue.name}")
     await queue.described(dead_count=1)
     assert (await found(queue, 0))["worker"].endswith(" at 127.0.0.1")
@@ -125,7 +125,7 @@ async def test_no_new_call_is_sent_before_version_7(queue, monkeypatch):
     monkeypatch.setattr("metadata.features.JOB_INSPECTION", 99)
     assert "upgrade" in (await listed(queue, 400))["message"]
     (letter,) = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
-    assert ("no address", None) == (letter["reason"], letter["value"])
+    assert (letter["reason"], letter["value"]) == ("no address", None)
 
 
 @pytest.mark.parametrize("kind", ["consumer", "share"])
@@ -134,7 +134,7 @@ async def test_the_lists_of_groups_have_workers_and_dead_letters(queue, kind):
         rows = (await queue.api("GET", f"{C}/{kind}-groups", node=node)).body["data"]
         (row,) = (row for row in rows if row[f"{kind}_group_id"] == queue.name)
         assert row["workers_count"] > 0
-        assert 1 == row["dead_count"]
+        assert row["dead_count"] == 1
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ async def test_a_dead_letter_has_the_end_of_the_traceback_of_its_last_delivery_o
         monkeypatch.setattr(node.shares.context.tracebacks, "_count_max", 2)
     queue = await HttpQueue(nodes).create(*"abcde", share_delivery_count_limit=2, share_retry_delays_ms=0)
     response = (await queue.ask(5, timeout=60_000)).body
-    assert 8192 == response["traceback_bytes_max"]
+    assert response["traceback_bytes_max"] == 8192
     retried, rejected, *many = response["records"]
     await queue.acknowledge("reject", many, traceback="only the last two fit")
     await queue.described(dead_count=3)
@@ -177,14 +177,14 @@ async def test_a_dead_letter_has_the_end_of_the_traceback_of_its_last_delivery_o
     await queue.acknowledge("release", await queue.acquire(timeout=60_000))
     await queue.described(dead_count=5)
     expected = [None, "ä" * 4_091 + "\nKeyError", None, *["only the last two fit"] * 2]
-    assert expected == [(await found(queue, offset))["dead_letter"]["traceback"] for offset in range(5)]
+    assert [(await found(queue, offset))["dead_letter"]["traceback"] for offset in range(5)] == expected
     assert not any(node.shares.context.tracebacks._texts for node in nodes.cluster.running_nodes)
 
 
 async def test_a_dead_letter_without_its_record_has_no_traceback(nodes):
     queue = await HttpQueue(nodes).create("secret", errors_deadletterqueue_copy_record_enable="false")
     response = (await queue.ask(timeout=60_000)).body
-    assert 0 == response["traceback_bytes_max"]
+    assert response["traceback_bytes_max"] == 0
     await queue.acknowledge("reject", response["records"], traceback="KeyError: secret")
     await queue.described(dead_count=1)
     assert (await found(queue, 0))["dead_letter"]["traceback"] is None

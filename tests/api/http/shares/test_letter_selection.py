@@ -21,7 +21,7 @@ from broker.shares.calls import LetterContent
     ],
 )
 def test_a_kind_leaves_out_what_differs_from_job_to_job(reason, kind):
-    assert kind == kind_of(reason)
+    assert kind_of(reason) == kind
 
 
 @given(st.text(max_size=500))
@@ -42,8 +42,8 @@ def test_every_kind_can_be_given_as_a_filter(reason):
     ],
 )
 def test_a_letter_must_match_every_filter(selection, content, is_selected):
-    assert is_selected == selection.matches("no such Straße", content)
+    assert selection.matches("no such Straße", content) == is_selected
 
 
 def test_a_selection_without_a_task_has_the_cursor_of_release_0_8_0():
-    assert "d0e37e21" == Selection(key="a").digest()
+    assert Selection(key="a").digest() == "d0e37e21"

@@ -57,7 +57,7 @@ async def failed_queue(nodes, failures=FAILURES, **settings):
 
 async def listed(queue, **query):
     response = await queue.api("GET", f"{queue.path}/dead-letters", params=query, node=2)
-    assert 200 == response.status, response
+    assert response.status == 200, response
     return response.body
 
 
@@ -82,11 +82,11 @@ async def test_a_summary_counts_all_letters_and_lists_the_newest(nodes, group, m
     queue.at_leader().replica.log.delete_records_before(5)
     summary = await listed(queue, summary="true")
     counts = [(one["kind"], one["count"]) for one in summary["kinds"]]
-    assert [("HTTP 503 at #", 3), ("no file #", 2), ("HTTP 400 at #", 1)] == counts
-    assert [(5, False), (4, True)] == [(one["offset"], one["is_gone"]) for one in summary["letters"]]
-    assert [*FAILURES] == values((await listed(queue))["letters"])
+    assert counts == [("HTTP 503 at #", 3), ("no file #", 2), ("HTTP 400 at #", 1)]
+    assert [(one["offset"], one["is_gone"]) for one in summary["letters"]] == [(5, False), (4, True)]
+    assert values((await listed(queue))["letters"]) == [*FAILURES]
     monkeypatch.setattr(routes, "LETTERS_MAX", 1)  # so that the command must add up three pages
-    assert summary["kinds"] == json.loads((await group("retry", queue.name, "--summary", "--format", "json"))[1])
+    assert json.loads((await group("retry", queue.name, "--summary", "--format", "json"))[1]) == summary["kinds"]
 
 
 async def test_a_selection_is_retried_or_discarded_and_the_other_letters_stay(nodes, group):
@@ -94,13 +94,13 @@ async def test_a_selection_is_retried_or_discarded_and_the_other_letters_stay(no
     time_ms = (await listed(queue))["letters"][3]["failure_timestamp"]
     retry = partial(group, "retry", queue.name)
     done = await retry("--kind", "HTTP 503 at #", "--since", time_ms)
-    assert (0, "Retrying: 2 dead letters. Still waiting: 4.") == done
-    assert ["c3", "b5"] == values(await queue.acquire(**WAIT))
-    assert 0 == (await retry("--discard", "--key", "a", "--reason", "http", "--until", time_ms, "-y"))[0]
-    assert (0, "Discarded: 0 dead letters. Still waiting: 2.") == await retry("--discard", "--key", "z", "-y")
+    assert done == (0, "Retrying: 2 dead letters. Still waiting: 4.")
+    assert values(await queue.acquire(**WAIT)) == ["c3", "b5"]
+    assert (await retry("--discard", "--key", "a", "--reason", "http", "--until", time_ms, "-y"))[0] == 0
+    assert await retry("--discard", "--key", "z", "-y") == (0, "Discarded: 0 dead letters. Still waiting: 2.")
     for mistake in ("--key", ""), ("--since", ""), ("--until", "soon"), ("1", "--key", "b"), ("--summary", "--discard"):
-        assert 2 == (await retry(*mistake, "-y"))[0]
-    assert ["b1", "a4"] == values((await listed(queue))["letters"])
+        assert (await retry(*mistake, "-y"))[0] == 2
+    assert values((await listed(queue))["letters"]) == ["b1", "a4"]
 
 
 async def test_the_letters_of_one_task_are_counted_and_selected_within_their_kind(nodes, group, monkeypatch):
@@ -108,20 +108,20 @@ async def test_the_letters_of_one_task_are_counted_and_selected_within_their_kin
     queue = await failed_queue(nodes, dict.fromkeys(calls, "TimeoutError"))
     retry = partial(group, "retry", queue.name)
     (kind,) = (await listed(queue, summary="true"))["kinds"]
-    assert ("TimeoutError", 4) == (kind["kind"], kind["count"])
-    assert [] == (await listed(queue, reason="thumb"))["letters"]
+    assert (kind["kind"], kind["count"]) == ("TimeoutError", 4)
+    assert (await listed(queue, reason="thumb"))["letters"] == []
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 1)
     monkeypatch.setattr(routes, "LETTERS_MAX", 2)
     assert (await listed(queue, summary="true"))["cursor"]
     rows = re.findall(r"(\d) (\S+) TimeoutError", (await retry("--summary"))[1])
-    assert [("2", "thumb"), ("1", "thumbs"), ("1", "-")] == rows
+    assert rows == [("2", "thumb"), ("1", "thumbs"), ("1", "-")]
     path = f"{queue.path}/dead-letters:retry"
     cursor = (await nodes("POST", path, json={"dry_run": True, "task": "thumb", "since": 1})).body["cursor"]
     for body in {"cursor": cursor, "since": 1}, {"task": ""}:
-        assert 400 == (await nodes("POST", path, json=body)).status
-    assert (0, "Discarded: 2 dead letters. Still waiting: 2.") == await retry("--task", "thumb", "--discard", "-y")
-    assert (0, "Retrying: 1 dead letter. Still waiting: 1.") == await retry("--task", "-")
-    assert [calls[1]] == values((await listed(queue))["letters"])
+        assert (await nodes("POST", path, json=body)).status == 400
+    assert await retry("--task", "thumb", "--discard", "-y") == (0, "Discarded: 2 dead letters. Still waiting: 2.")
+    assert await retry("--task", "-") == (0, "Retrying: 1 dead letter. Still waiting: 1.")
+    assert values((await listed(queue))["letters"]) == [calls[1]]
 
 
 async def test_p4_the_cursor_of_a_selection_needs_its_filters_and_spares_later_letters(nodes):
@@ -132,12 +132,12 @@ async def test_p4_the_cursor_of_a_selection_needs_its_filters_and_spares_later_l
 
     cursor = (await send(dry_run=True, key="a")).body["cursor"]
     for body in {"cursor": cursor}, {"cursor": cursor, "key": "b"}, {"key": ""}, {"key": "a", "letters": []}:
-        assert 400 == (await send(**body)).status
-    assert 400 == (await nodes("GET", f"{queue.path}/dead-letters?reason=")).status
-    assert 1 == (await send(cursor=cursor, key="a")).body["cleared_count"]
+        assert (await send(**body)).status == 400
+    assert (await nodes("GET", f"{queue.path}/dead-letters?reason=")).status == 400
+    assert (await send(cursor=cursor, key="a")).body["cleared_count"] == 1
     await queue.acknowledge("reject", await queue.acquire(**WAIT))
     await queue.described(dead_count=2)
-    assert 0 == (await send(cursor=cursor, key="a")).body["cleared_count"]
+    assert (await send(cursor=cursor, key="a")).body["cleared_count"] == 0
 
 
 async def test_a_retry_of_everything_says_so_and_asks_only_at_a_terminal(nodes, group, monkeypatch):
@@ -164,14 +164,14 @@ async def test_q9_a_cancelled_key_spares_other_jobs_and_comes_back_in_order(node
     assert "Cancelled 3 jobs. Left 1 running job alone. The queue has not reached 1 later job yet" in printed
     await queue.described(dead_count=3, lag=4)
     await queue.produce_keyed("a7")
-    assert ["c6"] == values(await queue.acquire(**WAIT))
+    assert values(await queue.acquire(**WAIT)) == ["c6"]
     repeated = {"topic_name": queue.name, "partition_id": 0, "key": "a", "end_offset": 7}
-    assert 0 == (await nodes("POST", f"{queue.path}/jobs:cancel-key", json=repeated)).body["cancelled_count"]
+    assert (await nodes("POST", f"{queue.path}/jobs:cancel-key", json=repeated)).body["cancelled_count"] == 0
     await group("retry", queue.name, "--reason", "cancelled by")
     for value in "a2", "a3", "a5", "a7":
         await queue.acknowledge("accept", [running])
         (running,) = await queue.acquire(**WAIT)
-        assert [value] == values([running])
+        assert values([running]) == [value]
     await queue.configure(share_order="none")
     assert "share.order=key" in (await group("cancel", queue.name, "--key", "a", "-y"))[1]
 
@@ -181,7 +181,7 @@ async def test_a_new_leader_without_a_job_to_deliver_can_cancel_a_key(nodes, gro
     await queue.produce_keyed("a0", "b1")
     await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=3_600_000)
     queue.at_leader().close_as_follower()
-    assert (0, "Cancelled 1 job.") == await group("cancel", queue.name, "--key", "a", "-y")
+    assert await group("cancel", queue.name, "--key", "a", "-y") == (0, "Cancelled 1 job.")
     assert "have no keys" in (await group("retry", queue.name, "--key", "a", "--discard"))[1]
 
 
@@ -195,7 +195,7 @@ async def test_a_new_leader_gives_the_letters_of_a_cancelled_key_a_time_and_blam
         await group("cancel", queue.name, "--key", "a", "-y")
         queue.at_leader().close_as_follower()
     await queue.described(dead_count=1)
-    assert ["an operator has cancelled the job"] == [one["reason"] for one in (await listed(queue, since=1))["letters"]]
+    assert [one["reason"] for one in (await listed(queue, since=1))["letters"]] == ["an operator has cancelled the job"]
 
 
 async def test_q6_a_resend_writes_each_expired_record_once_and_as_it_was(nodes, group):
@@ -209,10 +209,10 @@ async def test_q6_a_resend_writes_each_expired_record_once_and_as_it_was(nodes, 
     assert "trimmed on purpose come back" in (await group("retry", queue.name, "--resend"))[1]
     for count in 2, 0:
         expected = f"Retrying: 0 dead letters. Resent: {count}. Still waiting: 0."
-        assert (0, expected) == await group("retry", queue.name, "--resend", "-y")
+        assert await group("retry", queue.name, "--resend", "-y") == (0, expected)
     copies = await queue.acquire(**WAIT)
     for part in "key", "value", "headers":
-        assert [job[part] for job in originals] == [job[part] for job in copies]
+        assert [job[part] for job in copies] == [job[part] for job in originals]
 
 
 async def test_q6_a_forged_copy_with_a_genuine_seal_is_not_resent_and_neither_is_a_duplicate(nodes, group):
@@ -223,10 +223,10 @@ async def test_q6_a_forged_copy_with_a_genuine_seal_is_not_resent_and_neither_is
     await append(nodes, f"dlq.{queue.name}", *forged, (b"a", b"a0", added))
     expire_all(queue)
     code, printed = await group("retry", queue.name, 1, 2, 3, "--resend", "-y")
-    assert 1 == code
-    assert 3 == printed.count("does not match its seal")
+    assert code == 1
+    assert printed.count("does not match its seal") == 3
     assert "Resent: 1." in (await group("retry", queue.name, 0, 4, "--resend", "-y"))[1]
-    assert ["a0"] == values(await queue.acquire(**WAIT))
+    assert values(await queue.acquire(**WAIT)) == ["a0"]
 
 
 @pytest.mark.parametrize(

@@ -67,8 +67,8 @@ async def fail_every_other_job(queue, count):
     while len(jobs) < count * len(queue.topic.partitions):
         jobs += await queue.acquire(1_000, timeout=20_000)
     failed = [job for job in jobs if job["offset"] % 2]
-    assert {200} == set(await queue.acknowledge("release", failed, delay_ms=HOUR_MS, reason="no answer"))
-    assert {200} == set(await queue.acknowledge("accept", [job for job in jobs if job not in failed]))
+    assert set(await queue.acknowledge("release", failed, delay_ms=HOUR_MS, reason="no answer")) == {200}
+    assert set(await queue.acknowledge("accept", [job for job in jobs if job not in failed])) == {200}
 
 
 async def restart(queue):
@@ -95,15 +95,15 @@ async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, 
         await fail_every_other_job(queue, 10)
     await restart(queue)
     await queue.described(lag=120, delayed_count=120)
-    assert [(offset, "no answer") for offset in range(1, 240, 2)] == await delayed_jobs(queue)
+    assert await delayed_jobs(queue) == [(offset, "no answer") for offset in range(1, 240, 2)]
     assert node_of(queue).shares.coordinator.group(queue.name)._chains
     (copy,) = (await list_coordinated_offsets(node_of(queue).groups, ListAllOffsets())).offsets[queue.name]
-    assert 204 == (await api("DELETE", queue.path)).status
+    assert (await api("DELETE", queue.path)).status == 204
     (call,) = _queue_restores(queue.name, [(copy, 240)])
-    assert 204 == (await api("POST", call.target, json=json.loads(call.body))).status
+    assert (await api("POST", call.target, json=json.loads(call.body))).status == 204
     await restart(queue)
     await queue.described(lag=120, delayed_count=120)
-    assert [(offset, None) for offset in range(1, 240, 2)] == await delayed_jobs(queue)
+    assert await delayed_jobs(queue) == [(offset, None) for offset in range(1, 240, 2)]
 
 
 @pytest.mark.ci
@@ -115,7 +115,7 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
     await fail_every_other_job(queue, 10)
     node_of(queue).groups.shard(queue.name).execute(lambda *_: group.put_state(partition, earlier))
     await fail_every_other_job(queue, 10)
-    assert list(range(1, 60, 2)) == [one.first_offset for one in group.state_of(partition).ranges]
+    assert [one.first_offset for one in group.state_of(partition).ranges] == list(range(1, 60, 2))
 
 
 @pytest.mark.ci
@@ -127,14 +127,14 @@ async def test_large_states_are_written_and_loaded_in_iterations_of_their_own(ap
     await fail_every_other_job(queue, 40)
     written, saved = watch_calls(queue_module.Queue, "to_save"), watch_calls(ShareGroup, "put_state")
     await fail_every_other_job(queue, 2)
-    assert (1, 1) == (max(written.values()), max(saved.values()))
+    assert (max(written.values()), max(saved.values())) == (1, 1)
     monkeypatch.setattr("broker.groups.shard.LOAD_RECORDS", 1)
     monkeypatch.setattr("broker.coordination.shard.LOAD_BYTES", 500)
     decoded, loaded = (watch_calls(records_loader, "read_kind_record"), watch_calls(group_module, "replayed"))
     opened = watch_calls(queue_module.Queue, "_load")
     await restart(queue)
     await queue.described(delayed_count=84)
-    assert [1] * 4 == list(loaded.values()) == list(opened.values())
+    assert list(loaded.values()) == list(opened.values()) == [1] * 4
     assert len(decoded) >= 4
 
 
@@ -153,7 +153,7 @@ async def test_q1_no_accept_is_confirmed_that_came_after_its_queue_was_closed(ap
     codes = await queue.acknowledge("accept", jobs)
     accepted = {job["offset"] for job, code in zip(jobs, codes, strict=True) if code == 200}
     assert 0 in accepted
-    assert set(range(9)) - accepted == {job["offset"] for job in await queue.acquire(9, timeout=20_000)}
+    assert {job["offset"] for job in await queue.acquire(9, timeout=20_000)} == set(range(9)) - accepted
 
 
 async def rejected_jobs(api, count):
@@ -166,12 +166,12 @@ async def rejected_jobs(api, count):
 @pytest.mark.ci
 async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch):
     queue = await rejected_jobs(api, 20)
-    assert 200 == (await api("POST", f"{queue.path}/dead-letters:retry", json={"discard": True})).status
+    assert (await api("POST", f"{queue.path}/dead-letters:retry", json={"discard": True})).status == 200
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 1)
     monkeypatch.setattr(steps, "STEP_S", 0)
     pages = watch_calls(dead_letters, "visible_batches")
-    assert [] == (await api("GET", f"{queue.path}/dead-letters")).body["letters"]
-    assert [1] * 20 == list(pages.values())
+    assert (await api("GET", f"{queue.path}/dead-letters")).body["letters"] == []
+    assert list(pages.values()) == [1] * 20
 
 
 @pytest.mark.ci
@@ -186,8 +186,8 @@ async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cl
         answer = await api("POST", f"{queue.path}/dead-letters:retry", json=body)
         return [(letter["offset"], letter["problem"].partition(":")[0]) for letter in answer.body["kept"]]
 
-    assert [(3, "too many earlier dead letters were left out")] == await discard(1, 3)
-    assert [] == await discard(2, 3)
+    assert await discard(1, 3) == [(3, "too many earlier dead letters were left out")]
+    assert await discard(2, 3) == []
     await queue.described(dead_count=2)
 
 
@@ -199,7 +199,7 @@ async def test_the_metrics_count_the_queues_that_they_leave_out(api, monkeypatch
         await queue.acquire(timeout=20_000)
     await node_of(queue).shares.coordinator.watch()
     lines = (await api("GET", "/metrics")).body.decode().splitlines()
-    assert 1 == sum(line.startswith("kraft_share_group_lag{") for line in lines)
+    assert sum(line.startswith("kraft_share_group_lag{") for line in lines) == 1
     assert "kraft_share_group_topics_omitted 2" in lines
 
 
@@ -211,5 +211,5 @@ async def test_an_operator_can_read_the_updates_in_the_offsets_topic(api):
     replica = node_of(queue).groups.shard(queue.name).replica
     last = (await replica.fetch(replica.high_watermark - 1, max_bytes=1)).slice.data
     record = decode_group_record(next(iterate_batches(last)).records()[-1])
-    assert "ShareStateUpdate" == json.loads(record.key)["type"]
-    assert 42 == json.loads(record.value)["change"]["next_offset"]
+    assert json.loads(record.key)["type"] == "ShareStateUpdate"
+    assert json.loads(record.value)["change"]["next_offset"] == 42

@@ -62,19 +62,22 @@ async def run_now(queue, *jobs):
 async def test_q9_a_failing_job_blocks_only_its_key_also_under_the_next_leader(nodes):
     queue = await ordered(nodes, "a1", "b1", "a2", "b2", "-1", "-2", "a3")
     a1, *others = held = await queue.acquire(**WAIT)
-    assert ["a1", "b1", "-1", "-2"] == values(held)
+    assert values(held) == ["a1", "b1", "-1", "-2"]
     await queue.acknowledge("release", [a1], delay_ms=HOUR_MS)
     await queue.acknowledge("accept", others)
     reopen(queue)
-    assert ["b2"] == values(await queue.acquire(**WAIT))
-    assert [] == await queue.acquire()
+    assert values(await queue.acquire(**WAIT)) == ["b2"]
+    assert await queue.acquire() == []
 
     await queue.described(lag=4, waiting_count=2, blocked_count=2)
     listed = (await nodes("GET", f"{queue.path}/jobs")).body["jobs"]
-    assert [(3, "running", None), (0, "delayed", None), (2, "waiting", 0), (6, "waiting", 0)] == [
-        (job["offset"], job["state"], job["blocked_by_offset"]) for job in listed
+    assert [(job["offset"], job["state"], job["blocked_by_offset"]) for job in listed] == [
+        (3, "running", None),
+        (0, "delayed", None),
+        (2, "waiting", 0),
+        (6, "waiting", 0),
     ]
-    assert "it waits for offset 0, which has the same key" == listed[-1]["note"]
+    assert listed[-1]["note"] == "it waits for offset 0, which has the same key"
 
 
 @pytest.mark.ci
@@ -83,12 +86,12 @@ async def test_q9_a_retried_dead_letter_waits_for_its_keys_locked_job_and_then_g
     await queue.acknowledge("reject", await queue.acquire(**WAIT))
     a2 = await queue.acquire(lock_ms=HOUR_MS, **WAIT)
     await queue.acknowledge("renew", a2)
-    assert 1 == (await nodes("POST", f"{queue.path}/dead-letters:retry", json={})).body["cleared_count"]  # at the limit
-    assert [] == await queue.acquire()
+    assert (await nodes("POST", f"{queue.path}/dead-letters:retry", json={})).body["cleared_count"] == 1  # at the limit
+    assert await queue.acquire() == []
     reopen(queue)
-    assert [] == await queue.acquire()
+    assert await queue.acquire() == []
     await queue.acknowledge("accept", a2)
-    assert ["a1"] == values(await queue.acquire(**WAIT))
+    assert values(await queue.acquire(**WAIT)) == ["a1"]
 
 
 @pytest.mark.ci
@@ -98,11 +101,11 @@ async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nod
     a1, a2 = await queue.acquire(2, **WAIT)
     await queue.configure(share_order="key")
     await queue.acknowledge("accept", [a1])
-    assert [] == await queue.acquire()
+    assert await queue.acquire() == []
     await queue.acknowledge("accept", [a2])
-    assert ["a3"] == values(await queue.acquire(**WAIT))
+    assert values(await queue.acquire(**WAIT)) == ["a3"]
     await queue.configure(share_order="none")
-    assert ["a4"] == values(await queue.acquire(**WAIT))
+    assert values(await queue.acquire(**WAIT)) == ["a4"]
 
 
 @pytest.mark.ci
@@ -113,11 +116,11 @@ async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(node
         ShareContext, "wait_for_own_iteration", lambda context: steps.append(1) or wait_for_own_iteration(context)
     )
     first = await queue.acquire(1, **WAIT)
-    assert ["a"] == values(first)
+    assert values(first) == ["a"]
     await queue.acknowledge("release", first, delay_ms=HOUR_MS)
     for _ in range(2):
         steps.clear()
-        assert ["b"] == values(await queue.acquire(1, **WAIT))
+        assert values(await queue.acquire(1, **WAIT)) == ["b"]
         assert steps
         reopen(queue)
 
@@ -131,7 +134,7 @@ async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_sti
     await queue.produce_keyed("b")
     await queue.acknowledge("renew", await queue.acquire(1, **WAIT))
     reopen(queue)
-    assert ["a"] == values(await queue.acquire(1))
+    assert values(await queue.acquire(1)) == ["a"]
 
 
 @pytest.mark.ci
@@ -152,14 +155,14 @@ async def test_a_full_partition_names_its_limit_and_continues_when_that_is_lifte
         leader = nodes.cluster.leader(queue.topic).node.shares.leader
         await leader.sweep()
         await queue.produce_keyed(*"abababc")
-        assert [] == await queue.acquire()
+        assert await queue.acquire() == []
         (partition,) = (await queue.described())["partitions"]
         assert partition["is_full"]
         assert limit in partition["full_reason"]
         assert limit in (await queue.job(9))["note"]
     await leader.sweep()
     await queue.acknowledge("accept", jobs := await queue.acquire(**WAIT))
-    assert ["c"] == values(jobs)
+    assert values(jobs) == ["c"]
     assert (await queue.described())["partitions"][0]["is_full"] is False
 
 
@@ -170,7 +173,7 @@ async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(
     letters = {"seal_key": 1, "dead_count": 10_000, "waiting_letters": [(2 * index, 1, 0) for index in range(10_000)]}
     partition = {"topic_name": queue.name, "partition_id": 0, "next_offset": 200_000, "unfinished": ranges, **letters}
     send = partial(nodes, "POST", f"{queue.path}/offsets:restore", json={"partitions": [partition]})
-    assert 204 == (await send()).status
+    assert (await send()).status == 204
     await queue.described(dead_count=10_000)
     monkeypatch.setattr("metadata.features.LARGE_QUEUE_STATES", 99)
     assert "upgrade" in (await send()).body["message"]
@@ -189,16 +192,16 @@ async def test_each_keys_large_batch_is_cached_within_the_memory_of_the_node(nod
         jobs = []
         while len(jobs) < 12:
             jobs += await queue.acquire(12, **WAIT)
-        assert [f"{key}{number}" for key in "abcdefghijkl"] == [value.strip() for value in values(jobs)]
+        assert [value.strip() for value in values(jobs)] == [f"{key}{number}" for key in "abcdefghijkl"]
         log = queue.at_leader()._log
         read_counts.append(log.read_count)
         assert not log.large or log._kept._size_bytes <= bytes_max
         if number == 0:
             log.forget()
         await queue.acknowledge("accept", jobs)
-    assert has_memory == (read_counts[3] == read_counts[-1])
+    assert (read_counts[3] == read_counts[-1]) == has_memory
     await queue.described(lag=0)
-    assert [] == log.large
+    assert log.large == []
 
 
 @pytest.mark.ci
@@ -220,7 +223,7 @@ async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, 
 
     shares = nodes.cluster.leader(queue.topic).node.shares
     await shares.leader.sweep()
-    assert [] == warnings()
+    assert warnings() == []
     monkeypatch.setattr(queue_health, "BLOCKED_SHOWN_AFTER_MS", 0)
     await shares.leader.sweep()
     await until(lambda: len(warnings()) == 3)
@@ -235,7 +238,7 @@ async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(
     queue = await ordered(nodes, "a1")
     await queue.acquire(**WAIT)
     code, printed = await kraft("topic", "add-partitions", queue.name, "-n", 1)
-    assert 0 == code, printed
+    assert code == 0, printed
     assert f"lose their order in queue '{queue.name}'" in printed, printed
     await queue.configure(share_order="none")
     assert "Warning" not in (await kraft("topic", "add-partitions", queue.name, "-n", 1))[1]
@@ -252,12 +255,12 @@ async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
     both = {"topics": [bulk.name, urgent.name], **WAIT}
     for partition in range(3):
         await bulk.produce(*["bulk"] * 4, partition=partition)
-    assert ["bulk"] == values(await bulk.acquire(1, **both))
+    assert values(await bulk.acquire(1, **both)) == ["bulk"]
     await until(lambda: bulk.at_leader().is_open)
     for partition in 0, 0, 0, 1, 1, 2:
         await urgent.produce("urgent", partition=partition)
     received = [value for _ in range(7) for value in values(await bulk.acquire(1, **both))]
-    assert ["urgent"] * 6 + ["bulk"] == received
+    assert received == ["urgent"] * 6 + ["bulk"]
 
 
 @pytest.mark.ci
@@ -269,9 +272,9 @@ async def test_an_urgent_job_that_must_run_alone_holds_no_other_topic_back(nodes
     await bulk.acknowledge("release", await bulk.acquire(topics=[urgent.name], **WAIT))
     await bulk.configure(share_rate_limit=rate)
     response = (await bulk.ask(topics=[bulk.name, urgent.name], is_busy=True, **WAIT)).body
-    assert ["bulk"] == values(response["records"])
+    assert values(response["records"]) == ["bulk"]
     assert response["last_delivery_waits"]
-    assert ["urgent"] == values(await bulk.acquire(topics=[bulk.name, urgent.name], **WAIT))
+    assert values(await bulk.acquire(topics=[bulk.name, urgent.name], **WAIT)) == ["urgent"]
 
 
 async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
@@ -279,7 +282,7 @@ async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
     await bulk.configure(share_urgent_topics=urgent.name)
     await urgent.produce_keyed("u1", "u2")
     both = {"topics": [bulk.name, urgent.name], **WAIT}
-    assert ["u1", "b1"] == [value for _ in range(2) for value in values(await bulk.acquire(1, **both))]
+    assert [value for _ in range(2) for value in values(await bulk.acquire(1, **both))] == ["u1", "b1"]
 
 
 # ---- actions on one job
@@ -291,19 +294,19 @@ async def test_q5_run_now_ends_one_delay_and_a_second_copy_does_not_end_the_next
     await queue.acknowledge("release", await queue.acquire(2, **WAIT))
     with capture_logs() as logged:
         response = await run_now(queue, (1, 1), (2, 0))
-    assert (1, ["the queue has not reached it yet"]) == (
-        response["available_count"],
-        [job["problem"] for job in response["skipped"]],
+    assert (response["available_count"], [job["problem"] for job in response["skipped"]]) == (
+        1,
+        ["the queue has not reached it yet"],
     )
     audited = [
         (one["change"], one["count"], one["jobs"][0]) for one in logged if one["event"] == "administrative change"
     ]
-    assert [("run jobs now", 1, f"{queue.name}-0@1")] == audited
+    assert audited == [("run jobs now", 1, f"{queue.name}-0@1")]
     reopen(queue)
     again = await queue.acquire(1, **WAIT)
-    assert [("b", 2)] == deliveries(again)
+    assert deliveries(again) == [("b", 2)]
     await queue.acknowledge("release", again)
-    assert "its delivery count is 2, not 1" == (await run_now(queue, (1, 1)))["skipped"][0]["problem"]
+    assert (await run_now(queue, (1, 1)))["skipped"][0]["problem"] == "its delivery count is 2, not 1"
     await queue.described(delayed_count=2)
 
 
@@ -312,17 +315,17 @@ async def test_a_cancelled_job_frees_its_key_and_is_a_dead_letter_that_names_the
     queue = await ordered(nodes, "a1", "a2", "a3")
     await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS, reason="no stock")
     with capture_logs() as logged:
-        assert [204, 204] == [(await cancel(queue, 1, 0)).status, (await cancel(queue, 0, 1)).status]
-    assert ["cancel job"] * 2 == [one["change"] for one in logged if one["event"] == "administrative change"]
+        assert [(await cancel(queue, 1, 0)).status, (await cancel(queue, 0, 1)).status] == [204, 204]
+    assert [one["change"] for one in logged if one["event"] == "administrative change"] == ["cancel job"] * 2
     last = await queue.acquire(**WAIT)
-    assert ["a3"] == values(last)
-    assert 204 == (await cancel(queue, 0, 1)).status  # a second copy
+    assert values(last) == ["a3"]
+    assert (await cancel(queue, 0, 1)).status == 204  # a second copy
     await queue.described(dead_count=2)
-    assert "cancelled by User:ANONYMOUS from 127.0.0.1; its last failure: no stock" == (await queue.job(0))["reason"]
+    assert (await queue.job(0))["reason"] == "cancelled by User:ANONYMOUS from 127.0.0.1; its last failure: no stock"
 
     await queue.acknowledge("accept", last)
     await nodes("POST", f"{queue.path}/dead-letters:retry", json={})
-    assert [("a1", 1)] == deliveries(await queue.acquire(**WAIT))
+    assert deliveries(await queue.acquire(**WAIT)) == [("a1", 1)]
 
 
 @pytest.mark.ci
@@ -335,25 +338,25 @@ async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
     problems = "it is running", "it is finished or dead", "it is finished or dead", "is 1, not 0", "not reached it yet"
     for offset, problem in enumerate(problems):
         refused = (await cancel(queue, offset, int(offset < 3))).body
-        assert 40913 == refused["error_code"], refused
+        assert refused["error_code"] == 40913, refused
         assert refused["message"].endswith(problem), refused
     await queue.configure(errors_deadletterqueue_topic_name="")
     refused = (await cancel(queue, 3, 1)).body
-    assert 40910 == refused["error_code"]
+    assert refused["error_code"] == 40910
     assert "would be lost" in refused["message"]
     await queue.described(**{name: before[name] for name in ("lag", "dead_count", "dropped_count")})
     assert (
-        404 == (await nodes("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, 0, 1) | {"partition_id": 9})).status
-    )
+        await nodes("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, 0, 1) | {"partition_id": 9})
+    ).status == 404
 
 
 async def test_a_cancel_divides_no_stretch_at_the_limit_of_stretches(nodes, monkeypatch):
     monkeypatch.setattr("broker.shares.admin.job_actions.SHARE_UNFINISHED_MAX", 2)
     queue = await ordered(nodes, *"aaaaaaa")
     await queue.acquire(**WAIT)
-    assert 204 == (await cancel(queue, 2, 0)).status
+    assert (await cancel(queue, 2, 0)).status == 204
     assert "too scattered" in (await cancel(queue, 4, 0)).body["message"]
-    assert 204 == (await cancel(queue, 6, 0)).status
+    assert (await cancel(queue, 6, 0)).status == 204
 
 
 async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):
@@ -368,16 +371,16 @@ async def test_the_commands_run_and_cancel_jobs_and_name_the_state_of_any_other_
     for _ in range(5):
         await queue.acknowledge("release", await queue.acquire(1, **WAIT))
     job = queue.name, "-t", queue.name, "-p", 0, "-o"
-    assert (0, "Made 1 delayed job available.") == await kraft("group", "run-now", *job, 0)
+    assert await kraft("group", "run-now", *job, 0) == (0, "Made 1 delayed job available.")
     code, printed = await kraft("group", "run-now", *job, 0)
-    assert 4 == code, printed
+    assert code == 4, printed
     assert "is waiting, not delayed" in printed, printed
-    assert 0 == (await kraft("group", "cancel", *job, 1))[0]
+    assert (await kraft("group", "cancel", *job, 1))[0] == 0
     await queue.described(dead_count=1)
     code, printed = await kraft("group", "cancel", *job, 1)
-    assert 4 == code, printed
+    assert code == 4, printed
     assert "is dead, so it can't be cancelled" in printed, printed
-    assert 2 == (await kraft("group", "run-now", queue.name))[0]
+    assert (await kraft("group", "run-now", queue.name))[0] == 2
     monkeypatch.setattr(commands, "LIMIT_MAX", 2)  # so that the jobs are listed for each partition
-    assert (0, "Made 3 delayed jobs available.") == await kraft("group", "run-now", queue.name, "--all")
+    assert await kraft("group", "run-now", queue.name, "--all") == (0, "Made 3 delayed jobs available.")
     await queue.described(delayed_count=0, waiting_count=4)

@@ -81,7 +81,7 @@ async def test_q2_a_busy_topic_does_not_keep_a_group_from_a_new_topic_at_another
     else:
         monkeypatch.setattr(acquire, "PROBE_S", 30)
     both = {"topics": [busy.name, new.name], "timeout": 30_000}
-    assert [("x", 1)] == deliveries(await busy.acquire(1, **both))
+    assert deliveries(await busy.acquire(1, **both)) == [("x", 1)]
     is_answered.set()
 
     for _ in range(100):
@@ -104,7 +104,7 @@ async def test_q5_a_delay_goes_on_when_the_state_is_opened_again(nodes, monkeypa
     wall_ms = clock.wall_ms
     monkeypatch.setattr(clock, "wall_ms", lambda: wall_ms() + ahead_ms)
     open_queue(queue).close_as_follower()
-    assert [("a", 2)] * is_due == deliveries(await queue.acquire(timeout=30_000 * is_due))
+    assert deliveries(await queue.acquire(timeout=30_000 * is_due)) == [("a", 2)] * is_due
     assert open_queue(queue).core.due_ms <= clock.monotonic_ms() + HOUR_MS // 2
 
 
@@ -114,7 +114,7 @@ async def test_skipped_time_ends_locks_and_delays_that_are_due_by_then(nodes):
     await queue.acquire(1, lock_ms=HOUR_MS)
     await queue.acknowledge("release", [delayed], delay_ms=60_000)
     open_queue(queue).skip_time(120_000)
-    assert [("a", 2), ("b", 2)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("a", 2), ("b", 2)]
 
 
 @pytest.mark.ci
@@ -125,7 +125,7 @@ async def test_q2_markers_and_aborted_records_are_no_lost_jobs(nodes):
     await write_transaction(queue, 20, commits=False)
     await write_transaction(queue, 2, commits=True)
     trim_path = f"{C}/topics/{queue.name}/partitions/0/records:trim"
-    assert 200 == (await nodes("POST", trim_path, json={"before_offset": 25})).status
+    assert (await nodes("POST", trim_path, json={"before_offset": 25})).status == 200
     await queue.described(lag=0, expired_count=3, expired_count_min=3)
     assert "has lost 3 jobs" in await notices_of(queue)
 
@@ -150,8 +150,8 @@ async def test_scattered_retries_are_locked_in_steps_and_come_in_one_answer(node
     await queue.acknowledge("accept", jobs[1::2])
     await queue.acknowledge("release", jobs[::2], delay_ms=0)
     retries = await queue.acquire()
-    assert [(value, 2) for value in "abcde"] == deliveries(retries)
-    assert [200] * 5 == await queue.acknowledge("accept", retries)
+    assert deliveries(retries) == [(value, 2) for value in "abcde"]
+    assert await queue.acknowledge("accept", retries) == [200] * 5
     await queue.described(lag=0)
 
 
@@ -177,14 +177,14 @@ async def test_q2_jobs_that_compaction_removes_among_transactions_lie_between_th
 async def test_a_job_that_is_given_back_keeps_even_its_last_delivery(nodes):
     queue = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=2, share_retry_delays_ms=HOUR_MS)
     first, second = await queue.acquire()
-    assert [200, 200] == await queue.acknowledge("renew", [first, second])
-    assert [200] == await queue.acknowledge("release", [first], delay_ms=0)
+    assert await queue.acknowledge("renew", [first, second]) == [200, 200]
+    assert await queue.acknowledge("release", [first], delay_ms=0) == [200]
     for node in (1, 2, 3):
         last = await queue.acquire()
-        assert [("a", 2)] == deliveries(last)
-        assert [200] == await queue.acknowledge("give_back", last, node=node)
-    assert [("a", 2)] == deliveries(await queue.acquire())
-    assert [40909] == await queue.acknowledge("give_back", last)  # Q3: a former lock changes nothing
+        assert deliveries(last) == [("a", 2)]
+        assert await queue.acknowledge("give_back", last, node=node) == [200]
+    assert deliveries(await queue.acquire()) == [("a", 2)]
+    assert await queue.acknowledge("give_back", last) == [40909]  # Q3: a former lock changes nothing
     await queue.described(acquired_count=2, dead_count=0)
 
 
@@ -193,7 +193,7 @@ async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nod
     (job,) = await queue.acquire()
     monkeypatch.setattr("metadata.features.GIVING_JOBS_BACK", 99)
     answer = await nodes("POST", f"{queue.path}/records:acknowledge", json={"give_back": [job["receipt"]]})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "metadata version" in answer.body["message"]
     await queue.described(acquired_count=1)
 
@@ -220,11 +220,11 @@ async def test_what_a_worker_says_of_its_renewals_and_failures_counts_from_versi
     monkeypatch.setattr("metadata.features.WORKER_HINTS", 7 if has_version_7 else 99)
     lost = await HttpQueue(nodes).create("a")
     await lost.acquire(lock_ms=100, renews_first=True)
-    assert [("a", 1 if has_version_7 else 2)] == deliveries(await lost.acquire(timeout=60_000))
+    assert deliveries(await lost.acquire(timeout=60_000)) == [("a", 1 if has_version_7 else 2)]
     failed = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=2)
     await failed.acknowledge("release", await failed.acquire(), delay_ms=0, is_ordinary_failure=True)
     last = (await failed.ask()).body
-    assert ((2, False) if has_version_7 else (1, True)) == (len(last["records"]), last["must_run_alone"])
+    assert (len(last["records"]), last["must_run_alone"]) == ((2, False) if has_version_7 else (1, True))
 
 
 async def test_an_answer_that_is_lost_between_nodes_costs_no_delivery(nodes, monkeypatch):
@@ -241,5 +241,5 @@ async def test_an_answer_that_is_lost_between_nodes_costs_no_delivery(nodes, mon
         return taken
 
     monkeypatch.setattr(ShareLeader, "acquire_jobs", lose_once)
-    assert [("a", 1)] == deliveries(await queue.acquire(lock_ms=100, renews_first=True, timeout=30_000))
+    assert deliveries(await queue.acquire(lock_ms=100, renews_first=True, timeout=30_000)) == [("a", 1)]
     assert lost

@@ -57,15 +57,15 @@ async def test_each_job_goes_to_one_worker_at_any_node(nodes):
         taken.append(rest)
     records = [record for some in taken for record in some]
     assert max(map(len, taken)) <= 7
-    assert sorted((f"{p}.{n}", 1) for p in range(4) for n in range(10)) == sorted(deliveries(records))
+    assert sorted(deliveries(records)) == sorted((f"{p}.{n}", 1) for p in range(4) for n in range(10))
     shown = await queue.described(lag=40, acquired_count=40, waiting_count=0)
-    assert (f"dlq.{queue.name}", "earliest") == tuple(
+    assert tuple(
         shown["presets"][name] for name in ("errors.deadletterqueue.topic.name", "share.auto.offset.reset")
-    )
+    ) == (f"dlq.{queue.name}", "earliest")
     assert records[0]["timestamp"] >= shown["oldest_timestamp"] > 0
     for _ in range(2):  # a repetition succeeds too
-        assert [200] * 40 == await queue.acknowledge("accept", records, node=2)
-    assert [40909] == await queue.acknowledge("renew", records[:1])
+        assert await queue.acknowledge("accept", records, node=2) == [200] * 40
+    assert await queue.acknowledge("renew", records[:1]) == [40909]
     await queue.described(lag=0, oldest_timestamp=None)
     assert queue.name in [one["share_group_id"] for one in (await nodes("GET", f"{C}/share-groups")).body["data"]]
 
@@ -85,7 +85,7 @@ async def test_a_waiting_worker_gets_a_new_job_and_one_that_has_left_gets_none(n
     writer.close()
     await writer.wait_closed()
     await queue.produce("a")
-    assert [("a", 1)] == deliveries(await waiting)
+    assert deliveries(await waiting) == [("a", 1)]
 
 
 async def test_a_waiting_worker_gets_the_job_of_a_partition_that_is_added_meanwhile(nodes, monkeypatch):
@@ -95,9 +95,9 @@ async def test_a_waiting_worker_gets_the_job_of_a_partition_that_is_added_meanwh
     await queue.acquire()
     waiting = asyncio.create_task(queue.acquire(timeout=60_000))
     await until(lambda: leader_queue(queue).waiters)
-    assert 200 == (await nodes("PATCH", f"{C}/topics/{queue.name}", json={"partitions_count": 2})).status
+    assert (await nodes("PATCH", f"{C}/topics/{queue.name}", json={"partitions_count": 2})).status == 200
     await queue.produce("a", partition=1)
-    assert [("a", 1)] == deliveries(await asyncio.wait_for(waiting, 30))
+    assert deliveries(await asyncio.wait_for(waiting, 30)) == [("a", 1)]
 
 
 @pytest.mark.ci
@@ -110,30 +110,30 @@ async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(node
     await queue.acknowledge("release", first)
     second = await queue.acquire(timeout=60_000)
     assert now_s() - released_s >= 0.15
-    assert [("bad", 2), ("next", 2)] == deliveries(second)
-    assert [40909, 40909] == await queue.acknowledge("accept", first)
+    assert deliveries(second) == [("bad", 2), ("next", 2)]
+    assert await queue.acknowledge("accept", first) == [40909, 40909]
     await queue.acknowledge("release", second, delay_ms=0)
     busy = await queue.ask(is_busy=True)
-    assert ([], True) == (busy.body["records"], busy.body["last_delivery_waits"])
+    assert (busy.body["records"], busy.body["last_delivery_waits"]) == ([], True)
     last = await queue.acquire(lock_ms=100)
-    assert ([("bad", 3)], True) == (deliveries(last), last[0]["is_last_delivery"])
+    assert (deliveries(last), last[0]["is_last_delivery"]) == ([("bad", 3)], True)
     await queue.described(dead_count=1)  # its lock expires
-    assert [200] == await queue.acknowledge("reject", await queue.acquire())
+    assert await queue.acknowledge("reject", await queue.acquire()) == [200]
     await queue.described(lag=0, dead_count=2, dropped_count=0)
     bad, rejected = await queue.dead_letters()
     headers = {one["name"]: base64.b64decode(one["value"]).decode() for one in bad["headers"]}
-    assert ("k", "bad", 5, "next") == (
-        bad["key"]["data"],
-        bad["value"]["data"],
-        bad["timestamp"],
-        rejected["value"]["data"],
+    assert (bad["key"]["data"], bad["value"]["data"], bad["timestamp"], rejected["value"]["data"]) == (
+        "k",
+        "bad",
+        5,
+        "next",
     )
     facts = {"topic": queue.name, "partition": "0", "offset": "0", "group": queue.name, "delivery.count": "3"}
     facts["message"] = "the record has used up its deliveries"
     assert headers.pop("__dlq.errors.seal")
     assert headers.pop("__dlq.errors.worker").endswith(" at 127.0.0.1")
     assert int(headers.pop("__dlq.errors.timestamp")) > bad["timestamp"]
-    assert {"own": "1"} | {f"__dlq.errors.{name}": value for name, value in facts.items()} == headers
+    assert headers == {"own": "1"} | {f"__dlq.errors.{name}": value for name, value in facts.items()}
 
 
 @pytest.mark.ci
@@ -141,10 +141,10 @@ async def test_one_slow_job_holds_up_no_other_unless_there_is_one_lock(nodes):
     queue = await HttpQueue(nodes).create(*map(str, range(12)), share_partition_max_record_locks=3)
     slow = await queue.acquire(1)
     for _ in range(4):
-        assert [200, 200] == await queue.acknowledge("accept", await queue.acquire())
+        assert await queue.acknowledge("accept", await queue.acquire()) == [200, 200]
     await queue.configure(share_partition_max_record_locks=1)
     await queue.acknowledge("release", slow, delay_ms=60_000)
-    assert [] == await queue.acquire()
+    assert await queue.acquire() == []
     await queue.described(lag=4, delayed_count=1, waiting_count=3)
 
 
@@ -163,7 +163,7 @@ async def test_a_copy_waits_for_its_topic_and_ignores_its_limits(nodes, monkeypa
     limits = {"max_message_bytes": "100", "message_timestamp_before_max_ms": "0"}
     await nodes.cluster.create(name, errors_deadletterqueue_group_enable="true", **limits)
     await queue.described(lag=0, dead_count=1)
-    assert ["x" * 5000] == await nodes.values(name)
+    assert await nodes.values(name) == ["x" * 5000]
 
 
 async def test_only_committed_records_are_jobs_and_markers_leave_no_lag(nodes):
@@ -171,13 +171,13 @@ async def test_only_committed_records_are_jobs_and_markers_leave_no_lag(nodes):
     aborted = await transactions.begin("aborted", queue.name)
     committed = await transactions.begin("committed", queue.name)
     await transactions.commit("committed", committed)
-    assert [] == await queue.acquire()
+    assert await queue.acquire() == []
     await transactions.ask(
         EndTransaction(transactional_id="aborted", producer=aborted, commits=False, raises_epoch=True)
     )
     await transactions.ask(AwaitEnd("aborted"))
     records = await queue.acquire(1)
-    assert [1] == [record["offset"] for record in records]
+    assert [record["offset"] for record in records] == [1]
     await queue.acknowledge("accept", records)
     await queue.described(lag=0, expired_count=0)
 
@@ -197,7 +197,7 @@ async def test_compacted_jobs_are_counted_and_leave_no_lag(nodes):
             await asyncio.sleep(0.02)
     leader_queue(queue)._log.forget()
     records = await queue.acquire()
-    assert [("a", 2), ("c", 1), ("b", 1), ("d", 1), ("e", 1)] == deliveries(records)
+    assert deliveries(records) == [("a", 2), ("c", 1), ("b", 1), ("d", 1), ("e", 1)]
     await queue.acknowledge("accept", records)
     await queue.described(lag=0, expired_count=2, expired_count_min=2, dropped_count=0)  # the first b and d
 
@@ -215,8 +215,8 @@ async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     held = await queue.acquire(1)
     leader = nodes.cluster.leader(queue.topic).node
     leader.replica(queue.topic.topic_id, 0).log.delete_records_before(4)
-    assert [("e", 1)] == deliveries(await queue.acquire())
-    assert [200] == await queue.acknowledge("accept", held)
+    assert deliveries(await queue.acquire()) == [("e", 1)]
+    assert await queue.acknowledge("accept", held) == [200]
     await queue.described(lag=1, expired_count=3)
     await leader.shares.leader.sweep()
     await until(lambda: any(f"has lost 3 jobs of {queue.name}-0" in one for one in leader.health().notices))
@@ -224,33 +224,33 @@ async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     await coordinator.shares.coordinator.watch()
     metrics = (await nodes("GET", "/metrics", node=coordinator.broker_id)).body.decode()
     assert f'failed_jobs_total{{sharegroup="{queue.name}",topic="{queue.name}",end="expired"}} 3\n' in metrics
-    assert [1] == [one["lag"] for one in (await nodes("GET", f"{C}/consumer-lags?topic={queue.name}")).body["data"]]
+    assert [one["lag"] for one in (await nodes("GET", f"{C}/consumer-lags?topic={queue.name}")).body["data"]] == [1]
 
 
 @pytest.mark.ci
 async def test_a_reset_or_deletion_waits_for_workers_and_voids_their_receipts(nodes, monkeypatch):
     queue = await HttpQueue(nodes).create(*"abc")
     reset = {"topics": [queue.name], "offset": 1}
-    assert 200 == (await nodes("POST", f"{queue.path}/offsets:reset", json=reset)).status
-    assert {} == (await queue.described(lag=2))["presets"]
+    assert (await nodes("POST", f"{queue.path}/offsets:reset", json=reset)).status == 200
+    assert (await queue.described(lag=2))["presets"] == {}
     records = await queue.acquire()
-    assert [("b", 1), ("c", 1)] == deliveries(records)
+    assert deliveries(records) == [("b", 1), ("c", 1)]
     assert (await queue.described())["presets"]
     await queue.acknowledge("accept", records[:1])
     for idle_ms in (60_000, 0):  # a worker has just asked; then it only holds a lock
         monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", idle_ms)
         for answer in await nodes("POST", f"{queue.path}/offsets:reset", json=reset), await nodes("DELETE", queue.path):
-            assert (409, 40905) == (answer.status, answer.body["error_code"])
+            assert (answer.status, answer.body["error_code"]) == (409, 40905)
     await queue.acknowledge("accept", records[1:])
     moved = await nodes("POST", f"{C}/consumer-groups/{queue.name}/offsets:reset", json={"shift": -3})
-    assert [(3, 0)] == [(one["old_offset"], one["new_offset"]) for one in moved.body["data"]]
+    assert [(one["old_offset"], one["new_offset"]) for one in moved.body["data"]] == [(3, 0)]
     again = await queue.acquire()
-    assert [40909, 40909] == await queue.acknowledge("accept", records)
-    assert [200] * 3 == await queue.acknowledge("accept", again)
-    assert 204 == (await nodes("DELETE", queue.path)).status
-    assert 404 == (await nodes("GET", queue.path)).status
-    assert [("a", 1)] == deliveries(await queue.acquire(1))
-    assert [40909] == await queue.acknowledge("accept", again[:1])
+    assert await queue.acknowledge("accept", records) == [40909, 40909]
+    assert await queue.acknowledge("accept", again) == [200] * 3
+    assert (await nodes("DELETE", queue.path)).status == 204
+    assert (await nodes("GET", queue.path)).status == 404
+    assert deliveries(await queue.acquire(1)) == [("a", 1)]
+    assert await queue.acknowledge("accept", again[:1]) == [40909]
 
 
 @pytest.mark.ci
@@ -258,21 +258,21 @@ async def test_bad_requests_say_what_to_do(nodes):
     queue, other = await HttpQueue(nodes).create("a"), await HttpQueue(nodes).create()
     await nodes.cluster.create(f"dlq.{other.name}")
     refused = await other.ask()
-    assert (409, 40910) == (refused.status, refused.body["error_code"])
+    assert (refused.status, refused.body["error_code"]) == (409, 40910)
     assert f"kraft topic config dlq.{other.name} -c errors.deadletterqueue.group.enable=true" in refused.body["message"]
-    assert 404 == (await nodes("GET", other.path)).status
+    assert (await nodes("GET", other.path)).status == 404
     await nodes.commit("classic", {(queue.name, 0): 0})
     for name, topic, code in ("classic", queue.name, 40906), ("a%20b", queue.name, 40002), ("g", "missing", 40401):
         answer = await nodes("POST", f"{C}/share-groups/{name}/records:acquire", json={"topics": [topic]})
-        assert code == answer.body["error_code"], answer
+        assert answer.body["error_code"] == code, answer
     (record,) = await queue.acquire()
     receipt = record["receipt"]
     damaged = ["", "x", receipt + "x", receipt[:-1], "A" + receipt[:-1], receipt[:30] + "ä" + receipt[31:]]
-    assert [40004] * 6 == await queue.acknowledge("accept", [{"receipt": one} for one in damaged])
-    assert [40004] == await other.acknowledge("accept", [record])
+    assert await queue.acknowledge("accept", [{"receipt": one} for one in damaged]) == [40004] * 6
+    assert await other.acknowledge("accept", [record]) == [40004]
     both = await nodes("POST", f"{queue.path}/records:acknowledge", json={"accept": [receipt], "reject": [receipt]})
-    assert 400 == both.status
-    assert 409 == (await nodes.commit(queue.name, {(queue.name, 0): 0})).status
+    assert both.status == 400
+    assert (await nodes.commit(queue.name, {(queue.name, 0): 0})).status == 409
     await queue.described(lag=1, acquired_count=1)
 
 
@@ -283,9 +283,9 @@ async def test_a_former_leader_gives_out_nothing_and_changes_nothing(nodes):
         queue.name, former.partition, former.leader_epoch, former._context.node.image.quorum_id
     )
     await former._context.ask_coordinator(queue.name, call)  # as its successor does
-    assert [40909] == await queue.acknowledge("accept", held)
+    assert await queue.acknowledge("accept", held) == [40909]
     assert former.is_closed
-    assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("a", 1), ("b", 1)]
 
 
 @pytest.mark.ci
@@ -305,18 +305,18 @@ async def test_after_a_recovery_records_at_the_offsets_of_lost_ones_are_jobs(nod
     states = group.states[queue.topic.topic_id]
     earlier = {"quorum_id": uuid.uuid4(), "log_epoch": former.leader_epoch, "epoch": states[0].epoch + 1}
     states[0] = structs.replace(states[0], next_offset=4, **earlier)
-    assert [("c", 1), ("d", 1)] == deliveries(await queue.acquire(timeout=5_000))
+    assert deliveries(await queue.acquire(timeout=5_000)) == [("c", 1), ("d", 1)]
 
 
 async def test_a_restored_state_gets_the_epoch_of_its_log_and_counts_one_more_delivery(nodes):
     queue = await HttpQueue(nodes).create("a")
     unfinished = [{"first_offset": 0, "count": 1, "delivery_count": 32_767}]
     body = {"partitions": [{"topic_name": queue.name, "partition_id": 0, "next_offset": 1, "unfinished": unfinished}]}
-    assert 204 == (await nodes("POST", f"{queue.path}/offsets:restore", json=body)).status
+    assert (await nodes("POST", f"{queue.path}/offsets:restore", json=body)).status == 204
     group = nodes.cluster.members[nodes.coordinator(queue.name)].node.shares.coordinator.group(queue.name)
     await until(lambda: group.states[queue.topic.topic_id][0].log_epoch >= 0)
-    assert [("a", 32_767)] == deliveries(records := await queue.acquire())
-    assert [200] == await queue.acknowledge("renew", records)
+    assert deliveries(records := await queue.acquire()) == [("a", 32_767)]
+    assert await queue.acknowledge("renew", records) == [200]
 
 
 @pytest.mark.ci
@@ -324,7 +324,7 @@ async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nod
     queue, many = await HttpQueue(nodes).create(), [("", None)] * (RUN_HEADERS_MAX + 1)
     values = {b"a": [], b"b": many, b"c": [], b"d": many, b"e": []}
     await append(queue, build_batch([(None, value, headers, 1) for value, headers in values.items()]))
-    assert [("a", 1), ("c", 1), ("e", 1)] == deliveries(await queue.acquire())
+    assert deliveries(await queue.acquire()) == [("a", 1), ("c", 1), ("e", 1)]
 
 
 @pytest.mark.ci
@@ -337,8 +337,8 @@ async def test_a_records_own_headers_do_not_pass_for_those_of_the_broker(nodes):
     await queue.described(dead_count=1)
     (letter,) = await queue.dead_letters()
     headers = [(header["name"], header["value"] and base64.b64decode(header["value"])) for header in letter["headers"]]
-    assert [("__dlq.original.topic", b"forged"), own[1], ("__dlq.original.topic", None)] == headers[:3]
-    assert [queue.name.encode()] == [value for name, value in headers if name == "__dlq.errors.topic"]
+    assert headers[:3] == [("__dlq.original.topic", b"forged"), own[1], ("__dlq.original.topic", None)]
+    assert [value for name, value in headers if name == "__dlq.errors.topic"] == [queue.name.encode()]
 
 
 async def test_the_first_worker_needs_the_right_to_create_the_dead_letters(tmp_path):
@@ -348,12 +348,12 @@ async def test_the_first_worker_needs_the_right_to_create_the_dead_letters(tmp_p
         bob = {"Authorization": aiohttp.encode_basic_auth("bob", "password")}
         reading = [allow("bob", Operation.READ, kind, queue.name) for kind in (ResourceType.GROUP, ResourceType.TOPIC)]
         await set_acls(node, *reading)
-        assert f"User:bob needs CREATE on topic 'dlq.{queue.name}'" == (await queue.ask(headers=bob)).body["message"]
+        assert (await queue.ask(headers=bob)).body["message"] == f"User:bob needs CREATE on topic 'dlq.{queue.name}'"
         await set_acls(node, *reading, allow("bob", Operation.CREATE, ResourceType.TOPIC, f"dlq.{queue.name}"))
         waiting = asyncio.create_task(queue.ask(headers=bob, timeout=60_000))
         await until(lambda: node.image.topic(f"dlq.{queue.name}") and leader_queue(queue).waiters)
         await set_acls(node, reading[0])
-        assert 403 == (await waiting).status
+        assert (await waiting).status == 403
 
 
 @pytest.mark.long
@@ -370,8 +370,8 @@ async def test_the_state_and_renewed_locks_outlive_leader_and_coordinator(tmp_pa
             await queue.described(node=gone % 3 + 1, lag=4, acquired_count=1, delayed_count=1)
             await api.cluster.start_node(gone)
             await until(lambda: all(one.is_ready and one.node.health().healthy for one in api.cluster.nodes))
-        assert [40909, 200] == await queue.acknowledge("accept", [plain, renewed])
-        assert [("d", 1), ("e", 1)] == deliveries(await queue.acquire(timeout=60_000))
+        assert await queue.acknowledge("accept", [plain, renewed]) == [40909, 200]
+        assert deliveries(await queue.acquire(timeout=60_000)) == [("d", 1), ("e", 1)]
 
 
 async def test_an_upgraded_offsets_topic_gets_small_segments(nodes):
@@ -401,7 +401,7 @@ async def test_jobs_whose_loss_an_operator_has_accepted_count_as_dropped(nodes):
 
     loss = (await repair())["loss"]
     accepted = {name: loss[name] for name in ("partition_epoch", "offset", "next_offset")}
-    assert 409 == (await repair(accept_loss=accepted | {"next_offset": 3}))["error_code"]
-    assert ["intact", "intact"] == [(await repair(accept_loss=accepted))["state"] for _ in range(2)]
-    assert [("c", 1)] == deliveries(await queue.acquire(timeout=10_000))
+    assert (await repair(accept_loss=accepted | {"next_offset": 3}))["error_code"] == 409
+    assert [(await repair(accept_loss=accepted))["state"] for _ in range(2)] == ["intact", "intact"]
+    assert deliveries(await queue.acquire(timeout=10_000)) == [("c", 1)]
     await queue.described(dropped_count=2)

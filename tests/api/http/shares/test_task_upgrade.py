@@ -25,15 +25,15 @@ async def test_snoozing_and_remembered_declarations_begin_with_the_upgrade(tmp_p
     monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
         node = api.cluster.running_nodes[0]
-        assert [1] == await asyncio.to_thread(deploy, 3)
-        assert {"share.delivery.count.limit": "3"} == node.image.group_configs["q"]
+        assert await asyncio.to_thread(deploy, 3) == [1]
+        assert node.image.group_configs["q"] == {"share.delivery.count.limit": "3"}
         assert "do not follow changes in the code" in caplog.text
         assert "this delivery counts" in caplog.text
 
         await node.admin(SetMetadataVersionRequest(version=10), timeout_s=30)
-        assert [1, 0] == await asyncio.to_thread(deploy, 3)
+        assert await asyncio.to_thread(deploy, 3) == [1, 0]
         await asyncio.to_thread(deploy, 4)
-        assert "4" == node.image.group_configs["q"]["share.delivery.count.limit"]
+        assert node.image.group_configs["q"]["share.delivery.count.limit"] == "4"
         assert "kraft cluster upgrade" not in caplog.text
 
 
@@ -44,7 +44,7 @@ async def test_an_older_cluster_retries_unknown_tasks_by_its_delays_and_cancels_
         new.declare()
         old.drain()
         assert client.api.list_share_group_jobs("q")["jobs"][0]["next_try_ms"] > 3_000_000
-        assert [] == list(client.schedules("q"))
+        assert list(client.schedules("q")) == []
 
     monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
@@ -68,4 +68,4 @@ async def test_a_job_that_saves_its_progress_keeps_its_delivery_in_an_older_clus
     monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 9)
     async with group_cluster(tmp_path, size=1) as api:
         with Client(f"127.0.0.1:{api.cluster.nodes[0].http.port}") as client:
-            assert 1 == await asyncio.to_thread(work, client)
+            assert await asyncio.to_thread(work, client) == 1

@@ -42,24 +42,25 @@ async def test_q8_a_paused_queue_lets_its_jobs_finish_and_hands_out_none_until_i
     running = await queue.acquire(2, timeout=30_000)
     await queue.configure(share_paused="true")
     await queue.produce("c")
-    assert [200, 200] == await queue.acknowledge("renew", running)
-    assert [200, 200] == await queue.acknowledge("accept", running[:1]) + await queue.acknowledge(
-        "release", running[1:]
-    )
+    assert await queue.acknowledge("renew", running) == [200, 200]
+    assert await queue.acknowledge("accept", running[:1]) + await queue.acknowledge("release", running[1:]) == [
+        200,
+        200,
+    ]
     refused = (await queue.ask()).body
-    assert ([], True) == (refused["records"], refused["is_paused"])
+    assert (refused["records"], refused["is_paused"]) == ([], True)
 
     waiting = asyncio.ensure_future(queue.acquire(timeout=30_000))
     await until(lambda: open_queue(queue).waiters)
     await queue.configure(share_paused="false")
-    assert [("b", 2), ("c", 1)] == deliveries(await waiting)
+    assert deliveries(await waiting) == [("b", 2), ("c", 1)]
 
 
 @pytest.mark.ci
 async def test_every_node_shows_a_pause(nodes):
     queue = await HttpQueue(nodes).create("a", "b", topic={"retention.ms": "7200000"})
     await queue.acquire(1, timeout=30_000)
-    assert 0 == (await metrics_of(queue))["kraft_share_group_paused"]
+    assert (await metrics_of(queue))["kraft_share_group_paused"] == 0
     await queue.configure(share_paused="true")
 
     for node in nodes.cluster.running_nodes:
@@ -67,9 +68,9 @@ async def test_every_node_shows_a_pause(nodes):
         assert any(f"`kraft group resume {queue.name}`" in notice for notice in node.health().notices)
         for path, key in (("share-groups", "share_group_id"), ("consumer-groups", "consumer_group_id")):
             listed = (await nodes("GET", f"{C}/{path}", node=node.broker_id)).body["data"]
-            assert [queue.name] == [row[key] for row in listed if row["is_paused"]]
+            assert [row[key] for row in listed if row["is_paused"]] == [queue.name]
     shown = await metrics_of(queue)
-    assert (1, 7200) == (shown["kraft_share_group_paused"], shown["kraft_share_group_retention_seconds"])
+    assert (shown["kraft_share_group_paused"], shown["kraft_share_group_retention_seconds"]) == (1, 7200)
 
     await queue.configure(share_paused="false")
     assert "kraft_share_group_retention_seconds" not in await metrics_of(queue)
@@ -79,12 +80,12 @@ async def test_every_node_shows_a_pause(nodes):
 async def test_the_notice_of_a_pause_escapes_control_characters_in_the_name(nodes):
     name = quote("red\x1b[31m\u202e")
     path = f"{C}/groups/{name}/configs:alter"
-    assert 204 == (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "true"}]})).status
+    assert (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "true"}]})).status == 204
     health = nodes.cluster.running_nodes[0].health
     await until(lambda: any("is paused" in notice for notice in health().notices))
     notices = health().notices
-    assert 204 == (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "false"}]})).status
-    assert [] == [notice for notice in notices if not notice.isprintable()]
+    assert (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "false"}]})).status == 204
+    assert [notice for notice in notices if not notice.isprintable()] == []
 
 
 @pytest.mark.sampled(1)
@@ -99,7 +100,7 @@ async def test_the_notice_of_a_pause_escapes_control_characters_in_the_name(node
 async def test_a_pause_silences_the_alert_only_if_jobs_are_removed_by_their_age_alone(nodes, topic, retention_s):
     queue = await HttpQueue(nodes).create(topic=topic, share_paused="true")
     await queue.acquire()
-    assert retention_s == (await metrics_of(queue)).get("kraft_share_group_retention_seconds")
+    assert (await metrics_of(queue)).get("kraft_share_group_retention_seconds") == retention_s
     await queue.configure(share_paused="false")
 
 
@@ -116,7 +117,7 @@ async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partit
             assert len(records) <= min(300, 40 * (time.monotonic() - began_s + 1))
 
     await asyncio.gather(*map(work, (1, 2, 3)))
-    assert {1} == {record["delivery_count"] for record in records}
+    assert {record["delivery_count"] for record in records} == {1}
 
 
 @pytest.mark.ci
@@ -125,15 +126,15 @@ async def test_q7_with_no_permit_left_verdicts_are_stored_and_waiting_jobs_use_n
     await queue.acquire()
     await queue.produce("a", "b")
     first = await queue.acquire()  # a request that does not wait gets its permit too
-    assert [("a", 1)] == deliveries(first)
+    assert deliveries(first) == [("a", 1)]
     waiting = asyncio.ensure_future(queue.acquire(timeout=30_000))
     await until(lambda: open_queue(queue).waiters)
-    assert [200, 200] == await queue.acknowledge("renew", first) + await queue.acknowledge("accept", first)
-    assert [] == await queue.acquire()
+    assert await queue.acknowledge("renew", first) + await queue.acknowledge("accept", first) == [200, 200]
+    assert await queue.acquire() == []
     assert not waiting.done()
 
     await queue.configure(share_rate_limit="")
-    assert [("b", 1)] == deliveries(await waiting)
+    assert deliveries(await waiting) == [("b", 1)]
 
 
 @pytest.mark.sampled(1)
@@ -144,11 +145,11 @@ async def test_q8_markers_and_aborted_records_use_up_no_permit(nodes, waits):
     waiting = asyncio.ensure_future(queue.acquire(timeout=30_000)) if waits else None
     await until(lambda: not waits or open_queue(queue).waiters)
     await write_transaction(queue, 3, commits=False)
-    assert [] == await queue.acquire()
+    assert await queue.acquire() == []
     await until(lambda: not open_queue(queue).permits.count)
     await queue.produce("a")
     async with asyncio.timeout(10):
-        assert [("a", 1)] == deliveries(await (waiting or queue.acquire()))
+        assert deliveries(await (waiting or queue.acquire())) == [("a", 1)]
 
 
 async def test_q8_permits_expire_and_are_requested_only_for_a_limited_queue_with_jobs_and_workers(nodes, monkeypatch):
@@ -165,10 +166,10 @@ async def test_q8_permits_expire_and_are_requested_only_for_a_limited_queue_with
     await queue.configure(share_rate_limit="1000/s")
     await queue.acquire(timeout=20)
     await queue.produce("b", "c")
-    assert [] == asked
+    assert asked == []
 
     permits = open_queue(queue).permits
     await permits.fetch([open_queue(queue)], 100, timeout_s=30)
-    assert [2] == asked
+    assert asked == [2]
     await until(lambda: not permits.count, timeout_s=20 * PERMIT_MS / 1000)
-    assert [2] == asked
+    assert asked == [2]

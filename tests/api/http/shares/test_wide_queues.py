@@ -55,19 +55,19 @@ async def test_the_first_acquire_and_the_deletion_of_the_topic_take_small_steps(
     jobs = []
     while len(jobs) < PARTITIONS:
         jobs += await queue.acquire(100, timeout=20_000)
-    assert list(range(PARTITIONS)) == sorted(job["partition_id"] for job in jobs)
-    assert {200} == set(await queue.acknowledge("accept", jobs))
+    assert sorted(job["partition_id"] for job in jobs) == list(range(PARTITIONS))
+    assert set(await queue.acknowledge("accept", jobs)) == {200}
     node = api.cluster.running_nodes[0]
     await node.admin(DeleteTopicRequest(topic_id=queue.topic.topic_id), timeout_s=30)
     await node.shares.coordinator.watch()
     await until(lambda: not node.shares.coordinator.group(queue.name).states)
-    assert (AT_ONCE, AT_ONCE) == (max(writes.values()), max(opening))
+    assert (max(writes.values()), max(opening)) == (AT_ONCE, AT_ONCE)
 
 
 async def test_a_restore_writes_each_new_partition_once_and_leaves_the_others_unstarted(api, writes):
     queue = await HttpQueue(api).create(partitions=PARTITIONS)
     restored = [{"topic_name": queue.name, "partition_id": index, "next_offset": 0} for index in (2, 7)]
-    assert 204 == (await api("POST", f"{queue.path}/offsets:restore", json={"partitions": restored})).status
-    assert PARTITIONS == writes[min(writes)]
+    assert (await api("POST", f"{queue.path}/offsets:restore", json={"partitions": restored})).status == 204
+    assert writes[min(writes)] == PARTITIONS
     states = api.cluster.running_nodes[0].shares.coordinator.group(queue.name).partitions()
-    assert [0 if index in (2, 7) else -1 for index in range(PARTITIONS)] == [one.next_offset for _, one in states]
+    assert [one.next_offset for _, one in states] == [0 if index in (2, 7) else -1 for index in range(PARTITIONS)]

@@ -21,16 +21,16 @@ async def check_asked_to_try_again(api, status: int) -> int:
     """Returns after how many seconds."""
     headers = SSE | {"Last-Event-ID": "0"}
     async with api.cluster.client.get(api.cluster.url(STREAM), headers=headers) as response:
-        assert (200, "text/event-stream") == (response.status, response.content_type)
+        assert (response.status, response.content_type) == (200, "text/event-stream")
         retry = await response.content.readline()
         events = Events(response)
         name, end = await events.next()
-        assert ("end", "try again", "0", b"") == (name, end["reason"], events.last_id, await response.content.read())
+        assert (name, end["reason"], events.last_id, await response.content.read()) == ("end", "try again", "0", b"")
     async with api.cluster.client.get(api.cluster.url(f"{STREAM}?lastEventId=0"), headers=SSE) as response:
         assert b"\nid: 0\n" in await response.read(), "an empty id would make the library forget its position"
     for other in (NDJSON, {"Accept": "*/*"}):
         refused = await api("GET", STREAM, headers=other)
-        assert (status, refused.body["error_code"]) == (refused.status, end["error_code"])
+        assert (refused.status, end["error_code"]) == (status, refused.body["error_code"])
     return int(retry.removeprefix(b"retry: ")) // 1000
 
 
@@ -41,7 +41,7 @@ async def test_a_browser_tries_again_while_no_partition_can_be_read(api, monkeyp
 
     monkeypatch.setattr(positions, "fetch_batches", fail)
     await api.topic()
-    assert 1 == await check_asked_to_try_again(api, status)
+    assert await check_asked_to_try_again(api, status) == 1
 
 
 async def test_a_browser_above_its_quota_learns_how_long_to_wait(api):
@@ -50,14 +50,14 @@ async def test_a_browser_above_its_quota_learns_how_long_to_wait(api):
     await write(api, 100_000)
     await limit(api, {"client_id": None}, consumer_byte_rate=1000)
     await api.fetch()
-    assert 60 < await check_asked_to_try_again(api, 429)
-    assert 429 == (await api("GET", f"{TOPIC}/partitions/0/records", headers=SSE)).status, "only streams"
+    assert await check_asked_to_try_again(api, 429) > 60
+    assert (await api("GET", f"{TOPIC}/partitions/0/records", headers=SSE)).status == 429, "only streams"
 
 
 async def test_a_mistake_ends_the_stream_for_good(api):
     await api.topic()
-    assert 400 == (await api("GET", f"{STREAM}?json=a", headers=SSE)).status
-    assert 404 == (await api("GET", f"{TOPIC}/partitions/7/records:stream", headers=SSE)).status
+    assert (await api("GET", f"{STREAM}?json=a", headers=SSE)).status == 400
+    assert (await api("GET", f"{TOPIC}/partitions/7/records:stream", headers=SSE)).status == 404
 
 
 class TestTooManyConnections:
@@ -72,7 +72,7 @@ class TestTooManyConnections:
             await until(lambda: listener._count.total)
             async with RawConnection(listener.port) as overflow:
                 await overflow.send_head("GET", STREAM, f"Accept: {accept}")
-                assert answer == (await overflow.reader.read())[:12]
+                assert (await overflow.reader.read())[:12] == answer
 
     async def test_browsers_that_are_evicted_before_their_requests_are_read_get_no_429(self, cluster, monkeypatch):
         listener, loop = cluster.listeners[0], asyncio.get_running_loop()
@@ -86,4 +86,4 @@ class TestTooManyConnections:
                 browser.send(f"GET {STREAM} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n".encode())
                 for client, expected in ((silent, b""), (browser, b"HTTP/1.1 200")):
                     client.settimeout(0)
-                    assert expected == await loop.sock_recv(client, 12)
+                    assert await loop.sock_recv(client, 12) == expected

@@ -93,7 +93,7 @@ def test_a_value_that_is_no_json_has_no_field(value):
 def test_an_expression_that_is_not_understood_is_refused(expression):
     with pytest.raises(ApiError, match=r"json is not understood: .* as in customer\.name:Ann") as refused:
         RecordFilter(SearchQuery(json=expression))
-    assert 400 == refused.value.status
+    assert refused.value.status == 400
 
 
 def escaped(text: str, chance: random.Random) -> str:
@@ -135,7 +135,7 @@ def test_case_is_ignored_on_request(stored, text, is_same):
         {"json": f"name:{text}"},
         {"header": f"name:{text}"},
     ):
-        assert (False, is_same) == (is_found(**record, **query), is_found(**record, **query, ignore_case=True)), query
+        assert (is_found(**record, **query), is_found(**record, **query, ignore_case=True)) == (False, is_same), query
 
 
 @pytest.mark.parametrize(
@@ -165,7 +165,7 @@ def test_bytes_that_are_no_text_are_found_as_they_are():
 )  # fmt: skip
 def test_headers_are_searched(query, found):
     headers = [("trace", b"abc123"), ("trace", b"def"), ("a.b:c", b"4"), ("none", None), ("raw", b"\xff")]
-    assert found == is_found(headers=[*headers, ("type", b"text/plain; charset=utf-8")], **query)
+    assert is_found(headers=[*headers, ("type", b"text/plain; charset=utf-8")], **query) == found
 
 
 def test_no_path_makes_a_search_visit_a_part_of_a_document_twice(monkeypatch):
@@ -201,4 +201,4 @@ async def test_searches_rest_only_while_other_clients_send_requests(monkeypatch)
     await searches.pause()
     clock.time = lambda: 5.0 + search.QUIET_S
     await searches.pause()
-    assert [search.REST_S, 2 * search.REST_S] == pytest.approx(rests)
+    assert pytest.approx(rests) == [search.REST_S, 2 * search.REST_S]

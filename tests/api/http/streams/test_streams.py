@@ -33,14 +33,14 @@ async def send(api, *values: bytes, partition: int = 0, key: bytes | None = None
 async def send_batch(api, batch, partition: int = 0) -> None:
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", f"{TOPIC}/partitions/{partition}/records", data=bytes(batch), headers=headers)
-    assert 200 == answer.status, answer
+    assert answer.status == 200, answer
 
 
 @asynccontextmanager
 async def stream_of(api, query: str = "", *, subpath: str = "", node: int = 1, **headers: str):
     url = api.cluster.url(f"{TOPIC}{subpath}/records:stream?{query}", node=node)
     async with api.cluster.client.get(url, headers=SSE | headers) as response:
-        assert 200 == response.status, await response.text()
+        assert response.status == 200, await response.text()
         yield await Events(response).begun()
 
 
@@ -50,10 +50,10 @@ async def test_records_come_as_in_a_fetch_and_as_they_are_written(api):
     async with stream_of(api) as events:
         await send(api, b"a", b"b", key=b"k")
         found = [await events.next() for _ in range(2)]
-        assert (await api.fetch(query="offset=1")).body["records"] == [record for _, record in found]
+        assert [record for _, record in found] == (await api.fetch(query="offset=1")).body["records"]
         await send(api, b"c")
-        assert ["c"] == await events.values(1)
-        assert "4" == events.last_id
+        assert await events.values(1) == ["c"]
+        assert events.last_id == "4"
 
 
 @pytest.mark.sampled(2)
@@ -66,8 +66,8 @@ async def test_a_stream_begins_where_it_is_asked_to(api, query, values):
     await send(api, b"a", b"b", b"c")
     answer = await api("GET", f"{TOPIC}/records:stream?timeout=0&{query}", headers=NDJSON)
     start, *records, end = answer.body
-    assert list(values) == [record["value"]["data"] for record in records]
-    assert ({"event": "start", "id": str(3 - len(values))}, "3", "finished") == (start, end["id"], end["reason"])
+    assert [record["value"]["data"] for record in records] == list(values)
+    assert (start, end["id"], end["reason"]) == ({"event": "start", "id": str(3 - len(values))}, "3", "finished")
 
 
 @pytest.mark.ci
@@ -83,12 +83,12 @@ async def test_a_stream_resumes_exactly_where_it_was_interrupted_in_all_partitio
         async with stream_of(api, "offset=earliest", node=1 + step % 2, **last_id) as events:
             found += await events.values(1)
             last_id = {"Last-Event-ID": events.last_id}
-    assert sorted(sent) == sorted(found)
+    assert sorted(found) == sorted(sent)
     async with stream_of(api, **last_id):
         pass
     await send(api, b"late", partition=2)
     async with stream_of(api, "offset=earliest", **last_id) as events:
-        assert ["late"] == await events.values(1)
+        assert await events.values(1) == ["late"]
 
 
 async def test_a_client_that_has_got_nothing_yet_resumes_too(api):
@@ -97,16 +97,16 @@ async def test_a_client_that_has_got_nothing_yet_resumes_too(api):
         pass
     await send(api, b"meanwhile")
     async with stream_of(api, **{"Last-Event-ID": events.last_id}) as events:
-        assert ["meanwhile"] == await events.values(1)
+        assert await events.values(1) == ["meanwhile"]
 
 
 async def test_a_stream_resumes_at_the_id_in_the_query_unless_the_header_has_one(api):
     await api.topic()
     await send(api, b"a", b"b", b"c")
     async with stream_of(api, "offset=earliest&lastEventId=1") as events:
-        assert ["b"] == await events.values(1)
+        assert await events.values(1) == ["b"]
     async with stream_of(api, "lastEventId=1", **{"Last-Event-ID": "2"}) as events:
-        assert ["c"] == await events.values(1)
+        assert await events.values(1) == ["c"]
     assert "twice" in (await api("GET", f"{TOPIC}/records:stream?lastEventId=1&lastEventId=2")).body["message"]
 
 
@@ -117,13 +117,13 @@ async def test_a_leader_change_does_not_end_a_stream(cluster, two_nodes):
     await api.replicated("t", [[1, 2]])
     async with stream_of(api, node=3) as events:
         await send(api, b"a")
-        assert ["a"] == await events.values(1)
+        assert await events.values(1) == ["a"]
         cluster.fence(1)
         await cluster.listeners[0].stop()
         batch = bytes(build_batch([(None, b"b", (), 1)]))
         headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
-        assert 200 == (await api("POST", f"{TOPIC}/partitions/0/records", node=2, data=batch, headers=headers)).status
-        assert ["b"] == await events.values(1)
+        assert (await api("POST", f"{TOPIC}/partitions/0/records", node=2, data=batch, headers=headers)).status == 200
+        assert await events.values(1) == ["b"]
 
 
 async def test_new_partitions_join_the_stream_of_their_topic(api):
@@ -132,8 +132,8 @@ async def test_new_partitions_join_the_stream_of_their_topic(api):
         api.cluster.ask(CreatePartitionsRequest(name="t", partitions_count=2))
         await send(api, b"new", partition=1)
         await send(api, b"old")
-        assert {"new", "old"} == set(await events.values(2))
-        assert "1,1" == events.last_id
+        assert set(await events.values(2)) == {"new", "old"}
+        assert events.last_id == "1,1"
 
 
 async def test_a_stream_of_a_deleted_topic_ends_and_says_so(api, monkeypatch):
@@ -142,28 +142,28 @@ async def test_a_stream_of_a_deleted_topic_ends_and_says_so(api, monkeypatch):
     async with stream_of(api) as events:
         await send(api, b"a")
         await events.next()
-        assert 204 == (await api("DELETE", TOPIC)).status
+        assert (await api("DELETE", TOPIC)).status == 204
         name, end = await events.next()
-        assert ("end", "error", 40401) == (name, end["reason"], end["error_code"])
-        assert "earliest" == events.last_id, "a browser resumes there, and must skip nothing of a new topic (S17)"
+        assert (name, end["reason"], end["error_code"]) == ("end", "error", 40401)
+        assert events.last_id == "earliest", "a browser resumes there, and must skip nothing of a new topic (S17)"
 
 
 async def test_s17_a_stream_that_names_its_topics_id_does_not_resume_in_a_recreated_topic(api):
     await api.topic()
     async with stream_of(api) as events:
         resumed = f"{TOPIC}/records:stream?offset=0&timeout=0&topic_id={events.response.headers['Topic-Id']}"
-    assert 200 == (await api("HEAD", resumed)).status
-    assert 204 == (await api("DELETE", TOPIC)).status
+    assert (await api("HEAD", resumed)).status == 200
+    assert (await api("DELETE", TOPIC)).status == 204
     await api.topic()
-    assert 40401 == (await api("GET", resumed)).body["error_code"]
+    assert (await api("GET", resumed)).body["error_code"] == 40401
 
 
 async def test_a_stopping_node_ends_its_streams(api):
     await api.topic()
     async with stream_of(api) as events:
         api.cluster.context(1).drain()
-        assert ("end", {"reason": "node stops"}) == await events.next()
-        assert b"" == await events.response.content.read()
+        assert await events.next() == ("end", {"reason": "node stops"})
+        assert await events.response.content.read() == b""
 
 
 async def test_no_second_answer_follows_in_a_stream_that_fails(api, monkeypatch):
@@ -218,8 +218,8 @@ async def test_other_work_comes_between_while_a_search_looks_at_records_that_nea
 
     monkeypatch.setattr(RecordFilter, "matches", count)
     answer = await api("GET", f"{TOPIC}/records:stream?offset=0&timeout=0&json=a.a:needle", headers=NDJSON)
-    assert ["start", "end"] == [line["event"] for line in answer.body if line["event"] != "progress"]
-    assert 5000 == sum(in_a_row)
+    assert [line["event"] for line in answer.body if line["event"] != "progress"] == ["start", "end"]
+    assert sum(in_a_row) == 5000
     assert max(in_a_row) <= 2000
 
 
@@ -232,11 +232,11 @@ async def test_a_gap_is_shown(api):
     api.cluster.log("t").damaged = (2, 3)
     async with stream_of(api, **{"Last-Event-ID": "0"}) as events:
         name, gap = await events.next()
-        assert ("gap", 0, 1, 41601) == (name, gap["partition_id"], gap["next_offset"], gap["error_code"])
-        assert ["b"] == await events.values(1)
+        assert (name, gap["partition_id"], gap["next_offset"], gap["error_code"]) == ("gap", 0, 1, 41601)
+        assert await events.values(1) == ["b"]
         name, gap = await events.next()
-        assert ("gap", 3, 50002) == (name, gap["next_offset"], gap["error_code"])
-        assert ["d"] == await events.values(1)
+        assert (name, gap["next_offset"], gap["error_code"]) == ("gap", 3, 50002)
+        assert await events.values(1) == ["d"]
 
 
 @pytest.mark.parametrize("headers", [SSE, NDJSON])
@@ -248,13 +248,13 @@ async def test_json_over_several_lines_stays_in_its_event(api, headers):
     text = answer.body if isinstance(answer.body, bytes) else None
     if text is None:
         _, first, gap, last, _ = answer.body
-        assert ({"a": 1}, "gap", 2, "b") == (
+        assert (
             first["value"]["data"], gap["event"], gap["next_offset"], last["value"]["data"]
-        )  # fmt: skip
+        ) == ({"a": 1}, "gap", 2, "b")  # fmt: skip
     else:
-        assert 5 == text.count(b"\n\n")
+        assert text.count(b"\n\n") == 5
     lines = await api("GET", f"{TOPIC}/partitions/0/records?offset=0&format=json", headers=NDJSON)
-    assert {"a": 1} == lines.body[0]["value"]["data"] if isinstance(lines.body, list) else lines.body["value"]["data"]
+    assert lines.body[0]["value"]["data"] == {"a": 1} if isinstance(lines.body, list) else lines.body["value"]["data"]
 
 
 async def test_an_idle_stream_shows_that_it_lives(api, monkeypatch):
@@ -263,7 +263,7 @@ async def test_an_idle_stream_shows_that_it_lives(api, monkeypatch):
     async with stream_of(api) as events, asyncio.timeout(20):
         for _ in range(3):
             events.last_id = None
-            assert (("heartbeat", {}), "0") == (await events.next_of_any_kind(), events.last_id)
+            assert (await events.next_of_any_kind(), events.last_id) == (("heartbeat", {}), "0")
 
 
 @pytest.mark.ci
@@ -286,7 +286,7 @@ async def test_a_slow_reader_is_waited_for(api, monkeypatch):
             seen = len(reads)
             await asyncio.sleep(0.2)
         assert 0 < max(reads) < 60
-        assert 100 == len(await events.values(100))
+        assert len(await events.values(100)) == 100
 
 
 @pytest.mark.ci
@@ -312,7 +312,7 @@ async def test_more_partitions_than_connections_to_their_leader(two_nodes, monke
         for step in range(3):
             for partition in range(4):
                 await send(api, b"%d.%d" % (step, partition), partition=partition)
-                assert [f"{step}.{partition}"] == await events.values(1)
+                assert await events.values(1) == [f"{step}.{partition}"]
 
 
 async def test_a_wait_that_fails_costs_a_pause_and_no_record(api, monkeypatch):
@@ -326,7 +326,7 @@ async def test_a_wait_that_fails_costs_a_pause_and_no_record(api, monkeypatch):
     await api.topic()
     async with stream_of(api) as events:
         await send(api, b"a")
-        assert ["a"] == await events.values(1)
+        assert await events.values(1) == ["a"]
         await until(lambda: len(failed_s) > 3)
         assert failed_s[3] - failed_s[0] >= 3 * tails.FAILED_PAUSE_S
 
@@ -338,9 +338,9 @@ async def test_streams_share_their_waits_and_leave_none_behind(two_nodes):
     waits = api.cluster.apps[0][tails.TAILS]._waits
     for _ in range(3):
         async with stream_of(api) as one, stream_of(api) as other:
-            await until(lambda: [2, 2] == [len(wait.watchers) for wait in waits.values()])
+            await until(lambda: [len(wait.watchers) for wait in waits.values()] == [2, 2])
             await send(api, b"a", partition=1)
-            assert ["a"] == await one.values(1) == await other.values(1)
+            assert await one.values(1) == await other.values(1) == ["a"]
         for partition in (0, 1):
             await send(api, b"b", partition=partition)
         await until(lambda: not waits)
@@ -356,10 +356,10 @@ async def test_streams_share_their_waits_and_leave_none_behind(two_nodes):
 async def test_a_mistake_is_refused_before_the_stream_begins(api, query, status):
     await api.topic()
     answer = await api("GET", f"{TOPIC}/records:stream?{query}")
-    assert status == answer.status, answer
-    assert 400 == (await api("GET", f"{TOPIC}/records:stream", headers={"Last-Event-ID": "1,1"})).status
-    assert 404 == (await api("GET", f"{TOPIC}/partitions/7/records:stream")).status
-    assert 200 == (await api("HEAD", f"{TOPIC}/records:stream")).status
+    assert answer.status == status, answer
+    assert (await api("GET", f"{TOPIC}/records:stream", headers={"Last-Event-ID": "1,1"})).status == 400
+    assert (await api("GET", f"{TOPIC}/partitions/7/records:stream")).status == 404
+    assert (await api("HEAD", f"{TOPIC}/records:stream")).status == 200
 
 
 @pytest.mark.sampled(4)
@@ -384,8 +384,8 @@ async def test_a_search_finds_just_what_matches(two_nodes, query, found, compres
         start, *records, end = answer.body
         for kind, lines in ((StreamEvent, [start, end]), (FetchedRecord, records)):
             msgspec.convert(lines, list[kind])
-        assert found == [record["offset"] for record in records]
-        assert ("6", 6, 0) == (end["id"], end["searched_records"], end["remaining_records"])
+        assert [record["offset"] for record in records] == found
+        assert (end["id"], end["searched_records"], end["remaining_records"]) == ("6", 6, 0)
 
 
 @pytest.mark.sampled(1)
@@ -400,7 +400,7 @@ async def test_a_batch_that_is_more_work_than_one_answer_is_sent_whole(api, quer
     await send(api, b"needle")
     answer = await api("GET", f"{TOPIC}/records:stream?offset=15&timeout=0&{query}", headers=NDJSON)
     expected = [*range(19, 300, 10), 300] if query else list(range(15, 301))
-    assert expected == [line["offset"] for line in answer.body if "event" not in line]
+    assert [line["offset"] for line in answer.body if "event" not in line] == expected
 
 
 async def test_a_search_reports_an_unreadable_record_and_goes_on_in_the_same_batch(api):
@@ -409,7 +409,7 @@ async def test_a_search_reports_an_unreadable_record_and_goes_on_in_the_same_bat
     await send_batch(api, build_batch([(None, b"needle", headers, 1) for headers in ((), too_many, ())]))
     answer = await api("GET", f"{TOPIC}/records:stream?offset=0&timeout=0&contains=needle", headers=NDJSON)
     lines = [line.get("event") or line["offset"] for line in answer.body if line.get("event") != "progress"]
-    assert ["start", 0, "gap", 2, "end"] == lines
+    assert lines == ["start", 0, "gap", 2, "end"]
 
 
 async def test_a_search_counts_records_and_not_offsets(api):
@@ -417,6 +417,6 @@ async def test_a_search_counts_records_and_not_offsets(api):
     await send(api, b"a", b"b", b"c")
     await send(api, b"x" * search.THREAD_RECORD_BYTES_MIN + b"needle")
     answer = await api("GET", f"{TOPIC}/records:stream?offset=1&timeout=0&contains=needle", headers=NDJSON)
-    assert (3, 3) == (answer.body[1]["offset"], answer.body[2]["searched_records"])
+    assert (answer.body[1]["offset"], answer.body[2]["searched_records"]) == (3, 3)
     sparse = b"".join(build_batch([(None, b"v", (), 1)] * 2, base_offset=offset) for offset in (0, 100))
-    assert 3 == search.count_records(Batches(sparse, 1, 102, 102, 0, 102, None, 102, committed_only=False))
+    assert search.count_records(Batches(sparse, 1, 102, 102, 0, 102, None, 102, committed_only=False)) == 3

@@ -36,14 +36,14 @@ class Reader(StreamReader):
 
 async def test_l6_each_reached_partition_is_read_once_and_then_the_second_failure_ends_the_stream():
     with closing(Reader(UNREACHED, UNREACHED, REACHED, UNREACHED, REACHED)) as reader:
-        assert [2, 4] == [(await reader.read(1)).partition for _ in range(2)]
+        assert [(await reader.read(1)).partition for _ in range(2)] == [2, 4]
         with pytest.raises(ApiError):
             await reader.read(1)
-    assert [0, 2, 4, 1] == reader.fetched
+    assert reader.fetched == [0, 2, 4, 1]
 
 
 @pytest.mark.parametrize(("first_leader", "status"), [(NO_LEADER, 503), (UNREACHED, 429), (UNREACHED, 507)])
 async def test_neither_a_failure_elsewhere_nor_an_answer_counts_against_the_leader(first_leader, status):
     with closing(Reader(first_leader, UNREACHED, status=status)) as reader:
         assert await reader.read(1) is None
-    assert [0, 1] == reader.fetched
+    assert reader.fetched == [0, 1]

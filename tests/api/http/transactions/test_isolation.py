@@ -64,8 +64,8 @@ async def test_every_way_to_read_has_the_same_records_and_the_same_end(api, quer
 
     v2 = "/topics/mixed/partitions/0"
     fetched = await get(f"{C}{v2}/records?offset=0")
-    assert (end, 11, 13) == tuple(map(fetched.body.get, ("next_offset", "last_stable_offset", "high_watermark")))
-    assert "true" == fetched.headers["Stream-Up-To-Date"]
+    assert tuple(map(fetched.body.get, ("next_offset", "last_stable_offset", "high_watermark"))) == (end, 11, 13)
+    assert fetched.headers["Stream-Up-To-Date"] == "true"
     pulled = await api("POST", f"{C}{v2}/records:consume?timeout=0{query}", json={"from_beginning": True}, node=node)
     for records in (
         fetched.body["records"],
@@ -74,14 +74,14 @@ async def test_every_way_to_read_has_the_same_records_and_the_same_end(api, quer
         (await get(f"{v2}/records?offset=0", JSON_V2)).body,
         (await get(f"{C}{v2}/records:stream?offset=0&timeout=0", NDJSON)).body,
     ):
-        assert offsets == offsets_of(records)
+        assert offsets_of(records) == offsets
     *found, last = (await get(f"{C}{v2}/records:stream?offset=0&timeout=0&contains=2", NDJSON)).body
-    assert [at for at in offsets if at in (2, 12)] == offsets_of(found)
-    assert (str(end), 0) == (last["id"], last["remaining_records"])
-    assert end == (await get(f"{C}{v2}/offset?timestamp={2**60}")).body["offset"]
-    assert end == (await get(f"{v2}/offsets?")).body["end_offset"]
-    assert end == (await get(f"{C}{v2}/records?offset=latest")).body["next_offset"]
-    assert end == (await get(f"{C}{v2}/records?offset=99")).body["latest_offset"]
+    assert offsets_of(found) == [at for at in offsets if at in (2, 12)]
+    assert (last["id"], last["remaining_records"]) == (str(end), 0)
+    assert (await get(f"{C}{v2}/offset?timestamp={2**60}")).body["offset"] == end
+    assert (await get(f"{v2}/offsets?")).body["end_offset"] == end
+    assert (await get(f"{C}{v2}/records?offset=latest")).body["next_offset"] == end
+    assert (await get(f"{C}{v2}/records?offset=99")).body["latest_offset"] == end
 
 
 @pytest.mark.sampled(1)
@@ -91,7 +91,7 @@ async def test_the_smallest_fetch_from_any_offset_has_the_next_record(api, query
         answer = (await api.fetch("mixed", 0, f"offset={start}&max_bytes=1{query}")).body
         while not answer["records"] and answer["next_offset"] < end:  # a busy node ends its search early
             answer = (await api.fetch("mixed", 0, f"offset={answer['next_offset']}&max_bytes=1{query}")).body
-        assert [at for at in offsets if at >= start][:1] == offsets_of(answer["records"])
+        assert offsets_of(answer["records"]) == [at for at in offsets if at >= start][:1]
 
 
 @pytest.mark.sampled(1)
@@ -99,20 +99,20 @@ async def test_the_smallest_fetch_from_any_offset_has_the_next_record(api, query
 async def test_an_instance_commits_the_end_with_its_last_record(api, query, offsets, end):
     path = await api.instance("mixed", str(end), settings={"isolation.level": "read_uncommitted"} if query else None)
     await api("POST", f"{path}/positions/beginning", json={"partitions": [{"topic": "mixed", "partition": 0}]})
-    assert offsets == list(await api.poll(path, max_records=len(offsets)))
+    assert list(await api.poll(path, max_records=len(offsets))) == offsets
     await api("POST", f"{path}/offsets")
-    assert {("mixed", 0): end} == await api.committed("mixed")
+    assert await api.committed("mixed") == {("mixed", 0): end}
 
 
 async def test_record_batches_can_be_copied(api, topic):
     data = (await api.fetch("mixed", headers={"Accept": RECORD_BATCH})).body
     await api("POST", f"{C}/topics/{topic}/partitions/0/records", data=data, headers={"Content-Type": RECORD_BATCH})
-    assert ["0", "4", "6"] == await api.values(topic)
+    assert await api.values(topic) == ["0", "4", "6"]
 
 
 async def test_a_marker_without_records_is_no_record(api, topic):
     await api.abort(topic)
-    assert ([], 1) == tuple(map((await api.fetch(topic)).body.get, ("records", "next_offset")))
+    assert tuple(map((await api.fetch(topic)).body.get, ("records", "next_offset"))) == ([], 1)
 
 
 @pytest.mark.ci
@@ -148,22 +148,22 @@ async def test_an_instance_starts_when_a_pending_offset_is_decided(api, topic, c
     await api.produce(topic, 0, "a", "b")
     path = await api.instance(topic)
     pending = await api.open(topic, offset=1)
-    assert {} == await api.poll(path, timeout=0)
+    assert await api.poll(path, timeout=0) == {}
     polled, _ = await asyncio.gather(api.poll(path), pending.end(commits=commits))
-    assert offsets == list(polled)
+    assert list(polled) == offsets
 
 
 async def test_the_states_of_transactions_are_shown_as_json(api):
     partition = api.cluster.running_nodes[0].transactions.partition_of("mixed")
     records = (await api.fetch("__transaction_state", partition, "format=decoded")).body["records"]
     *_, last = (one["value"]["data"] for one in records if one["key"]["data"] == {"transactional_id": "mixed"})
-    assert ("Ongoing", [{"topic": "mixed", "partition": 0}]) == (last["state"], last["partitions"])
+    assert (last["state"], last["partitions"]) == ("Ongoing", [{"topic": "mixed", "partition": 0}])
 
 
 async def test_nodes_of_a_release_without_transactions_get_and_need_nothing_new():
-    assert {} == forwarded_isolation(SimpleNamespace(has_transactions=False), "read_uncommitted")
+    assert forwarded_isolation(SimpleNamespace(has_transactions=False), "read_uncommitted") == {}
     state = {"topic_name": "t", "partition_id": 0, "log_start_offset": 0, "high_watermark": 5, "log_end_offset": 6}
-    assert 5 == msgspec.convert(state | {"size_bytes": 1, "followers": []}, PartitionState).last_stable_offset
+    assert msgspec.convert(state | {"size_bytes": 1, "followers": []}, PartitionState).last_stable_offset == 5
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ async def test_nodes_of_a_release_without_transactions_get_and_need_nothing_new(
 async def test_kraft_consume_counts_records_and_ends_before_an_open_transaction(api, options, printed):
     command = [KRAFT, "-b", api.cluster.url(""), "consume", "mixed", *options.split()]
     process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
-    assert (printed.split(), 0) == ((await process.communicate())[0].decode().split(), process.returncode)
+    assert ((await process.communicate())[0].decode().split(), process.returncode) == (printed.split(), 0)
 
 
 @pytest.mark.sampled(1)
@@ -204,9 +204,9 @@ async def test_a_compiled_node_gives_the_same_answers(api, monkeypatch, isolatio
         for method, path, accept in reads:
             body = {"from_beginning": True} if method == "POST" else None
             found = await api(method, f"{path}&isolation={isolation}", json=body, headers={"Accept": accept})
-            assert 200 == found.status, (path, found)
+            assert found.status == 200, (path, found)
             answers[is_compiled].append((found.body, found.headers.get("Stream-Next-Offset")))
-    assert answers[False] == answers[True]
+    assert answers[True] == answers[False]
 
 
 async def test_a_read_of_several_partitions_is_in_messagepack_only_for_a_client_that_prefers_it(api):
@@ -215,6 +215,6 @@ async def test_a_read_of_several_partitions_is_in_messagepack_only_for_a_client_
         return await api("POST", path, json={"from_beginning": True}, headers={"Accept": accept})
 
     [part] = msgspec.msgpack.decode((await consume(f"{MSGPACK}, {JSON}")).body)["partition_data_list"]
-    assert ([b"0", b"4", b"6"], 11) == ([record["value"] for record in part["records"]], part["next_offset"])
+    assert ([record["value"] for record in part["records"]], part["next_offset"]) == ([b"0", b"4", b"6"], 11)
     for accept, query in ((f"{JSON}, {MSGPACK}", ""), ("text/plain", ""), (MSGPACK, "?format=binary")):
-        assert JSON == (await consume(accept, query)).headers["Content-Type"]
+        assert (await consume(accept, query)).headers["Content-Type"] == JSON

@@ -50,7 +50,7 @@ def kraft(api, capfd):
             capfd.readouterr()
             ended = await asyncio.to_thread(run, ["-b", api.cluster.url(""), "--timeout", "60", *arguments])
             out, err = capfd.readouterr()
-        assert code == ended, err
+        assert ended == code, err
         return out + err if code else out
 
     return call
@@ -69,7 +69,7 @@ async def listed(api, query):
             page = await answer.json()
         pages.append([one["transactional_id"] for one in page["data"]])
         url = page["metadata"]["next"]
-    assert (sum(map(len, pages)), []) == (page["total_count"], page["unanswered"])
+    assert (page["total_count"], page["unanswered"]) == (sum(map(len, pages)), [])
     return pages
 
 
@@ -79,7 +79,7 @@ def name_at(transactions, broker_id):
 
 @pytest.mark.ci
 async def test_looking_creates_no_topic_and_wrong_commands_are_explained(api, kraft):
-    assert "" == await kraft("transaction", "list") == await kraft("transaction", "list", "--hanging")
+    assert await kraft("transaction", "list") == await kraft("transaction", "list", "--hanging") == ""
     assert "no transactional id 'x'" in await kraft("transaction", "describe", "x", code=3)
     assert "no transactional id 'x'" in await kraft("transaction", "abort", "x", "-y", code=3)
     assert "confirm with -y" in await kraft("transaction", "abort", "x", code=1)
@@ -95,15 +95,15 @@ async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kr
     await asyncio.gather(*map(transactions.init, short + long))
     await transactions.begin("id-7", "t")
     (whole,) = await listed(api, "")
-    assert (sorted(short), long) == (whole[:-3], sorted(whole[-3:]))
-    assert [whole[at : at + 3] for at in range(0, 40, 3)] == await listed(api, "limit=3")
-    assert [["id-7"]] == await listed(api, "state=open")
-    assert [["a b+c&d"]] == await listed(api, f"contains={quote('+c&')}")
+    assert (whole[:-3], sorted(whole[-3:])) == (sorted(short), long)
+    assert await listed(api, "limit=3") == [whole[at : at + 3] for at in range(0, 40, 3)]
+    assert await listed(api, "state=open") == [["id-7"]]
+    assert await listed(api, f"contains={quote('+c&')}") == [["a b+c&d"]]
     monkeypatch.setattr(search, "PAGE_BYTES", 30)
     pages = await listed(api, "")
-    assert (whole, 1) == ([name for page in pages for name in page], len(pages[-1]))
+    assert ([name for page in pages for name in page], len(pages[-1])) == (whole, 1)
     rows = json.loads(await kraft("transaction", "list", "--limit", "20", "--format", "json"))
-    assert whole[:20] == [row["transactional_id"] for row in rows]
+    assert [row["transactional_id"] for row in rows] == whole[:20]
 
 
 @pytest.mark.ci
@@ -111,11 +111,11 @@ async def test_any_id_is_described_and_aborted_and_stays_text(transactions, kraf
     for name in ODD:
         await transactions.begin(name, "t")
         shown = await kraft("transaction", "describe", name) + await kraft("transaction", "list", "--open")
-        assert (5, 2, 1) == (shown.count("\n"), shown.count("Ongoing"), shown.count("t-0")), shown
+        assert (shown.count("\n"), shown.count("Ongoing"), shown.count("t-0")) == (5, 2, 1), shown
         aborted = json.loads(await kraft("transaction", "abort", name, "-y", "--format", "json"))
-        assert (name, "Abort") == (aborted["transactional_id"], aborted["state"][-5:])
+        assert (aborted["transactional_id"], aborted["state"][-5:]) == (name, "Abort")
         await transactions.init(name)  # waits for the end
-    assert len(ODD) == len(transactions.replica("t").log.aborted_transactions(0, 2 * len(ODD)))
+    assert len(transactions.replica("t").log.aborted_transactions(0, 2 * len(ODD))) == len(ODD)
     await transactions.commit("done", await transactions.begin("done", "t"))
     assert "CompleteCommit" in await kraft("transaction", "abort", "done", "-y", code=4)
 
@@ -126,27 +126,27 @@ async def test_every_node_names_the_command_that_ends_an_orphan(api, transaction
     nodes, name = api.cluster.running_nodes, name_at(transactions, 3)
     owned = await transactions.begin(name, "t", 1)
     await transactions.write(UNKNOWN_PRODUCER, "t")
-    assert ["orphaned"] == await transactions.check()
+    assert await transactions.check() == ["orphaned"]
     command = "kraft transaction abort --partition t-0 --producer-id 4242"
     await until(lambda: all(command in str(node.health().reasons) for node in nodes))
     assert command in await kraft("status", code=5)
-    assert ["orphaned", "t-0", "4242", "0", "-"] == (await kraft("transaction", "list", "--hanging")).split()[5:]
+    assert (await kraft("transaction", "list", "--hanging")).split()[5:] == ["orphaned", "t-0", "4242", "0", "-"]
     monkeypatch.setattr(transaction_series, "LATE_MS", -900_001)
     scraped = await Scraped.all(api)
-    assert 1 == scraped.sum("kraft_transactions_hanging") == scraped.sum("kraft_transactions_open")
-    assert 2 == scraped.sum("kafka_cluster_partition_laststableoffsetlag", topic="t")
-    assert 2 == scraped.sum("kafka_server_replicamanager_partitionswithlatetransactionscount")
+    assert scraped.sum("kraft_transactions_hanging") == scraped.sum("kraft_transactions_open") == 1
+    assert scraped.sum("kafka_cluster_partition_laststableoffsetlag", topic="t") == 2
+    assert scraped.sum("kafka_server_replicamanager_partitionswithlatetransactionscount") == 2
 
-    assert 409 == (await abort_orphan(api, owned, 1, node=2)).status
+    assert (await abort_orphan(api, owned, 1, node=2)).status == 409
     await kraft(*command.split()[1:], "-y")
-    assert ((4242, 0),) == transactions.replica("t").log.aborted_transactions(0, 2)
-    assert 404 == (await abort_orphan(api, UNKNOWN_PRODUCER, node=2)).status
+    assert transactions.replica("t").log.aborted_transactions(0, 2) == ((4242, 0),)
+    assert (await abort_orphan(api, UNKNOWN_PRODUCER, node=2)).status == 404
     await transactions.commit(name, owned)
-    assert [] == await transactions.check()
+    assert await transactions.check() == []
     await until(lambda: all(node.health().healthy for node in nodes))
     scraped = await Scraped.all(api)
-    assert 1 == scraped.sum("kraft_transactions_ended_total", outcome="committed")
-    assert 0 == scraped.sum("kafka_cluster_partition_laststableoffsetlag") == scraped.sum("kraft_transactions_open")
+    assert scraped.sum("kraft_transactions_ended_total", outcome="committed") == 1
+    assert scraped.sum("kafka_cluster_partition_laststableoffsetlag") == scraped.sum("kraft_transactions_open") == 0
 
 
 @pytest.mark.ci
@@ -161,14 +161,14 @@ async def test_a_node_that_is_away_is_named_and_nothing_is_aborted_in_doubt(api,
     await until(lambda: transactions.node.image.leader_of(transactions.node.image.topic("far"), 0) is None)
     await transactions.commit(here, decided, waits=False)
 
-    assert ["no_coordinator", "unfinished"] == await transactions.check()
+    assert await transactions.check() == ["no_coordinator", "unfinished"]
     shown = await kraft("transaction", "list", code=5)
     assert all(text in shown for text in ("PrepareCommit", "may be incomplete: __transaction_state-"))
     assert f"broker {away} is" in await kraft("transaction", "list", "--hanging", code=5)
     assert "no leader" in await kraft("transaction", "describe", here)
-    assert 409 == (await api("POST", f"{C}/transactions/{here}/abort")).status
+    assert (await api("POST", f"{C}/transactions/{here}/abort")).status == 409
     refused = await abort_orphan(api, undecided)
-    assert (503, 1) == (refused.status, transactions.replica("t").log.log_end_offset)
+    assert (refused.status, transactions.replica("t").log.log_end_offset) == (503, 1)
     assert "can't be asked" in refused.body["message"]
 
 
@@ -182,7 +182,7 @@ async def test_an_orphan_whose_producer_writes_meanwhile_is_left_alone(api, tran
         return found
 
     monkeypatch.setattr(transactions.node.coordinators.transaction_search, "unfinished_of", ask_then_write)
-    assert 409 == (await abort_orphan(api, UNKNOWN_PRODUCER)).status
+    assert (await abort_orphan(api, UNKNOWN_PRODUCER)).status == 409
     assert transactions.replica("t").log.has_open_transaction(*UNKNOWN_PRODUCER)
 
 
@@ -201,13 +201,13 @@ async def test_a_coordinator_goes_on_where_its_partition_is_moved(api, transacti
     producer = await transactions.begin(name, "t")
     await kraft("partition", "move", "__transaction_state", "--to", "2", "-y")
     await transactions.commit(name, producer)
-    assert 2 == transactions.node.transactions.coordinator_of(name).broker_id
-    assert 2 == transactions.replica("t").last_stable_offset
+    assert transactions.node.transactions.coordinator_of(name).broker_id == 2
+    assert transactions.replica("t").last_stable_offset == 2
 
 
 async def test_a_former_coordinator_does_not_deny_a_transaction(transactions):
     found = await transactions.node.calls.call(1, search.FindUnfinished({0: 99, 1: 0}, frozenset({1})))
-    assert [0] == list(found.unanswered)
+    assert list(found.unanswered) == [0]
 
 
 @pytest.mark.ci
@@ -221,15 +221,15 @@ async def test_only_a_lasting_trouble_counts_and_a_new_coordinator_starts_again(
     producer = await transactions.begin("long", "t")
     await transactions.write(producer, "t", 1)  # its coordinator does not know of this partition
     transactions.node.coordinators.hanging_watch._leadership_changed.clear()
-    assert [] == await after(0) == await after(100_000)
+    assert await after(0) == await after(100_000) == []
     assert not transactions.node.coordinators.hanging_watch.is_unchecked, (
         "only an inherited transaction leaves health unknown (H4)"
     )
-    assert ["orphaned"] == await after(600_000)
-    assert ["orphaned", "overdue"] == await after(200_000)
+    assert await after(600_000) == ["orphaned"]
+    assert await after(200_000) == ["orphaned", "overdue"]
     transactions.node.transactions.shard("long").resign()
     await transactions.start()
-    assert ["orphaned"] == await after(0)
+    assert await after(0) == ["orphaned"]
 
 
 def test_reports_are_summed_and_other_releases_read_them():
@@ -237,7 +237,7 @@ def test_reports_are_summed_and_other_releases_read_them():
         linked: tuple[int, ...]
 
     sent = msgpack.encode(BrokerReport(linked=(2,), hanging_transactions=(HangingTransactions("new", 2, "t", 0, 7),)))
-    assert EarlierReport((2,)) == msgpack.decode(sent, type=EarlierReport)
+    assert msgpack.decode(sent, type=EarlierReport) == EarlierReport((2,))
     later, earlier = (msgpack.decode(one, type=BrokerReport) for one in (sent, msgpack.encode(EarlierReport(()))))
     troubles = troubles_of({1: later, 2: earlier, 3: later}, controller_id=1, silent=(), without_disk=())
-    assert (HangingTransactions("new", 4, "t", 0, 7),) == troubles.hanging_transactions
+    assert troubles.hanging_transactions == (HangingTransactions("new", 4, "t", 0, 7),)

@@ -27,9 +27,9 @@ async def test_a_time_of_a_clock_that_is_ahead_becomes_the_leaders(api):
     await api.topic()
     now_ms = time.time_ns() // 1_000_000
     answer = await forward(api, now_ms + MONTH_MS - 5, clock_ms=now_ms + MONTH_MS)
-    assert 200 == answer.status, answer.body
+    assert answer.status == 200, answer.body
     stored = [record["timestamp"] for record in (await api.fetch()).body["records"]]
-    assert 2 == len(stored)
+    assert len(stored) == 2
     assert all(abs(timestamp - now_ms) < 30_000 for timestamp in stored)
 
 
@@ -37,15 +37,15 @@ async def test_a_time_of_a_clock_that_is_ahead_becomes_the_leaders(api):
 async def test_a_time_of_a_client_stays(api, clock_ms):
     await api.topic()
     now_ms = time.time_ns() // 1_000_000
-    assert 200 == (await forward(api, now_ms - DAY_MS, clock_ms=now_ms + clock_ms)).status
-    assert [now_ms - DAY_MS] * 2 == [record["timestamp"] for record in (await api.fetch()).body["records"]]
+    assert (await forward(api, now_ms - DAY_MS, clock_ms=now_ms + clock_ms)).status == 200
+    assert [record["timestamp"] for record in (await api.fetch()).body["records"]] == [now_ms - DAY_MS] * 2
 
 
 async def test_the_present_time_of_a_client_stays_between_two_clocks_that_count_as_right(api):
     await api.topic()
     sent_ms = time.time_ns() // 1_000_000 + 200_000
-    assert 200 == (await forward(api, sent_ms, clock_ms=sent_ms)).status
-    assert [sent_ms] * 2 == [record["timestamp"] for record in (await api.fetch()).body["records"]]
+    assert (await forward(api, sent_ms, clock_ms=sent_ms)).status == 200
+    assert [record["timestamp"] for record in (await api.fetch()).body["records"]] == [sent_ms] * 2
 
 
 async def test_a_time_from_before_the_clock_was_set_back_is_corrected(api, monkeypatch):
@@ -56,7 +56,7 @@ async def test_a_time_from_before_the_clock_was_set_back_is_corrected(api, monke
     batch = bytes(build_batch([(None, b"v", (), right_ms + MONTH_MS - 5)]))
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", "/v3/clusters/-/topics/t/partitions/0/records", data=batch, headers=headers)
-    assert 200 == answer.status, answer.body
+    assert answer.status == 200, answer.body
     (record,) = (await api.fetch()).body["records"]
     assert abs(record["timestamp"] - right_ms) < 30_000
 
@@ -65,9 +65,9 @@ async def test_s18_a_corrupt_batch_gets_no_valid_crc(api):
     await api.topic()
     now_ms = time.time_ns() // 1_000_000
     answer = await forward(api, now_ms + MONTH_MS - 5, clock_ms=now_ms + MONTH_MS, flipped=-1)
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "CRC" in answer.body["message"]
-    assert [] == (await api.fetch()).body["records"]
+    assert (await api.fetch()).body["records"] == []
 
 
 def test_a_first_timestamp_that_cannot_be_shifted_stays():
@@ -76,4 +76,4 @@ def test_a_first_timestamp_that_cannot_be_shifted_stays():
     shift_timestamps(batch, 0, delta_ms=0)  # for its CRC
     sent = bytes(batch)
     correct_timestamps(batch, iterate_batches(batch), sent_ms=MONTH_MS, now_ms=0)
-    assert sent == batch
+    assert batch == sent

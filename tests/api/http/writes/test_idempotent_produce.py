@@ -60,7 +60,7 @@ def offsets_of(body: dict) -> list[int]:
 def says_duplicate(body: dict) -> bool:
     results = body.get("successes", [body])
     said = {result.get("duplicate", False) for result in results}
-    assert 1 == len(said)
+    assert len(said) == 1
     return said.pop()
 
 
@@ -69,7 +69,7 @@ async def led_by_two(two_nodes: Api) -> Api:
     """Topic t; requests go to node 1, partition 0 is led by node 2."""
     assignment = [{"partition_id": 0, "broker_ids": [2]}]
     body = {"topic_name": "t", "replicas_assignments": assignment}
-    assert 201 == (await two_nodes("POST", "/v3/clusters/-/topics", json=body)).status
+    assert (await two_nodes("POST", "/v3/clusters/-/topics", json=body)).status == 201
     return two_nodes
 
 
@@ -84,13 +84,13 @@ async def test_what_is_sent_twice_is_stored_once_and_answered_with_the_same_offs
         first = await api("POST", path, data=body, headers=headers, node=node)
         assert first.status in (200, 207), first.body
         again = await api("POST", path, data=body, headers=headers, node=3 - node)
-        assert first.status == again.status
-        assert offsets_of(first.body) == offsets_of(again.body)
+        assert again.status == first.status
+        assert offsets_of(again.body) == offsets_of(first.body)
         assert not says_duplicate(first.body)
         assert says_duplicate(again.body)
-        assert node * count == len(api.cluster.records("t"))
+        assert len(api.cluster.records("t")) == node * count
         following = await api("POST", path, data=body, headers={**headers, **producer(count, producer_id=1 + node)})
-        assert 409 == following.status, "another producer has not sent what comes before it"
+        assert following.status == 409, "another producer has not sent what comes before it"
 
 
 async def test_a_batch_carries_its_producer_itself(led_by_two):
@@ -99,18 +99,22 @@ async def test_a_batch_carries_its_producer_itself(led_by_two):
     batch = bytes(build_batch([(None, b"x", (), 7)] * 2, producer_id=7, producer_epoch=0, base_sequence=0))
     first = await api("POST", PARTITION, data=batch, headers=headers)
     again = await api("POST", PARTITION, data=batch, headers=headers)
-    assert (200, 0, 1, None) == (
-        first.status,
-        *(first.body.get(n) for n in ("base_offset", "last_offset", "duplicate")),
+    assert (first.status, *(first.body.get(n) for n in ("base_offset", "last_offset", "duplicate"))) == (
+        200,
+        0,
+        1,
+        None,
     )
-    assert (200, 0, 1, True) == (
-        again.status,
-        *(again.body.get(n) for n in ("base_offset", "last_offset", "duplicate")),
+    assert (again.status, *(again.body.get(n) for n in ("base_offset", "last_offset", "duplicate"))) == (
+        200,
+        0,
+        1,
+        True,
     )
     two = await api("POST", PARTITION, data=batch * 2, headers=headers)
-    assert (400, "not_written") == (two.status, two.body["outcome"])
+    assert (two.status, two.body["outcome"]) == (400, "not_written")
     both = await api("POST", PARTITION, data=batch, headers={**headers, **producer(0)})
-    assert 400 == both.status
+    assert both.status == 400
     assert "Producer-Seq" in both.body["message"]
 
 
@@ -122,12 +126,12 @@ async def test_a_gap_a_fenced_epoch_and_an_older_duplicate_have_their_own_codes(
         return answer.status, answer.body["error_code"], answer.body.get("outcome")
 
     for seq in range(8):
-        assert (200, 200, None) == await send(seq)
-    assert (409, 40901, "not_written") == await send(9)
-    assert (409, 40902, "written") == await send(0), "older than the last five batches"
-    assert (200, 200, None) == await send(0, epoch=1)
-    assert (403, 40302, "not_written") == await send(8)
-    assert 9 == len(api.cluster.records("t"))
+        assert await send(seq) == (200, 200, None)
+    assert await send(9) == (409, 40901, "not_written")
+    assert await send(0) == (409, 40902, "written"), "older than the last five batches"
+    assert await send(0, epoch=1) == (200, 200, None)
+    assert await send(8) == (403, 40302, "not_written")
+    assert len(api.cluster.records("t")) == 9
 
 
 async def test_an_expected_offset_is_looked_at_after_the_duplicate(led_by_two):
@@ -135,9 +139,9 @@ async def test_an_expected_offset_is_looked_at_after_the_duplicate(led_by_two):
     path = f"{RECORDS}?expected_offset=0"
     first = await api("POST", path, json=v3("a"), headers=producer(0))
     again = await api("POST", path, json=v3("a"), headers=producer(0))
-    assert (200, 0, 200, 0) == (first.status, first.body["offset"], again.status, again.body["offset"])
+    assert (first.status, first.body["offset"], again.status, again.body["offset"]) == (200, 0, 200, 0)
     other = await api("POST", path, json=v3("b"), headers=producer(1))
-    assert (412, "not_written") == (other.status, other.body["outcome"])
+    assert (other.status, other.body["outcome"]) == (412, "not_written")
 
 
 @pytest.mark.parametrize(
@@ -157,16 +161,16 @@ async def test_an_expected_offset_is_looked_at_after_the_duplicate(led_by_two):
 async def test_what_is_wrong_with_the_headers_is_named(api, headers, word):
     await api.topic()
     answer = await api("POST", RECORDS, json=v3("a"), headers=headers)
-    assert (400, 40002, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (400, 40002, "not_written")
     assert word in answer.body["message"]
-    assert [] == api.cluster.records("t")
+    assert api.cluster.records("t") == []
 
 
 async def test_a_header_that_is_given_twice_is_refused(api):
     await api.topic()
     headers = [*producer(0).items(), ("Producer-Seq", "1")]
     answer = await api("POST", RECORDS, json=v3("a"), headers=headers)
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "given 2 times" in answer.body["message"]
 
 
@@ -187,11 +191,11 @@ async def test_a_header_that_is_given_twice_is_refused(api):
 async def test_a_request_of_several_partitions_or_batches_has_no_sequence(api, path, media_type, body, word):
     await api.topic(partitions=2, max_message_bytes="10000")
     answer = await api("POST", path, data=body, headers={"Content-Type": media_type, **producer(0)})
-    assert (400, 40002, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"]), (
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (400, 40002, "not_written"), (
         answer.body
     )
     assert word in answer.body["message"]
-    assert [] == api.cluster.records("t") + api.cluster.records("t", 1)
+    assert api.cluster.records("t") + api.cluster.records("t", 1) == []
 
 
 async def test_a_chunked_body_is_one_document(api):
@@ -205,18 +209,18 @@ async def test_a_chunked_body_is_one_document(api):
     document = json.dumps(v3("a")).encode()
     headers = {"Content-Type": "application/json", **producer(0)}
     answer = await api("POST", RECORDS, data=chunks(document[:5], document[5:]), headers=headers)
-    assert (200, 0) == (answer.status, answer.body["offset"])
+    assert (answer.status, answer.body["offset"]) == (200, 0)
     answer = await api("POST", RECORDS, data=chunks(document, document), headers=headers)
-    assert (400, "not_written") == (answer.status, answer.body["outcome"])
-    assert 1 == len(api.cluster.records("t"))
+    assert (answer.status, answer.body["outcome"]) == (400, "not_written")
+    assert len(api.cluster.records("t")) == 1
 
 
 async def test_a_partition_that_is_not_there_and_a_record_that_is_too_large(api):
     await api.topic(max_message_bytes="1000")
     answer = await api("POST", f"{TOPIC}/partitions/9/records", json={}, headers=producer(0))
-    assert (404, 40402, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (404, 40402, "not_written")
     answer = await api("POST", RECORDS, json=v3("x" * 2000), headers=producer(0))
-    assert (413, "not_written") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (413, "not_written")
 
 
 # -- a proxying node may send it again after doubt --------------------------------------------------------------------
@@ -227,20 +231,20 @@ async def test_a_leader_that_was_lost_in_the_middle_is_asked_again_and_nothing_i
     api = led_by_two
     api.cluster.nodes[1].append_failures = [LOST, LOST]
     answer = await api("POST", RECORDS, json=v3("a"), headers=producer(0))
-    assert (200, 0, True) == (answer.status, answer.body["offset"], answer.body["duplicate"])
-    assert 1 == len(api.cluster.records("t"))
+    assert (answer.status, answer.body["offset"], answer.body["duplicate"]) == (200, 0, True)
+    assert len(api.cluster.records("t")) == 1
     api.cluster.nodes[1].append_failures = [LOST]
     answer = await api("POST", RECORDS, json=v3("b"), headers=producer(1), node=2)
-    assert (200, 1) == (answer.status, answer.body["offset"]), "also where the leader itself was asked"
-    assert [b"a", b"b"] == [record.value for record in api.cluster.records("t")]
+    assert (answer.status, answer.body["offset"]) == (200, 1), "also where the leader itself was asked"
+    assert [record.value for record in api.cluster.records("t")] == [b"a", b"b"]
 
 
 async def test_a_plain_produce_is_never_sent_again_after_doubt(led_by_two):
     api = led_by_two
     api.cluster.nodes[1].append_failures = [LOST]
     answer = await api("POST", RECORDS, json=v3("a"))
-    assert (503, 50003, "unknown") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert 1 == len(api.cluster.records("t"))
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "unknown")
+    assert len(api.cluster.records("t")) == 1
 
 
 @waits_for_leaders
@@ -248,8 +252,8 @@ async def test_log_append_time_does_not_hinder_the_second_try(api):
     """It is stamped into the bytes, and no producer may send it."""
     await api.topic(message_timestamp_type="LogAppendTime")
     api.cluster.nodes[0].append_failures = [LOST]
-    assert 200 == (await api("POST", RECORDS, json=v3("a"), headers=producer(0))).status
-    assert 1 == len(api.cluster.records("t"))
+    assert (await api("POST", RECORDS, json=v3("a"), headers=producer(0))).status == 200
+    assert len(api.cluster.records("t")) == 1
 
 
 class TestDoubt:
@@ -265,5 +269,5 @@ class TestDoubt:
         leader.append_failures = [LOST]
         leader.replica_failures = [None, *[RefusedError(code, "not now")] * 50]
         answer = await api("POST", RECORDS, json=v3("a"), headers=producer(0))
-        assert (503, "unknown") == (answer.status, answer.body["outcome"])
-        assert 1 == len(api.cluster.records("t"))
+        assert (answer.status, answer.body["outcome"]) == (503, "unknown")
+        assert len(api.cluster.records("t")) == 1

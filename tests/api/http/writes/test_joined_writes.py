@@ -106,12 +106,12 @@ async def test_the_writes_of_several_users_are_one_batch_and_need_no_request_bet
     now_ms = int(time.time() * 1000)
     sent = [post(topic, str(i), user=("ann", "bob")[i % 2], timestamp=now_ms - i) for i in range(20)]
     receipts = [body for _, body in await together(nodes, node, sent)]
-    assert [20] == await batch_sizes(nodes, topic)
+    assert await batch_sizes(nodes, topic) == [20]
     stored = (await nodes.fetch(topic, node=node)).body["records"]
-    assert [now_ms - i for i in range(20)] == [receipt["timestamp"] for receipt in receipts]
-    assert [(str(i), now_ms - i) for i in range(20)] == [
+    assert [receipt["timestamp"] for receipt in receipts] == [now_ms - i for i in range(20)]
+    assert [
         (stored[receipt["offset"]]["value"]["data"], stored[receipt["offset"]]["timestamp"]) for receipt in receipts
-    ]
+    ] == [(str(i), now_ms - i) for i in range(20)]
 
 
 @pytest.mark.sampled(2)
@@ -132,12 +132,12 @@ async def test_good_invalid_too_large_forbidden_and_throttled_records_each_get_w
         post(topic, "third"),
     ]
     joined = await together(nodes, node, sent)
-    assert [200, 400, 403, 200, 429, 412, 413 if with_too_large else 404, 200] == [status for status, _ in joined]
-    assert ([1, 1, 1] if with_too_large else [3]) == await batch_sizes(nodes, topic)
+    assert [status for status, _ in joined] == [200, 400, 403, 200, 429, 412, 413 if with_too_large else 404, 200]
+    assert await batch_sizes(nodes, topic) == ([1, 1, 1] if with_too_large else [3])
     values = await nodes.values(topic)
-    assert ["first", "second", "third"] == [values[joined[index][1]["offset"]] for index in (0, 3, 7)]
+    assert [values[joined[index][1]["offset"]] for index in (0, 3, 7)] == ["first", "second", "third"]
     for index in (1, 2, 6):
-        assert [joined[index]] == await together(nodes, node, [sent[index]])
+        assert await together(nodes, node, [sent[index]]) == [joined[index]]
 
 
 @pytest.mark.sampled(1)
@@ -152,19 +152,19 @@ async def test_offsets_follow_the_order_of_each_connection(nodes, topic, node):
         )
         for client in range(8)
     ]
-    assert {200} == {status for status, _ in await together(nodes, node, sent, answers_each=6)}
+    assert {status for status, _ in await together(nodes, node, sent, answers_each=6)} == {200}
     await together(nodes, node, [post(topic, "committed", key="last")])
     stored = (await nodes.fetch(topic)).body["records"]
     for client in range(8):
-        assert list("012345") == [one["value"]["data"][0] for one in stored if one["key"]["data"] == str(client)]
+        assert [one["value"]["data"][0] for one in stored if one["key"]["data"] == str(client)] == list("012345")
 
 
 async def test_other_acks_a_condition_and_far_times_get_batches_of_their_own(nodes, topic):
     await led_topic(nodes, topic)
     kinds = [{"query": "?acks=1"}, {}, {"timestamp": 5}] * 2
     sent = [post(topic, "x", query="?expected_offset=0"), *(post(topic, "x", **kind) for kind in kinds)]
-    assert {200} == {status for status, _ in await together(nodes, LEADER, sent)}
-    assert [1, 2, 2, 2] == await batch_sizes(nodes, topic)
+    assert {status for status, _ in await together(nodes, LEADER, sent)} == {200}
+    assert await batch_sizes(nodes, topic) == [1, 2, 2, 2]
 
 
 async def test_writes_without_a_key_share_a_partition_only_while_they_arrive_together(nodes, topic):
@@ -172,32 +172,32 @@ async def test_writes_without_a_key_share_a_partition_only_while_they_arrive_tog
     await nodes.cluster.led(topic, 3)
     for partition in (0, 1, 2, 0):
         answers = await together(nodes, LEADER, [post(topic, "x", key=None)] * (1 + 2 * partition))
-        assert {partition} == {receipt["partition_id"] for _, receipt in answers}
+        assert {receipt["partition_id"] for _, receipt in answers} == {partition}
 
 
 async def test_a_time_that_no_batch_can_hold_refuses_its_own_write_only(nodes, topic):
     await led_topic(nodes, topic)
     answers = await together(nodes, LEADER, [post(topic, "x", timestamp=time_ms) for time_ms in (2**63 - 1, 1000)])
-    assert [400, 200] == [status for status, _ in answers]
+    assert [status for status, _ in answers] == [400, 200]
 
 
 async def test_a_leader_that_knows_of_a_lost_right_refuses_that_user_alone(nodes, topic, monkeypatch):
     await led_topic(nodes, topic)
     monkeypatch.setattr(nodes.cluster.members[OTHER].node.authorizer, "is_off", True)  # as with older metadata
     answers = await together(nodes, OTHER, [post(topic, user, user=user) for user in ("ann", "eve", "bob")])
-    assert [200, 403, 200] == [status for status, _ in answers]
-    assert {"ann", "bob"} == set(await nodes.values(topic))
+    assert [status for status, _ in answers] == [200, 403, 200]
+    assert set(await nodes.values(topic)) == {"ann", "bob"}
 
 
 async def test_a_forwarded_read_has_the_errors_of_the_leader_and_a_long_poll_delays_no_write(nodes, topic, monkeypatch):
     monkeypatch.delattr(Forwarder, "_call")
     await led_topic(nodes, topic)
     beyond = [await nodes.fetch(topic, 0, "offset=7", node=node) for node in (LEADER, OTHER)]
-    assert (416, beyond[0].body) == (beyond[1].status, beyond[1].body)
+    assert (beyond[1].status, beyond[1].body) == (416, beyond[0].body)
     polling = asyncio.ensure_future(nodes.fetch(topic, 0, "offset=0&timeout=30000", node=OTHER))
     await until(lambda: nodes.cluster.members[LEADER].node.calls.records.incoming._calls)
-    assert 200 == (await together(nodes, OTHER, [post(topic, "awaited")]))[0][0]
-    assert ["awaited"] == [one["value"]["data"] for one in (await polling).body["records"]]
+    assert (await together(nodes, OTHER, [post(topic, "awaited")]))[0][0] == 200
+    assert [one["value"]["data"] for one in (await polling).body["records"]] == ["awaited"]
 
 
 @pytest.mark.parametrize("end", ["the answers", "the time", "?acks=1", "?timeout=999"])
@@ -228,9 +228,9 @@ async def test_behind_many_writes_to_several_partitions_new_ones_are_held_and_jo
         may_go_on.set()
     elif end.startswith("?"):  # a write with this query must not be held
         await asyncio.wait_for(together(nodes, LEADER, [post(topic, "v", partition_id=0, query=end)]), 20)
-    assert [(200, offset) for offset in range(3)] == [
-        (status, body["offset"]) for ((status, body),) in await asyncio.gather(*held)
+    assert [(status, body["offset"]) for ((status, body),) in await asyncio.gather(*held)] == [
+        (200, offset) for offset in range(3)
     ]
     may_go_on.set()
-    assert {200} == {status for status, _ in await first}
-    assert end == "the time" or 3 == (await batch_sizes(nodes, topic))[0]
+    assert {status for status, _ in await first} == {200}
+    assert end == "the time" or (await batch_sizes(nodes, topic))[0] == 3

@@ -39,8 +39,8 @@ OUTCOME = st.tuples(st.integers(0, 1), st.integers(9, 10), st.sampled_from([-1, 
 def test_a_batch_has_the_records_and_receipts_of_its_single_entries(rows, is_duplicate, has_date_times):
     decoded = records_v3.batch_decoder.decode(json.dumps({"entries": [entry for entry, _ in rows]})).entries
     entries = BatchEntries(decoded, NOW_MS)
-    assert encode(records_v3.fields_of(decoded, NOW_MS)) == encode(entries.records)
-    assert [entry.named_partition for entry in decoded] == entries.named_partitions
+    assert encode(entries.records) == encode(records_v3.fields_of(decoded, NOW_MS))
+    assert entries.named_partitions == [entry.named_partition for entry in decoded]
 
     partitions, offsets, times, failed = zip(*(outcome for _, outcome in rows), strict=True)
     errors = {index: bad_request("no") for index, has_failed in enumerate(failed) if has_failed}
@@ -57,10 +57,10 @@ def test_a_batch_has_the_records_and_receipts_of_its_single_entries(rows, is_dup
     ]
     failures = [records_v3.failure(decoded[index].id, error) for index, error in errors.items()]
     expected = records_v3.ProduceBatchResponse(successes, failures)
-    assert encode(expected) == records_batch._receipts(produce, entries, written)
+    assert records_batch._receipts(produce, entries, written) == encode(expected)
 
     in_v2 = OffsetsV2(list(map(OffsetV2, partitions, offsets)), duplicate=is_duplicate or UNSET)
-    assert encode(in_v2) == v2_answers._all_written(written, (None, None))
+    assert v2_answers._all_written(written, (None, None)) == encode(in_v2)
 
 
 @pytest.mark.parametrize("name", FIELDS)
@@ -70,6 +70,6 @@ async def test_the_count_of_quotes_is_exact_so_that_a_repeated_field_shows(name)
         repeated = body.replace(encode(name), b"%b:null,%b" % (encode(name), encode(name)), 1)
         batch = await json_guard.decode_unchecked(records_v3.batch_decoder, repeated)
         quotes_min = BatchEntries(batch.entries, NOW_MS).quotes_min
-        assert body.count(b'"') == quotes_min
+        assert quotes_min == body.count(b'"')
         with pytest.raises(ApiError, match="given twice"):
             await json_guard.check_no_repeats(batch, repeated, stored=records_v3.STORED, quotes_min=quotes_min)

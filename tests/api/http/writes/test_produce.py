@@ -36,8 +36,8 @@ async def test_a_record_gets_a_receipt_that_says_where_it_is(api):
         "timestamp": 1_700_000_000_123,
     }
     answer = await api("POST", RECORDS, json=record)
-    assert 200 == answer.status
-    assert {
+    assert answer.status == 200
+    assert answer.body == {
         "error_code": 200,
         "cluster_id": "fake-cluster",
         "topic_name": "t",
@@ -46,20 +46,20 @@ async def test_a_record_gets_a_receipt_that_says_where_it_is(api):
         "timestamp": 1_700_000_000_123,
         "key": {"type": "BINARY", "size": 2},
         "value": {"type": "JSON", "size": len(json.dumps({"x": [1, 2.5, "ü"]}))},
-    } == answer.body
+    }
     (stored,) = api.cluster.records("t", 3)
-    assert b"\xff\xfe" == stored.key
-    assert {"x": [1, 2.5, "ü"]} == json.loads(stored.value)
-    assert (("a", b"\0\1"), ("a", None)) == stored.headers
-    assert 1_700_000_000_123 == stored.timestamp_ms
+    assert stored.key == b"\xff\xfe"
+    assert json.loads(stored.value) == {"x": [1, 2.5, "ü"]}
+    assert stored.headers == (("a", b"\0\1"), ("a", None))
+    assert stored.timestamp_ms == 1_700_000_000_123
 
 
 async def test_a_json_value_is_stored_byte_for_byte(api):
     await api.topic()
     text = b'{"b" : 1.0,\n "a":1e2, "a": "\\u00fc"}'
     body = b'{"value":{"type":"JSON","data":' + text + b"}}"
-    assert 200 == (await api("POST", RECORDS, data=body, headers={"Content-Type": "application/json"})).status
-    assert text == api.cluster.records("t")[0].value
+    assert (await api("POST", RECORDS, data=body, headers={"Content-Type": "application/json"})).status == 200
+    assert api.cluster.records("t")[0].value == text
 
 
 @pytest.mark.parametrize("kind", ["BINARY", "STRING", "JSON"])
@@ -67,7 +67,7 @@ async def test_null_data_is_a_null_value_whatever_its_type(api, kind):
     await api.topic()
     body = {"key": {"type": "STRING", "data": "k"}, "value": {"type": kind, "data": None}}
     answer = await api("POST", RECORDS, json=body)
-    assert 200 == answer.status
+    assert answer.status == 200
     assert api.cluster.records("t")[0].value is None
 
 
@@ -75,16 +75,16 @@ async def test_a_time_may_be_written_for_people(api):
     await api.topic()
     for text in ("2023-11-14T22:13:20.123Z", "2023-11-14T23:13:20.123+01:00"):
         answer = await api("POST", RECORDS, json={"value": {"type": "STRING", "data": "x"}, "timestamp": text})
-        assert 1_700_000_000_123 == answer.body["timestamp"]
+        assert answer.body["timestamp"] == 1_700_000_000_123
 
 
 async def test_under_log_append_time_the_receipt_carries_the_brokers_time(api):
     await api.topic(message_timestamp_type="LogAppendTime")
     answer = await api("POST", RECORDS, json={"value": {"type": "STRING", "data": "x"}, "timestamp": 5})
-    assert 1_800_000_000_000 == answer.body["timestamp"]
+    assert answer.body["timestamp"] == 1_800_000_000_000
     fetched = await api.fetch()
-    assert "LOG_APPEND_TIME" == fetched.body["records"][0]["timestamp_type"]
-    assert 1_800_000_000_000 == fetched.body["records"][0]["timestamp"]
+    assert fetched.body["records"][0]["timestamp_type"] == "LOG_APPEND_TIME"
+    assert fetched.body["records"][0]["timestamp"] == 1_800_000_000_000
 
 
 async def test_a_key_goes_where_every_kafka_client_sends_it(api):
@@ -92,7 +92,7 @@ async def test_a_key_goes_where_every_kafka_client_sends_it(api):
     for number in range(40):
         key = f"key-{number}"
         answer = await api("POST", RECORDS, json={"key": {"type": "STRING", "data": key}})
-        assert partition_for_key(key.encode(), 7) == answer.body["partition_id"]
+        assert answer.body["partition_id"] == partition_for_key(key.encode(), 7)
 
 
 async def test_unkeyed_records_of_a_request_stay_together_and_the_next_request_moves_on(api):
@@ -103,7 +103,7 @@ async def test_unkeyed_records_of_a_request_stay_together_and_the_next_request_m
         answer = await api("POST", BATCH, json={"entries": entries})
         (partition,) = {success["partition_id"] for success in answer.body["successes"]}
         seen.append(partition)
-    assert [0, 1, 2, 0, 1, 2] == seen
+    assert seen == [0, 1, 2, 0, 1, 2]
 
 
 @pytest.mark.ci
@@ -111,10 +111,10 @@ async def test_a_batch_of_ten_thousand_is_written_and_answered_in_order(api):
     await api.topic()
     entries = [{"id": f"e{i}", "value": {"type": "STRING", "data": f"v{i}"}} for i in range(10_000)]
     answer = await api("POST", BATCH, json={"entries": entries})
-    assert 207 == answer.status
-    assert [] == answer.body["failures"]
-    assert [(f"e{i}", i) for i in range(10_000)] == [(s["id"], s["offset"]) for s in answer.body["successes"]]
-    assert [f"v{i}".encode() for i in range(10_000)] == [record.value for record in api.cluster.records("t")]
+    assert answer.status == 207
+    assert answer.body["failures"] == []
+    assert [(s["id"], s["offset"]) for s in answer.body["successes"]] == [(f"e{i}", i) for i in range(10_000)]
+    assert [record.value for record in api.cluster.records("t")] == [f"v{i}".encode() for i in range(10_000)]
 
 
 @pytest.mark.ci
@@ -127,11 +127,11 @@ async def test_one_entry_too_many_an_empty_batch_and_a_double_id_are_refused_who
         ([{"id": "same", **entry}, {"id": "other", **entry}, {"id": "same", **entry}], "same"),
     ):
         answer = await api("POST", BATCH, json={"entries": entries})
-        assert 422 == answer.status
-        assert 42208 == answer.body["error_code"]
+        assert answer.status == 422
+        assert answer.body["error_code"] == 42208
         assert word in answer.body["message"]
-        assert "not_written" == answer.body["outcome"]
-    assert [] == api.cluster.records("t")
+        assert answer.body["outcome"] == "not_written"
+    assert api.cluster.records("t") == []
 
 
 async def test_entries_fail_alone(api):
@@ -143,11 +143,11 @@ async def test_entries_fail_alone(api):
         {"id": "too", "partition_id": 1, "value": {"type": "STRING", "data": "z"}},
     ]
     answer = await api("POST", BATCH, json={"entries": entries})
-    assert 207 == answer.status
-    assert ["good", "too"] == [success["id"] for success in answer.body["successes"]]
-    assert [("nowhere", 40402), ("large", 413)] == [(f["id"], f["error_code"]) for f in answer.body["failures"]]
-    assert {"not_written"} == {failure["outcome"] for failure in answer.body["failures"]}
-    assert [b"x"] == [record.value for record in api.cluster.records("t", 0)]
+    assert answer.status == 207
+    assert [success["id"] for success in answer.body["successes"]] == ["good", "too"]
+    assert [(f["id"], f["error_code"]) for f in answer.body["failures"]] == [("nowhere", 40402), ("large", 413)]
+    assert {failure["outcome"] for failure in answer.body["failures"]} == {"not_written"}
+    assert [record.value for record in api.cluster.records("t", 0)] == [b"x"]
 
 
 @pytest.mark.sampled(2)
@@ -162,12 +162,12 @@ async def test_a_record_that_the_topic_does_not_take_fails_alone(two_nodes, node
         for i in range(6)
     ]
     answer = await two_nodes("POST", BATCH, json={"entries": entries}, node=node)
-    assert 207 == answer.status
-    assert ["0", "3", "4", "5"] == [success["id"] for success in answer.body["successes"]]
+    assert answer.status == 207
+    assert [success["id"] for success in answer.body["successes"]] == ["0", "3", "4", "5"]
     failures = [(failure["id"], failure["error_code"], failure["outcome"]) for failure in answer.body["failures"]]
-    assert [("1", 40002, "not_written"), ("2", 40002, "not_written")] == failures
+    assert failures == [("1", 40002, "not_written"), ("2", 40002, "not_written")]
     assert "give it a key" in answer.body["failures"][0]["message"]
-    assert 4 == sum(len(two_nodes.cluster.records("t", index)) for index in (0, 1))
+    assert sum(len(two_nodes.cluster.records("t", index)) for index in (0, 1)) == 4
 
 
 async def test_where_all_or_none_is_written_the_records_at_fault_are_named(api):
@@ -175,17 +175,17 @@ async def test_where_all_or_none_is_written_the_records_at_fault_are_named(api):
     batches = build_batch([(b"k", b"", (), 1)]) + build_batch([(b"k", b"", (), 1), (None, b"", (), 1)])
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", RECORDS + "?partition_id=0", data=bytes(batches), headers=headers)
-    assert (400, "not_written", [2]) == (
+    assert (
         answer.status, answer.body["outcome"], [one["index"] for one in answer.body["record_errors"]],
-    )  # fmt: skip
-    assert [] == api.cluster.records("t")
+    ) == (400, "not_written", [2])  # fmt: skip
+    assert api.cluster.records("t") == []
 
 
 async def test_many_records_are_split_into_batches_that_the_topic_takes(api):
     await api.topic(max_message_bytes="5000")
     entries = [{"id": str(i), "value": {"type": "STRING", "data": f"{i:03}" + "x" * 997}} for i in range(100)]
     answer = await api("POST", BATCH, json={"entries": entries})
-    assert list(range(100)) == [success["offset"] for success in answer.body["successes"]]
+    assert [success["offset"] for success in answer.body["successes"]] == list(range(100))
     assert all(len(batch) <= 5000 for batch in api.cluster.log("t").batches)
     assert 20 <= len(api.cluster.log("t").batches) <= 34
 
@@ -193,17 +193,17 @@ async def test_many_records_are_split_into_batches_that_the_topic_takes(api):
 async def test_a_topic_says_how_its_batches_are_compressed(api):
     await api.topic(compression_type="zstd")
     entries = [{"id": str(i), "value": {"type": "STRING", "data": "again and again " * 10}} for i in range(100)]
-    assert 207 == (await api("POST", BATCH, json={"entries": entries})).status
+    assert (await api("POST", BATCH, json={"entries": entries})).status == 207
     assert len(api.cluster.log("t").batches[0]) < 2000
-    assert 100 == len(api.cluster.records("t"))
+    assert len(api.cluster.records("t")) == 100
 
 
 async def test_a_record_above_the_topics_limit_is_too_large(api):
     await api.topic(max_message_bytes="1000")
     answer = await api("POST", RECORDS, json={"value": {"type": "STRING", "data": "x" * 2000}})
-    assert (413, 413) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (413, 413)
     assert "max.message.bytes" in answer.body["message"]
-    assert "not_written" == answer.body["outcome"]
+    assert answer.body["outcome"] == "not_written"
 
 
 @pytest.mark.parametrize("count", [1, LOOP_WEIGHT_MAX + 1])
@@ -217,10 +217,10 @@ async def test_a_record_batch_that_no_consumer_could_read_is_refused(api, count)
     kind = {"Content-Type": "application/vnd.kafka.recordbatch"}
     path = "/v3/clusters/-/topics/t/partitions/0/records"
     answer = await api("POST", path, data=bytes(bad), headers=kind)
-    assert (400, "not_written") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (400, "not_written")
     assert "claims -1 headers" in answer.body["message"]
-    assert 200 == (await api("POST", path, data=bytes(good), headers=kind)).status
-    assert count == len(api.cluster.records("t"))
+    assert (await api("POST", path, data=bytes(good), headers=kind)).status == 200
+    assert len(api.cluster.records("t")) == count
 
 
 async def test_of_the_batches_that_a_connection_sends_only_the_first_are_all_read(api, monkeypatch):
@@ -231,8 +231,8 @@ async def test_of_the_batches_that_a_connection_sends_only_the_first_are_all_rea
     batch = bytes(build_batch([(None, b"x", (), 1000)] * 100))
     kind = {"Content-Type": "application/vnd.kafka.recordbatch"}
     for _ in range(batch_checks.FIRST_BATCHES + 20):
-        assert 200 == (await api("POST", RECORDS + "?partition_id=0", data=batch, headers=kind)).status
-    assert batch_checks.FIRST_BATCHES + 1 == len(read)
+        assert (await api("POST", RECORDS + "?partition_id=0", data=batch, headers=kind)).status == 200
+    assert len(read) == batch_checks.FIRST_BATCHES + 1
 
 
 async def test_a_record_from_the_future_is_refused_alone(api):
@@ -241,13 +241,13 @@ async def test_a_record_from_the_future_is_refused_alone(api):
     record = {"value": {"type": "STRING", "data": "x"}}
     late = {**record, "timestamp": time.time_ns() // 1000}
     answer = await api("POST", RECORDS, json=late)
-    assert (400, "not_written") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (400, "not_written")
     assert "message.timestamp.after.max.ms=3600000" in answer.body["message"]
     entries = [{"id": "good", **record}, {"id": "late", **late}, {"id": "too", **record}]
     answer = await api("POST", BATCH, json={"entries": entries})
-    assert ["good", "too"] == [success["id"] for success in answer.body["successes"]]
-    assert [("late", 40002)] == [(f["id"], f["error_code"]) for f in answer.body["failures"]]
-    assert 2 == len(api.cluster.records("t"))
+    assert [success["id"] for success in answer.body["successes"]] == ["good", "too"]
+    assert [(f["id"], f["error_code"]) for f in answer.body["failures"]] == [("late", 40002)]
+    assert len(api.cluster.records("t")) == 2
 
 
 @pytest.mark.parametrize(
@@ -259,7 +259,7 @@ async def test_a_record_from_the_future_is_refused_alone(api):
     ],
 )
 def test_the_document_has_the_fields_that_are_parsed(declared, parsed):
-    assert set(parsed.__struct_fields__) == set(declared.__struct_fields__)
+    assert set(declared.__struct_fields__) == set(parsed.__struct_fields__)
 
 
 @pytest.mark.parametrize(
@@ -273,10 +273,10 @@ def test_the_document_has_the_fields_that_are_parsed(declared, parsed):
 async def test_a_parameter_that_does_not_fit_the_body_is_refused_with_the_reason(api, query, media_type, reason):
     await api.topic()
     answer = await api("POST", f"{RECORDS}?{query}", data=b"{}", headers={"Content-Type": media_type})
-    assert (400, "not_written") == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (400, "not_written")
     assert query.partition("=")[0] in answer.body["message"]
     assert reason in answer.body["message"]
-    assert [] == api.cluster.records("t")
+    assert api.cluster.records("t") == []
 
 
 async def test_octets_are_one_record_without_base64(api):
@@ -284,9 +284,9 @@ async def test_octets_are_one_record_without_base64(api):
     headers = {"Content-Type": "application/octet-stream"}
     answer = await api("POST", RECORDS + "?key=k%C3%BC", data=b"\0\xff raw", headers=headers)
     partition = partition_for_key("kü".encode(), 2)
-    assert (200, partition) == (answer.status, answer.body["partition_id"])
+    assert (answer.status, answer.body["partition_id"]) == (200, partition)
     (record,) = api.cluster.records("t", partition)
-    assert ("kü".encode(), b"\0\xff raw") == (record.key, record.value)
+    assert (record.key, record.value) == ("kü".encode(), b"\0\xff raw")
 
 
 @pytest.mark.parametrize(
@@ -297,25 +297,25 @@ async def test_the_key_of_octets_is_octets(api, escaped, key):
     await api.topic()
     url = URL(api.cluster.url(f"{RECORDS}?key={escaped}"), encoded=True)
     async with api.cluster.client.post(url, data=b"v") as answer:
-        assert 200 == answer.status
-    assert key == api.cluster.records("t")[0].key
+        assert answer.status == 200
+    assert api.cluster.records("t")[0].key == key
 
 
 async def test_every_line_of_ndjson_is_a_record(api):
     await api.topic()
     headers = {"Content-Type": "application/x-ndjson"}
     answer = await api("POST", RECORDS, data=b'{"a": 1}\n\n"text"\n7\n', headers=headers)
-    assert [0, 1, 2] == [offset["offset"] for offset in answer.body["offsets"]]
-    assert [b'{"a": 1}', b'"text"', b"7"] == [record.value for record in api.cluster.records("t")]
+    assert [offset["offset"] for offset in answer.body["offsets"]] == [0, 1, 2]
+    assert [record.value for record in api.cluster.records("t")] == [b'{"a": 1}', b'"text"', b"7"]
 
 
 @pytest.mark.parametrize("line", [b"[1,2]", b'[\n{"a":1},\n{"a":2}\n]'])
 async def test_an_array_in_ndjson_is_not_stored_as_one_record(api, line):
     await api.topic()
     answer = await api("POST", RECORDS, data=b'{"a":0}\n' + line, headers={"Content-Type": "application/x-ndjson"})
-    assert (400, 40002, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (400, 40002, "not_written")
     assert "value 2 of the body is an array" in answer.body["message"]
-    assert [] == api.cluster.records("t")
+    assert api.cluster.records("t") == []
 
 
 async def test_msgpack_carries_bytes_as_bytes(api):
@@ -327,11 +327,11 @@ async def test_msgpack_carries_bytes_as_bytes(api):
     ]
     body = msgspec.msgpack.encode({"records": records})
     answer = await api("POST", RECORDS, data=body, headers={"Content-Type": "application/msgpack"})
-    assert [(1, 0), (1, 1), (1, 2)] == [(o["partition"], o["offset"]) for o in answer.body["offsets"]]
+    assert [(o["partition"], o["offset"]) for o in answer.body["offsets"]] == [(1, 0), (1, 1), (1, 2)]
     first, second, third = api.cluster.records("t", 1)
-    assert (b"\xff", b"\0\1", (("h", b"v"),)) == (first.key, first.value, first.headers)
-    assert (b"text", 7) == (second.value, second.timestamp_ms)
-    assert (None, None) == (third.key, third.value)
+    assert (first.key, first.value, first.headers) == (b"\xff", b"\0\1", (("h", b"v"),))
+    assert (second.value, second.timestamp_ms) == (b"text", 7)
+    assert (third.key, third.value) == (None, None)
 
 
 async def test_record_batches_pass_through_as_they_are(api):
@@ -340,39 +340,39 @@ async def test_record_batches_pass_through_as_they_are(api):
     path = "/v3/clusters/-/topics/t/partitions/1/records"
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", path, data=bytes(batch) * 2, headers=headers)
-    assert 200 == answer.status, answer
-    assert (0, 3, 4) == tuple(answer.body[name] for name in ("base_offset", "last_offset", "record_count"))
-    assert [b"v1", b"v2"] * 2 == [record.value for record in api.cluster.records("t", 1)]
+    assert answer.status == 200, answer
+    assert tuple(answer.body[name] for name in ("base_offset", "last_offset", "record_count")) == (0, 3, 4)
+    assert [record.value for record in api.cluster.records("t", 1)] == [b"v1", b"v2"] * 2
     answer = await api("POST", path, data=bytes(batch)[:-1], headers=headers)
-    assert (400, 40002) == (answer.status, answer.body["error_code"])
-    assert 400 == (await api("POST", RECORDS, data=bytes(batch), headers=headers)).status
-    assert 200 == (await api("POST", RECORDS + "?partition_id=1", data=bytes(batch), headers=headers)).status
+    assert (answer.status, answer.body["error_code"]) == (400, 40002)
+    assert (await api("POST", RECORDS, data=bytes(batch), headers=headers)).status == 400
+    assert (await api("POST", RECORDS + "?partition_id=1", data=bytes(batch), headers=headers)).status == 200
 
 
 async def test_a_partition_of_the_path_and_of_the_record_must_agree(api):
     await api.topic(partitions=2)
     path = "/v3/clusters/-/topics/t/partitions/1/records"
-    assert 200 == (await api("POST", path, json={"partition_id": 1})).status
-    assert 1 == (await api("POST", path, json={})).body["partition_id"]
+    assert (await api("POST", path, json={"partition_id": 1})).status == 200
+    assert (await api("POST", path, json={})).body["partition_id"] == 1
     answer = await api("POST", path, json={"partition_id": 0})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "partition_id" in answer.body["message"]
 
 
 async def test_a_conditional_append_is_refused_with_the_offset_that_it_met(api):
     await api.topic()
-    assert 200 == (await api("POST", RECORDS + "?expected_offset=0", json={})).status
+    assert (await api("POST", RECORDS + "?expected_offset=0", json={})).status == 200
     answer = await api("POST", RECORDS + "?expected_offset=0", json={})
-    assert (412, 41201, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert 1 == answer.body["log_end_offset"]
-    assert 200 == (await api("POST", RECORDS + "?expected_offset=1", json={})).status
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (412, 41201, "not_written")
+    assert answer.body["log_end_offset"] == 1
+    assert (await api("POST", RECORDS + "?expected_offset=1", json={})).status == 200
 
 
 async def test_a_conditional_append_means_one_partition(api):
     await api.topic(partitions=2)
     entries = [{"id": str(i), "partition_id": i} for i in range(2)]
     answer = await api("POST", BATCH + "?expected_offset=0", json={"entries": entries})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert "expected_offset" in answer.body["message"]
 
 
@@ -380,14 +380,14 @@ async def test_a_conditional_append_means_one_partition(api):
 async def test_what_is_not_supported_yet_is_refused_and_not_ignored(api, header):
     await api.topic()
     answer = await api("POST", RECORDS, json={}, headers={header: "1"})
-    assert 400 == answer.status
+    assert answer.status == 400
     assert header in answer.body["message"]
 
 
 @pytest.mark.parametrize("acks", ["all", "-1", "0", "1"])
 async def test_acks_are_a_query_parameter(api, acks):
     await api.topic()
-    assert 200 == (await api("POST", f"{RECORDS}?acks={acks}&timeout=1000", json={})).status
+    assert (await api("POST", f"{RECORDS}?acks={acks}&timeout=1000", json={})).status == 200
 
 
 @pytest.mark.parametrize(
@@ -403,7 +403,7 @@ async def test_acks_are_a_query_parameter(api, acks):
 async def test_a_wrong_parameter_is_named(api, query, word):
     await api.topic()
     answer = await api("POST", f"{RECORDS}?{query}", json={})
-    assert (400, 40002) == (answer.status, answer.body["error_code"])
+    assert (answer.status, answer.body["error_code"]) == (400, 40002)
     assert word in answer.body["message"]
 
 
@@ -422,11 +422,11 @@ async def test_a_failed_produce_says_whether_anything_was_written(api, cluster, 
     await api.topic()
     cluster.nodes[0].append_failures.append(failure)
     answer = await api("POST", RECORDS, json={})
-    assert (status, code, outcome) == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert "1" == answer.headers["Retry-After"]
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (status, code, outcome)
+    assert answer.headers["Retry-After"] == "1"
     cluster.nodes[0].append_failures.append(failure)
     answer = await api("POST", BATCH, json={"entries": [{"id": "a", "partition_id": 0}]})
-    assert (status, outcome) == (answer.status, answer.body["outcome"])
+    assert (answer.status, answer.body["outcome"]) == (status, outcome)
 
 
 async def test_in_a_batch_every_entry_carries_its_own_outcome(api, cluster):
@@ -434,24 +434,24 @@ async def test_in_a_batch_every_entry_carries_its_own_outcome(api, cluster):
     cluster.nodes[0].append_failures.append(OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, "who knows"))
     entries = [{"id": "a", "partition_id": 0}, {"id": "b", "partition_id": 1}]
     answer = await api("POST", BATCH, json={"entries": entries})
-    assert 207 == answer.status
-    assert ["b"] == [success["id"] for success in answer.body["successes"]]
-    assert [("a", 50003, "unknown")] == [(f["id"], f["error_code"], f["outcome"]) for f in answer.body["failures"]]
+    assert answer.status == 207
+    assert [success["id"] for success in answer.body["successes"]] == ["b"]
+    assert [(f["id"], f["error_code"], f["outcome"]) for f in answer.body["failures"]] == [("a", 50003, "unknown")]
 
 
 @waits_for_leaders
 async def test_a_leader_that_is_just_being_made_known_is_waited_for(api, cluster):
     await api.topic()
     cluster.nodes[0].replica_failures += [RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "not yet")] * 3
-    assert 200 == (await api("POST", RECORDS, json={})).status
+    assert (await api("POST", RECORDS, json={})).status == 200
 
 
 async def test_no_leader_is_worth_a_retry(api, cluster):
     await api.topic()
     cluster.nodes[0].replica_failures += [RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "none")] * 1000
     answer = await api("POST", RECORDS, json={})
-    assert (503, 50003, "not_written") == (answer.status, answer.body["error_code"], answer.body["outcome"])
-    assert "1" == answer.headers["Retry-After"]
+    assert (answer.status, answer.body["error_code"], answer.body["outcome"]) == (503, 50003, "not_written")
+    assert answer.headers["Retry-After"] == "1"
 
 
 class TestBounds:
@@ -462,8 +462,8 @@ class TestBounds:
     async def test_a_request_has_a_bound_of_records(self, api):
         await api.topic()
         headers = {"Content-Type": "application/x-ndjson"}
-        assert 200 == (await api("POST", RECORDS, data=b"1\n" * 10, headers=headers)).status
-        assert 422 == (await api("POST", RECORDS, data=b"1\n" * 11, headers=headers)).status
+        assert (await api("POST", RECORDS, data=b"1\n" * 10, headers=headers)).status == 200
+        assert (await api("POST", RECORDS, data=b"1\n" * 11, headers=headers)).status == 422
 
 
 @pytest.mark.parametrize("path", ["/v3/clusters/-/topics/{}/records", "/topics/{}"])
@@ -471,5 +471,5 @@ async def test_the_clusters_own_topics_are_not_for_clients_to_write(api, path):
     """A record there is what a coordinator believes of its groups."""
     await api.cluster.nodes[0].admin(CreateTopicRequest(name="__consumer_offsets", internal=True), timeout_s=10)
     answer = await api("POST", path.format("__consumer_offsets"), json={"records": [{"value": "x"}]})
-    assert (400, 40002) == (answer.status, answer.body["error_code"])
-    assert [] == api.cluster.records("__consumer_offsets")
+    assert (answer.status, answer.body["error_code"]) == (400, 40002)
+    assert api.cluster.records("__consumer_offsets") == []

@@ -27,10 +27,10 @@ async def test_concatenated_documents_get_a_receipt_each_in_order(api):
     for separator in (b"", b"\n", b" \r\n\t"):
         body = separator.join(document(f"v{i}") for i in range(20))
         answer = await api("POST", RECORDS, data=body, headers=JSON)
-        assert 200 == answer.status
+        assert answer.status == 200
         offsets = [receipt["offset"] for receipt in answer.body]
-        assert list(range(offsets[0], offsets[0] + 20)) == offsets
-    assert 1 == len({len(batch) for batch in api.cluster.log("t").batches}), "each body became one batch"
+        assert offsets == list(range(offsets[0], offsets[0] + 20))
+    assert len({len(batch) for batch in api.cluster.log("t").batches}) == 1, "each body became one batch"
 
 
 @pytest.mark.sampled(2)
@@ -40,8 +40,8 @@ async def test_a_byte_order_mark_before_the_first_document_is_dropped(api, size)
     body = "\ufeff".encode() + document("ü") + document("\ufeff")
     pieces = [body[at : at + size] for at in range(0, len(body), size)]
     answer = await api("POST", RECORDS, data=chunked(*pieces), headers=JSON)
-    assert [200, 200] == [receipt["error_code"] for receipt in answer.body]
-    assert ["ü", "\ufeff"] == await api.values()
+    assert [receipt["error_code"] for receipt in answer.body] == [200, 200]
+    assert await api.values() == ["ü", "\ufeff"]
 
 
 async def test_receipts_flow_while_the_request_is_still_open(api, cluster):
@@ -51,11 +51,11 @@ async def test_receipts_flow_while_the_request_is_still_open(api, cluster):
         for number in range(3):
             await connection.send_chunk(document(f"v{number}"))
             if number == 0:
-                assert 200 == (await connection.read_head()).status
+                assert (await connection.read_head()).status == 200
             receipt = json.loads(await connection.read_chunk())
-            assert number == receipt["offset"]
+            assert receipt["offset"] == number
         await connection.send_chunk(b"")
-        assert b"" == await connection.read_chunk()
+        assert await connection.read_chunk() == b""
 
 
 @pytest.mark.parametrize("settings", [quick(first_receipt_wait_s=5.0)], ids=[""])
@@ -66,15 +66,15 @@ async def test_one_chunked_document_has_a_real_status(api, pieces):
         size = max(1, -(-len(body) // pieces))
         parts = [body[at : at + size] for at in range(0, len(body), size)]
         answer = await api("POST", RECORDS, data=chunked(*parts), headers=JSON)
-        assert status == answer.status, (body, answer)
+        assert answer.status == status, (body, answer)
 
 
 async def test_a_record_of_more_than_half_a_mebibyte_is_a_record(api):
     await api.topic()
     large = "x" * 900_000
     answer = await api("POST", RECORDS, data=chunked(document(large), document("y"), document(large)), headers=JSON)
-    assert [0, 1, 2] == [receipt["offset"] for receipt in answer.body]
-    assert [900_000, 1, 900_000] == [len(record.value) for record in api.cluster.records("t")]
+    assert [receipt["offset"] for receipt in answer.body] == [0, 1, 2]
+    assert [len(record.value) for record in api.cluster.records("t")] == [900_000, 1, 900_000]
 
 
 async def test_a_bad_record_of_a_stream_fails_alone(api):
@@ -90,10 +90,10 @@ async def test_a_bad_record_of_a_stream_fails_alone(api):
     for data in (b"".join(documents), chunked(*documents)):
         before = len(api.cluster.records("t")) if api.cluster.logs else 0
         answer = await api("POST", RECORDS, data=data, headers=JSON)
-        assert 200 == answer.status
-        assert [200, 40002, 200, 40402, 413, 200] == [receipt["error_code"] for receipt in answer.body]
-        assert {"not_written"} == {r["outcome"] for r in answer.body if r["error_code"] != 200}
-        assert [b"a", b"b", b"d"] == [record.value for record in api.cluster.records("t")[before:]]
+        assert answer.status == 200
+        assert [receipt["error_code"] for receipt in answer.body] == [200, 40002, 200, 40402, 413, 200]
+        assert {r["outcome"] for r in answer.body if r["error_code"] != 200} == {"not_written"}
+        assert [record.value for record in api.cluster.records("t")[before:]] == [b"a", b"b", b"d"]
 
 
 @pytest.mark.parametrize("settings", [quick(first_receipt_wait_s=5.0)], ids=[""])
@@ -102,12 +102,12 @@ async def test_lines_of_json_without_their_content_type_get_an_error_status(api)
     lines = [b'{"lamps":1}\n', b'{"value":2}\n']
     for data in (b"".join(lines), chunked(*lines), chunked(b"".join(lines))):
         answer = await api("POST", RECORDS, data=data, headers=JSON)
-        assert (400, "not_written") == (answer.status, answer.body["outcome"])
+        assert (answer.status, answer.body["outcome"]) == (400, "not_written")
         assert "Content-Type: application/x-ndjson. In the first document, lamps is not" in answer.body["message"]
     lines.append(document("a"))
     for data in (b"".join(lines), chunked(*lines)):
         answer = await api("POST", RECORDS, data=data, headers=JSON)
-        assert (200, [40002, 40002, 200]) == (answer.status, [receipt["error_code"] for receipt in answer.body])
+        assert (answer.status, [receipt["error_code"] for receipt in answer.body]) == (200, [40002, 40002, 200])
 
 
 async def test_an_open_stream_that_begins_without_a_record_continues(api, cluster):
@@ -115,10 +115,10 @@ async def test_an_open_stream_that_begins_without_a_record_continues(api, cluste
     async with RawConnection(cluster.listeners[0].port) as connection:
         await connection.send_head("POST", RECORDS, "Transfer-Encoding: chunked", "Content-Type: application/json")
         await connection.send_chunk(b'{"lamps":1}')
-        assert 200 == (await connection.read_head()).status
-        assert 40002 == json.loads(await connection.read_chunk())["error_code"]
+        assert (await connection.read_head()).status == 200
+        assert json.loads(await connection.read_chunk())["error_code"] == 40002
         await connection.send_chunk(document("a"))
-        assert 0 == json.loads(await connection.read_chunk())["offset"]
+        assert json.loads(await connection.read_chunk())["offset"] == 0
 
 
 async def test_the_zero_time_of_go_means_no_timestamp(api):
@@ -130,17 +130,17 @@ async def test_the_zero_time_of_go_means_no_timestamp(api):
     await api("POST", "/topics/t", json={"records": [unset]}, headers={"Content-Type": JSON_V2})
     await api("POST", RECORDS, json={"timestamp": "1969-12-31T23:59:58Z"})
     now_ms, *dated, early = [record["timestamp"] for record in (await api.fetch(query="offset=0")).body["records"]]
-    assert ([True] * 3, -2000) == ([time_ms >= now_ms for time_ms in dated], early)
+    assert ([time_ms >= now_ms for time_ms in dated], early) == ([True] * 3, -2000)
 
 
 async def test_what_came_before_garbage_is_written_and_the_garbage_ends_the_stream(api, cluster):
     await api.topic()
     answer = await api("POST", RECORDS, data=chunked(document("a"), document("b"), b"garbage"), headers=JSON)
-    assert [200, 200, 40002] == [receipt["error_code"] for receipt in answer.body]
-    assert [b"a", b"b"] == [record.value for record in api.cluster.records("t")]
+    assert [receipt["error_code"] for receipt in answer.body] == [200, 200, 40002]
+    assert [record.value for record in api.cluster.records("t")] == [b"a", b"b"]
     answer = await api("POST", RECORDS, data=document("a") + b"garbage", headers=JSON)
-    assert 400 == answer.status, "a whole body is refused whole"
-    assert 2 == len(api.cluster.records("t"))
+    assert answer.status == 400, "a whole body is refused whole"
+    assert len(api.cluster.records("t")) == 2
 
 
 class TestIdle:
@@ -153,10 +153,10 @@ class TestIdle:
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, "Transfer-Encoding: chunked", "Content-Type: application/json")
             await connection.send_chunk(document("x"))
-            assert 200 == (await connection.read_head()).status
-            assert 200 == json.loads(await connection.read_chunk())["error_code"]
-            assert 408 == json.loads(await connection.read_chunk())["error_code"]
-            assert b"" == await connection.read_chunk()
+            assert (await connection.read_head()).status == 200
+            assert json.loads(await connection.read_chunk())["error_code"] == 200
+            assert json.loads(await connection.read_chunk())["error_code"] == 408
+            assert await connection.read_chunk() == b""
             assert await connection.is_closed()
 
 
@@ -169,11 +169,11 @@ class TestDocumentBound:
         await api.topic()
         many = [document("x" * 5000) for _ in range(20)]
         answer = await api("POST", RECORDS, data=chunked(*many), headers=JSON)
-        assert 20 == len(answer.body)
+        assert len(answer.body) == 20
         answer = await api("POST", RECORDS, data=chunked(document("x"), document("y" * 20_000)), headers=JSON)
-        assert [200, 413] == [receipt["error_code"] for receipt in answer.body]
+        assert [receipt["error_code"] for receipt in answer.body] == [200, 413]
         answer = await api("POST", RECORDS, data=chunked(document("y" * 20_000)), headers=JSON)
-        assert (413, 413) == (answer.status, answer.body["error_code"])
+        assert (answer.status, answer.body["error_code"]) == (413, 413)
 
 
 class TestDocumentStream:
@@ -192,7 +192,7 @@ class TestDocumentStream:
         stream = DocumentStream(document_bytes_max=1000)
         found = [found for at in range(0, len(whole), size) for found in stream.feed(whole[at : at + size])]
         stream.finish()
-        assert documents == found
+        assert found == documents
         assert [msgspec.json.decode(document) for document in found]
 
     @pytest.mark.parametrize("garbage", [b"[1]", b'"text"', b"1", b"x", b"}", b"]", b",{}"])
@@ -202,13 +202,13 @@ class TestDocumentStream:
 
     def test_reports_garbage_after_the_documents_before_it(self):
         stream = DocumentStream(document_bytes_max=1000)
-        assert [b"{}"] == stream.feed(b"{} x")
+        assert stream.feed(b"{} x") == [b"{}"]
         with pytest.raises(ApiError):
             stream.feed(b"{}")
 
     def test_the_stream_refuses_an_end_inside_a_document_and_a_document_above_the_bound(self):
         stream = DocumentStream(document_bytes_max=100)
-        assert [] == stream.feed(b'{"a":')
+        assert stream.feed(b'{"a":') == []
         with pytest.raises(ApiError, match="ends inside"):
             stream.finish()
         with pytest.raises(ApiError, match="100 bytes"):
@@ -220,7 +220,7 @@ class TestDocumentStream:
         stream = DocumentStream(document_bytes_max=8 * 1024 * 1024)
         pieces = [b'{"a":"', *[b"\\n{" * 341 + b"x" for _ in range(4096)], b'"}']
         found = [found for piece in pieces for found in stream.feed(piece)]
-        assert [b"".join(pieces)] == found
+        assert found == [b"".join(pieces)]
 
 
 async def test_a_client_that_goes_away_leaves_nothing_behind(api, cluster):
@@ -229,6 +229,6 @@ async def test_a_client_that_goes_away_leaves_nothing_behind(api, cluster):
     async with connection:
         await connection.send_head("POST", RECORDS, "Transfer-Encoding: chunked", "Content-Type: application/json")
         await connection.send_chunk(document("x"))
-        assert 200 == (await connection.read_head()).status
+        assert (await connection.read_head()).status == 200
     await until(lambda: cluster.listeners[0]._count.total == 1)  # the test's own pooled client holds it
-    assert 0 == cluster.context(1).in_flight.held_bytes
+    assert cluster.context(1).in_flight.held_bytes == 0

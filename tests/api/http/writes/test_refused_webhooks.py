@@ -33,11 +33,14 @@ async def test_every_node_names_the_topic_and_the_reason_and_stays_well(tmp_path
         await cluster.create("pushes", max_message_bytes="1000")
         with capture_logs() as logged:
             for node_id in (1, 1, 2):
-                assert 413 == (await ask(node_id, "POST", f"{TOPICS}/pushes/webhook", bytes(2_000)))[0]
-            assert 405 == (await ask(1, "PUT", f"{TOPICS}/pushes/webhook", b"{}"))[0]
-            assert 404 == (await ask(1, "POST", f"{TOPICS}/pushs/webhook", b"{}"))[0]
-        assert [("pushes", 413), ("pushes", 413), ("pushes", 405), ("pushs", 404)] == [
-            (one["topic"], one["status"]) for one in logged if one["event"] == "webhook refused"
+                assert (await ask(node_id, "POST", f"{TOPICS}/pushes/webhook", bytes(2_000)))[0] == 413
+            assert (await ask(1, "PUT", f"{TOPICS}/pushes/webhook", b"{}"))[0] == 405
+            assert (await ask(1, "POST", f"{TOPICS}/pushs/webhook", b"{}"))[0] == 404
+        assert [(one["topic"], one["status"]) for one in logged if one["event"] == "webhook refused"] == [
+            ("pushes", 413),
+            ("pushes", 413),
+            ("pushes", 405),
+            ("pushs", 404),
         ]
         assert 'kraft_webhooks_refused_total{topic="pushes",status="413"} 2' in (await ask(1, "GET", "/metrics"))[1]
         third = cluster.running_nodes[2]
@@ -54,16 +57,16 @@ def test_a_flood_is_counted_whole_but_takes_bounded_memory_and_few_lines():
         for number in range(5_000):
             refusals.add(f"made-up-{number}", 404, "missing", exists=False, now_ms=number)
             refusals.add("pushes", 413, "too large", exists=True, now_ms=number)
-        assert MISSING_TOPICS_MAX + 2 == len(logged) == len(refusals.totals())
+        assert len(logged) == len(refusals.totals()) == MISSING_TOPICS_MAX + 2
         refusals.add("pushes", 413, "too large", exists=True, now_ms=LOG_GAP_MS)
-    assert 5_001 == logged[-1]["count"] == refusals.totals()["pushes", 413]
-    assert 5_000 - MISSING_TOPICS_MAX == refusals.totals()[OTHER_TOPICS, 404]
+    assert logged[-1]["count"] == refusals.totals()["pushes", 413] == 5_001
+    assert refusals.totals()[OTHER_TOPICS, 404] == 5_000 - MISSING_TOPICS_MAX
     report = refusals.report(LOG_GAP_MS)
-    assert (WEBHOOKS_NAMED_MAX, "pushes") == (len(report), report[0].topic_name)
-    assert () == refusals.report(LOG_GAP_MS + NOTICE_MS)
+    assert (len(report), report[0].topic_name) == (WEBHOOKS_NAMED_MAX, "pushes")
+    assert refusals.report(LOG_GAP_MS + NOTICE_MS) == ()
     for number in range(5_000):
         refusals.add(f"topic-{number}", 401, "log in", exists=True, now_ms=0)
-    assert KINDS_MAX + 1 == len(refusals.totals())
+    assert len(refusals.totals()) == KINDS_MAX + 1
 
 
 def test_made_up_topics_do_not_push_a_lost_event_out_of_health():
@@ -80,14 +83,14 @@ def test_a_reason_that_quotes_any_bytes_fits_into_a_heartbeat():
     refusals = WebhookRefusals()
     refusals.add("pushes", 403, "a web page at \udcff" + "x" * 5_000, exists=True, now_ms=0)
     report = BrokerReport(refused_webhooks=refusals.report(0))
-    assert report == msgspec.msgpack.decode(msgspec.msgpack.encode(report), type=BrokerReport)
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(report), type=BrokerReport) == report
 
 
 def test_a_failed_login_is_only_counted():
     refusals = WebhookRefusals()
     with capture_logs() as logged:
         refusals.add("pushes", 401, "log in", exists=True, now_ms=0)
-    assert ([], (), {("pushes", 401): 1}) == (logged, refusals.report(0), refusals.totals())
+    assert (logged, refusals.report(0), refusals.totals()) == ([], (), {("pushes", 401): 1})
 
 
 def function_of_the_guide(file, name):

@@ -41,9 +41,9 @@ async def test_any_body_is_stored_as_it_came_also_through_another_node(two_nodes
     ]
     for offset, (body, headers) in enumerate(sent):
         answer = await two_nodes("POST", HOOK, data=body, headers=headers)
-        assert (200, offset) == (answer.status, answer.body["offset"])
+        assert (answer.status, answer.body["offset"]) == (200, offset)
     expected = [(None, body, [(name, text.encode()) for name, text in headers.items()]) for body, headers in sent]
-    assert expected == await stored(two_nodes)
+    assert await stored(two_nodes) == expected
 
 
 async def test_chunks_are_joined_and_only_the_named_headers_are_stored(api, cluster):
@@ -56,8 +56,8 @@ async def test_chunks_are_joined_and_only_the_named_headers_are_stored(api, clus
         )
         for chunk in (b'{"a":1}\n', b'{"a":2}', b""):
             await connection.send_chunk(chunk)
-        assert 200 == (await connection.read_head()).status
-    assert [(b"7", b'{"a":1}\n{"a":2}', [("x-sig", b"v1=a, b"), ("x-sig", b"caf\xe9")])] == await stored(api)
+        assert (await connection.read_head()).status == 200
+    assert await stored(api) == [(b"7", b'{"a":1}\n{"a":2}', [("x-sig", b"v1=a, b"), ("x-sig", b"caf\xe9")])]
 
 
 async def test_the_url_can_name_no_credentials_no_secret_and_no_weaker_acks(api):
@@ -82,10 +82,10 @@ async def test_the_url_can_name_no_credentials_no_secret_and_no_weaker_acks(api)
         "params=*&headers=a&headers=b": "given twice",
     }.items():
         answer = await api("POST", f"{HOOK}?{query}", data=b"x")
-        assert (400, "not_written") == (answer.status, answer.body["outcome"]), query
+        assert (answer.status, answer.body["outcome"]) == (400, "not_written"), query
         assert said in answer.body["message"]
         assert "hunter2" not in answer.body["message"]
-    assert [] == await stored(api)
+    assert await stored(api) == []
 
 
 async def test_the_answer_waits_for_all_replicas(api, monkeypatch):
@@ -97,8 +97,8 @@ async def test_the_answer_waits_for_all_replicas(api, monkeypatch):
         return append(self, topic, partition, records, options, size_bytes)
 
     monkeypatch.setattr(joined_writes.JoinedWrites, "append", note_acks)
-    assert 200 == (await api("POST", HOOK, data=b"x")).status
-    assert [-1] == acks
+    assert (await api("POST", HOOK, data=b"x")).status == 200
+    assert acks == [-1]
 
 
 @pytest.mark.parametrize(
@@ -112,36 +112,36 @@ async def test_the_answer_waits_for_all_replicas(api, monkeypatch):
 )
 async def test_a_foreign_page_cannot_post(api, headers):
     await api.topic()
-    assert 403 == (await api("POST", HOOK, data={"a": "b"}, headers=headers)).status
-    assert [] == await stored(api)
+    assert (await api("POST", HOOK, data={"a": "b"}, headers=headers)).status == 403
+    assert await stored(api) == []
 
 
 async def test_a_sender_logs_in_and_needs_the_right_to_write(api, cluster):
     await api.topic()
     cluster.apply_acls("alice")
     anonymous = await api("POST", HOOK, data=b"x")
-    assert (401, "Basic") == (anonymous.status, anonymous.headers["WWW-Authenticate"][:5]), "some senders wait for it"
-    assert 403 == (await api("POST", HOOK, data=b"x", headers=basic("alice"))).status
+    assert (anonymous.status, anonymous.headers["WWW-Authenticate"][:5]) == (401, "Basic"), "some senders wait for it"
+    assert (await api("POST", HOOK, data=b"x", headers=basic("alice"))).status == 403
     cluster.ask(AlterAclsRequest(added=(allow("alice", Operation.WRITE, ResourceType.TOPIC, "t"),)))
     async with cluster.client.post(cluster.url(HOOK).replace("://", "://alice:alice@"), data=b"x") as response:
-        assert 200 == response.status
-    assert 1 == cluster.log("t").log_end_offset
+        assert response.status == 200
+    assert cluster.log("t").log_end_offset == 1
 
 
 async def test_the_limit_of_a_record_counts_its_headers_and_quotas_apply(api):
     await api.topic(max_message_bytes="20000")
-    assert 413 == (await api("POST", f"{HOOK}?headers=A", data=b"x", headers={"A": "a" * 20_000})).status
-    assert 200 == (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status
+    assert (await api("POST", f"{HOOK}?headers=A", data=b"x", headers={"A": "a" * 20_000})).status == 413
+    assert (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status == 200
     await limit(api, {"client_id": None}, producer_byte_rate=100)
-    assert [200, 429] == [(await api("POST", HOOK, data=b"x" * 19_000)).status for _ in range(2)]
+    assert [(await api("POST", HOOK, data=b"x" * 19_000)).status for _ in range(2)] == [200, 429]
 
 
 async def test_the_parameters_of_a_sender_are_stored_as_they_were_signed(api):
     await api.topic()
     queries = ["headers=X-Sig&bodySHA256=5ccd", "params=a,token&a=1&a=%C3%A9+x&token=t", "params=*&z=1&b=%FF&flag"]
     for query in (*queries, "params=*"):
-        assert 200 == (await api("POST", f"{HOOK}?{query}", data=b"x")).status
-    assert [*(query.encode() for query in queries), None] == [dict(one[2]).get(":query") for one in await stored(api)]
+        assert (await api("POST", f"{HOOK}?{query}", data=b"x")).status == 200
+    assert [dict(one[2]).get(":query") for one in await stored(api)] == [*(query.encode() for query in queries), None]
 
 
 @pytest.mark.sampled(1)
@@ -151,13 +151,13 @@ async def test_a_check_of_the_url_succeeds_for_a_writer_and_stores_nothing(api, 
         async with cluster.client.request(method, cluster.url(target), **arguments) as response:
             return response.status
 
-    assert 404 == await status()
+    assert await status() == 404
     await api.topic()
-    assert 200 == (await api("POST", HOOK, data=b"x")).status
-    assert [200, 200, 400] == [await status(HOOK + query) for query in ("", "?headers=A&params=*", "?headers=cookie")]
-    assert [405] * 3 == [await status(data=b"x"), await status(f"{HOOK}?params=*&a=1"), await status(f"{HOOK}?a=1")]
+    assert (await api("POST", HOOK, data=b"x")).status == 200
+    assert [await status(HOOK + query) for query in ("", "?headers=A&params=*", "?headers=cookie")] == [200, 200, 400]
+    assert [await status(data=b"x"), await status(f"{HOOK}?params=*&a=1"), await status(f"{HOOK}?a=1")] == [405] * 3
     cluster.apply_acls("alice")
-    assert (401, 403) == (await status(), await status(headers=basic("alice")))
+    assert (await status(), await status(headers=basic("alice"))) == (401, 403)
     cluster.ask(AlterAclsRequest(added=(allow("alice", Operation.WRITE, ResourceType.TOPIC, "t"),)))
-    assert 200 == await status(headers=basic("alice"))
-    assert 1 == cluster.log("t").log_end_offset, "only the POST"
+    assert await status(headers=basic("alice")) == 200
+    assert cluster.log("t").log_end_offset == 1, "only the POST"

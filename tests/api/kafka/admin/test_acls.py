@@ -59,14 +59,14 @@ def fields(name, pattern_type, principal=None):
 async def describe(client, name=None, pattern_type=ANY, principal=None, version=3):
     asked = DescribeAclsRequest(**fields(name, pattern_type, principal))
     answer = await client.ask(ApiKey.DESCRIBE_ACLS, asked, version)
-    assert ErrorCode.NONE == answer.error_code
+    assert answer.error_code == ErrorCode.NONE
     return [(one.resource_name, acl.principal) for one in answer.resources for acl in one.acls]
 
 
 async def delete(client, *filters, version=3):
     asked = DeleteAclsRequest([DeleteAclsFilter(**one) for one in filters])
     results = (await client.ask(ApiKey.DELETE_ACLS, asked, version)).filter_results
-    assert [ErrorCode.NONE] * len(filters) == [ErrorCode(one.error_code) for one in results]
+    assert [ErrorCode(one.error_code) for one in results] == [ErrorCode.NONE] * len(filters)
     return [sorted((acl.resource_name, acl.principal) for acl in one.matching_acls) for one in results]
 
 
@@ -74,11 +74,11 @@ async def delete(client, *filters, version=3):
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_acls_are_created_listed_and_deleted(cluster, client, version):
     await begin(cluster)
-    assert [ErrorCode.NONE] * 3 == await create(client, creation(), creation("bills"), creation(), version=version)
-    assert [("bills", "User:alice"), ("orders", "User:alice")] == await describe(client, version=version)
+    assert await create(client, creation(), creation("bills"), creation(), version=version) == [ErrorCode.NONE] * 3
+    assert await describe(client, version=version) == [("bills", "User:alice"), ("orders", "User:alice")]
     gone = await delete(client, fields("orders", PatternType.LITERAL), fields("none", ANY), version=version)
-    assert [[("orders", "User:alice")], []] == gone
-    assert [("bills", "User:alice")] == await describe(client, version=version)
+    assert gone == [[("orders", "User:alice")], []]
+    assert await describe(client, version=version) == [("bills", "User:alice")]
 
 
 async def test_filters_find_patterns_by_their_name_or_by_what_they_match(cluster, client):
@@ -86,13 +86,13 @@ async def test_filters_find_patterns_by_their_name_or_by_what_they_match(cluster
     prefixed = creation("ord", "User:bob", resource_pattern_type=PatternType.PREFIXED)
     await create(client, creation(), prefixed, creation("*", "User:carol"), creation("other", "User:dave"))
     everyone = [("*", "User:carol"), ("ord", "User:bob"), ("orders", "User:alice")]
-    assert everyone == sorted(await describe(client, "orders", MATCH))
-    assert [("orders", "User:alice")] == await describe(client, "orders", ANY)
-    assert [] == await describe(client, "ord", PatternType.LITERAL)
-    assert [("ord", "User:bob")] == await describe(client, "ord", PatternType.PREFIXED)
-    assert [("*", "User:carol")] == await describe(client, principal="User:carol")
-    assert [everyone] == await delete(client, fields("orders", MATCH))
-    assert [("other", "User:dave")] == await describe(client)
+    assert sorted(await describe(client, "orders", MATCH)) == everyone
+    assert await describe(client, "orders", ANY) == [("orders", "User:alice")]
+    assert await describe(client, "ord", PatternType.LITERAL) == []
+    assert await describe(client, "ord", PatternType.PREFIXED) == [("ord", "User:bob")]
+    assert await describe(client, principal="User:carol") == [("*", "User:carol")]
+    assert await delete(client, fields("orders", MATCH)) == [everyone]
+    assert await describe(client) == [("other", "User:dave")]
 
 
 async def test_a_bad_acl_is_refused_alone(cluster, client):
@@ -109,10 +109,10 @@ async def test_a_bad_acl_is_refused_alone(cluster, client):
         creation(resource_pattern_type=MATCH),
         creation("my-cluster", resource_type=ResourceType.CLUSTER),
     ]
-    assert [ErrorCode.INVALID_REQUEST] * len(bad) + [ErrorCode.NONE] == await create(client, *bad, creation())
-    assert [("orders", "User:alice")] == await describe(client)
+    assert await create(client, *bad, creation()) == [ErrorCode.INVALID_REQUEST] * len(bad) + [ErrorCode.NONE]
+    assert await describe(client) == [("orders", "User:alice")]
     asked = DescribeAclsRequest(**(fields(None, ANY) | {"operation": 0}))
-    assert ErrorCode.INVALID_REQUEST == (await client.ask(ApiKey.DESCRIBE_ACLS, asked)).error_code
+    assert (await client.ask(ApiKey.DESCRIBE_ACLS, asked)).error_code == ErrorCode.INVALID_REQUEST
 
 
 @pytest.mark.ci
@@ -120,17 +120,17 @@ async def test_more_acls_than_one_command_holds(cluster, client):
     await begin(cluster)
     long = "x" * 800
     creations = [creation(f"{long}-{number}", f"User:{long}-{number % 7}") for number in range(1500)]
-    assert {ErrorCode.NONE} == set(await create(client, *creations))
-    assert 1500 == len(await describe(client))
-    assert [1500] == [len(one) for one in await delete(client, fields(None, ANY))]
-    assert [] == await describe(client)
+    assert set(await create(client, *creations)) == {ErrorCode.NONE}
+    assert len(await describe(client)) == 1500
+    assert [len(one) for one in await delete(client, fields(None, ANY))] == [1500]
+    assert await describe(client) == []
 
 
 async def test_without_access_control_kafkas_tools_learn_that(cluster, client):
-    assert [ErrorCode.SECURITY_DISABLED] == await create(client, creation())
+    assert await create(client, creation()) == [ErrorCode.SECURITY_DISABLED]
     asked = DeleteAclsRequest([DeleteAclsFilter(**fields(None, ANY))])
     (result,) = (await client.ask(ApiKey.DELETE_ACLS, asked)).filter_results
-    assert ErrorCode.SECURITY_DISABLED == result.error_code
+    assert result.error_code == ErrorCode.SECURITY_DISABLED
 
 
 @pytest.mark.ci
@@ -139,8 +139,8 @@ async def test_any_node_removes_what_another_has_added(three):
     await begin(three)
     first, second, third = [await RawClient.connect(one.listener.port) for one in three.nodes]
     for number in range(10):
-        assert [ErrorCode.NONE] == await create(first, creation(f"t{number}"))
-        assert [[(f"t{number}", "User:alice")]] == await delete((second, third)[number % 2], fields(None, ANY))
+        assert await create(first, creation(f"t{number}")) == [ErrorCode.NONE]
+        assert await delete((second, third)[number % 2], fields(None, ANY)) == [[(f"t{number}", "User:alice")]]
 
 
 async def test_changes_over_kafkas_protocol_are_audited(cluster, client):
@@ -152,19 +152,20 @@ async def test_changes_over_kafkas_protocol_are_audited(cluster, client):
         await client.ask(ApiKey.DELETE_RECORDS, trim)
         await client.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["none"]))
     changes = [one for one in events if one["event"] == "administrative change"]
-    assert {("User:ANONYMOUS", "127.0.0.1")} == {(one["principal"], one["host"]) for one in changes}
-    assert [("alter ACLs", "done"), ("delete records", "done")] == [
-        (one["change"], one["outcome"]) for one in changes[:2]
+    assert {(one["principal"], one["host"]) for one in changes} == {("User:ANONYMOUS", "127.0.0.1")}
+    assert [(one["change"], one["outcome"]) for one in changes[:2]] == [
+        ("alter ACLs", "done"),
+        ("delete records", "done"),
     ]
-    assert ["ALLOW User:alice WRITE TOPIC orders"] == changes[0]["added"]
-    assert ("delete group", "none") == (changes[2]["change"], changes[2]["name"])
+    assert changes[0]["added"] == ["ALLOW User:alice WRITE TOPIC orders"]
+    assert (changes[2]["change"], changes[2]["name"]) == ("delete group", "none")
     assert changes[2]["outcome"] != "done"
 
 
 async def test_only_who_may_alter_the_cluster_manages_acls(cluster, client):
     await cluster.nodes[0].node.admin(SetAccessControlRequest(control=AccessControl.ON), timeout_s=5)
     refused = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-    assert [refused] * 2 == await create(client, creation(), creation("bills"))
+    assert await create(client, creation(), creation("bills")) == [refused] * 2
     asked = DeleteAclsRequest([DeleteAclsFilter(**fields(None, ANY))])
-    assert [refused] == [one.error_code for one in (await client.ask(ApiKey.DELETE_ACLS, asked)).filter_results]
-    assert refused == (await client.ask(ApiKey.DESCRIBE_ACLS, DescribeAclsRequest(**fields(None, ANY)))).error_code
+    assert [one.error_code for one in (await client.ask(ApiKey.DELETE_ACLS, asked)).filter_results] == [refused]
+    assert (await client.ask(ApiKey.DESCRIBE_ACLS, DescribeAclsRequest(**fields(None, ANY)))).error_code == refused

@@ -63,23 +63,23 @@ async def test_topics_are_made_grown_and_deleted_in_every_version(cluster, clien
         asked = CreateTopicsRequest([wanted(f"t{version}", 2, retention_ms="60000")])
         (made,) = (await client.ask(ApiKey.CREATE_TOPICS, asked, version)).topics
         topic = node.image.topic(f"t{version}")
-        assert (f"t{version}", 0, None) == (made.name, made.error_code, made.error_message)
+        assert (made.name, made.error_code, made.error_message) == (f"t{version}", 0, None)
         if version >= 5:
-            assert (2, 1) == (made.num_partitions, made.replication_factor)
-            assert ("60000", 1) == next((c.value, c.config_source) for c in made.configs if c.name == "retention.ms")
-        assert (topic.topic_id if version >= 7 else NO_UUID) == made.topic_id
+            assert (made.num_partitions, made.replication_factor) == (2, 1)
+            assert next((c.value, c.config_source) for c in made.configs if c.name == "retention.ms") == ("60000", 1)
+        assert made.topic_id == (topic.topic_id if version >= 7 else NO_UUID)
     for version in versions(ApiKey.CREATE_PARTITIONS):
         asked = CreatePartitionsRequest([CreatePartitionsTopic("t7", 3 + version, None)], 30_000)
         (grown,) = (await client.ask(ApiKey.CREATE_PARTITIONS, asked, version)).results
-        assert ("t7", 0) == (grown.name, grown.error_code)
-        assert 3 + version == len(node.image.topic("t7").partitions)
+        assert (grown.name, grown.error_code) == ("t7", 0)
+        assert len(node.image.topic("t7").partitions) == 3 + version
     for version in versions(ApiKey.DELETE_TOPICS):
         by_name = {"topics": [DeleteTopicState(f"t{version + 1}")], "topic_names": [f"t{version + 1}"]}
         (gone,) = (
             await client.ask(ApiKey.DELETE_TOPICS, DeleteTopicsRequest(timeout_ms=30_000, **by_name), version)
         ).responses
-        assert (f"t{version + 1}" if version else "", 0) == (gone.name, gone.error_code)
-    assert {} == dict(node.image.topics)
+        assert (gone.name, gone.error_code) == (f"t{version + 1}" if version else "", 0)
+    assert dict(node.image.topics) == {}
 
 
 @pytest.mark.ci
@@ -90,14 +90,14 @@ async def test_what_is_only_to_be_validated_is_not_done(cluster, client):
     created = (
         await client.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([wanted("new", 7)], validate_only=True))
     ).topics
-    assert [(0, 7, NO_UUID)] == [(one.error_code, one.num_partitions, one.topic_id) for one in created]
+    assert [(one.error_code, one.num_partitions, one.topic_id) for one in created] == [(0, 7, NO_UUID)]
     grow = CreatePartitionsRequest([CreatePartitionsTopic("t", 9, None)], 30_000, validate_only=True)
-    assert [0] == [one.error_code for one in (await client.ask(ApiKey.CREATE_PARTITIONS, grow)).results]
+    assert [one.error_code for one in (await client.ask(ApiKey.CREATE_PARTITIONS, grow)).results] == [0]
     change = incremental_alter_configs.AlterableConfig("retention.ms", 0, "1")
     resource = incremental_alter_configs.AlterConfigsResource(TOPIC, "t", [change])
     alter = incremental_alter_configs.IncrementalAlterConfigsRequest([resource], validate_only=True)
-    assert [0] == [one.error_code for one in (await client.ask(ApiKey.INCREMENTAL_ALTER_CONFIGS, alter)).responses]
-    assert before == node.image.topics
+    assert [one.error_code for one in (await client.ask(ApiKey.INCREMENTAL_ALTER_CONFIGS, alter)).responses] == [0]
+    assert node.image.topics == before
 
 
 @pytest.mark.sampled(5)
@@ -129,13 +129,13 @@ async def test_what_is_only_to_be_validated_is_not_done(cluster, client):
 async def test_topics_that_cannot_be_made_are_refused_by_kafkas_codes(cluster, client, topics, codes):
     await cluster.create("t")
     answer = await client.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest(topics))
-    assert codes == [one.error_code for one in answer.topics]
+    assert [one.error_code for one in answer.topics] == codes
     assert all(one.error_message for one in answer.topics if one.error_code)
 
 
 async def test_after_its_timeout_a_request_changes_nothing(cluster, client):
     answer = await client.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([wanted("late")], timeout_ms=0))
-    assert [ErrorCode.REQUEST_TIMED_OUT] == [one.error_code for one in answer.topics]
+    assert [one.error_code for one in answer.topics] == [ErrorCode.REQUEST_TIMED_OUT]
     assert cluster.nodes[0].node.image.topic("late") is None
 
 
@@ -153,16 +153,16 @@ async def test_topics_are_deleted_by_id_and_what_names_none_is_refused(cluster, 
         DeleteTopicState("__consumer_offsets"),
     ]
     answer = await client.ask(ApiKey.DELETE_TOPICS, DeleteTopicsRequest(states, timeout_ms=30_000))
-    assert [
+    assert [(one.name, one.topic_id, one.error_code) for one in answer.responses[:3]] == [
         ("t", topic.topic_id, ErrorCode.NONE),
         (None, unknown, ErrorCode.UNKNOWN_TOPIC_ID),
         ("none", NO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-    ] == [(one.name, one.topic_id, one.error_code) for one in answer.responses[:3]]
-    assert [ErrorCode.INVALID_REQUEST] * 2 == [one.error_code for one in answer.responses[3:5]]
+    ]
+    assert [one.error_code for one in answer.responses[3:5]] == [ErrorCode.INVALID_REQUEST] * 2
     assert answer.responses[5].error_code
     twice = DeleteTopicsRequest([DeleteTopicState("u"), DeleteTopicState("u")], timeout_ms=30_000)
-    assert [ErrorCode.INVALID_REQUEST] == [
-        one.error_code for one in (await client.ask(ApiKey.DELETE_TOPICS, twice)).responses
+    assert [one.error_code for one in (await client.ask(ApiKey.DELETE_TOPICS, twice)).responses] == [
+        ErrorCode.INVALID_REQUEST
     ]
     assert cluster.nodes[0].node.image.topic("u") is not None
 
@@ -182,7 +182,7 @@ async def test_topics_are_deleted_by_id_and_what_names_none_is_refused(cluster, 
 async def test_partitions_are_added_where_they_can_be(cluster, client, topic, code):
     await cluster.create("t", 2)
     answer = await client.ask(ApiKey.CREATE_PARTITIONS, CreatePartitionsRequest([topic], 30_000))
-    assert [code] == [one.error_code for one in answer.results]
+    assert [one.error_code for one in answer.results] == [code]
 
 
 # -- settings --------------------------------------------------------------------------------------------------------
@@ -200,7 +200,7 @@ async def altered(client, kind: int, name: str, *changes: tuple[str, int, str | 
     resource = incremental_alter_configs.AlterConfigsResource(kind, name, configs)
     asked = incremental_alter_configs.IncrementalAlterConfigsRequest([resource])
     (result,) = (await client.ask(ApiKey.INCREMENTAL_ALTER_CONFIGS, asked)).responses
-    assert bool(result.error_code) == bool(result.error_message)
+    assert bool(result.error_message) == bool(result.error_code)
     code: int = result.error_code
     return code
 
@@ -213,11 +213,12 @@ async def test_a_setting_is_described_with_all_its_synonyms(cluster, client, ver
         client, TOPIC, "t", "retention.ms", version=version, include_synonyms=True, include_documentation=version >= 3
     )
     (entry,) = result.configs
-    assert ("5", 1, False, False) == (entry.value, entry.config_source, entry.read_only, entry.is_sensitive)
-    assert [("retention.ms", "5", 1), ("log.retention.ms", "604800000", 5)] == [
-        (one.name, one.value, one.source) for one in entry.synonyms
+    assert (entry.value, entry.config_source, entry.read_only, entry.is_sensitive) == ("5", 1, False, False)
+    assert [(one.name, one.value, one.source) for one in entry.synonyms] == [
+        ("retention.ms", "5", 1),
+        ("log.retention.ms", "604800000", 5),
     ]
-    assert (5 if version >= 3 else 0) == entry.config_type
+    assert entry.config_type == (5 if version >= 3 else 0)
     assert version < 3 or "older" in entry.documentation
 
 
@@ -225,35 +226,35 @@ async def test_a_batch_size_that_no_request_can_carry_is_taken_and_described_wit
     await cluster.create("t", max_message_bytes=str(200 << 20))
     for key, is_warned in (("max.message.bytes", True), ("retention.ms", False)):
         (entry,) = (await described(client, TOPIC, "t", key, include_documentation=True)).configs
-        assert is_warned == ("socket.request.max.bytes is 104857600" in entry.documentation)
+        assert ("socket.request.max.bytes is 104857600" in entry.documentation) == is_warned
 
 
 @pytest.mark.ci
 async def test_a_default_that_is_set_for_all_brokers_holds_at_once_and_goes_again(cluster, client):
     topic = await cluster.create("t")
     log = cluster.nodes[0].node.replica(topic.topic_id, 0).log
-    assert 0 == await altered(client, BROKER, "", ("log.retention.ms", 0, "7"))
+    assert await altered(client, BROKER, "", ("log.retention.ms", 0, "7")) == 0
     await until(lambda: log.config.retention_ms == 7)
     (entry,) = (await described(client, TOPIC, "t", "retention.ms", include_synonyms=True)).configs
-    assert ("7", 3) == (entry.value, entry.config_source)
+    assert (entry.value, entry.config_source) == ("7", 3)
     (entry,) = (await described(client, BROKER, "1", "log.retention.ms")).configs
-    assert ("7", 3, False) == (entry.value, entry.config_source, entry.read_only)
-    assert ["log.retention.ms"] == [one.name for one in (await described(client, BROKER, "")).configs]
+    assert (entry.value, entry.config_source, entry.read_only) == ("7", 3, False)
+    assert [one.name for one in (await described(client, BROKER, "")).configs] == ["log.retention.ms"]
     (made,) = (await client.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([wanted("u")]))).topics
-    assert ("7", 3) == next((one.value, one.config_source) for one in made.configs if one.name == "retention.ms")
-    assert 0 == await altered(client, BROKER, "", ("log.retention.ms", 1, None))
+    assert next((one.value, one.config_source) for one in made.configs if one.name == "retention.ms") == ("7", 3)
+    assert await altered(client, BROKER, "", ("log.retention.ms", 1, None)) == 0
     await until(lambda: log.config.retention_ms == 604_800_000)
-    assert [] == (await described(client, BROKER, "")).configs
+    assert (await described(client, BROKER, "")).configs == []
 
 
 async def test_only_a_broker_itself_describes_its_own_configuration(cluster, client):
     found = {one.name: one for one in (await described(client, BROKER, "1")).configs}
-    assert ("1", 4, True) == (found["node.id"].value, found["node.id"].config_source, found["node.id"].read_only)
-    assert ("false", 5, 1) == tuple(
+    assert (found["node.id"].value, found["node.id"].config_source, found["node.id"].read_only) == ("1", 4, True)
+    assert tuple(
         getattr(found["auto.create.topics.enable"], key) for key in ("value", "config_source", "config_type")
-    )
-    assert ErrorCode.INVALID_REQUEST == (await described(client, BROKER, "2")).error_code
-    assert ErrorCode.INVALID_REQUEST == (await described(client, BROKER, "x")).error_code
+    ) == ("false", 5, 1)
+    assert (await described(client, BROKER, "2")).error_code == ErrorCode.INVALID_REQUEST
+    assert (await described(client, BROKER, "x")).error_code == ErrorCode.INVALID_REQUEST
 
 
 async def test_a_throttle_rate_is_listed_only_while_it_is_set(client):
@@ -270,12 +271,12 @@ async def test_a_throttle_rate_is_listed_only_while_it_is_set(client):
 
 
 async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(cluster, client):
-    assert ["root"] == [one.name for one in (await described(client, BROKER_LOGGER, "1")).configs]
-    assert ErrorCode.INVALID_REQUEST == (await described(client, GROUP, "")).error_code
-    assert [] == (await described(client, CLIENT_METRICS, "m")).configs
-    assert ErrorCode.INVALID_REQUEST == (await described(client, 99, "x")).error_code
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == (await described(client, TOPIC, "none")).error_code
-    assert ErrorCode.INVALID_TOPIC_EXCEPTION == (await described(client, TOPIC, "a/b")).error_code
+    assert [one.name for one in (await described(client, BROKER_LOGGER, "1")).configs] == ["root"]
+    assert (await described(client, GROUP, "")).error_code == ErrorCode.INVALID_REQUEST
+    assert (await described(client, CLIENT_METRICS, "m")).configs == []
+    assert (await described(client, 99, "x")).error_code == ErrorCode.INVALID_REQUEST
+    assert (await described(client, TOPIC, "none")).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert (await described(client, TOPIC, "a/b")).error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
 @pytest.mark.sampled(5)
@@ -306,16 +307,16 @@ async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(clu
 )
 async def test_a_setting_is_changed_or_refused_by_kafkas_code(cluster, client, resource, change, code):
     await cluster.create("t")
-    assert code == await altered(client, *resource, change)
+    assert await altered(client, *resource, change) == code
 
 
 async def test_settings_of_one_resource_change_together_or_not_at_all(cluster, client):
     await cluster.create("t")
     changes = (("retention.ms", 0, "9"), ("segment.bytes", 0, "tiny"))
-    assert ErrorCode.INVALID_CONFIG == await altered(client, TOPIC, "t", *changes)
+    assert await altered(client, TOPIC, "t", *changes) == ErrorCode.INVALID_CONFIG
     twice = (("retention.ms", 0, "9"), ("retention.ms", 0, "8"))
-    assert ErrorCode.INVALID_REQUEST == await altered(client, TOPIC, "t", *twice)
-    assert {} == dict(cluster.nodes[0].node.image.topic("t").configs)
+    assert await altered(client, TOPIC, "t", *twice) == ErrorCode.INVALID_REQUEST
+    assert dict(cluster.nodes[0].node.image.topic("t").configs) == {}
 
 
 @pytest.mark.sampled(1)
@@ -326,19 +327,21 @@ async def test_a_request_that_replaces_all_settings_resets_what_is_not_named(clu
     resource = alter_configs.AlterConfigsResource(TOPIC, "t", configs)
     asked = alter_configs.AlterConfigsRequest([resource])
     (result,) = (await client.ask(ApiKey.ALTER_CONFIGS, asked, version)).responses
-    assert (0, TOPIC, "t") == (result.error_code, result.resource_type, result.resource_name)
-    assert {"retention.ms": "6"} == dict(cluster.nodes[0].node.image.topic("t").configs)
+    assert (result.error_code, result.resource_type, result.resource_name) == (0, TOPIC, "t")
+    assert dict(cluster.nodes[0].node.image.topic("t").configs) == {"retention.ms": "6"}
 
 
 async def test_what_has_settings_is_listed_by_kind(cluster, client):
     await cluster.create("t")
-    assert [] == (await client.ask(ApiKey.LIST_CONFIG_RESOURCES, ListConfigResourcesRequest(), 0)).config_resources
+    assert (await client.ask(ApiKey.LIST_CONFIG_RESOURCES, ListConfigResourcesRequest(), 0)).config_resources == []
     everything = await client.ask(ApiKey.LIST_CONFIG_RESOURCES, ListConfigResourcesRequest(), 1)
-    assert [(TOPIC, "t"), (BROKER, "1"), (BROKER_LOGGER, "1")] == [
-        (one.resource_type, one.resource_name) for one in everything.config_resources
+    assert [(one.resource_type, one.resource_name) for one in everything.config_resources] == [
+        (TOPIC, "t"),
+        (BROKER, "1"),
+        (BROKER_LOGGER, "1"),
     ]
     wrong = await client.ask(ApiKey.LIST_CONFIG_RESOURCES, ListConfigResourcesRequest([99]), 1)
-    assert ErrorCode.UNSUPPORTED_VERSION == wrong.error_code
+    assert wrong.error_code == ErrorCode.UNSUPPORTED_VERSION
 
 
 # -- the cluster, its partitions and its disks -----------------------------------------------------------------------
@@ -350,13 +353,13 @@ async def test_the_cluster_is_described_with_the_endpoints_of_the_clients_listen
     through = await RawClient.connect(cluster.nodes[0].clients.port)
     asked = DescribeClusterRequest(include_cluster_authorized_operations=True)
     answer = await through.ask(ApiKey.DESCRIBE_CLUSTER, asked, version)
-    assert (cluster.cluster_id, 1) == (answer.cluster_id, answer.controller_id)
-    assert [(1, cluster.nodes[0].clients.port)] == [(one.broker_id, one.port) for one in answer.brokers]
+    assert (answer.cluster_id, answer.controller_id) == (cluster.cluster_id, 1)
+    assert [(one.broker_id, one.port) for one in answer.brokers] == [(1, cluster.nodes[0].clients.port)]
     assert answer.cluster_authorized_operations > 0
     if version:
         for kind, code in ((2, ErrorCode.MISMATCHED_ENDPOINT_TYPE), (9, ErrorCode.UNSUPPORTED_ENDPOINT_TYPE)):
             refused = await through.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest(endpoint_type=kind), version)
-            assert code == refused.error_code
+            assert refused.error_code == code
 
 
 async def test_partitions_are_described_page_by_page_and_each_once(cluster, client):
@@ -367,19 +370,21 @@ async def test_partitions_are_described_page_by_page_and_each_once(cluster, clie
         asked = DescribeTopicPartitionsRequest(response_partition_limit=2, cursor=cursor)
         page = await client.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, asked)
         listed += [(topic.name, one.partition_index) for topic in page.topics for one in topic.partitions]
-        assert all([] == one.eligible_leader_replicas for topic in page.topics for one in topic.partitions)
+        assert all(one.eligible_leader_replicas == [] for topic in page.topics for one in topic.partitions)
         cursor = page.next_cursor
         if cursor is None:
             break
-    assert [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1), ("c", 0)] == listed
+    assert listed == [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1), ("c", 0)]
     names = DescribeTopicPartitionsRequest([TopicRequest("none"), TopicRequest("a/b"), TopicRequest("c")])
     assert [
+        (one.name, one.error_code) for one in (await client.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, names)).topics
+    ] == [
         ("a/b", ErrorCode.INVALID_TOPIC_EXCEPTION),
         ("c", ErrorCode.NONE),
         ("none", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-    ] == [(one.name, one.error_code) for one in (await client.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, names)).topics]
+    ]
     gone = DescribeTopicPartitionsRequest(cursor=Cursor("bb", 7))
-    assert ["c"] == [one.name for one in (await client.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, gone)).topics]
+    assert [one.name for one in (await client.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, gone)).topics] == ["c"]
 
 
 @pytest.mark.sampled(2)
@@ -387,17 +392,17 @@ async def test_partitions_are_described_page_by_page_and_each_once(cluster, clie
 async def test_log_directories_are_described_with_their_replicas(cluster, client, version):
     await cluster.create("t", 2)
     await cluster.create("u")
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce("t", b"v" * 1000, partition=1), 9)).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, produce("t", b"v" * 1000, partition=1), 9)).error_code == 0
     (everything,) = (await client.ask(ApiKey.DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(None), version)).results
     sizes = {
         (topic.name, one.partition_index): one.partition_size for topic in everything.topics for one in topic.partitions
     }
-    assert {("t", 0): 0, ("u", 0): 0} == {key: size for key, size in sizes.items() if key != ("t", 1)}
+    assert {key: size for key, size in sizes.items() if key != ("t", 1)} == {("t", 0): 0, ("u", 0): 0}
     assert sizes["t", 1] > 1000
-    assert (version >= 4) == (0 < everything.usable_bytes <= everything.total_bytes)
+    assert (0 < everything.usable_bytes <= everything.total_bytes) == (version >= 4)
     asked = DescribeLogDirsRequest([DescribableLogDirTopic("t", [0]), DescribableLogDirTopic("none", [0])])
     (some,) = (await client.ask(ApiKey.DESCRIBE_LOG_DIRS, asked, version)).results
-    assert [("t", [0])] == [(topic.name, [one.partition_index for one in topic.partitions]) for topic in some.topics]
+    assert [(topic.name, [one.partition_index for one in topic.partitions]) for topic in some.topics] == [("t", [0])]
 
 
 # -- records ---------------------------------------------------------------------------------------------------------
@@ -428,8 +433,8 @@ async def test_each_partition_of_a_deletion_gets_an_iteration_of_the_loop(cluste
     monkeypatch.setattr(PartitionLog, "begin_trim", note_trim)
     asked = DeleteRecordsTopic("t", [DeleteRecordsPartition(partition, -1) for partition in range(4)])
     answer = await client.ask(ApiKey.DELETE_RECORDS, DeleteRecordsRequest([asked], 30_000))
-    assert [1] * 4 == [one.low_watermark for one in answer.topics[0].partitions]
-    assert ["trim", "next iteration"] * 4 == events
+    assert [one.low_watermark for one in answer.topics[0].partitions] == [1] * 4
+    assert events == ["trim", "next iteration"] * 4
 
 
 @pytest.mark.ci
@@ -438,11 +443,11 @@ async def test_records_are_deleted_up_to_an_offset_in_every_version(cluster, cli
     for value in range(6):
         await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"%d" % value))
     for version in versions(ApiKey.DELETE_RECORDS):
-        assert (0, version + 1) == await deleted(client, "t", version + 1, version=version)
-    assert (0, 3) == await deleted(client, "t", 1)  # what is gone is gone
-    assert (ErrorCode.OFFSET_OUT_OF_RANGE, -1) == await deleted(client, "t", 7)
-    assert (ErrorCode.OFFSET_OUT_OF_RANGE, -1) == await deleted(client, "t", -2)
-    assert (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1) == await deleted(client, "none", 0)
-    assert (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1) == await deleted(client, "t", 0, partition=5)
-    assert (0, 6) == await deleted(client, "t", -1)
-    assert 6 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_start_offset
+        assert await deleted(client, "t", version + 1, version=version) == (0, version + 1)
+    assert await deleted(client, "t", 1) == (0, 3)  # what is gone is gone
+    assert await deleted(client, "t", 7) == (ErrorCode.OFFSET_OUT_OF_RANGE, -1)
+    assert await deleted(client, "t", -2) == (ErrorCode.OFFSET_OUT_OF_RANGE, -1)
+    assert await deleted(client, "none", 0) == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)
+    assert await deleted(client, "t", 0, partition=5) == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)
+    assert await deleted(client, "t", -1) == (0, 6)
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_start_offset == 6

@@ -59,7 +59,7 @@ async def test_librdkafka_administers_three_nodes(three: RealCluster, client_at)
     await until(lambda: known(three, "t", 2) and known(three, "u", 1))
     with pytest.raises(KafkaException) as exists:
         await each(admin.create_topics([new[0]], **TIMEOUT))
-    assert KafkaError.TOPIC_ALREADY_EXISTS == exists.value.args[0].code()
+    assert exists.value.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS
     await each(admin.create_partitions([NewPartitions("t", 3)], **TIMEOUT))
     await until(lambda: known(three, "t", 3))
     topic_configs = ConfigResource(ResourceType.TOPIC, "t")
@@ -67,21 +67,21 @@ async def test_librdkafka_administers_three_nodes(three: RealCluster, client_at)
     changed = ConfigResource(ResourceType.TOPIC, "t", incremental_configs=[change])
     await each(admin.incremental_alter_configs([changed], **TIMEOUT))
     (configs,) = await each(admin.describe_configs([topic_configs], **TIMEOUT))
-    assert ("86400000", False) == (configs["retention.ms"].value, configs["retention.ms"].is_default)
-    assert ("4096", "1") == (configs["segment.bytes"].value, str(configs["segment.bytes"].source))
+    assert (configs["retention.ms"].value, configs["retention.ms"].is_default) == ("86400000", False)
+    assert (configs["segment.bytes"].value, str(configs["segment.bytes"].source)) == ("4096", "1")
     (broker,) = await each(admin.describe_configs([ConfigResource(ResourceType.BROKER, "2")], **TIMEOUT))
-    assert ("2", True) == (broker["node.id"].value, broker["node.id"].is_read_only)
+    assert (broker["node.id"].value, broker["node.id"].is_read_only) == ("2", True)
     described = await in_thread(admin.describe_cluster(**TIMEOUT).result, 60)
-    assert (three.cluster_id, {1, 2, 3}) == (described.cluster_id, {node.id for node in described.nodes})
+    assert (described.cluster_id, {node.id for node in described.nodes}) == (three.cluster_id, {1, 2, 3})
 
     topic = three.nodes[0].node.image.topic("t")
     leader = await client_at(topic.partitions[1].leader)
     for _ in range(3):
         await leader.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v", partition=1))
     (gone,) = await each(admin.delete_records([TopicPartition("t", 1, 2)], **TIMEOUT))
-    assert 2 == gone.low_watermark
+    assert gone.low_watermark == 2
     (earliest,) = await each(admin.list_offsets({TopicPartition("t", 1): OffsetSpec.earliest()}, **TIMEOUT))
-    assert 2 == earliest.offset
+    assert earliest.offset == 2
     await each(admin.delete_topics(["t", "u"], **TIMEOUT))
     await until(lambda: all(not one.node.image.topics for one in three.nodes))
 
@@ -91,10 +91,10 @@ async def test_kafka_python_administers(cluster: RealCluster):
     def run() -> None:
         admin = kafka.admin.KafkaAdminClient(bootstrap_servers=cluster.bootstrap)
         admin.create_topics([kafka.admin.NewTopic("t", 2, 1)])
-        assert ["t"] == [name for name in admin.list_topics() if not name.startswith("__")]
+        assert [name for name in admin.list_topics() if not name.startswith("__")] == ["t"]
         admin.create_partitions({"t": kafka.admin.NewPartitions(3)})
         (described,) = admin.describe_topics(["t"])
-        assert 3 == len(described["partitions"])
+        assert len(described["partitions"]) == 3
         resource = kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.TOPIC, "t", {"retention.ms": "86400000"})
         admin.alter_configs([resource])
         assert "86400000" in str(admin.describe_configs([resource]))
@@ -111,7 +111,7 @@ async def test_aiokafka_administers(cluster: RealCluster):
     await admin.start()
     await admin.create_topics([AioNewTopic("t", 2, 1)])
     await admin.create_partitions({"t": AioNewPartitions(3)})
-    assert ["t"] == [name for name in await admin.list_topics() if not name.startswith("__")]
+    assert [name for name in await admin.list_topics() if not name.startswith("__")] == ["t"]
     resource = AioConfigResource(AioConfigResourceType.TOPIC, "t", {"retention.ms": "86400000"})
     await admin.alter_configs([resource])
     described = await admin.describe_configs([AioConfigResource(AioConfigResourceType.TOPIC, "t")])

@@ -38,9 +38,9 @@ async def test_a_replica_may_stay_in_its_directory(cluster, client, version):
     await cluster.create("t", 2)
     (known,) = (await client.ask(ApiKey.DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(None))).results
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    assert [0, 0, unknown] == await codes(client, lie_in(known.log_dir, "t", 0, 1, 2), version)
-    assert [unknown] == await codes(client, lie_in(known.log_dir, "none", 0), version)
-    assert [ErrorCode.LOG_DIR_NOT_FOUND] == await codes(client, lie_in("/elsewhere", "t", 0), version)
+    assert await codes(client, lie_in(known.log_dir, "t", 0, 1, 2), version) == [0, 0, unknown]
+    assert await codes(client, lie_in(known.log_dir, "none", 0), version) == [unknown]
+    assert await codes(client, lie_in("/elsewhere", "t", 0), version) == [ErrorCode.LOG_DIR_NOT_FOUND]
 
 
 async def test_a_replica_does_not_move_between_directories(tmp_path, settings):
@@ -50,8 +50,8 @@ async def test_a_replica_does_not_move_between_directories(tmp_path, settings):
         client = await RawClient.connect(made.nodes[0].listener.port)
         listed = (await client.ask(ApiKey.DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(None))).results
         home, other = sorted(listed, key=lambda one: not one.topics)
-        assert [ErrorCode.NONE] == await codes(client, lie_in(home.log_dir, "t", 0))
-        assert [ErrorCode.LOG_DIR_NOT_FOUND] == await codes(client, lie_in(other.log_dir, "t", 0))
+        assert await codes(client, lie_in(home.log_dir, "t", 0)) == [ErrorCode.NONE]
+        assert await codes(client, lie_in(other.log_dir, "t", 0)) == [ErrorCode.LOG_DIR_NOT_FOUND]
 
 
 @pytest.mark.ci
@@ -60,7 +60,7 @@ async def test_a_replica_elsewhere_is_not_available_here(three):
     other = next(one for one in three.nodes if one is not three.leader(topic))
     client = await RawClient.connect(other.listener.port)
     known = (await client.ask(ApiKey.DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(None))).results[0].log_dir
-    assert [ErrorCode.REPLICA_NOT_AVAILABLE] == await codes(client, lie_in(known, "t", 0))
+    assert await codes(client, lie_in(known, "t", 0)) == [ErrorCode.REPLICA_NOT_AVAILABLE]
 
 
 QUORUM = DescribeQuorumRequest([QuorumTopic("__cluster_metadata", [QuorumPartition(0)])])
@@ -78,11 +78,11 @@ async def test_any_broker_says_how_far_the_voters_are(three, version):
         client = await RawClient.connect(node.clients.port)
         answer = await client.ask(ApiKey.DESCRIBE_QUORUM, QUORUM, version)
         (partition,) = answer.topics[0].partitions
-        assert (0, 0, leader_id, []) == (
+        assert (
             answer.error_code, partition.error_code, partition.leader_id, partition.observers,
-        )  # fmt: skip
-        assert [1, 2, 3] == [voter.replica_id for voter in partition.current_voters]
-        assert ([1, 2, 3] if version >= 2 else []) == [one.node_id for one in answer.nodes]
+        ) == (0, 0, leader_id, [])  # fmt: skip
+        assert [voter.replica_id for voter in partition.current_voters] == [1, 2, 3]
+        assert [one.node_id for one in answer.nodes] == ([1, 2, 3] if version >= 2 else [])
         assert partition.high_watermark > 0
         if version >= 1:
             leader = partition.current_voters[leader_id - 1]
@@ -102,15 +102,15 @@ async def test_while_the_leader_cannot_be_asked_a_broker_says_what_it_knows(thre
     other = next(one for one in three.nodes if one is not leader)
     client = await RawClient.connect(other.clients.port)
     (partition,) = (await client.ask(ApiKey.DESCRIBE_QUORUM, QUORUM)).topics[0].partitions
-    assert leader.node.broker_id == partition.leader_id
+    assert partition.leader_id == leader.node.broker_id
     known = [voter.replica_id for voter in partition.current_voters if voter.log_end_offset > 0]
-    assert [other.node.broker_id] == known
+    assert known == [other.node.broker_id]
 
 
 async def test_the_cluster_has_one_metadata_log(client):
     asked = DescribeQuorumRequest([QuorumTopic("t", [QuorumPartition(0)])])
     (partition,) = (await client.ask(ApiKey.DESCRIBE_QUORUM, asked)).topics[0].partitions
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == partition.error_code
+    assert partition.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 @pytest.mark.ci
@@ -122,12 +122,12 @@ async def test_a_broker_that_is_gone_is_forgotten(three):
     async def unregister(broker_id: int) -> ErrorCode:
         return ErrorCode((await client.ask(ApiKey.UNREGISTER_BROKER, UnregisterBrokerRequest(broker_id))).error_code)
 
-    assert ErrorCode.INVALID_REQUEST == await unregister(gone.node.broker_id)
-    assert ErrorCode.BROKER_ID_NOT_REGISTERED == await unregister(9)
+    assert await unregister(gone.node.broker_id) == ErrorCode.INVALID_REQUEST
+    assert await unregister(9) == ErrorCode.BROKER_ID_NOT_REGISTERED
     await gone.node.hand_over()
     await gone.stop()
     await until(lambda: three.nodes[0].node.image.brokers[gone.node.broker_id].fenced)
-    assert ErrorCode.NONE == await unregister(gone.node.broker_id)
+    assert await unregister(gone.node.broker_id) == ErrorCode.NONE
     assert gone.node.broker_id not in three.nodes[0].node.image.brokers
 
 
@@ -135,7 +135,7 @@ async def test_a_broker_that_is_gone_is_forgotten(three):
 @pytest.mark.parametrize("version", API[ApiKey.DESCRIBE_ACLS].versions)
 async def test_without_an_authorizer_there_are_no_acls(client, version):
     answer = await client.ask(ApiKey.DESCRIBE_ACLS, DescribeAclsRequest(), version)
-    assert (ErrorCode.SECURITY_DISABLED, []) == (answer.error_code, answer.resources)
+    assert (answer.error_code, answer.resources) == (ErrorCode.SECURITY_DISABLED, [])
 
 
 async def update_features(client: RawClient, version: int, *, validate_only: bool = False, **levels: int):
@@ -149,13 +149,13 @@ async def update_features(client: RawClient, version: int, *, validate_only: boo
 async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version):
     """Kafka's upgrade ends with such a request; one refused level refuses the whole request."""
     answer = await update_features(client, version, kraft_version=1, kraft_metadata_version=LATEST_METADATA_VERSION)
-    assert (ErrorCode.NONE, 2 * (version <= 1)) == (answer.error_code, len(answer.results))
+    assert (answer.error_code, len(answer.results)) == (ErrorCode.NONE, 2 * (version <= 1))
     for refused in (
         {"metadata_version": 30}, {"kraft_version": 0}, {"kraft_version": 1, "made_up": 1}, {"made_up": 0},
         {"kraft_metadata_version": 99}, {"kraft_metadata_version": 0}, {"kraft_metadata_version": 1},
     ):  # fmt: skip
         answer = await update_features(client, version, **refused)
-        assert (ErrorCode.INVALID_UPDATE_VERSION, 0) == (answer.error_code, len(answer.results)), refused
+        assert (answer.error_code, len(answer.results)) == (ErrorCode.INVALID_UPDATE_VERSION, 0), refused
 
 
 async def test_the_metadata_version_is_a_feature_that_rises(first_version):
@@ -165,23 +165,23 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
         answer = await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"), 4)
         return [one.max_version_level for one in answer.finalized_features]
 
-    assert ErrorCode.NONE == (
+    assert (
         await update_features(client, 2, validate_only=True, kraft_metadata_version=2)
-    ).error_code  # fmt: skip
-    assert [1] == await finalized()
-    assert ErrorCode.NONE == (await update_features(client, 2, kraft_metadata_version=2)).error_code
-    assert [2] == await finalized()
+    ).error_code == ErrorCode.NONE  # fmt: skip
+    assert await finalized() == [1]
+    assert (await update_features(client, 2, kraft_metadata_version=2)).error_code == ErrorCode.NONE
+    assert await finalized() == [2]
     answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=1)
-    assert ErrorCode.INVALID_UPDATE_VERSION == answer.error_code
+    assert answer.error_code == ErrorCode.INVALID_UPDATE_VERSION
     assert "no way back" in answer.error_message
     answer = await update_features(client, 2, transaction_version=2)
-    assert ErrorCode.INVALID_UPDATE_VERSION == answer.error_code
+    assert answer.error_code == ErrorCode.INVALID_UPDATE_VERSION
     assert "cluster upgrade" in answer.error_message
-    assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
+    assert (await update_features(client, 2, transaction_version=0)).error_code == ErrorCode.NONE
     answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=LATEST_METADATA_VERSION)
-    assert (ErrorCode.NONE, [LATEST_METADATA_VERSION, 1]) == (answer.error_code, (await finalized())[:2])
+    assert (answer.error_code, (await finalized())[:2]) == (ErrorCode.NONE, [LATEST_METADATA_VERSION, 1])
     codes = [(await update_features(client, 2, group_version=level)).error_code for level in (0, 1)]
-    assert [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NONE] == codes
+    assert codes == [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NONE]
 
 
 async def test_eligible_leader_replicas_are_on_and_cannot_be_turned_off(client):
@@ -196,12 +196,16 @@ async def test_features_are_listed_to_clients_that_can_read_them(client):
     """One whose lowest level is 0 stops a client of before version 4 (KAFKA-17011)."""
     asked = ApiVersionsRequest("test", "1")
     older, newer = [await client.ask(ApiKey.API_VERSIONS, asked, version) for version in (3, 4)]
-    assert ["kraft.metadata.version"] == [one.name for one in older.supported_features]
-    assert [*FIXED_FEATURES, "kraft.metadata.version", "transaction.version"] == [
-        one.name for one in newer.supported_features
+    assert [one.name for one in older.supported_features] == ["kraft.metadata.version"]
+    assert [one.name for one in newer.supported_features] == [
+        *FIXED_FEATURES,
+        "kraft.metadata.version",
+        "transaction.version",
     ]
-    assert ["kraft.metadata.version", "transaction.version", *FIXED_FEATURES] == [
-        one.name for one in newer.finalized_features
+    assert [one.name for one in newer.finalized_features] == [
+        "kraft.metadata.version",
+        "transaction.version",
+        *FIXED_FEATURES,
     ]
 
 
@@ -214,4 +218,4 @@ async def test_a_client_that_means_another_node_or_cluster_is_sent_to_its_bootst
         (here, -1): ErrorCode.INVALID_REQUEST,
     }
     for ids, code in meant.items():
-        assert code == (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1", *ids), 5)).error_code
+        assert (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1", *ids), 5)).error_code == code

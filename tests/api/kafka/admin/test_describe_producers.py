@@ -30,15 +30,16 @@ def described(answer):
 async def test_a_partition_names_its_idempotent_producers(cluster, client):
     await cluster.create("t")
     await client.ask(ApiKey.PRODUCE, produce("t", b"without an id"), 12)
-    assert (0, []) == described(await client.ask(ApiKey.DESCRIBE_PRODUCERS, about()))
+    assert described(await client.ask(ApiKey.DESCRIBE_PRODUCERS, about())) == (0, [])
     await client.ask(ApiKey.PRODUCE, sent(0, b"a", b"b"), 12)
     client.send(ApiKey.PRODUCE, sent(2, b"c"), 12)
     client.send(ApiKey.DESCRIBE_PRODUCERS, about())  # right behind a write, which it sees
-    assert 3 == produced(await client.answer()).base_offset
-    assert (0, [ActiveProducer(7, 0, 2, NOW_MS + 2, -1, -1)]) == described(await client.answer())
+    assert produced(await client.answer()).base_offset == 3
+    assert described(await client.answer()) == (0, [ActiveProducer(7, 0, 2, NOW_MS + 2, -1, -1)])
     await client.ask(ApiKey.PRODUCE, sent(0, b"d", epoch=1), 12)
-    assert (0, [ActiveProducer(7, 1, 0, NOW_MS, -1, -1)]) == described(
-        await client.ask(ApiKey.DESCRIBE_PRODUCERS, about())
+    assert described(await client.ask(ApiKey.DESCRIBE_PRODUCERS, about())) == (
+        0,
+        [ActiveProducer(7, 1, 0, NOW_MS, -1, -1)],
     )
 
 
@@ -46,11 +47,11 @@ async def test_a_partition_names_its_idempotent_producers(cluster, client):
 async def test_followers_know_the_producers(three):
     topic = await three.create("t", replicas=3)
     client = await RawClient.connect(three.leader(topic).clients.port)
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, sent(0, b"a"), 12)).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, sent(0, b"a"), 12)).error_code == 0
     for node in three.nodes:
         client = await RawClient.connect(node.clients.port)
         error_code, producers = described(await client.ask(ApiKey.DESCRIBE_PRODUCERS, about()))
-        assert (0, [7]) == (error_code, [producer.producer_id for producer in producers])
+        assert (error_code, [producer.producer_id for producer in producers]) == (0, [7])
 
 
 async def test_what_is_not_here_is_refused(cluster, client):
@@ -60,4 +61,4 @@ async def test_what_is_not_here_is_refused(cluster, client):
         (about("none"), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         (about("no name!"), ErrorCode.INVALID_TOPIC_EXCEPTION),
     ):
-        assert (code, []) == described(await client.ask(ApiKey.DESCRIBE_PRODUCERS, asked))
+        assert described(await client.ask(ApiKey.DESCRIBE_PRODUCERS, asked)) == (code, [])

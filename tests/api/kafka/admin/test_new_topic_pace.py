@@ -52,7 +52,7 @@ async def test_a_node_without_other_writers_makes_no_pauses(node, client):
     await create_new(node, client)
     await until(lambda: len(ends(node)) == len(ALL))
     await client.ask(ApiKey.PRODUCE, produce("new", ALL), 9)
-    assert [1] * len(ALL) == ends(node)
+    assert ends(node) == [1] * len(ALL)
 
 
 @pytest.mark.ci
@@ -63,7 +63,7 @@ async def test_replicas_and_first_writes_come_one_by_one_while_others_write(node
     await until(lambda: any(ends(node)))
     for _ in range(3):
         await writer.ask(ApiKey.PRODUCE, produce("old", [0]), 9)
-    assert [1, 0] == ends(node)
+    assert ends(node) == [1, 0]
 
 
 @pytest.mark.ci
@@ -74,7 +74,7 @@ async def test_s14_paced_writes_keep_their_order(node, client, writer, monkeypat
     for index in order:
         client.send(ApiKey.PRODUCE, produce("new", [index]), 9)
     answers = [(await client.answer()).responses[0].partition_responses[0] for _ in order]
-    assert [(index, offset) for index in ALL for offset in range(2)] == [(it.index, it.base_offset) for it in answers]
+    assert [(it.index, it.base_offset) for it in answers] == [(index, offset) for index in ALL for offset in range(2)]
 
 
 @pytest.mark.sampled(1)

@@ -24,6 +24,6 @@ async def test_l1_a_node_keeps_threads_for_syncs_while_it_removes_a_topic(cluste
         await cluster.nodes[0].node.admin(DeleteTopicRequest(topic_id=large.topic_id), timeout_s=30)
         await until(lambda: len(list(tmp_path.rglob("*.deleted"))) == THREADS)
         answer = produced(await client.ask(ApiKey.PRODUCE, produce(kept.topic_id, b"now")))
-        assert (0, THREADS) == (answer.error_code, len(list(tmp_path.rglob("*.deleted"))))
+        assert (answer.error_code, len(list(tmp_path.rglob("*.deleted")))) == (0, THREADS)
     finally:
         may_remove.set()

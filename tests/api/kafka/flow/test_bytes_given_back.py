@@ -70,9 +70,9 @@ async def test_a_large_request_that_waits_for_an_earlier_one_counts(cluster, cli
         client.send(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900_000)))
     await until(lambda: requests.held_bytes > 3 * 900_000)
     slow_disk.set()
-    assert 0 == produced(await client.answer()).base_offset
+    assert produced(await client.answer()).base_offset == 0
     await client.answer()
-    assert [1, 2, 3] == [produced(await client.answer()).base_offset for _ in range(3)]
+    assert [produced(await client.answer()).base_offset for _ in range(3)] == [1, 2, 3]
     await until(lambda: not requests.held_bytes)
 
 
@@ -95,9 +95,10 @@ async def test_no_partition_that_waits_for_its_acks_keeps_the_records_of_others(
     await until(lambda: not any(view() for view in seen))
     slow_disk.set()
     answer = await client.answer()
-    assert [0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 2 == [
-        one.error_code for topic in answer.responses for one in topic.partition_responses
-    ]
+    assert [one.error_code for topic in answer.responses for one in topic.partition_responses] == [
+        0,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ] * 2
 
 
 class TestBehindALongPoll:
@@ -115,15 +116,15 @@ class TestBehindALongPoll:
         client.writer.write(request[:100_000])
         (at_node,) = cluster.nodes[0].listener._connections
         await until(lambda: at_node._unhandled and at_node._incoming._begun_s is not None)
-        assert 0 == cluster.context.bytes_in_flight.requests.held_bytes
+        assert cluster.context.bytes_in_flight.requests.held_bytes == 0
         begun_s, now_s = at_node._incoming._begun_s, asyncio.get_running_loop().time
         await until(lambda: now_s() > begun_s + 2.0)
         other = await RawClient.connect(cluster.nodes[0].listener.port)
-        assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
+        assert produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset == 0
         await until(lambda: not at_node._unhandled)
         at_node.check_deadlines(now_s())
         client.writer.write(request[100_000:])
-        assert [0, 0] == [(await client.answer()).error_code for _ in range(2)]
+        assert [(await client.answer()).error_code for _ in range(2)] == [0, 0]
         assert 0 < int.from_bytes(await asyncio.wait_for(client.reader.readexactly(4), 30), "big") < 1000
 
 
@@ -146,7 +147,7 @@ class TestAnyEnd:
         client.close()
         await asyncio.sleep(0.1)  # sleeps: the node does not show that it received the end
         other = await RawClient.connect(cluster.nodes[0].listener.port)
-        assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
+        assert produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset == 0
         await until(lambda: not listener.connections)
 
     @pytest.mark.ci
@@ -194,4 +195,4 @@ class TestAnyEnd:
         assert cluster.context.waiting_since_s is None
         client = await RawClient.connect(listener.port, tls)
         answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900_000)))
-        assert ErrorCode.NONE == produced(answer).error_code
+        assert produced(answer).error_code == ErrorCode.NONE

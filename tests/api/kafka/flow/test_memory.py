@@ -32,7 +32,7 @@ async def test_answers_that_clients_have_read_do_not_count(cluster, listener, tl
     for _ in range(5):
         client = await RawClient.connect(listener.port, tls, window_bytes=WINDOW_BYTES)
         data = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))
-        assert 900_000 < len(data.records)
+        assert len(data.records) > 900_000
     await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
 
@@ -46,9 +46,9 @@ async def test_a_consumer_that_leaves_during_a_large_answer_causes_no_warning(cl
         await until(lambda: listener.connections)
         send_and_leave(sock, request[-1:])
     await until(lambda: not listener.connections)
-    assert 1 == cluster.nodes[0].node.replica(topic.topic_id, 0).counts.fetches
-    assert [] == [record.message for record in caplog.records if record.name == "asyncio"]
-    assert 0 == cluster.context.bytes_in_flight.held_bytes
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).counts.fetches == 1
+    assert [record.message for record in caplog.records if record.name == "asyncio"] == []
+    assert cluster.context.bytes_in_flight.held_bytes == 0
 
 
 class TestSlowReader:
@@ -70,7 +70,7 @@ class TestSlowReader:
             await until(lambda: cluster.context.bytes_in_flight.answers.held_bytes > counted_bytes)
             assert cluster.context.bytes_in_flight.answers.held_bytes < size_bytes + 300_000
             await until(lambda: not listener.connections)
-            assert 0 == cluster.context.bytes_in_flight.held_bytes
+            assert cluster.context.bytes_in_flight.held_bytes == 0
 
     @pytest.mark.ci
     async def test_a_client_that_reads_on_is_not_disconnected(self, cluster, listener, tls):
@@ -79,7 +79,7 @@ class TestSlowReader:
         request = request_of(ApiKey.FETCH, fetch(topic.topic_id, partition_max_bytes=6 * MIB))
 
         reading = asyncio.to_thread(read_slowly, listener.port, tls, request, wanted_bytes=2 * 900_000, slow_s=3 * 2.0)
-        assert 2 * 900_000 <= await reading
+        assert await reading >= 2 * 900_000
 
 
 class TestFullOfAnswers:
@@ -97,16 +97,16 @@ class TestFullOfAnswers:
         assert 0 <= asyncio.get_running_loop().time() - context.waiting_since_s < 30
         await until(lambda: context.node.reporter.report().requests_wait_ms > 0)
         other = await RawClient.connect(cluster.nodes[0].listener.port)
-        assert cluster.cluster_id == (await other.ask(ApiKey.METADATA, MetadataRequest())).cluster_id
-        assert 1 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
+        assert (await other.ask(ApiKey.METADATA, MetadataRequest())).cluster_id == cluster.cluster_id
+        assert produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset == 1
         follower = (1, cluster.nodes[0].node.broker_epoch)
         answer = await other.ask(ApiKey.FETCH, fetch(topic.topic_id, follower=follower))
-        assert ErrorCode.NONE == answer.error_code, "it is answered at once"
+        assert answer.error_code == ErrorCode.NONE, "it is answered at once"
         client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"w"))
-        await until(lambda: 3 == cluster.nodes[0].node.replica(topic.topic_id, 0).high_watermark)
+        await until(lambda: cluster.nodes[0].node.replica(topic.topic_id, 0).high_watermark == 3)
         context.bytes_in_flight.answers.change(-MIB)
-        assert 900_000 < len(fetched(await client.answer()).records)
-        assert 2 == produced(await client.answer()).base_offset
+        assert len(fetched(await client.answer()).records) > 900_000
+        assert produced(await client.answer()).base_offset == 2
         assert context.waiting_since_s is None
         await until(lambda: not context.bytes_in_flight.held_bytes)
 
@@ -119,7 +119,7 @@ class TestFullOfAnswers:
         cluster.nodes[0].listener._connections.copy().popitem()[0].abort()
         await until(lambda: context.waiting_since_s is None)
         context.bytes_in_flight.answers.change(-MIB)
-        assert 0 == context.bytes_in_flight.held_bytes
+        assert context.bytes_in_flight.held_bytes == 0
 
     @pytest.mark.ci
     async def test_the_fuller_the_smaller_are_the_answers(self, cluster, client):
@@ -150,7 +150,7 @@ class TestFullOfRequests:
             await until(lambda: not cluster.context.bytes_in_flight.requests.held_bytes > MIB)
             answer = await asyncio.wait_for(client.reader.readexactly(4), 30)
             assert 0 < int.from_bytes(answer, "big") < 1000
-        assert 4 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+        assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 4
         await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
     @pytest.mark.ci
@@ -161,10 +161,10 @@ class TestFullOfRequests:
         client.writer.write(request[:300_000])
         await until(lambda: cluster.context.bytes_in_flight.requests.held_bytes)
         other = await RawClient.connect(cluster.nodes[0].listener.port)
-        assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
+        assert produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset == 0
         other.writer.write(request)
         assert 0 < int.from_bytes(await asyncio.wait_for(other.reader.readexactly(4), 30), "big") < 1000
-        assert b"" == await client.closed()
+        assert await client.closed() == b""
 
 
 class TestPressedBySlowReaders:
@@ -184,7 +184,7 @@ class TestPressedBySlowReaders:
             one.send(ApiKey.FETCH, fetch(topic.topic_id))
         await until(lambda: cluster.context.bytes_in_flight.large.waiting)
         reader = await RawClient.connect(port)
-        assert 900_000 < len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=30_000))).records)
+        assert len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=30_000))).records) > 900_000
 
     @pytest.mark.ci
     async def test_an_unread_answer_makes_way_for_requests(self, cluster, monkeypatch):
@@ -219,10 +219,10 @@ async def test_records_that_wait_for_their_acks_are_in_the_log_only(cluster, cli
             client.send(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900_000)))
         await until(lambda: len(seen) == 5)
         await until(lambda: not any(view() for view in seen))
-        assert 0 == cluster.nodes[0].node.replica(topic.topic_id, 0).high_watermark
+        assert cluster.nodes[0].node.replica(topic.topic_id, 0).high_watermark == 0
     finally:
         is_synced.set()
-    assert list(range(5)) == [produced(await client.answer()).base_offset for _ in range(5)]
+    assert [produced(await client.answer()).base_offset for _ in range(5)] == list(range(5))
 
 
 @pytest.mark.ci
@@ -237,5 +237,5 @@ async def test_a_large_request_counts_until_it_is_checked_and_appended(cluster, 
         await until(lambda: requests.held_bytes > 15_000_000)
     finally:
         may_go_on.set()
-    assert [0, 1, 2] == [produced(await client.answer()).base_offset for _ in range(3)]
-    assert 0 == requests.held_bytes
+    assert [produced(await client.answer()).base_offset for _ in range(3)] == [0, 1, 2]
+    assert requests.held_bytes == 0

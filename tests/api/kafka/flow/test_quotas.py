@@ -76,14 +76,14 @@ async def test_a_producer_above_its_limit_is_answered_at_once_and_then_not_read(
     other = await RawClient.connect(cluster.nodes[0].listener.port)
     await limit(cluster, producer_byte_rate=KIB)
     within = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(9 * KIB)))
-    assert (0, 0) == (produced(within).error_code, within.throttle_time_ms)
+    assert (produced(within).error_code, within.throttle_time_ms) == (0, 0)
     above = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(101 * KIB)))
-    assert (1, 0) == (produced(above).base_offset, produced(above).error_code)
+    assert (produced(above).base_offset, produced(above).error_code) == (1, 0)
     assert 100_000 < above.throttle_time_ms < 101_000, "110 KiB at 1 KiB/s, less the 10 s that clients may use at once"
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"later"))
     assert await is_silent(client, other)
     await limit(cluster, producer_byte_rate=None)
-    assert 2 == produced(await client.answer()).base_offset, "a change of quotas ends the wait"
+    assert produced(await client.answer()).base_offset == 2, "a change of quotas ends the wait"
 
 
 @pytest.mark.ci
@@ -92,7 +92,7 @@ async def test_the_connection_is_read_again_when_the_time_is_over(cluster, clien
     await limit(cluster, producer_byte_rate=1000 * KIB)
     loop = asyncio.get_running_loop()
     for _ in range(11):
-        assert 0 == (await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900 * KIB)))).throttle_time_ms
+        assert (await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900 * KIB)))).throttle_time_ms == 0
     at_s = loop.time()
     answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(350 * KIB)))
     assert 0 < answer.throttle_time_ms <= 255, "10,250 KiB at 1,000 KiB/s"
@@ -108,17 +108,17 @@ async def test_a_consumer_above_its_limit_gets_its_records_later(cluster, client
     await limit(cluster, consumer_byte_rate=KIB)
     one = fetch(topic.topic_id, 0, max_bytes=KIB)
     first = await client.ask(ApiKey.FETCH, one)
-    assert ([b"a" * 8 * KIB], 0) == (values(fetched(first)), first.throttle_time_ms)
+    assert (values(fetched(first)), first.throttle_time_ms) == ([b"a" * 8 * KIB], 0)
     second = await client.ask(ApiKey.FETCH, fetch(topic.topic_id, 1, max_bytes=KIB))
-    assert [b"b" * 8 * KIB] == values(fetched(second)), "within the limit before, so it gets them and waits"
+    assert values(fetched(second)) == [b"b" * 8 * KIB], "within the limit before, so it gets them and waits"
     assert 5_000 < second.throttle_time_ms < 7_000
     reconnected = await RawClient.connect(cluster.nodes[0].listener.port)
     refused = await reconnected.ask(ApiKey.FETCH, one)
-    assert ([], 0, 0) == (refused.responses, refused.error_code, refused.session_id)
+    assert (refused.responses, refused.error_code, refused.session_id) == ([], 0, 0)
     assert refused.throttle_time_ms > 5_000
     clock.now_ms += 20_000
     await limit(cluster, consumer_byte_rate=2 * KIB)
-    assert [b"a" * 8 * KIB] == values(fetched(await reconnected.ask(ApiKey.FETCH, one)))
+    assert values(fetched(await reconnected.ask(ApiKey.FETCH, one))) == [b"a" * 8 * KIB]
 
 
 async def test_a_fetch_session_goes_on_after_a_wait(cluster, client, clock):
@@ -131,11 +131,11 @@ async def test_a_fetch_session_goes_on_after_a_wait(cluster, client, clock):
     assert (await other.ask(ApiKey.FETCH, fetch(topic.topic_id))).throttle_time_ms, "uses up the limit for both"
     go_on = {"session_id": started.session_id, "topics": []}
     refused = await client.ask(ApiKey.FETCH, fetch(topic.topic_id, session_epoch=1, **go_on))
-    assert ([], 0, started.session_id) == (refused.responses, refused.error_code, refused.session_id)
+    assert (refused.responses, refused.error_code, refused.session_id) == ([], 0, started.session_id)
     await limit(cluster, consumer_byte_rate=None)
-    assert [b"a" * 50 * KIB] == values(
-        fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, session_epoch=2, **go_on)))
-    )
+    assert values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, session_epoch=2, **go_on)))) == [
+        b"a" * 50 * KIB
+    ]
 
 
 async def test_a_consumer_gets_a_batch_that_is_larger_than_all_that_it_may_read_at_once(cluster, client, clock):
@@ -144,7 +144,7 @@ async def test_a_consumer_gets_a_batch_that_is_larger_than_all_that_it_may_read_
     await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"a" * 100 * KIB))
     await limit(cluster, consumer_byte_rate=1)
     answer = await client.ask(ApiKey.FETCH, fetch(topic.topic_id))
-    assert [b"a" * 100 * KIB] == values(fetched(answer))
+    assert values(fetched(answer)) == [b"a" * 100 * KIB]
     assert answer.throttle_time_ms > 100_000_000
 
 
@@ -154,7 +154,7 @@ async def test_a_client_that_waits_holds_neither_memory_nor_the_end_of_the_node(
     assert (await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v" * KIB))).throttle_time_ms
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900 * KIB)))
     await client.writer.drain()
-    assert 0 == cluster.context.bytes_in_flight.requests.held_bytes
+    assert cluster.context.bytes_in_flight.requests.held_bytes == 0
     await asyncio.wait_for(cluster.nodes[0].listener.drain(60), 5)
     await client.closed()
 
@@ -191,7 +191,7 @@ async def test_followers_are_not_slowed_down(three):
             ApiKey.PRODUCE,
             produce(topic.topic_id, b"a" * KIB),
         )
-        assert (offset, 0) == (produced(answer).base_offset, produced(answer).error_code)
+        assert (produced(answer).base_offset, produced(answer).error_code) == (offset, 0)
 
 
 # -- the fast paths --------------------------------------------------------------------------------------------------
@@ -279,16 +279,16 @@ async def test_a_client_that_has_created_its_share_of_partitions_is_refused_unti
         answer = await client.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([CreatableTopic(name, 7, 1)]), version)
         return answer.topics[0].error_code, answer.throttle_time_ms
 
-    assert [(0, 0), (0, 0)] == [await create("a"), await create("b")], "11 at once, and a topic is created whole"
+    assert [await create("a"), await create("b")] == [(0, 0), (0, 0)], "11 at once, and a topic is created whole"
     code, wait_ms = await create("c")
-    assert ErrorCode.THROTTLING_QUOTA_EXCEEDED == code
+    assert code == ErrorCode.THROTTLING_QUOTA_EXCEEDED
     assert 2_900 <= wait_ms <= 3_000
     clock.now_ms += 3_000
     await limit(cluster, QuotaEntity("other"), controller_mutation_rate=1)  # ends the wait
-    assert (ErrorCode.TOPIC_ALREADY_EXISTS, 0) == await create("a"), "what is refused does not count"
-    assert (0, 0) == await create("c")
+    assert await create("a") == (ErrorCode.TOPIC_ALREADY_EXISTS, 0), "what is refused does not count"
+    assert await create("c") == (0, 0)
     code, wait_ms = await create("d", version=5)
-    assert 0 == code, "it does not know the code, so it waits afterwards"
+    assert code == 0, "it does not know the code, so it waits afterwards"
     assert wait_ms > 13_000, "it does not know the code, so it waits afterwards"
 
 
@@ -296,10 +296,10 @@ async def test_partitions_that_are_added_or_deleted_count_too(cluster, client, c
     await cluster.create("t", 2)
     await limit(cluster, controller_mutation_rate=1)
     asked = CreatePartitionsRequest([CreatePartitionsTopic("t", 14, None)], 30_000)
-    assert [0] == [one.error_code for one in (await client.ask(ApiKey.CREATE_PARTITIONS, asked)).results]
+    assert [one.error_code for one in (await client.ask(ApiKey.CREATE_PARTITIONS, asked)).results] == [0]
     deleted = DeleteTopicsRequest([DeleteTopicState("t")], timeout_ms=30_000)
     (refused,) = (await client.ask(ApiKey.DELETE_TOPICS, deleted)).responses
-    assert ErrorCode.THROTTLING_QUOTA_EXCEEDED == refused.error_code
+    assert refused.error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED
     assert cluster.nodes[0].node.image.topic("t") is not None
 
 
@@ -334,18 +334,18 @@ async def test_quotas_are_set_found_and_removed_in_every_version(cluster, client
         client.send(ApiKey.ALTER_CLIENT_QUOTAS, AlterClientQuotasRequest(entries), version)
         found = described(client, ("user", EXACT, "ann"), version=version)  # sent before the answer
         answer = await client.answer()
-        assert [(0, None)] * 3 == [(one.error_code, one.error_message) for one in answer.entries]
+        assert [(one.error_code, one.error_message) for one in answer.entries] == [(0, None)] * 3
         of_ann = (ann, {"producer_byte_rate": 1e6, "request_percentage": 12.5})
-        assert [of_ann, (both, {"producer_byte_rate": 7})] == await found
-        assert [of_ann] == await described(client, ("user", EXACT, "ann"), strict=True, version=version)
-        assert [(default, {"consumer_byte_rate": 5})] == await described(client, ("client-id", DEFAULT, None))
-        assert 2 == len(await described(client, ("client-id", SPECIFIED, None)))
-        assert 3 == len(await described(client))
-        assert [] == await described(client, strict=True)
+        assert await found == [of_ann, (both, {"producer_byte_rate": 7})]
+        assert await described(client, ("user", EXACT, "ann"), strict=True, version=version) == [of_ann]
+        assert await described(client, ("client-id", DEFAULT, None)) == [(default, {"consumer_byte_rate": 5})]
+        assert len(await described(client, ("client-id", SPECIFIED, None))) == 2
+        assert len(await described(client)) == 3
+        assert await described(client, strict=True) == []
         no_limits = {"producer_byte_rate": None, "request_percentage": None}
         gone = [altered(ann, **no_limits), altered(default, consumer_byte_rate=None)]
         await client.ask(ApiKey.ALTER_CLIENT_QUOTAS, AlterClientQuotasRequest(gone), version)
-        assert [(both, {"producer_byte_rate": 7})] == await described(client)
+        assert await described(client) == [(both, {"producer_byte_rate": 7})]
 
 
 @pytest.mark.ci
@@ -365,15 +365,15 @@ async def test_each_entity_is_refused_for_itself_and_says_why(cluster, client):
         altered({"user": "twice"}, producer_byte_rate=2),
     ]
     answer = await client.ask(ApiKey.ALTER_CLIENT_QUOTAS, AlterClientQuotasRequest(entries))
-    assert [0, *[ErrorCode.INVALID_REQUEST] * 11] == [one.error_code for one in answer.entries]
+    assert [one.error_code for one in answer.entries] == [0, *[ErrorCode.INVALID_REQUEST] * 11]
     assert all(one.error_message for one in answer.entries[1:])
-    assert [({"user": "ann"}, {"producer_byte_rate": 1})] == await described(client)
+    assert await described(client) == [({"user": "ann"}, {"producer_byte_rate": 1})]
 
 
 async def test_a_check_alone_changes_nothing(cluster, client):
     asked = AlterClientQuotasRequest([altered({"user": "ann"}, producer_byte_rate=1)], validate_only=True)
-    assert [0] == [one.error_code for one in (await client.ask(ApiKey.ALTER_CLIENT_QUOTAS, asked)).entries]
-    assert [] == await described(client)
+    assert [one.error_code for one in (await client.ask(ApiKey.ALTER_CLIENT_QUOTAS, asked)).entries] == [0]
+    assert await described(client) == []
 
 
 @pytest.mark.sampled(2)
@@ -389,7 +389,7 @@ async def test_a_check_alone_changes_nothing(cluster, client):
     ],
 )
 async def test_an_impossible_filter_is_refused(cluster, client, components, code):
-    assert code == await described(client, *components)
+    assert await described(client, *components) == code
 
 
 # -- connections -----------------------------------------------------------------------------------------------------
@@ -401,7 +401,7 @@ async def test_an_address_that_connects_too_often_is_let_in_again_later(cluster,
     allowed = [await RawClient.connect(port) for _ in range(20)]
     refused = await RawClient.connect(port)
     refused.send(ApiKey.METADATA, MetadataRequest([]))
-    assert b"" == await refused.closed()
+    assert await refused.closed() == b""
     for one in allowed:
         await one.ask(ApiKey.METADATA, MetadataRequest([]))
     clock.now_ms += 11_000
@@ -413,20 +413,20 @@ async def test_a_refused_connection_cannot_begin_a_login_to_go_on(cluster, clock
     await limit(cluster, QuotaEntity(ip=""), connection_creation_rate=1)
     refused = [await RawClient.connect(port) for _ in range(11)][-1]
     begun = await refused.ask(ApiKey.SASL_AUTHENTICATE, SaslAuthenticateRequest(b""))
-    assert ErrorCode.ILLEGAL_SASL_STATE == begun.error_code
+    assert begun.error_code == ErrorCode.ILLEGAL_SASL_STATE
     refused.send(ApiKey.METADATA, MetadataRequest([]))
-    assert b"" == await refused.closed()
+    assert await refused.closed() == b""
 
 
 async def test_a_refused_connection_that_says_nothing_is_closed(cluster, clock):
     listener = cluster.nodes[0].listener
     await limit(cluster, QuotaEntity(ip=""), connection_creation_rate=1)
     clients = [await RawClient.connect(listener.port) for _ in range(11)]
-    await until(lambda: 11 == listener.connections)
+    await until(lambda: listener.connections == 11)
     for connection in list(listener._connections):
         connection.check_deadlines(asyncio.get_running_loop().time() + 4)
-    assert b"" == await clients[-1].closed()
-    assert 10 == listener.connections
+    assert await clients[-1].closed() == b""
+    assert listener.connections == 10
 
 
 @pytest.mark.ci
@@ -438,5 +438,5 @@ async def test_a_broker_connects_as_often_as_it_needs(cluster, clock):
         connection = await open_connection(at, client_id="broker-1", leader_id=1, tls=None)
         await connection.log_in(1, node.image.access.secret)
         answer = await connection.ask(ApiKey.METADATA, 12, MetadataRequest([]), timeout_s=30)
-        assert cluster.cluster_id == answer.cluster_id
+        assert answer.cluster_id == cluster.cluster_id
         connection.close()

@@ -45,10 +45,10 @@ async def test_what_no_consumer_could_read_is_refused_and_the_partition_goes_on(
     await cluster.create("t")
     for what, records in UNREADABLE.items():
         answer = produced(await client.ask(ApiKey.PRODUCE, produce("t", records=records, acks=acks), 12))
-        assert (ErrorCode.INVALID_RECORD, -1) == (answer.error_code, answer.base_offset), what
+        assert (answer.error_code, answer.base_offset) == (ErrorCode.INVALID_RECORD, -1), what
         assert answer.error_message, what
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, produce("t", b"good"), 12)).base_offset
-    assert [b"good"] == values(fetched(await client.ask(ApiKey.FETCH, fetch("t"), 12)))
+    assert produced(await client.ask(ApiKey.PRODUCE, produce("t", b"good"), 12)).base_offset == 0
+    assert values(fetched(await client.ask(ApiKey.FETCH, fetch("t"), 12))) == [b"good"]
 
 
 @pytest.mark.sampled(1)
@@ -57,8 +57,8 @@ async def test_without_acks_the_connection_says_so_by_closing(cluster, client, w
     topic = await cluster.create("t")
     client.send(ApiKey.PRODUCE, produce("t", batch(b"good"), acks=0))
     client.send(ApiKey.PRODUCE, produce("t", records=UNREADABLE[what], acks=0), 12)
-    assert b"" == await client.closed()
-    assert 0 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert await client.closed() == b""
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 0
 
 
 class HeldThread:
@@ -88,12 +88,12 @@ async def test_a_large_check_holds_up_no_other_connection_and_keeps_the_order_of
         sequence += count
     await until(lambda: held.begun)
     other = await RawClient.connect(cluster.nodes[0].listener.port)
-    assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce("t", b"other"), 12)).base_offset
+    assert produced(await other.ask(ApiKey.PRODUCE, produce("t", b"other"), 12)).base_offset == 0
     held.go_on.set()
     answers = [produced(await client.answer()) for _ in range(5)]
-    assert [0] * 5 == [answer.error_code for answer in answers]
-    assert [1, 1 + MANY, 2 + MANY, 2 + 2 * MANY, 3 + 2 * MANY] == [answer.base_offset for answer in answers]
-    assert 2 == held.begun
+    assert [answer.error_code for answer in answers] == [0] * 5
+    assert [answer.base_offset for answer in answers] == [1, 1 + MANY, 2 + MANY, 2 + 2 * MANY, 3 + 2 * MANY]
+    assert held.begun == 2
 
 
 async def test_a_connection_that_ends_meanwhile_leaves_nothing_behind(cluster, client, monkeypatch):
@@ -106,8 +106,8 @@ async def test_a_connection_that_ends_meanwhile_leaves_nothing_behind(cluster, c
     await until(lambda: not cluster.nodes[0].listener.connections)
     held.go_on.set()
     other = await RawClient.connect(cluster.nodes[0].listener.port)
-    assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce("t", b"other"), 12)).base_offset
-    assert 1 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert produced(await other.ask(ApiKey.PRODUCE, produce("t", b"other"), 12)).base_offset == 0
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 1
 
 
 # ---- which batches
@@ -120,10 +120,10 @@ def due(checks, count, times, codec=Compression.NONE):
 
 def test_the_first_batches_of_every_codec_are_read_and_samples_of_the_later_ones():
     checks = RecordChecks()
-    assert FIRST_BATCHES == due(checks, 5_000, FIRST_BATCHES)
-    assert FIRST_BATCHES == due(checks, 5_000, FIRST_BATCHES, Compression.ZSTD)
-    assert 100 == due(checks, 1, 1_000)
-    assert 1 == due(checks, 5_000, 5_000)
+    assert due(checks, 5_000, FIRST_BATCHES) == FIRST_BATCHES
+    assert due(checks, 5_000, FIRST_BATCHES, Compression.ZSTD) == FIRST_BATCHES
+    assert due(checks, 1, 1_000) == 100
+    assert due(checks, 5_000, 5_000) == 1
     assert 5 <= due(checks, 100, 1_000, Compression.LZ4) - FIRST_BATCHES <= 10
 
 

@@ -82,27 +82,27 @@ async def test_both_listeners_show_the_group(api):
     codes = [
         await commit(kafka, 1, member="m/1", generation=epoch + more, version=v) for more, v in ((0, 9), (1, 9), (1, 8))
     ]
-    assert [ErrorCode.NONE, ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.ILLEGAL_GENERATION] == codes
+    assert codes == [ErrorCode.NONE, ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.ILLEGAL_GENERATION]
     stale = await kafka.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=[OffsetFetchRequestGroup("g", "m/1", 9)]))
-    assert ErrorCode.STALE_MEMBER_EPOCH == stale.groups[0].error_code
-    assert [("CONSUMER", "STABLE", "uniform")] == await fields("?state=stable", "type", "state", "partition_assignor")
-    assert [("m/1", 45_000, "CONSUMER")] == await fields(
-        "/g/consumers", "consumer_id", "session_timeout_ms", "protocol"
-    )
-    assert [("m/1", 2), ("m/1", None)] == await fields("/g/lags", "consumer_id", "lag")
-    assert 409 == (await api("DELETE", f"{GROUPS}/g")).status
+    assert stale.groups[0].error_code == ErrorCode.STALE_MEMBER_EPOCH
+    assert await fields("?state=stable", "type", "state", "partition_assignor") == [("CONSUMER", "STABLE", "uniform")]
+    assert await fields("/g/consumers", "consumer_id", "session_timeout_ms", "protocol") == [
+        ("m/1", 45_000, "CONSUMER")
+    ]
+    assert await fields("/g/lags", "consumer_id", "lag") == [("m/1", 2), ("m/1", None)]
+    assert (await api("DELETE", f"{GROUPS}/g")).status == 409
     assert (
         "stop its members"
         in (await kafka.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["g"]))).results[0].error_message
     )
     listed = await kafka.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=["Consumer"]))
-    assert [ListedGroup("g", "consumer", "Stable", "consumer")] == listed.groups
+    assert listed.groups == [ListedGroup("g", "consumer", "Stable", "consumer")]
     [member] = (await describe(kafka)).members
-    assert [("t", [0, 1])] == [(one.topic_name, one.partitions) for one in member.target_assignment.topic_partitions]
-    assert ErrorCode.GROUP_ID_NOT_FOUND == (await describe(kafka, "other")).error_code
+    assert [(one.topic_name, one.partitions) for one in member.target_assignment.topic_partitions] == [("t", [0, 1])]
+    assert (await describe(kafka, "other")).error_code == ErrorCode.GROUP_ID_NOT_FOUND
     second = await beat(kafka, version=0, member_id="", subscribed_topic_names=["t"])
     [classic] = (await kafka.ask(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(["g"]))).groups
-    assert ("CompletingRebalance", second.member_id) == (classic.group_state, classic.members[1].member_id)
+    assert (classic.group_state, classic.members[1].member_id) == ("CompletingRebalance", second.member_id)
     metrics = str((await api("GET", "/metrics")).body)
     assert 'kraft_groups{type="consumer",state="Reconciling"} 1' in metrics
     assert 'kafka_consumergroup_members{consumergroup="g"} 2' in metrics
@@ -125,12 +125,13 @@ async def test_offsets_of_a_transaction_are_fenced_by_the_epoch_of_their_member(
     await node.transactions.init_producer(InitProducer("id", 60_000))
     producer = node.transactions.describe("id").producer
     epoch = (await beat(api.kafka, subscribed_topic_names=["t"])).member_epoch
-    assert [ErrorCode.ILLEGAL_GENERATION, ErrorCode.STALE_MEMBER_EPOCH] == await send(5, epoch - 1) + await send(
-        6, epoch - 1
-    )
-    assert [ErrorCode.UNKNOWN_TOPIC_ID] == await send(6, epoch, UUID(int=7))
-    assert [] == await send(6, epoch)
-    assert [("t", 1)] == [*node.groups.shard("g").offsets.unstable_partitions("g")]
+    assert await send(5, epoch - 1) + await send(6, epoch - 1) == [
+        ErrorCode.ILLEGAL_GENERATION,
+        ErrorCode.STALE_MEMBER_EPOCH,
+    ]
+    assert await send(6, epoch, UUID(int=7)) == [ErrorCode.UNKNOWN_TOPIC_ID]
+    assert await send(6, epoch) == []
+    assert [*node.groups.shard("g").offsets.unstable_partitions("g")] == [("t", 1)]
 
 
 async def test_before_the_upgrade_a_member_learns_what_to_do(api, monkeypatch):
@@ -139,12 +140,12 @@ async def test_before_the_upgrade_a_member_learns_what_to_do(api, monkeypatch):
         return {one.name: one.max_version_level for one in features}.get("group.version")
 
     node = api.cluster.running_nodes[0]
-    assert 1 == await level()
+    assert await level() == 1
     older = structs.replace(node.image, cluster_metadata_version=3)
     with monkeypatch.context() as patch:
         patch.setattr(type(node), "image", property(lambda _: older))
         answer = await beat(api.kafka, subscribed_topic_names=["t"])
-        assert (ErrorCode.UNSUPPORTED_VERSION, None) == (answer.error_code, await level())
+        assert (answer.error_code, await level()) == (ErrorCode.UNSUPPORTED_VERSION, None)
     assert "kraft cluster upgrade" in answer.error_message
 
 
@@ -167,12 +168,12 @@ async def test_a_pattern_matches_whole_names_that_the_member_may_describe(tmp_pa
             await create(node, name)
         await sees("a1", "a3", "xa1")
         with closing(await connect_as(cluster.nodes[0].clients, "bob")) as bob:
-            assert ErrorCode.INVALID_REGULAR_EXPRESSION == (await beat(bob, subscribed_topic_regex="(?=a)")).error_code
-            assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == (await beat(bob, subscribed_topic_names=["a2"])).error_code
+            assert (await beat(bob, subscribed_topic_regex="(?=a)")).error_code == ErrorCode.INVALID_REGULAR_EXPRESSION
+            assert (await beat(bob, subscribed_topic_names=["a2"])).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
             answer = await beat(bob, subscribed_topic_regex=r"a\d")
-            assert {"a1"} == await assigned()
+            assert await assigned() == {"a1"}
             await create(node, "a3")
-            assert {"a1", "a3"} == await assigned()
+            assert await assigned() == {"a1", "a3"}
             await sees("a2", "a3")
-            assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == (await describe(bob)).error_code
-            assert [{"a3"}, {"a2", "a3"}] == [await assigned(), await assigned()]
+            assert (await describe(bob)).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            assert [await assigned(), await assigned()] == [{"a3"}, {"a2", "a3"}]

@@ -51,12 +51,12 @@ async def test_the_first_question_makes_the_topic_and_names_the_coordinator(clus
     request = FindCoordinatorRequest("g", coordinator_keys=["g", "other"] if many else [])
     answer = await client.ask(ApiKey.FIND_COORDINATOR, request, version)
     found = answer.coordinators[0] if many else answer
-    assert (0, 1, "127.0.0.1", cluster.nodes[0].listener.port) == (
+    assert (
         found.error_code, found.node_id, found.host, found.port,
-    )  # fmt: skip
+    ) == (0, 1, "127.0.0.1", cluster.nodes[0].listener.port)  # fmt: skip
     topic = cluster.nodes[0].node.image.topic("__consumer_offsets")
     assert topic is not None
-    assert 3 == len(topic.partitions)
+    assert len(topic.partitions) == 3
 
 
 @pytest.mark.parametrize(
@@ -77,14 +77,14 @@ async def test_an_unstored_assignment_is_refused_after_a_pause_unless_the_coordi
     monkeypatch.setattr("api.kafka.groups.sync_group.UNSTORED_PAUSE_S", pause_s)
     monkeypatch.setattr("broker.replication.replica.Replica.append_now", refuse)
     began_s = asyncio.get_running_loop().time()
-    assert code == (await client.ask(ApiKey.SYNC_GROUP, syncing(joined), 3)).error_code
+    assert (await client.ask(ApiKey.SYNC_GROUP, syncing(joined), 3)).error_code == code
     has_paused = asyncio.get_running_loop().time() - began_s > 0.9 * pause_s
-    assert (cause is ErrorCode.NOT_ENOUGH_REPLICAS) == has_paused
+    assert has_paused == (cause is ErrorCode.NOT_ENOUGH_REPLICAS)
 
 
 async def test_coordinators_of_other_kinds_are_not_promised(client):
     answer = await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(key_type=SHARE, coordinator_keys=["x"]))
-    assert ErrorCode.INVALID_REQUEST == answer.coordinators[0].error_code
+    assert answer.coordinators[0].error_code == ErrorCode.INVALID_REQUEST
 
 
 async def test_too_few_brokers_for_the_copies_that_were_asked_for(tmp_path, settings):
@@ -92,7 +92,7 @@ async def test_too_few_brokers_for_the_copies_that_were_asked_for(tmp_path, sett
         client = await RawClient.connect(made.nodes[0].listener.port)
         answer = await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(coordinator_keys=["g"]))
         (found,) = answer.coordinators
-        assert ErrorCode.COORDINATOR_NOT_AVAILABLE == found.error_code
+        assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
         assert "replication_factor 3" in found.error_message
         assert None is made.nodes[0].node.image.topic("__consumer_offsets"), "never fewer copies"
         client.close()
@@ -102,10 +102,10 @@ async def test_too_few_brokers_for_the_copies_that_were_asked_for(tmp_path, sett
 @pytest.mark.parametrize("version", versions(ApiKey.JOIN_GROUP))
 async def test_join(cluster, client, version):
     joined = await stable(client, version)
-    assert (1, "range", joined.member_id) == (joined.generation_id, joined.protocol_name, joined.leader)
-    assert [SUBSCRIBED_TO_T] == [member.metadata for member in joined.members]
+    assert (joined.generation_id, joined.protocol_name, joined.leader) == (1, "range", joined.member_id)
+    assert [member.metadata for member in joined.members] == [SUBSCRIBED_TO_T]
     assert joined.member_id.startswith("raw-")
-    assert ("consumer" if version >= 7 else None) == joined.protocol_type
+    assert joined.protocol_type == ("consumer" if version >= 7 else None)
 
 
 @pytest.mark.sampled(2)
@@ -113,14 +113,14 @@ async def test_join(cluster, client, version):
 async def test_sync(cluster, client, version):
     joined = await stable(client)
     answer = await client.ask(ApiKey.SYNC_GROUP, syncing(joined), version)
-    assert (0, b"all") == (answer.error_code, answer.assignment)
+    assert (answer.error_code, answer.assignment) == (0, b"all")
 
 
 async def test_sync_names_the_protocol_from_version_5_on(cluster, client):
     joined = await stable(client)
     request = SyncGroupRequest("g", joined.generation_id, joined.member_id)
-    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == (await client.ask(ApiKey.SYNC_GROUP, request, 5)).error_code
-    assert ErrorCode.NONE == (await client.ask(ApiKey.SYNC_GROUP, request, 4)).error_code
+    assert (await client.ask(ApiKey.SYNC_GROUP, request, 5)).error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+    assert (await client.ask(ApiKey.SYNC_GROUP, request, 4)).error_code == ErrorCode.NONE
 
 
 @pytest.mark.sampled(2)
@@ -129,7 +129,7 @@ async def test_heartbeat(cluster, client, version):
     joined = await stable(client)
     for generation, code in ((joined.generation_id, ErrorCode.NONE), (7, ErrorCode.ILLEGAL_GENERATION)):
         request = HeartbeatRequest("g", generation, joined.member_id)
-        assert code == (await client.ask(ApiKey.HEARTBEAT, request, version)).error_code
+        assert (await client.ask(ApiKey.HEARTBEAT, request, version)).error_code == code
 
 
 @pytest.mark.sampled(2)
@@ -140,7 +140,7 @@ async def test_leave(cluster, client, version):
     request = LeaveGroupRequest("g", "" if many else joined.member_id, [MemberIdentity(joined.member_id)] * many)
     for code in (ErrorCode.NONE, ErrorCode.UNKNOWN_MEMBER_ID):
         answer = await client.ask(ApiKey.LEAVE_GROUP, request, version)
-        assert code == (answer.members[0].error_code if many else answer.error_code)
+        assert (answer.members[0].error_code if many else answer.error_code) == code
 
 
 @pytest.mark.sampled(3)
@@ -154,9 +154,9 @@ async def test_commit(cluster, client, version):
     assert ErrorCode.UNKNOWN_MEMBER_ID is await commit(client, 6, **ids, generation=1, member="unknown")
     found = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest("g", None), 7)
     (one,) = found.topics[0].partitions
-    assert ("t", 5, "note", 5 if version >= 6 else -1) == (
+    assert (
         found.topics[0].name, one.committed_offset, one.metadata, one.committed_leader_epoch,
-    )  # fmt: skip
+    ) == ("t", 5, "note", 5 if version >= 6 else -1)  # fmt: skip
 
 
 @pytest.mark.sampled(1)
@@ -191,11 +191,11 @@ async def test_fetch(cluster, client, version, asks_for_all):
         groups = [OffsetFetchRequestGroup("g", None, -1, None if asks_for_all else asked)]
         answer = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=groups), version)
         (found,) = answer.groups
-    assert ErrorCode.NONE == found.error_code
+    assert found.error_code == ErrorCode.NONE
     (answers,) = found.topics
     assert (answers.topic_id == topic.topic_id) if version >= 10 else (answers.name == "t")
     offsets = [(one.partition_index, one.committed_offset, one.metadata) for one in answers.partitions]
-    assert [(0, 5, "note")] + [(9, -1, "")] * (not asks_for_all) == offsets
+    assert offsets == [(0, 5, "note")] + [(9, -1, "")] * (not asks_for_all)
 
 
 @pytest.mark.ci
@@ -207,12 +207,12 @@ async def test_group_ids_that_are_no_utf8_are_one_group_where_their_text_is_the_
     request = OffsetCommitRequest("g?", topics=topics)
     for octets in (b"g\xff", b"g\xfe"):
         answer = await client.ask(ApiKey.OFFSET_COMMIT, request, 9, instead=(b"g?", octets))
-        assert 0 == answer.topics[0].partitions[0].error_code
-    assert ["g\ufffd"] == [one.group_id for one in (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest())).groups]
+        assert answer.topics[0].partitions[0].error_code == 0
+    assert [one.group_id for one in (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest())).groups] == ["g\ufffd"]
     groups = [OffsetFetchRequestGroup("g?", None, -1, None)]
     answer = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=groups), 9, instead=(b"g?", b"g\xfd"))
     (found,) = answer.groups[0].topics[0].partitions
-    assert (5, "g\ufffd") == (found.committed_offset, found.metadata)
+    assert (found.committed_offset, found.metadata) == (5, "g\ufffd")
 
 
 @pytest.mark.ci
@@ -223,11 +223,11 @@ async def test_an_empty_group_id_has_offsets_too(cluster, client):
     assert ErrorCode.NONE is await commit(client, 7, group="")
     groups = [OffsetFetchRequestGroup("", None, -1, None)]
     (found,) = (await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=groups), 9)).groups
-    assert [7] == [one.committed_offset for one in found.topics[0].partitions]
-    assert [""] == [one.group_id for one in (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest())).groups]
-    assert ErrorCode.INVALID_GROUP_ID == (await client.ask(ApiKey.JOIN_GROUP, joining(group=""))).error_code
+    assert [one.committed_offset for one in found.topics[0].partitions] == [7]
+    assert [one.group_id for one in (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest())).groups] == [""]
+    assert (await client.ask(ApiKey.JOIN_GROUP, joining(group=""))).error_code == ErrorCode.INVALID_GROUP_ID
     (gone,) = (await client.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest([""]))).results
-    assert ErrorCode.NONE == gone.error_code
+    assert gone.error_code == ErrorCode.NONE
 
 
 async def test_a_deleted_topics_offsets_are_gone_with_it(cluster, client):
@@ -245,7 +245,7 @@ async def test_a_deleted_topics_offsets_are_gone_with_it(cluster, client):
             if answers[1].committed_offset == -1:
                 break
             await asyncio.sleep(0.01)  # sleeps: its tombstone is being written
-    assert [ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.NONE] == [one.error_code for one in answers]
+    assert [one.error_code for one in answers] == [ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.NONE]
 
 
 @pytest.mark.sampled(2)
@@ -254,12 +254,12 @@ async def test_describe(cluster, client, version):
     joined = await stable(client)
     request = DescribeGroupsRequest(["g", "none"], include_authorized_operations=version >= 3)
     known, unknown = (await client.ask(ApiKey.DESCRIBE_GROUPS, request, version)).groups
-    assert ("Stable", "consumer", "range") == (known.group_state, known.protocol_type, known.protocol_data)
+    assert (known.group_state, known.protocol_type, known.protocol_data) == ("Stable", "consumer", "range")
     (member,) = known.members
-    assert (joined.member_id, "raw", "/127.0.0.1", SUBSCRIBED_TO_T, b"all") == (
+    assert (
         member.member_id, member.client_id, member.client_host, member.member_metadata, member.member_assignment,
-    )  # fmt: skip
-    assert ("Dead", ErrorCode.GROUP_ID_NOT_FOUND if version >= 6 else 0) == (unknown.group_state, unknown.error_code)
+    ) == (joined.member_id, "raw", "/127.0.0.1", SUBSCRIBED_TO_T, b"all")  # fmt: skip
+    assert (unknown.group_state, unknown.error_code) == ("Dead", ErrorCode.GROUP_ID_NOT_FOUND if version >= 6 else 0)
 
 
 @pytest.mark.sampled(2)
@@ -267,17 +267,17 @@ async def test_describe(cluster, client, version):
 async def test_list(cluster, client, version):
     await stable(client)
     (listed,) = (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(), version)).groups
-    assert ("g", "consumer") == (listed.group_id, listed.protocol_type)
-    assert ("Stable" if version >= 4 else "", "classic" if version >= 5 else "") == (
+    assert (listed.group_id, listed.protocol_type) == ("g", "consumer")
+    assert (
         listed.group_state, listed.group_type,
-    )  # fmt: skip
+    ) == ("Stable" if version >= 4 else "", "classic" if version >= 5 else "")  # fmt: skip
     if version >= 4:
         for states, count in ((["stable"], 1), (["Empty"], 0)):
             request = ListGroupsRequest(states_filter=states)
-            assert count == len((await client.ask(ApiKey.LIST_GROUPS, request, version)).groups)
+            assert len((await client.ask(ApiKey.LIST_GROUPS, request, version)).groups) == count
     if version >= 5:
         request = ListGroupsRequest(types_filter=["consumer"])
-        assert [] == (await client.ask(ApiKey.LIST_GROUPS, request, version)).groups
+        assert (await client.ask(ApiKey.LIST_GROUPS, request, version)).groups == []
 
 
 @pytest.mark.sampled(2)
@@ -290,10 +290,10 @@ async def test_delete(cluster, client, version):
     async def delete() -> list[int]:
         return [one.error_code for one in (await client.ask(ApiKey.DELETE_GROUPS, request, version)).results]
 
-    assert [ErrorCode.NON_EMPTY_GROUP, ErrorCode.GROUP_ID_NOT_FOUND] == await delete()
+    assert await delete() == [ErrorCode.NON_EMPTY_GROUP, ErrorCode.GROUP_ID_NOT_FOUND]
     await client.ask(ApiKey.LEAVE_GROUP, LeaveGroupRequest("g", members=[MemberIdentity(joined.member_id)]))
-    assert [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND] == await delete()
-    assert [] == (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest())).groups
+    assert await delete() == [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND]
+    assert (await client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest())).groups == []
 
 
 async def test_offset_delete(cluster, client):
@@ -305,11 +305,13 @@ async def test_offset_delete(cluster, client):
     one = [OffsetDeleteRequestPartition(0)]
     request = OffsetDeleteRequest("g", [OffsetDeleteRequestTopic(topic, one) for topic in ("t", "u", "none")])
     answer = await client.ask(ApiKey.OFFSET_DELETE, request)
-    assert [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == [
-        topic.partitions[0].error_code for topic in answer.topics
+    assert [topic.partitions[0].error_code for topic in answer.topics] == [
+        ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+        ErrorCode.NONE,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ]
     found = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest("g", None), 7)
-    assert ["t"] == [topic.name for topic in found.topics]
+    assert [topic.name for topic in found.topics] == ["t"]
 
 
 async def test_members_on_one_connection_each_and_one_that_hangs_up(cluster, client):
@@ -325,7 +327,7 @@ async def test_members_on_one_connection_each_and_one_that_hangs_up(cluster, cli
             await asyncio.sleep(0.01)  # sleeps: the other's request is on its way
     other.close()
     again = await client.ask(ApiKey.JOIN_GROUP, joining(joined.member_id), 3)
-    assert 2 == again.generation_id
+    assert again.generation_id == 2
     assert 1 <= len(again.members) <= 2  # the end of a connection may be seen later than the next join
 
 
@@ -348,7 +350,7 @@ async def test_a_restarted_coordinator_knows_its_groups_from_the_log(tmp_path, s
         assert answers[:-1], "while it reads, it does not answer from memory"
         assert set(answers[:-1]) <= {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
         found = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest("g", None), 7)
-        assert 5 == found.topics[0].partitions[0].committed_offset
+        assert found.topics[0].partitions[0].committed_offset == 5
         client.close()
 
 
@@ -359,9 +361,9 @@ async def test_a_coordinator_that_loads_accepts_heartbeats_but_no_commit(cluster
     stale = HeartbeatRequest("g", joined.generation_id + 1, joined.member_id)
     with monkeypatch.context() as patch:
         patch.setattr(cluster.nodes[0].node.groups.shard("g"), "is_loaded", False)
-        assert ErrorCode.NONE == (await client.ask(ApiKey.HEARTBEAT, stale)).error_code
-        assert ErrorCode.COORDINATOR_LOAD_IN_PROGRESS == await commit(client, 5, member=joined.member_id, generation=1)
-    assert ErrorCode.ILLEGAL_GENERATION == (await client.ask(ApiKey.HEARTBEAT, stale)).error_code
+        assert (await client.ask(ApiKey.HEARTBEAT, stale)).error_code == ErrorCode.NONE
+        assert await commit(client, 5, member=joined.member_id, generation=1) == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    assert (await client.ask(ApiKey.HEARTBEAT, stale)).error_code == ErrorCode.ILLEGAL_GENERATION
 
 
 @pytest.mark.ci
@@ -373,7 +375,7 @@ async def test_a_node_that_stops_answers_waiting_members(cluster, client):
     groups = cluster.nodes[0].node.groups
     await until(lambda: groups.shard("g").core.groups["g"].members.joining_count)
     await cluster.nodes[0].node.hand_over()
-    assert ErrorCode.NOT_COORDINATOR == (await other.answer()).error_code
+    assert (await other.answer()).error_code == ErrorCode.NOT_COORDINATOR
     answer = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest("g", None), 7)
-    assert ErrorCode.NOT_COORDINATOR == answer.error_code
+    assert answer.error_code == ErrorCode.NOT_COORDINATOR
     other.close()

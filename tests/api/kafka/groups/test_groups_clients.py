@@ -87,8 +87,8 @@ async def test_librdkafka_resumes_where_its_group_committed(cluster: RealCluster
         return found
 
     found = await in_thread(first) + await in_thread(second)
-    assert {f"{partition}:{number}" for partition in range(2) for number in range(10)} == set(found)
-    assert 20 == len(found)
+    assert set(found) == {f"{partition}:{number}" for partition in range(2) for number in range(10)}
+    assert len(found) == 20
 
 
 class Member:
@@ -155,7 +155,7 @@ async def test_librdkafka_shares_as_members_join_leave_and_die(cluster: RealClus
         second.subscribe("t")
         poll_until([first, second], lambda: share([first, second], 6))
         if strategy == "cooperative-sticky":
-            assert [3] == [len(ids) for ids in first.revoked if ids], "it kept what stayed its own"
+            assert [len(ids) for ids in first.revoked if ids] == [3], "it kept what stayed its own"
         second.close()
         took_s = poll_until([first], lambda: share([first], 6))
         assert took_s < 10, "a clean leave is noticed with the next heartbeat"
@@ -184,7 +184,7 @@ async def test_a_static_member_that_restarts_takes_its_partitions_up_again(clust
         again = Member(cluster, group_instance_id="b")
         again.subscribe("t")
         poll_until([stays, again], lambda: share([stays, again], 4))
-        assert (before, revoked) == (again.assigned, len(stays.revoked)), "the other member noticed nothing"
+        assert (again.assigned, len(stays.revoked)) == (before, revoked), "the other member noticed nothing"
         stays.close()
         again.close()
 
@@ -210,7 +210,7 @@ async def test_a_member_that_is_killed_is_replaced_within_its_session_timeout(cl
     )
     try:
         assert dies.stdout is not None
-        assert b"2\n" == await asyncio.wait_for(dies.stdout.readline(), 60)
+        assert await asyncio.wait_for(dies.stdout.readline(), 60) == b"2\n"
         lives = Member(cluster, session_timeout_ms=2000)
         lives.subscribe("t")
         await in_thread(poll_until, [lives], lambda: len(lives.assigned) == 1)
@@ -240,13 +240,13 @@ async def test_aiokafka_commits_with_metadata_and_resumes(cluster: RealCluster):
     await first.start()
     found = [(await first.getone()).value for _ in range(4)]
     await first.commit({partition: aiokafka.OffsetAndMetadata(4, "note")})
-    assert 4 == await first.committed(partition)
+    assert await first.committed(partition) == 4
     await first.stop()
     second = consumer()
     await second.start()
     found += [(await second.getone()).value for _ in range(6)]
     await second.stop()
-    assert [f"0:{number}".encode() for number in range(10)] == found
+    assert found == [f"0:{number}".encode() for number in range(10)]
 
 
 @pytest.mark.ci
@@ -262,12 +262,12 @@ async def test_kafka_python_in_a_group(cluster: RealCluster):
         while len(found) < 10 and time.monotonic() < until_s:
             for records in first.poll(200).values():
                 found += [record.value for record in records]
-        assert 10 == len(set(found))
+        assert len(set(found)) == 10
         first.commit()
-        assert 5 == first.committed(kafka.TopicPartition("t", 0))
+        assert first.committed(kafka.TopicPartition("t", 0)) == 5
         first.close()
         second = kafka.KafkaConsumer("t", consumer_timeout_ms=1500, **settings)
-        assert [] == [record.value for record in second]
+        assert [record.value for record in second] == []
         second.close()
 
     await in_thread(live)
@@ -287,7 +287,7 @@ async def test_a_consumer_that_assigns_its_partitions_itself_commits_without_a_g
         again = librdkafka(cluster)
         (found,) = again.committed([partition], timeout=30)
         again.close()
-        assert 3 == found.offset
+        assert found.offset == 3
 
     await in_thread(live)
 
@@ -304,17 +304,17 @@ async def test_an_administrator_lists_describes_and_deletes_groups(cluster: Real
         member.consumer.commit(asynchronous=False)
         admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": cluster.bootstrap})
         (listed,) = admin.list_consumer_groups().result(30).valid
-        assert ("g", confluent_kafka.ConsumerGroupState.STABLE) == (listed.group_id, listed.state)
+        assert (listed.group_id, listed.state) == ("g", confluent_kafka.ConsumerGroupState.STABLE)
         described = admin.describe_consumer_groups(["g"])["g"].result(30)
         (one,) = described.members
-        assert ("me", "127.0.0.1") == (one.client_id, one.host.strip("/"))
-        assert [0] == [partition.partition for partition in one.assignment.topic_partitions]
+        assert (one.client_id, one.host.strip("/")) == ("me", "127.0.0.1")
+        assert [partition.partition for partition in one.assignment.topic_partitions] == [0]
         with pytest.raises(confluent_kafka.KafkaException, match="NON_EMPTY_GROUP"):
             admin.delete_consumer_groups(["g"])["g"].result(30)
         member.close()
         (offsets,) = admin.list_consumer_group_offsets([confluent_kafka.ConsumerGroupTopicPartitions("g")]).values()
-        assert [("t", 0)] == [(found.topic, found.partition) for found in offsets.result(30).topic_partitions]
+        assert [(found.topic, found.partition) for found in offsets.result(30).topic_partitions] == [("t", 0)]
         admin.delete_consumer_groups(["g"])["g"].result(30)
-        assert [] == admin.list_consumer_groups().result(30).valid
+        assert admin.list_consumer_groups().result(30).valid == []
 
     await in_thread(live)

@@ -47,28 +47,28 @@ async def test_a_stopping_coordinator_passes_leaves_on(tmp_path, monkeypatch):
         old = cluster.members[groups.coordinator_of("g").broker_id]
         with closing(await RawClient.connect(old.listener.port)) as client:
             await coordinator(client)
-            assert [0, 0, 0] == [await beat(client, group, "m", 0) for group in ("new", "share", "static")]
+            assert [await beat(client, group, "m", 0) for group in ("new", "share", "static")] == [0, 0, 0]
             classic = await stable(client)
             await old.node.hand_over()
             with monkeypatch.context() as older_cluster:
                 older_cluster.setattr("metadata.features.RELIABLE_LEAVES", 99)
-                assert ErrorCode.NOT_COORDINATOR == await leave(client, classic.member_id)
-            assert 0 == await leave(client, classic.member_id)
-            assert [0, 0] == [await beat(client, group, "m", -1) for group in ("new", "share")]
-            assert 0 == await beat(client, "static", "m", -2)
+                assert await leave(client, classic.member_id) == ErrorCode.NOT_COORDINATOR
+            assert await leave(client, classic.member_id) == 0
+            assert [await beat(client, group, "m", -1) for group in ("new", "share")] == [0, 0]
+            assert await beat(client, "static", "m", -2) == 0
             new = cluster.members[old.node.groups.coordinator_of("g").broker_id]
 
             def sizes() -> list[int]:
                 return [len(new.node.groups.group(name).members) for name in ("g", "new", "share", "static")]
 
-            assert [0, 0, 0, 1] == sizes()
+            assert sizes() == [0, 0, 0, 1]
             with closing(await RawClient.connect(new.listener.port)) as restarted:
-                assert 0 == await beat(restarted, "static", "next", 0)
-                assert 0 == (await restarted.ask(ApiKey.JOIN_GROUP, joining(instance="i"))).error_code
-                assert ErrorCode.NOT_COORDINATOR == await beat(client, "static", "m", -1)
-                assert ErrorCode.NOT_COORDINATOR == await leave(client, "", "i")
-                assert ErrorCode.FENCED_INSTANCE_ID == await leave(client, "former", "i")
-                assert [1, 0, 0, 1] == sizes(), "a late leave removes no static member that has restarted"
+                assert await beat(restarted, "static", "next", 0) == 0
+                assert (await restarted.ask(ApiKey.JOIN_GROUP, joining(instance="i"))).error_code == 0
+                assert await beat(client, "static", "m", -1) == ErrorCode.NOT_COORDINATOR
+                assert await leave(client, "", "i") == ErrorCode.NOT_COORDINATOR
+                assert await leave(client, "former", "i") == ErrorCode.FENCED_INSTANCE_ID
+                assert sizes() == [1, 0, 0, 1], "a late leave removes no static member that has restarted"
 
 
 async def test_commits_and_a_leave_wait_in_order_for_a_coordinator_that_loads(tmp_path):
@@ -84,14 +84,14 @@ async def test_commits_and_a_leave_wait_in_order_for_a_coordinator_that_loads(tm
                     client.send(ApiKey.OFFSET_COMMIT, OffsetCommitRequest("g", 1, member_id, topics=topics), 9)
                 client.send(ApiKey.LEAVE_GROUP, LeaveGroupRequest("g", member_id), 1)
                 await until(lambda: node.coordinators.leaves._passing_count)
-            assert [0, 0] == [(await client.answer()).topics[0].partitions[0].error_code for _ in range(2)]
-            assert 0 == (await client.answer()).error_code
+            assert [(await client.answer()).topics[0].partitions[0].error_code for _ in range(2)] == [0, 0]
+            assert (await client.answer()).error_code == 0
             group = node.groups.group("g")
-            assert (0, [5]) == (len(group.members), [committed.offset for _, committed in group.offsets])
+            assert (len(group.members), [committed.offset for _, committed in group.offsets]) == (0, [5])
 
             async with node.groups._loading:
                 node.groups.shard("g").resign()
                 held = asyncio.ensure_future(commit(client, 9))
                 await until(lambda: node.groups._held)
                 node.groups.resign()
-                assert ErrorCode.NOT_COORDINATOR == await held
+                assert await held == ErrorCode.NOT_COORDINATOR

@@ -38,7 +38,7 @@ async def stable(client: RawClient, version: int = 9) -> JoinGroupResponse:
     joined = await client.ask(ApiKey.JOIN_GROUP, joining(), version)
     if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED:
         joined = await client.ask(ApiKey.JOIN_GROUP, joining(joined.member_id), version)
-    assert ErrorCode.NONE == joined.error_code
+    assert joined.error_code == ErrorCode.NONE
     await client.ask(ApiKey.SYNC_GROUP, syncing(joined), 4)
     return joined
 

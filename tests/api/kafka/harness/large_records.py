@@ -17,6 +17,6 @@ async def filled(cluster, *, batches: int = 1, bytes_each: int = 900_000):
     client = await RawClient.connect(cluster.nodes[0].listener.port)
     for _ in range(batches):
         answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, bytes(bytes_each)))
-        assert ErrorCode.NONE == produced(answer).error_code
+        assert produced(answer).error_code == ErrorCode.NONE
     client.close()
     return topic

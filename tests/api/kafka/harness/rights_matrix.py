@@ -141,14 +141,14 @@ class Matrix:
         is_closed = await self.is_refused("anonymous", named)
         assert await self.hides_existence(named), f"{named}: a refusal must not say what exists"
         is_refused = await self.is_refused("alice", named)
-        assert is_closed == is_refused, f"{named}: a user without rights is like an anonymous one"
+        assert is_refused == is_closed, f"{named}: a user without rights is like an anonymous one"
         needed: list[Right] = []
         while missing := list(self.rights.refused):
             needed += missing
             self.rights.set(*(allow("alice", *right) for right in needed))
             is_refused = await self.is_refused("alice", named)
         assert not is_refused, f"{named}: {needed} are enough"
-        assert is_closed == bool(needed), f"{named}: {needed}"
+        assert bool(needed) == is_closed, f"{named}: {needed}"
         for right in needed:
             self.rights.set(*(allow("alice", *one) for one in needed), deny("alice", *right))
             assert await self.is_refused("alice", named), f"{named}: DENY {right} beats ALLOW"
@@ -229,6 +229,6 @@ async def record(folder: Path) -> str:
 
 
 if __name__ == "__main__":
-    assert ["--rewrite"] == sys.argv[1:], __doc__
+    assert sys.argv[1:] == ["--rewrite"], __doc__
     with tempfile.TemporaryDirectory() as made:
         RECORDED.write_text(asyncio.run(record(Path(made))))

@@ -29,7 +29,7 @@ UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 @pytest.fixture
 async def topic(client):
     created = await client.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([CreatableTopic("t", 1, 1)]))
-    assert 0 == created.topics[0].error_code
+    assert created.topics[0].error_code == 0
 
 
 def produce(partitions):
@@ -43,8 +43,8 @@ async def test_a_long_produce_is_answered_as_one_and_keeps_its_position_among_ot
     for partitions in ([0], [*range(1, 3000), 0], [0]):
         client.send(ApiKey.PRODUCE, produce(partitions), 9)
     topics = [(await client.answer()).responses for _ in range(3)]
-    assert [0, 1, 2] == [topic.partition_responses[-1].base_offset for (topic,) in topics]
-    assert [*range(1, 3000), 0] == [one.index for one in topics[1][0].partition_responses]
+    assert [topic.partition_responses[-1].base_offset for (topic,) in topics] == [0, 1, 2]
+    assert [one.index for one in topics[1][0].partition_responses] == [*range(1, 3000), 0]
 
 
 @pytest.mark.ci
@@ -55,10 +55,10 @@ async def test_a_long_fetch_has_every_partition_and_its_session_goes_on(client):
     request = FetchRequest(session_epoch=0, topics=[FetchTopic("t", partitions=wanted)])
     full = await client.ask(ApiKey.FETCH, request, 12)
     partitions = full.responses[0].partitions
-    assert [UNKNOWN] * 4999 + [0] == [one.error_code for one in partitions]
-    assert len(BATCH) == len(partitions[-1].records)
+    assert [one.error_code for one in partitions] == [UNKNOWN] * 4999 + [0]
+    assert len(partitions[-1].records) == len(BATCH)
     again = await client.ask(ApiKey.FETCH, FetchRequest(session_id=full.session_id, session_epoch=1), 12)
-    assert 5000 == len(again.responses[0].partitions)
+    assert len(again.responses[0].partitions) == 5000
 
 
 @pytest.mark.ci
@@ -71,7 +71,7 @@ async def test_the_loop_runs_while_a_long_request_is_answered_and_repeats_are_an
         iterations += 1
         await asyncio.sleep(0)
     assert iterations > len(names)
-    assert (names, 1) == ([topic.name for topic in asking.result().topics], len(asking.result().brokers))
+    assert ([topic.name for topic in asking.result().topics], len(asking.result().brokers)) == (names, 1)
 
 
 @pytest.mark.parametrize("settings", [KafkaSettings(creates_topics=True)], ids=[""])
@@ -82,7 +82,7 @@ async def test_a_long_request_creates_only_some_topics_and_the_next_one_goes_on(
     monkeypatch.setattr(load_api(ApiKey.METADATA).lists, "_part_entries", 1)
     for created in range(1, 4):
         answer = await client.ask(ApiKey.METADATA, MetadataRequest(names, allow_auto_topic_creation=True))
-        assert [0] * created + [UNKNOWN] * (3 - created) == [topic.error_code for topic in answer.topics]
+        assert [topic.error_code for topic in answer.topics] == [0] * created + [UNKNOWN] * (3 - created)
 
 
 @pytest.mark.ci
@@ -91,13 +91,13 @@ async def test_many_names_are_described_in_pages(client):
     topics, key = [TopicRequest(name) for name in names], ApiKey.DESCRIBE_TOPIC_PARTITIONS
     first = await client.ask(key, DescribeTopicPartitionsRequest(topics))
     second = await client.ask(key, DescribeTopicPartitionsRequest(topics, cursor=first.next_cursor))
-    assert (names, None) == ([topic.name for topic in first.topics + second.topics], second.next_cursor)
+    assert ([topic.name for topic in first.topics + second.topics], second.next_cursor) == (names, None)
 
 
 @pytest.mark.ci
 async def test_above_the_limit_of_its_api_a_request_gets_an_error(client):
     answer = await client.ask(ApiKey.LEAVE_GROUP, LeaveGroupRequest("g", members=[MemberIdentity("m")] * 10_001))
-    assert ErrorCode.INVALID_REQUEST == answer.error_code
+    assert answer.error_code == ErrorCode.INVALID_REQUEST
 
 
 @pytest.mark.sampled(1)
@@ -107,7 +107,7 @@ async def test_above_the_limit_of_all_requests_the_connection_closes_after_earli
     client.send(ApiKey.METADATA, MetadataRequest([]))
     client.send(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(names))
     assert (await client.answer()).brokers
-    assert b"" == await client.closed()
+    assert await client.closed() == b""
 
 
 async def test_work_on_many_partitions_is_the_same_in_steps(cluster, client, monkeypatch):
@@ -118,7 +118,7 @@ async def test_work_on_many_partitions_is_the_same_in_steps(cluster, client, mon
         client.send(ApiKey.PRODUCE, produce(range(5)), 9)
     for offset in range(2):
         answers = (await client.answer()).responses[0].partition_responses
-        assert [(index, offset) for index in range(5)] == [(one.index, one.base_offset) for one in answers]
+        assert [(one.index, one.base_offset) for one in answers] == [(index, offset) for index in range(5)]
     replicas = [cluster.running_nodes[0].replica(topic.topic_id, index) for index in range(5)]
     await client.ask(ApiKey.DELETE_TOPICS, DeleteTopicsRequest(topic_names=["t"], timeout_ms=20_000), 5)
     assert not any(replica.is_leader for replica in replicas)

@@ -30,7 +30,7 @@ async def authenticate(client: RawClient, message: bytes) -> Any:
 async def log_in(client: RawClient, user: str, password: str, mechanism: str = "PLAIN") -> Any:
     """The last answer."""
     begun = await handshake(client, mechanism)
-    assert ErrorCode.NONE == begun.error_code, begun
+    assert begun.error_code == ErrorCode.NONE, begun
     if mechanism == "PLAIN":
         return await authenticate(client, f"\0{user}\0{password}".encode())
     exchange = ScramClient(ScramMechanism(mechanism), user, password, nonce="client")

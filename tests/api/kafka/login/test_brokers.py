@@ -47,7 +47,7 @@ async def write(cluster, topic):
     await until(lambda: leader._connections)
     for connection in leader._connections:
         connection.identity = WRITER  # as if a certificate had named it
-    assert ErrorCode.NONE == produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"one"))).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"one"))).error_code == ErrorCode.NONE
     client.close()
 
 
@@ -110,9 +110,9 @@ class TestBeforeTheSecret:
         topic = await old.create("t")
         client = await RawClient.connect(old.nodes[0].listener.port)
         answer = await client.ask(ApiKey.FETCH, fetch(topic.topic_id))
-        assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == answer.error_code
+        assert answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         client.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
-        assert b"" == await client.closed()
+        assert await client.closed() == b""
 
     async def test_a_listener_that_other_machines_reach_makes_no_exception(self, old):
         """Node ids and epochs are small numbers, which any client can guess."""
@@ -121,17 +121,17 @@ class TestBeforeTheSecret:
         listener.listener_context.security = replace(WITH_SASL, trusts_brokers=False)
         client = await RawClient.connect(listener.port)
         client.send(ApiKey.FETCH, fetch(topic.topic_id, follower=(1, node.broker_epoch)))
-        assert b"" == await client.closed()
+        assert await client.closed() == b""
 
     async def test_the_exception_ends_with_the_upgrade(self, old):
         topic = await old.create("t")
         client = await RawClient.connect(old.nodes[0].listener.port)
         await client.ask(ApiKey.FETCH, fetch(topic.topic_id))
         await old.nodes[0].node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
-        assert b"" == await client.closed()
+        assert await client.closed() == b""
         another = await RawClient.connect(old.nodes[0].listener.port)
         another.send(ApiKey.FETCH, fetch(topic.topic_id))
-        assert b"" == await another.closed()
+        assert await another.closed() == b""
 
 
 class TestProof:
@@ -152,7 +152,7 @@ class TestProof:
         await connection.log_in(2, secret)
         await connection.log_in(2, secret)
         (known,) = cluster.nodes[0].clients._connections
-        assert ("Node:2", LOOPBACK, True) == known.identity
+        assert known.identity == ("Node:2", LOOPBACK, True)
 
     async def test_a_connection_that_closes_as_it_switches_is_not_passed_on(self, cluster, connection, monkeypatch):
         await connection.log_in(2, cluster.nodes[0].node.image.access.secret)
@@ -175,7 +175,7 @@ class TestProof:
         await connection.log_in(2, node.image.access.secret)
         asked = fetch(topic.topic_id, follower=(1, node.broker_epoch))
         answer = await connection.ask(ApiKey.FETCH, 17, asked, timeout_s=10)
-        assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == answer.error_code
+        assert answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         connection.close()
 
     @pytest.mark.ci

@@ -38,12 +38,12 @@ async def test_a_user_logs_in_and_works(cluster, connect, mechanism):
     client = await connect()
     await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))
     last = await log_in(client, "alice", "secret", mechanism)
-    assert (ErrorCode.NONE, 0) == (last.error_code, last.session_lifetime_ms)
-    assert ErrorCode.NONE == produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"one"))).error_code
-    assert ErrorCode.NONE == fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id))).error_code
+    assert (last.error_code, last.session_lifetime_ms) == (ErrorCode.NONE, 0)
+    assert produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"one"))).error_code == ErrorCode.NONE
+    assert fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id))).error_code == ErrorCode.NONE
     (identity,) = identities(cluster)
-    assert ("User:alice", "127.0.0.1", False) == identity
-    assert 1 == cluster.context.connections.total
+    assert identity == ("User:alice", "127.0.0.1", False)
+    assert cluster.context.connections.total == 1
 
 
 @pytest.mark.sampled(1)
@@ -54,9 +54,9 @@ async def test_wrong_password_and_unknown_user_get_the_same_answer(cluster, conn
         client = await connect()
         answers.append(await log_in(client, user, "wrong", mechanism))
         assert await is_closed(client)
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == answers[0].error_code
+    assert answers[0].error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
     assert "wrong user name or password" in answers[0].error_message
-    assert answers[0] == answers[1]
+    assert answers[1] == answers[0]
     assert identities(cluster) == []
 
 
@@ -64,8 +64,8 @@ async def test_wrong_password_and_unknown_user_get_the_same_answer(cluster, conn
 async def test_a_mechanism_that_is_off_is_answered_with_those_that_are_on(connect):
     client = await connect()
     answer = await handshake(client, "GSSAPI")
-    assert ErrorCode.UNSUPPORTED_SASL_MECHANISM == answer.error_code
-    assert PASSWORD_MECHANISMS == answer.mechanisms
+    assert answer.error_code == ErrorCode.UNSUPPORTED_SASL_MECHANISM
+    assert answer.mechanisms == PASSWORD_MECHANISMS
     assert await is_closed(client)
 
 
@@ -97,7 +97,7 @@ async def test_large_logins_have_a_bound_in_total(cluster, connect, monkeypatch)
     second.writer.write(large)
     assert await is_closed(second)
     small = await connect()
-    assert ErrorCode.NONE == (await log_in(small, "alice", "secret")).error_code
+    assert (await log_in(small, "alice", "secret")).error_code == ErrorCode.NONE
     first.close()
     await until(lambda: not cluster.context.login_bytes)
 
@@ -107,13 +107,13 @@ async def test_an_unknown_version_of_apiversions_is_answered(connect):
     client = await connect()
     client.send(ApiKey.API_VERSIONS, ApiVersionsRequest(), 4, instead=(b"\x00\x12\x00\x04", b"\x00\x12\x00\x63"))
     answer = await client.reader.readexactly(10)
-    assert ErrorCode.UNSUPPORTED_VERSION == struct.unpack(">iih", answer)[2]
+    assert struct.unpack(">iih", answer)[2] == ErrorCode.UNSUPPORTED_VERSION
 
 
 async def test_a_message_without_a_handshake_gets_no_further(connect):
     client = await connect()
     answer = await authenticate(client, b"\0alice\0secret")
-    assert ErrorCode.ILLEGAL_SASL_STATE == answer.error_code
+    assert answer.error_code == ErrorCode.ILLEGAL_SASL_STATE
     client.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
     assert await is_closed(client)
 
@@ -122,14 +122,14 @@ async def test_a_message_without_a_handshake_gets_no_further(connect):
 @pytest.mark.parametrize("password", ["secret", "wrong"])
 async def test_old_clients_send_bare_tokens_after_the_handshake(connect, password):
     client = await connect()
-    assert ErrorCode.NONE == (await client.ask(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest("PLAIN"), 0)).error_code
+    assert (await client.ask(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest("PLAIN"), 0)).error_code == ErrorCode.NONE
     token = b"\0alice\0" + password.encode()
     client.writer.write(struct.pack(">i", len(token)) + token)
     if password == "wrong":
         assert await is_closed(client)
     else:
-        assert b"\0\0\0\0" == await client.reader.readexactly(4)
-        assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+        assert await client.reader.readexactly(4) == b"\0\0\0\0"
+        assert (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
 
 
 @pytest.mark.ci
@@ -139,7 +139,7 @@ async def test_requests_behind_the_last_message_of_a_login_are_answered(connect)
     client.send(ApiKey.SASL_AUTHENTICATE, SaslAuthenticateRequest(b"\0alice\0secret"))
     for _ in range(20):
         client.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
-    assert [ErrorCode.NONE] * 22 == [(await client.answer()).error_code for _ in range(22)]
+    assert [(await client.answer()).error_code for _ in range(22)] == [ErrorCode.NONE] * 22
 
 
 @pytest.mark.ci
@@ -166,7 +166,7 @@ async def test_requests_in_front_of_an_invalid_one_are_handled_once(cluster, con
     monkeypatch.setattr(node.passwords, "check", check)
     other = await connect()
     await log_in(other, "alice", "secret")
-    assert [b"one"] == values(fetched(await other.ask(ApiKey.FETCH, fetch(topic.topic_id))))
+    assert values(fetched(await other.ask(ApiKey.FETCH, fetch(topic.topic_id)))) == [b"one"]
 
 
 class TestSmallRequests:
@@ -184,10 +184,10 @@ class TestSmallRequests:
     @pytest.mark.ci
     async def test_the_bound_holds_for_logins_only(self, connect):
         client = await connect()
-        assert ErrorCode.NONE == (await log_in(client, "alice", "secret")).error_code
+        assert (await log_in(client, "alice", "secret")).error_code == ErrorCode.NONE
         names = MetadataRequest(topics=None, allow_auto_topic_creation=False)
         client._wire._client_id = "x" * 1000
-        assert "CLIENTS" != (await client.ask(ApiKey.METADATA, names)).cluster_id
+        assert (await client.ask(ApiKey.METADATA, names)).cluster_id != "CLIENTS"
 
 
 async def test_a_client_that_does_not_log_in_is_closed(connect, monkeypatch):
@@ -220,9 +220,9 @@ async def test_the_listener_stops_although_a_client_is_logging_in(cluster, conne
 async def test_a_listener_without_sasl_answers_as_kafka_does(cluster):
     client = await RawClient.connect(cluster.nodes[0].listener.port)
     answer = await handshake(client, "PLAIN")
-    assert (ErrorCode.ILLEGAL_SASL_STATE, []) == (answer.error_code, answer.mechanisms)
-    assert ErrorCode.ILLEGAL_SASL_STATE == (await authenticate(client, b"\0alice\0secret")).error_code
-    assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+    assert (answer.error_code, answer.mechanisms) == (ErrorCode.ILLEGAL_SASL_STATE, [])
+    assert (await authenticate(client, b"\0alice\0secret")).error_code == ErrorCode.ILLEGAL_SASL_STATE
+    assert (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
 
 
 # -- changes of users -------------------------------------------------------------------------------------------------
@@ -237,7 +237,7 @@ async def test_a_connection_ends_with_the_password_of_its_user(cluster, connect,
     await log_in(other, "bob", "hidden", mechanism)
     await create_user(cluster.nodes[0].node, "alice", password)
     assert await is_closed(client)
-    assert ErrorCode.NONE == (await other.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+    assert (await other.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
 
 
 @pytest.mark.ci
@@ -252,7 +252,7 @@ async def test_a_password_that_changes_during_the_login_is_refused(cluster, conn
 
     monkeypatch.setattr(node.passwords, "check", slow)
     client = await connect()
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == (await log_in(client, "alice", "secret")).error_code
+    assert (await log_in(client, "alice", "secret")).error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
 
 
 # -- logging in again (KIP-368) ---------------------------------------------------------------------------------------
@@ -269,15 +269,15 @@ class TestSessions:
     async def test_a_client_logs_in_again_on_the_open_connection(self, connect):
         client = await connect()
         for mechanism in ("PLAIN", "SCRAM-SHA-256"):
-            assert 60_000 == (await log_in(client, "alice", "secret", mechanism)).session_lifetime_ms
-            assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+            assert (await log_in(client, "alice", "secret", mechanism)).session_lifetime_ms == 60_000
+            assert (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
 
     @pytest.mark.sampled(1)
     @pytest.mark.parametrize(("user", "password"), [("bob", "hidden"), ("alice", "wrong")])
     async def test_another_user_or_a_wrong_password_ends_the_connection(self, cluster, connect, user, password):
         client = await connect()
         await log_in(client, "alice", "secret")
-        assert ErrorCode.SASL_AUTHENTICATION_FAILED == (await log_in(client, user, password)).error_code
+        assert (await log_in(client, user, password)).error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
         assert await is_closed(client)
 
     @pytest.mark.ci
@@ -292,13 +292,13 @@ class TestSessions:
         second.check_deadlines(now_s)
         late.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
         assert await is_closed(late)
-        assert ErrorCode.NONE == (await log_in(punctual, "alice", "secret")).error_code
-        assert ErrorCode.NONE == (await punctual.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+        assert (await log_in(punctual, "alice", "secret")).error_code == ErrorCode.NONE
+        assert (await punctual.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
 
 
 @pytest.mark.ci
 async def test_without_an_end_of_sessions_there_is_no_second_login(connect):
     client = await connect()
     await log_in(client, "alice", "secret")
-    assert ErrorCode.ILLEGAL_SASL_STATE == (await handshake(client, "PLAIN")).error_code
-    assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+    assert (await handshake(client, "PLAIN")).error_code == ErrorCode.ILLEGAL_SASL_STATE
+    assert (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE

@@ -32,7 +32,7 @@ async def cluster(tmp_path):
 @pytest.fixture
 async def client(cluster):
     made = await RawClient.connect(cluster.nodes[0].clients.port)
-    assert ErrorCode.NONE == (await handshake(made, "OAUTHBEARER")).error_code
+    assert (await handshake(made, "OAUTHBEARER")).error_code == ErrorCode.NONE
     return made
 
 
@@ -49,17 +49,17 @@ def message(text, header=b"n,,"):
 
 async def test_a_token_proves_its_user_for_its_lifetime(cluster, client):
     last = await authenticate(client, message(token()))
-    assert ErrorCode.NONE == last.error_code
+    assert last.error_code == ErrorCode.NONE
     assert 590_000 < last.session_lifetime_ms <= 631_000
     (connection,) = cluster.nodes[0].clients._connections
-    assert "User:alice" == connection.identity.principal
-    assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+    assert connection.identity.principal == "User:alice"
+    assert (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
 
 
 async def test_a_token_that_cannot_be_checked_yet_closes_the_connection_instead_of_failing(client, tmp_path):
     (tmp_path / "keys.json").unlink()
     client.send(ApiKey.SASL_AUTHENTICATE, SaslAuthenticateRequest(message(token())))
-    assert b"" == await client.closed()
+    assert await client.closed() == b""
 
 
 async def test_a_new_cluster_refuses_the_token_of_another_application(client):
@@ -70,17 +70,17 @@ async def test_a_new_cluster_refuses_the_token_of_another_application(client):
 @pytest.mark.ci
 @pytest.mark.parametrize("header", [b"n,a=alice,", b"n,,\x01traceId=1"])
 async def test_an_authorization_id_and_extensions_are_accepted(client, header):
-    assert ErrorCode.NONE == (await authenticate(client, message(token(), header))).error_code
+    assert (await authenticate(client, message(token(), header))).error_code == ErrorCode.NONE
 
 
 async def test_a_refused_token_is_answered_in_json_before_the_login_fails(client):
     forged = token(key=ec.generate_private_key(ec.SECP256R1()))
     answer = await authenticate(client, message(forged))
-    assert (ErrorCode.NONE, {"status": "invalid_token"}) == (answer.error_code, json.loads(answer.auth_bytes))
+    assert (answer.error_code, json.loads(answer.auth_bytes)) == (ErrorCode.NONE, {"status": "invalid_token"})
     last = await authenticate(client, b"\x01")
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == last.error_code
+    assert last.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
     assert "signature" in last.error_message
-    assert b"" == await client.closed()
+    assert await client.closed() == b""
 
 
 @pytest.mark.sampled(2)
@@ -90,10 +90,10 @@ async def test_a_refused_token_is_answered_in_json_before_the_login_fails(client
 )
 async def test_other_messages_fail_at_once(client, text):
     answer = await authenticate(client, text)
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == answer.error_code
+    assert answer.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
     assert "with a token" in answer.error_message
 
 
 async def test_a_token_is_only_for_its_own_user(client):
     answer = await authenticate(client, message(token(), b"n,a=bob,"))
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == answer.error_code
+    assert answer.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED

@@ -46,7 +46,7 @@ async def alter(admin, *changes):
 async def describe(admin, *names):
     request = DescribeUserScramCredentialsRequest([UserName(name) for name in names] if names else None)
     answer = await admin.ask(ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS, request)
-    assert ErrorCode.NONE == answer.error_code
+    assert answer.error_code == ErrorCode.NONE
     return {
         one.user: ErrorCode(one.error_code) or {info.mechanism: info.iterations for info in one.credential_infos}
         for one in answer.results
@@ -55,34 +55,34 @@ async def describe(admin, *names):
 
 @pytest.mark.ci
 async def test_a_user_logs_in_with_the_password_that_the_client_has_salted(admin, connect):
-    assert {"carol": ErrorCode.NONE} == await alter(admin, new("carol", iterations=8192))
-    assert ErrorCode.NONE == (await log_in(await connect(), "carol", "new", "SCRAM-SHA-512")).error_code
-    assert ErrorCode.NONE == (await log_in(await connect(), "carol", "new", "PLAIN")).error_code
+    assert await alter(admin, new("carol", iterations=8192)) == {"carol": ErrorCode.NONE}
+    assert (await log_in(await connect(), "carol", "new", "SCRAM-SHA-512")).error_code == ErrorCode.NONE
+    assert (await log_in(await connect(), "carol", "new", "PLAIN")).error_code == ErrorCode.NONE
     wrong = await log_in(await connect(), "carol", "old", "PLAIN")
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == wrong.error_code
+    assert wrong.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
 
 
 @pytest.mark.ci
 async def test_names_with_commas_and_equals_signs_can_log_in(admin, connect):
     names = ["a,b=c", "a b", "Grüße", "a:b"]
-    assert dict.fromkeys(names, ErrorCode.NONE) == await alter(admin, *map(new, names))
+    assert await alter(admin, *map(new, names)) == dict.fromkeys(names, ErrorCode.NONE)
     for name in names:
-        assert ErrorCode.NONE == (await log_in(await connect(), name, "new", "SCRAM-SHA-512")).error_code
+        assert (await log_in(await connect(), name, "new", "SCRAM-SHA-512")).error_code == ErrorCode.NONE
 
 
 @pytest.mark.ci
 async def test_one_mechanism_changes_alone_and_the_last_one_takes_the_user_along(admin):
-    assert {"bob": ErrorCode.NONE} == await alter(admin, new("bob", iterations=5000))
-    assert {"bob": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 5000}} == await describe(admin, "bob")
-    assert {"bob": ErrorCode.NONE} == await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_256))
-    assert {"alice": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 4096}, "bob": {SCRAM_SHA_512: 5000}} == await describe(admin)
-    assert {"bob": ErrorCode.NONE} == await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_512))
-    assert {"bob": ErrorCode.RESOURCE_NOT_FOUND} == await describe(admin, "bob")
-    assert {"bob": ErrorCode.RESOURCE_NOT_FOUND} == await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_512))
+    assert await alter(admin, new("bob", iterations=5000)) == {"bob": ErrorCode.NONE}
+    assert await describe(admin, "bob") == {"bob": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 5000}}
+    assert await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_256)) == {"bob": ErrorCode.NONE}
+    assert await describe(admin) == {"alice": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 4096}, "bob": {SCRAM_SHA_512: 5000}}
+    assert await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_512)) == {"bob": ErrorCode.NONE}
+    assert await describe(admin, "bob") == {"bob": ErrorCode.RESOURCE_NOT_FOUND}
+    assert await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_512)) == {"bob": ErrorCode.RESOURCE_NOT_FOUND}
 
 
 async def test_a_user_who_is_asked_for_twice_gets_an_error(admin):
-    assert {"alice": ErrorCode.DUPLICATE_RESOURCE} == await describe(admin, "alice", "alice")
+    assert await describe(admin, "alice", "alice") == {"alice": ErrorCode.DUPLICATE_RESOURCE}
 
 
 @pytest.mark.ci
@@ -103,5 +103,5 @@ async def test_each_user_is_changed_or_refused_alone(admin):
     }
     twice = [new("twice"), ScramCredentialDeletion("twice", SCRAM_SHA_512)]
     outcomes = await alter(admin, *(change for change, _ in changes.values()), *twice)
-    assert {name: code for name, (_, code) in changes.items()} | {"twice": ErrorCode.DUPLICATE_RESOURCE} == outcomes
-    assert {"alice", "bob", "good", "short"} == (await describe(admin)).keys()
+    assert outcomes == {name: code for name, (_, code) in changes.items()} | {"twice": ErrorCode.DUPLICATE_RESOURCE}
+    assert (await describe(admin)).keys() == {"alice", "bob", "good", "short"}

@@ -85,10 +85,10 @@ async def test_a_client_that_asks_right_behind_a_write_sees_it(cluster, client):
         (ApiKey.LIST_OFFSETS, list_offsets(EARLIEST)),
         (ApiKey.LIST_OFFSETS, list_offsets(LATEST)),
     )
-    assert [0, 2] == [produced(found[0]).base_offset, listed(found[1])]
-    assert [b"a", b"b"] == values(fetched(found[2]))
-    assert 2 == found[3].topics[0].partitions[0].low_watermark
-    assert [2, 2, 3] == [produced(found[4]).base_offset, listed(found[5]), listed(found[6])]
+    assert [produced(found[0]).base_offset, listed(found[1])] == [0, 2]
+    assert values(fetched(found[2])) == [b"a", b"b"]
+    assert found[3].topics[0].partitions[0].low_watermark == 2
+    assert [produced(found[4]).base_offset, listed(found[5]), listed(found[6])] == [2, 2, 3]
 
 
 async def test_a_fetch_session_reads_what_was_written_on_its_connection(cluster, client):
@@ -97,7 +97,7 @@ async def test_a_fetch_session_reads_what_was_written_on_its_connection(cluster,
     again = fetch(topic.topic_id, session_id=opened.session_id, session_epoch=1, max_wait_ms=0)
     again = type(again)(**{name: getattr(again, name) for name in again.__struct_fields__} | {"topics": []})
     _, found = await answers(client, (ApiKey.PRODUCE, produce(topic.topic_id, b"v")), (ApiKey.FETCH, again))
-    assert [b"v"] == values(fetched(found))
+    assert values(fetched(found)) == [b"v"]
 
 
 @pytest.mark.ci
@@ -113,10 +113,10 @@ async def test_a_committed_offset_is_the_last_that_was_committed(cluster, client
     for offset in range(1, 20, 2):
         found = await answers(client, commit(offset), commit(offset + 1), asked)
         offsets.append(found[2].groups[0].topics[0].partitions[0].committed_offset)
-    assert list(range(2, 21, 2)) == offsets
+    assert offsets == list(range(2, 21, 2))
     found = await answers(client, commit(30), (ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["g"])), asked)
-    assert [0] == [one.error_code for one in found[1].results]
-    assert -1 == found[2].groups[0].topics[0].partitions[0].committed_offset
+    assert [one.error_code for one in found[1].results] == [0]
+    assert found[2].groups[0].topics[0].partitions[0].committed_offset == -1
 
 
 @pytest.mark.ci
@@ -141,23 +141,23 @@ async def test_metadata_and_settings_are_as_the_changes_before_left_them(cluster
         create,
         (ApiKey.METADATA, MetadataRequest(None)),
     )
-    assert [0, 0, 0, 0] == [
+    assert [
         found[0].topics[0].error_code, found[1].results[0].error_code, found[2].responses[0].error_code,
-        found[6].responses[0].error_code,
-    ]  # fmt: skip
-    assert [3, 3] == [len(one.topics[0].partitions) for one in found[3:5]]
-    assert "777" == found[5].results[0].configs[0].value
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == found[7].topics[0].error_code
-    assert [0, "new", 1] == [
+        found[6].responses[0].error_code
+    ] == [0, 0, 0, 0]  # fmt: skip
+    assert [len(one.topics[0].partitions) for one in found[3:5]] == [3, 3]
+    assert found[5].results[0].configs[0].value == "777"
+    assert found[7].topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert [
         found[8].topics[0].error_code, found[9].topics[0].name, len(found[9].topics[0].partitions)
-    ]  # fmt: skip
+    ] == [0, "new", 1]  # fmt: skip
 
 
 async def test_metadata_ends_a_long_poll(cluster, client):
     topic = await cluster.create("t")
     polling = fetch(topic.topic_id, 0, max_wait_ms=600_000)
     polled, described = await answers(client, (ApiKey.FETCH, polling), (ApiKey.METADATA, MetadataRequest(None)))
-    assert ([], "t") == (values(fetched(polled)), described.topics[0].name)
+    assert (values(fetched(polled)), described.topics[0].name) == ([], "t")
 
 
 async def test_metadata_behind_a_slow_answer_is_current_when_it_is_sent(cluster, client, monkeypatch):
@@ -169,8 +169,8 @@ async def test_metadata_behind_a_slow_answer_is_current_when_it_is_sent(cluster,
     await other.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([CreatableTopic("meanwhile", 1, 1)]))
     await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
     other.close()
-    assert [b"v"] == values(fetched(await client.answer()))
-    assert {"t", "meanwhile"} == {described.name for described in (await client.answer()).topics}
+    assert values(fetched(await client.answer())) == [b"v"]
+    assert {described.name for described in (await client.answer()).topics} == {"t", "meanwhile"}
 
 
 async def test_only_what_was_written_is_waited_for(cluster, client, monkeypatch):
@@ -197,10 +197,10 @@ async def test_only_what_was_written_is_waited_for(cluster, client, monkeypatch)
 
     assert waits(ApiKey.PRODUCE, produce("t", b"v", partition=1), 12)
     assert waits(ApiKey.OFFSET_COMMIT, committing("g", 1), 9)
-    assert [False, True] == [waits(ApiKey.LIST_OFFSETS, list_offsets(LATEST, index), 7) for index in (0, 1)]
-    assert [False, True] == [waits(ApiKey.OFFSET_FETCH, committed(group), 9) for group in ("other", "g")]
+    assert [waits(ApiKey.LIST_OFFSETS, list_offsets(LATEST, index), 7) for index in (0, 1)] == [False, True]
+    assert [waits(ApiKey.OFFSET_FETCH, committed(group), 9) for group in ("other", "g")] == [False, True]
     assert not waits(ApiKey.METADATA, MetadataRequest(None), 12)
-    assert 1 == listed((await asyncio.gather(*pending))[2])
+    assert listed((await asyncio.gather(*pending))[2]) == 1
 
 
 # -- who waits for whom ----------------------------------------------------------------------------------------------
@@ -251,16 +251,16 @@ async def test_a_request_waits_for_writes_that_concern_it_and_for_nothing_else(h
     read = handled.ask("read", Access.READS, "a", later=False)
     change = handled.ask("change", Access.CHANGES, "a")
     behind = handled.ask("behind the change", Access.APPENDS, "a")
-    assert ["poll", "append", "another append", "heartbeat", "read of another"] == handled.begun
+    assert handled.begun == ["poll", "append", "another append", "heartbeat", "read of another"]
     await handled.end("another append")
-    assert 5 == len(handled.begun)
+    assert len(handled.begun) == 5
     await handled.end("append")
-    assert ["read", "change"] == handled.begun[5:]
-    assert "read" == await read
+    assert handled.begun[5:] == ["read", "change"]
+    assert await read == "read"
     await handled.end("change")
-    assert "change" == await change
+    assert await change == "change"
     await handled.end("behind the change")
-    assert "behind the change" == await behind
+    assert await behind == "behind the change"
 
 
 async def test_appends_that_wait_keep_their_order(handled):
@@ -270,18 +270,18 @@ async def test_appends_that_wait_keep_their_order(handled):
     handled.ask("first", Access.APPENDS, "a", "b")
     handled.ask("second", Access.APPENDS, "a")
     await handled.end("change a")
-    assert ["change a", "change b"] == handled.begun
+    assert handled.begun == ["change a", "change b"]
     await handled.end("change b")
     await handled.end("first")
-    assert ["first", "second"] == handled.begun[2:]
+    assert handled.begun[2:] == ["first", "second"]
 
 
 async def test_a_client_that_asks_for_all_waits_for_any(handled):
     handled.ask("append", Access.APPENDS, "a")
     handled.ask("all", Access.READS)
-    assert ["append"] == handled.begun
+    assert handled.begun == ["append"]
     await handled.end("append")
-    assert ["append", "all"] == handled.begun
+    assert handled.begun == ["append", "all"]
 
 
 async def test_what_is_answered_costs_later_requests_nothing(handled):
@@ -291,7 +291,7 @@ async def test_what_is_answered_costs_later_requests_nothing(handled):
     handled.ask("read", Access.READS, "a")
     count = handled.scopes_count
     handled.ask("read again", Access.READS, "a")
-    assert count == handled.scopes_count, "not even the question what it reads"
+    assert handled.scopes_count == count, "not even the question what it reads"
 
 
 async def test_a_request_that_waits_is_not_carried_out_for_a_connection_that_is_gone(handled):
@@ -301,7 +301,7 @@ async def test_a_request_that_waits_is_not_carried_out_for_a_connection_that_is_
     append.cancel()
     for _ in range(5):
         await asyncio.sleep(0)  # sleeps: iterations of the loop, not time
-    assert ["append"] == handled.begun
+    assert handled.begun == ["append"]
 
 
 def test_every_api_that_writes_names_what():
@@ -321,4 +321,4 @@ def test_every_api_that_writes_names_what():
         ApiKey.SHARE_FETCH,  # the epoch of their session orders these two
         ApiKey.SHARE_ACKNOWLEDGE,
     }
-    assert without == {key for key in HANDLERS if load_api(key).access is None}
+    assert {key for key in HANDLERS if load_api(key).access is None} == without

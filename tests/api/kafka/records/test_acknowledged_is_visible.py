@@ -62,4 +62,4 @@ async def test_an_acknowledged_record_counts_for_the_next_request(
     topic = await cluster.create("t")
     appended = produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v", acks=1)))
     other = await RawClient.connect(cluster.nodes[0].listener.port)
-    assert appended.base_offset + 1 == await end(other, topic)
+    assert await end(other, topic) == appended.base_offset + 1

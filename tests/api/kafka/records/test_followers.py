@@ -36,13 +36,13 @@ class Led:
 @pytest.fixture
 async def led(three: RealCluster) -> Led:
     made = Led(three, await three.create("t", replicas=3))
-    await until(lambda: [0, 0] == [end for _, end in made.states()])
+    await until(lambda: [end for _, end in made.states()] == [0, 0])
     return made
 
 
 async def refused(client: RawClient, request, version: int | None = None) -> ErrorCode:
     answer = await client.ask(ApiKey.FETCH, request, version)
-    assert [] == answer.responses
+    assert answer.responses == []
     return ErrorCode(answer.error_code)
 
 
@@ -59,15 +59,15 @@ async def test_a_follower_from_outside_the_cluster_is_refused_as_a_whole_and_not
             ((broker_id, -1), ErrorCode.STALE_BROKER_EPOCH),
             ((99, epoch), ErrorCode.BROKER_ID_NOT_REGISTERED),
         ):
-            assert code == await refused(client, fetch(topic_id, ahead, follower=follower))
+            assert await refused(client, fetch(topic_id, ahead, follower=follower)) == code
         of_others = fetch(topic_id, ahead, follower=(broker_id, epoch), cluster_id="another")
-        assert ErrorCode.INCONSISTENT_CLUSTER_ID == await refused(client, of_others)
+        assert await refused(client, of_others) == ErrorCode.INCONSISTENT_CLUSTER_ID
         without_epoch = fetch("t", ahead, replica_id=broker_id)
-        assert ErrorCode.STALE_BROKER_EPOCH == await refused(client, without_epoch, 12)
+        assert await refused(client, without_epoch, 12) == ErrorCode.STALE_BROKER_EPOCH
         by_clients = fetch(topic_id, ahead, follower=(broker_id, epoch))
-        assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == await refused(clients, by_clients)
-    assert before == led.states()
-    assert 6 == capsys.readouterr().out.count("fetch refused")
+        assert await refused(clients, by_clients) == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    assert led.states() == before
+    assert capsys.readouterr().out.count("fetch refused") == 6
     clients.close()
 
 
@@ -81,7 +81,7 @@ async def test_a_broker_that_holds_no_replica_is_refused_by_the_partition(three:
     asked = fetch(
         topic.topic_id, follower=(other.broker_id, other.broker_epoch), current_leader_epoch=state.leader_epoch
     )
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == fetched(await client.ask(ApiKey.FETCH, asked)).error_code
+    assert fetched(await client.ask(ApiKey.FETCH, asked)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 @pytest.mark.ci
@@ -91,8 +91,8 @@ async def test_a_follower_of_another_epoch_is_refused(led: Led):
     me = (led.follower.broker_id, led.epoch)
     before = led.states()
     asked = fetch(led.topic.topic_id, follower=me, current_leader_epoch=led.replica.leader_epoch + 1)
-    assert ErrorCode.UNKNOWN_LEADER_EPOCH == fetched(await client.ask(ApiKey.FETCH, asked)).error_code
-    assert before == led.states()
+    assert fetched(await client.ask(ApiKey.FETCH, asked)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
+    assert led.states() == before
 
 
 @pytest.mark.ci
@@ -113,10 +113,10 @@ async def test_without_followers_a_write_is_in_doubt_and_only_a_follower_reads_i
         ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     )
     data = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))
-    assert ([], 0) == (values(data), data.high_watermark)
+    assert (values(data), data.high_watermark) == ([], 0)
     as_follower = fetch(topic.topic_id, follower=me, current_leader_epoch=led.replica.leader_epoch)
     data = fetched(await client.ask(ApiKey.FETCH, as_follower))
-    assert (code != ErrorCode.NOT_ENOUGH_REPLICAS) == ([b"v"] == values(data))
+    assert (values(data) == [b"v"]) == (code != ErrorCode.NOT_ENOUGH_REPLICAS)
 
 
 @pytest.mark.ci
@@ -148,9 +148,9 @@ async def test_a_consumer_that_leaves_takes_its_session_along(cluster: RealClust
     sessions = cluster.context.sessions
     clients = [await RawClient.connect(cluster.nodes[0].listener.port) for _ in range(2)]
     opened = [await one.ask(ApiKey.FETCH, fetch(topic.topic_id, session_epoch=0)) for one in clients]
-    assert 2 == len(sessions)
+    assert len(sessions) == 2
     await clients[0].ask(ApiKey.FETCH, FetchRequest(session_id=opened[0].session_id, session_epoch=-1))
-    assert 1 == len(sessions)
+    assert len(sessions) == 1
     clients[1].close()
     await until(lambda: len(sessions) == 0)
 
@@ -161,10 +161,10 @@ async def test_l1_a_write_waits_seconds_for_a_follower_whose_connection_has_ende
     settings = ["replica.lag.time.max.ms=60000", "broker.session.timeout.ms=60000", "fast.failover.enable=false"]
     async with RealCluster(tmp_path, 3, settings) as cluster:
         led = Led(cluster, await cluster.create("t", replicas=3, min_insync_replicas="2"))
-        await until(lambda: [0, 0] == [end for _, end in led.states()])
+        await until(lambda: [end for _, end in led.states()] == [0, 0])
         is_needed = cluster.nodes[0].node.quorum.leader_id
         gone = next(one for one in cluster.nodes if one is not led.leader and one.node.broker_id != is_needed)
         client = await RawClient.connect(led.leader.listener.port)
         await gone.stop()
         sent = await client.ask(ApiKey.PRODUCE, produce(led.topic.topic_id, b"v", acks=-1, timeout_ms=30_000))
-        assert 0 == sent.responses[0].partition_responses[0].error_code
+        assert sent.responses[0].partition_responses[0].error_code == 0

@@ -66,9 +66,9 @@ async def test_each_response_has_the_partitions_of_its_own_request_in_their_orde
     first, before = kept(cluster), watchers(cluster)
     for indexes in [(0, 1, 2), (0, 1, 2), (2, 0, 1), (3, 1), (1,), (), (0, 3)]:
         answer = await ask(client, of_partitions(*indexes, max_wait_ms=1))
-        assert list(indexes) == [one.partition_index for topic in answer.responses for one in topic.partitions]
+        assert [one.partition_index for topic in answer.responses for one in topic.partitions] == list(indexes)
         assert first is kept(cluster)
-        assert before + len(indexes) == watchers(cluster)
+        assert watchers(cluster) == before + len(indexes)
 
 
 @pytest.mark.ci
@@ -90,14 +90,14 @@ async def test_a_kept_set_gives_the_responses_of_a_new_set(cluster, client, monk
     requests = [any_request() for _ in range(60)]
     with_kept_set = [await ask(client, request) for request in requests]
     monkeypatch.setattr(cluster.context.kept_partitions, "count_max", 0)
-    assert [await ask(client, request) for request in requests] == with_kept_set
+    assert with_kept_set == [await ask(client, request) for request in requests]
 
 
 async def test_a_request_that_is_added_in_steps_gets_its_own_set(cluster, client, monkeypatch):
     """The ACLs could change between its steps."""
     monkeypatch.setattr("api.kafka.records.fetch.AT_ONCE", 2)
     await cluster.create("t", partitions=2)
-    assert 2 == len((await ask(client, of_partitions(0, 1))).responses[0].partitions)
+    assert len((await ask(client, of_partitions(0, 1))).responses[0].partitions) == 2
     assert kept(cluster) is None
 
 
@@ -109,7 +109,7 @@ async def test_pipelined_fetches_each_wait_at_their_own_offset(cluster, client):
     for value in (b"0", b"1", b"2"):
         await until(lambda: cluster.context.fetches.waiting_count)
         await writer.ask(ApiKey.PRODUCE, produce("t", value), 12)
-        assert [value] == values(fetched(await client.answer(timeout_s=10)))
+        assert values(fetched(await client.answer(timeout_s=10))) == [value]
 
 
 @pytest.mark.ci
@@ -125,14 +125,14 @@ async def test_another_rack_or_isolation_level_gets_a_new_set(cluster, client, c
 async def test_a_recreated_topic_is_looked_up_in_a_new_set(cluster, client):
     old = await cluster.create("t")
     await client.ask(ApiKey.PRODUCE, produce(old.topic_id, b"old"))
-    assert [b"old"] == values(fetched(await ask(client, fetch("t"))))
+    assert values(fetched(await ask(client, fetch("t")))) == [b"old"]
     replica = cluster.nodes[0].node.replica(old.topic_id, 0)
     await client.ask(ApiKey.DELETE_TOPICS, DeleteTopicsRequest(topic_names=["t"], timeout_ms=30_000), 5)
     new = await cluster.create("t")
     await client.ask(ApiKey.PRODUCE, produce(new.topic_id, b"new"))
     first = kept(cluster)
-    assert [replica] == [partition.replica for partition in first]
-    assert [b"new"] == values(fetched(await ask(client, fetch("t"))))
+    assert [partition.replica for partition in first] == [replica]
+    assert values(fetched(await ask(client, fetch("t")))) == [b"new"]
     assert first is not kept(cluster)
 
 
@@ -140,7 +140,7 @@ async def test_the_leader_epoch_is_checked_in_each_request(cluster, client):
     await cluster.create("t")
     assert not fetched(await ask(client, fetch("t"))).error_code
     answer = await ask(client, fetch("t", current_leader_epoch=99))
-    assert ErrorCode.UNKNOWN_LEADER_EPOCH == fetched(answer).error_code
+    assert fetched(answer).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
 @pytest.mark.parametrize("change", ["ACL", "login", "guarded topic"])
@@ -155,7 +155,7 @@ async def test_a_permission_that_ends_between_two_fetches_refuses_the_second(clo
         connection_of(closed).identity = Identity("User:bob", "127.0.0.1")
     else:
         node.authorizer.guard_topic("t")
-    assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == fetched(await ask(alice, fetch("t"))).error_code
+    assert fetched(await ask(alice, fetch("t"))).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 async def test_a_permission_that_ends_while_a_fetch_waits_for_memory_refuses_it(closed):
@@ -167,7 +167,7 @@ async def test_a_permission_that_ends_while_a_fetch_waits_for_memory_refuses_it(
     await until(lambda: closed.context.waiting_since_s is not None)
     await set_acls(closed.nodes[0].node)
     answers.change(-(1 << 40))
-    assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == fetched(await alice.answer()).error_code
+    assert fetched(await alice.answer()).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 async def test_while_acls_only_report_each_fetch_is_reported(closed, monkeypatch):
@@ -177,12 +177,12 @@ async def test_while_acls_only_report_each_fetch_is_reported(closed, monkeypatch
     bob = await connect_as(closed.nodes[0].listener, "bob")
     for _ in range(3):
         assert not fetched(await ask(bob, fetch("t"))).error_code
-    assert 3 == len(reported)
+    assert len(reported) == 3
 
 
 async def test_refused_partitions_are_not_kept(cluster, client):
     await ask(client, fetch("x" * 30_000))
-    assert (None, 0) == (kept(cluster), cluster.context.kept_partitions.count)
+    assert (kept(cluster), cluster.context.kept_partitions.count) == (None, 0)
 
 
 async def test_beyond_the_limit_of_the_node_a_fetch_is_served_and_not_kept(cluster, client):
@@ -192,8 +192,8 @@ async def test_beyond_the_limit_of_the_node_a_fetch_is_served_and_not_kept(clust
     other = await RawClient.connect(cluster.nodes[0].listener.port)
     for who, count, counted in [(client, 2, 3), (other, 2, 3), (other, 1, 5), (client, 3, 2)]:
         answer = await ask(who, of_partitions(*range(count), max_wait_ms=1))
-        assert (count, counted) == (len(answer.responses[0].partitions), total.count)
-    assert before + 1 == watchers(cluster)
+        assert (len(answer.responses[0].partitions), total.count) == (count, counted)
+    assert watchers(cluster) == before + 1
 
 
 async def test_a_set_is_dropped_when_its_connection_stops_fetching_but_not_while_it_waits(cluster, client):
@@ -205,12 +205,12 @@ async def test_a_set_is_dropped_when_its_connection_stops_fetching_but_not_while
     for _ in range(3):
         connection.check_deadlines(now_s)
     client.send(ApiKey.PRODUCE, produce("t", b"v"), 12)
-    assert [b"v"] == values(fetched(await client.answer(timeout_s=10)))
+    assert values(fetched(await client.answer(timeout_s=10))) == [b"v"]
     connection.check_deadlines(now_s)
     assert kept(cluster) is not None
     connection.check_deadlines(now_s)
-    assert (None, None, before) == (kept(cluster), connection.last_long_poll, watchers(cluster))
-    assert 0 == cluster.context.kept_partitions.count
+    assert (kept(cluster), connection.last_long_poll, watchers(cluster)) == (None, None, before)
+    assert cluster.context.kept_partitions.count == 0
 
 
 async def test_a_connection_that_closes_during_a_wait_leaves_nothing(cluster, client):
@@ -220,7 +220,7 @@ async def test_a_connection_that_closes_during_a_wait_leaves_nothing(cluster, cl
     await until(lambda: context.fetches.waiting_count)
     client.close()
     await until(lambda: not context.fetches.waiting_count)
-    assert (0, before) == (context.kept_partitions.count, watchers(cluster))
+    assert (context.kept_partitions.count, watchers(cluster)) == (0, before)
 
 
 @pytest.mark.ci
@@ -229,11 +229,11 @@ async def test_a_former_leader_refuses_the_next_fetch_and_names_its_successor(th
     old = three.leader(topic)
     client = await RawClient.connect(old.listener.port)
     assert not fetched(await ask(client, fetch("t"))).error_code
-    assert 2 == old.listener._context.kept_partitions.count
-    await until(lambda: 3 == len(old.node.image.topic("t").partitions[0].in_sync_replicas))
+    assert old.listener._context.kept_partitions.count == 2
+    await until(lambda: len(old.node.image.topic("t").partitions[0].in_sync_replicas) == 3)
     new_id = next(node.broker_id for node in three.running_nodes if node is not old.node)
     names = (PartitionName(topic_id=topic.topic_id, partition=0),)
     await old.node.admin(ElectLeadersRequest(partitions=names, election="DESIGNATED", leader=new_id), timeout_s=30)
     await until(lambda: new_id == old.node.image.topic("t").partitions[0].leader)
     refused = fetched(await ask(client, fetch("t")))
-    assert (ErrorCode.NOT_LEADER_OR_FOLLOWER, new_id) == (refused.error_code, refused.current_leader.leader_id)
+    assert (refused.error_code, refused.current_leader.leader_id) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, new_id)

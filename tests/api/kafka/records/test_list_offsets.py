@@ -34,10 +34,10 @@ async def test_a_new_leader_says_of_no_time_that_nothing_is_there(tmp_path: Path
         state = state_of((1, 2))
         leader, follower = first.lead(state), second.follow(first, state)
         written = await leader.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=20_000)
-        assert (ErrorCode.NONE, written.base_offset) == asked_of(leader, WRITTEN_MS)
-        assert (ErrorCode.NONE, -1) == asked_of(leader, WRITTEN_MS + 1)
+        assert asked_of(leader, WRITTEN_MS) == (ErrorCode.NONE, written.base_offset)
+        assert asked_of(leader, WRITTEN_MS + 1) == (ErrorCode.NONE, -1)
         assert follower is second.lead(state_of((1, 2), leader=2, leader_epoch=2, partition_epoch=1))
         assert not follower.knows_high_watermark
-        assert (ErrorCode.NONE, 0) == asked_of(follower, -2)
+        assert asked_of(follower, -2) == (ErrorCode.NONE, 0)
         for timestamp in (-1, WRITTEN_MS, WRITTEN_MS + 1):
-            assert (ErrorCode.OFFSET_NOT_AVAILABLE, -1) == asked_of(follower, timestamp)
+            assert asked_of(follower, timestamp) == (ErrorCode.OFFSET_NOT_AVAILABLE, -1)

@@ -58,14 +58,14 @@ def test_any_plain_answer_has_the_bytes_of_its_message(version, data, correlatio
     keys = st.uuids() if version >= fetch_api.IDS_SINCE else NAMES
     topics = data.draw(st.dictionaries(keys, PARTITIONS, max_size=3))
     generic, plain = both_encodings(topics, version, correlation_id, session_id, lists_aborted=lists_aborted)
-    assert generic == plain
+    assert plain == generic
 
 
 @pytest.mark.parametrize("version", [11, 12])
 def test_long_lists_have_the_bytes_of_their_message(version):
     topics = {f"t{number}": [(0, 1, 1, 0, 0)] for number in range(130)} | {"wide": [(0, 1, 1, 0, 5)] * 130}
     generic, plain = both_encodings(topics, version)
-    assert generic == plain
+    assert plain == generic
 
 
 def test_a_result_with_more_than_offsets_and_records_is_not_plain():
@@ -77,8 +77,8 @@ def test_a_result_with_more_than_offsets_and_records_is_not_plain():
     encoded = {"slice", "high_watermark", "log_start_offset", "last_stable_offset"}
     not_sent, not_plain = {"log_end_offset", "loading"}, {"diverging", "aborted", "preferred_id"}
     # A new field must be encoded by `encode_plain` or refused by `is_plain`.
-    assert encoded | not_sent | not_plain == {field.name for field in fields(Fetched)}
-    assert {"fetched", "refused"} == {field.name for field in fields(FetchResult)}
+    assert {field.name for field in fields(Fetched)} == encoded | not_sent | not_plain
+    assert {field.name for field in fields(FetchResult)} == {"fetched", "refused"}
 
 
 @pytest.mark.sampled(1)
@@ -99,5 +99,5 @@ async def test_a_node_sends_and_counts_the_same_with_either_encoder(cluster, cli
         patch.setattr(fetch_api, "PartitionData", None)  # only the generic encoder needs it
         plain = await fetch_in_each_version()
     monkeypatch.setattr(fetch_api, "is_plain", lambda _: False)
-    assert await fetch_in_each_version() == plain
+    assert plain == await fetch_in_each_version()
     assert plain[1] > 0

@@ -69,7 +69,7 @@ def count_steps(source):
 
 
 def test_the_fast_path_knows_each_rule_of_produce():
-    assert {name: count for counts in KNOWN.values() for name, count in counts.items()} == count_steps(SOURCE), (
+    assert count_steps(SOURCE) == {name: count for counts in KNOWN.values() for name, count in counts.items()}, (
         "produce.py has changed. If it has a new rule, make repeated_produce.py apply it or decline such requests, and "
         "test that in test_repeated_produce.py. Then correct KNOWN."
     )
@@ -77,4 +77,4 @@ def test_the_fast_path_knows_each_rule_of_produce():
 
 @pytest.mark.parametrize("body", ["if a:\n  if b: return", "if a or b: return", "check(a)\n if a: return"])
 def test_a_new_condition_or_call_changes_the_count(body):
-    assert count_steps("def f():\n if a: return") != count_steps(f"def f():\n {body}")
+    assert count_steps(f"def f():\n {body}") != count_steps("def f():\n if a: return")

@@ -35,7 +35,7 @@ async def replica(cluster):
 async def test_a_session_waits_without_reading_until_the_marker_is_committed(replica, client):
     first = await client.ask(ApiKey.FETCH, fetch("t", isolation_level=1, session_epoch=0), 12)
     data = fetched(first)
-    assert (2, 0, []) == (data.high_watermark, data.last_stable_offset, values(data))
+    assert (data.high_watermark, data.last_stable_offset, values(data)) == (2, 0, [])
 
     def again(epoch, wait_ms):
         return FetchRequest(
@@ -43,20 +43,20 @@ async def test_a_session_waits_without_reading_until_the_marker_is_committed(rep
         )
 
     reads = replica.counts.fetches
-    assert [] == list((await client.ask(ApiKey.FETCH, again(1, 30), 12)).responses)
+    assert list((await client.ask(ApiKey.FETCH, again(1, 30), 12)).responses) == []
     assert replica.counts.fetches <= reads + 1
     client.send(ApiKey.FETCH, again(2, 60_000), 12)
     await replica.append(bytearray(batch(b"later")), acks=ACKS_ALL, timeout_ms=20_000)
     replica.append_marker(ABORT)
     data = fetched(await client.answer())
-    assert (4, [AbortedTransaction(7, 0)]) == (data.last_stable_offset, data.aborted_transactions)
-    assert [b"open", b"plain", b"later"] == values(data)[:3]
+    assert (data.last_stable_offset, data.aborted_transactions) == (4, [AbortedTransaction(7, 0)])
+    assert values(data)[:3] == [b"open", b"plain", b"later"]
 
 
 async def test_each_request_of_a_session_has_its_own_isolation(replica, client):
     first = await client.ask(ApiKey.FETCH, fetch(replica.topic, isolation_level=1, session_epoch=0), 12)
     data = fetched(await client.ask(ApiKey.FETCH, FetchRequest(session_id=first.session_id, session_epoch=1), 12))
-    assert ([b"open", b"plain"], 0, None) == (values(data), data.last_stable_offset, data.aborted_transactions)
+    assert (values(data), data.last_stable_offset, data.aborted_transactions) == ([b"open", b"plain"], 0, None)
 
 
 async def test_a_long_poll_of_one_replica_ends_with_the_marker(replica):
@@ -64,19 +64,19 @@ async def test_a_long_poll_of_one_replica_ends_with_the_marker(replica):
     await replica.append(transactional(b"more", 1), acks=ACKS_ALL, timeout_ms=20_000, in_transaction=True)
     replica.append_offsets(transactional(b"offsets", -1))
     replica.append_marker(ABORT)
-    assert [1] == [one.base_offset for one in visible_batches(await waiting)]
+    assert [one.base_offset for one in visible_batches(await waiting)] == [1]
 
 
 async def test_offsets_and_producers_show_the_open_transaction(replica, client):
     for isolation_level, timestamp, offset in ((0, -1, 2), (1, -1, 0), (0, NOW_MS, 0), (1, NOW_MS, -1), (1, -3, -1)):
         topics = [ListOffsetsTopic("t", [ListOffsetsPartition(timestamp=timestamp)])]
         request = ListOffsetsRequest(replica_id=-1, isolation_level=isolation_level, topics=topics)
-        assert offset == (await client.ask(ApiKey.LIST_OFFSETS, request, 9)).topics[0].partitions[0].offset
+        assert (await client.ask(ApiKey.LIST_OFFSETS, request, 9)).topics[0].partitions[0].offset == offset
     replica.append_marker(ABORT._replace(producer_id=8))
     answer = await client.ask(ApiKey.DESCRIBE_PRODUCERS, DescribeProducersRequest([DescribeProducersTopic("t", [0])]))
     writing, fenced = answer.topics[0].partitions[0].active_producers
-    assert ActiveProducer(7, 0, 0, NOW_MS, -1, 0) == writing
-    assert ActiveProducer(8, 0, -1, fenced.last_timestamp, 3, -1) == fenced
+    assert writing == ActiveProducer(7, 0, 0, NOW_MS, -1, 0)
+    assert fenced == ActiveProducer(8, 0, -1, fenced.last_timestamp, 3, -1)
 
 
 @pytest.mark.ci
@@ -88,4 +88,4 @@ async def test_unverified_batches_are_refused_and_markers_are_admitted_as_other_
     replica.hold_writes(object())
     with pytest.raises(RefusedError, match="hands t-0 over"):
         replica.append_marker(ABORT)
-    assert 2 == replica.log.log_end_offset
+    assert replica.log.log_end_offset == 2

@@ -70,7 +70,7 @@ async def known(client: RawClient, request: ProduceRequest, version: int | None 
     """Until such requests take the short way."""
     before = WAYS["short"]
     for _ in range(3):
-        assert 0 == produced(await client.ask(ApiKey.PRODUCE, request, version)).error_code
+        assert produced(await client.ask(ApiKey.PRODUCE, request, version)).error_code == 0
     assert WAYS["short"] >= before + 2
 
 
@@ -167,7 +167,7 @@ async def test_client_and_log_get_the_same_bytes_as_without_the_short_way(cluste
         results.append((received, [log.segments.active.read_at(log.size_bytes, 0) for log in logs]))
         assert all(log.size_bytes for log in logs)
     assert min(WAYS["short"], WAYS["in a series"]) > 50, WAYS
-    assert results[0] == results[1]
+    assert results[1] == results[0]
 
 
 @pytest.mark.parametrize("version", [3, 4, 5, 6])
@@ -201,7 +201,7 @@ async def test_s17_a_deleted_topic_is_unknown_at_once(cluster, client):
     node, request = cluster.nodes[0].node, produce(topic.topic_id, b"v", acks=1)
     await known(client, request)
     node._cluster_image.image = structs.replace(node.image, topics={})
-    assert ErrorCode.UNKNOWN_TOPIC_ID == produced(await client.ask(ApiKey.PRODUCE, request)).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, request)).error_code == ErrorCode.UNKNOWN_TOPIC_ID
 
 
 async def test_s7_a_batch_has_the_epoch_of_its_leader_and_who_leads_no_more_refuses(cluster, client):
@@ -212,14 +212,14 @@ async def test_s7_a_batch_has_the_epoch_of_its_leader_and_who_leads_no_more_refu
     replica.lead(state, min_in_sync_replicas=1)
     await known(client, request)
     found = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, 5)))
-    assert state.leader_epoch == read_header(found.records).partition_leader_epoch
+    assert read_header(found.records).partition_leader_epoch == state.leader_epoch
     replica.resign()
     refused = await client.ask(ApiKey.PRODUCE, request)
-    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == produced(refused).error_code
-    assert refused == await (await RawClient.connect(cluster.nodes[0].listener.port)).ask(ApiKey.PRODUCE, request)
+    assert produced(refused).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert await (await RawClient.connect(cluster.nodes[0].listener.port)).ask(ApiKey.PRODUCE, request) == refused
     successor = cluster.nodes[0].node._reconciler.replicas[replica.key] = Replica(replica.log, replica._context)
     successor.lead(state, min_in_sync_replicas=1)
-    assert 0 == produced(await client.ask(ApiKey.PRODUCE, request)).error_code
+    assert produced(await client.ask(ApiKey.PRODUCE, request)).error_code == 0
 
 
 async def test_the_short_way_ends_with_the_right_to_the_transactional_id(cluster):
@@ -238,7 +238,7 @@ async def test_the_short_way_ends_with_the_right_to_the_transactional_id(cluster
     await known(client, produce(topic.topic_id, b"v"))  # so the node remembers that she may write to the topic
     for _ in range(3):
         refused = produced(await client.ask(ApiKey.PRODUCE, request))
-        assert ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED == refused.error_code
+        assert refused.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
 
 async def test_a_lost_right_and_another_identity_count_at_once(cluster):
@@ -253,13 +253,13 @@ async def test_a_lost_right_and_another_identity_count_at_once(cluster):
     connection = only_connection(cluster)
     alice, connection.identity = connection.identity, Identity("User:bob", "127.0.0.1")
     refused = produced(await client.ask(ApiKey.PRODUCE, request))
-    assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == refused.error_code
+    assert refused.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
     connection.identity = alice
     await known(client, request)
     await set_acls(node)
     await until(lambda: not node.image.access.acls)
     refused = produced(await client.ask(ApiKey.PRODUCE, request))
-    assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == refused.error_code
+    assert refused.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 @pytest.mark.ci
@@ -272,13 +272,13 @@ async def test_s14_requests_keep_their_order_behind_a_deletion_and_behind_a_long
         ApiKey.DELETE_RECORDS, DeleteRecordsRequest([DeleteRecordsTopic("t", [DeleteRecordsPartition(0, -1)])], 9999)
     )
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"stays", acks=1))
-    assert 3 == produced(await client.answer()).base_offset
-    assert 4 == (await client.answer()).topics[0].partitions[0].low_watermark
-    assert 4 == produced(await client.answer()).base_offset
+    assert produced(await client.answer()).base_offset == 3
+    assert (await client.answer()).topics[0].partitions[0].low_watermark == 4
+    assert produced(await client.answer()).base_offset == 4
     many = LOOP_WEIGHT_MAX + 1
     client.send(ApiKey.PRODUCE, produce(topic.topic_id, *[b"v"] * many, acks=1))
     client.send(ApiKey.PRODUCE, request)
-    assert [5, 5 + many] == [produced(await client.answer()).base_offset for _ in range(2)]
+    assert [produced(await client.answer()).base_offset for _ in range(2)] == [5, 5 + many]
 
 
 async def error_codes(client, topic, batches, version):
@@ -341,8 +341,8 @@ async def test_a_request_that_ends_too_early_is_not_appended(cluster, client):
     await known(client, request)
     frame = b"".join(ClientConnection("raw").send(ApiKey.PRODUCE, 13, request)[1])
     client.writer.write(frame[:-1] + b"\1")  # announces a tag
-    assert b"" == await client.closed()
-    assert 3 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert await client.closed() == b""
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 3
 
 
 # -- series ----------------------------------------------------------------------------------------------------------
@@ -370,8 +370,8 @@ async def test_requests_that_arrive_together_are_one_write_and_each_counts(clust
     writes, append = [], Segment.append
     monkeypatch.setattr(Segment, "append", lambda *of, **more: writes.append(append(*of, **more)))
     requests = [produce(topic.topic_id, *[b"v"] * count, acks=acks) for count in (1, 3, 2, 1)]
-    assert [3, 4, 7, 9] == await outcomes(client, requests)
-    assert (1, 7, 10) == (len(writes), replica.counts.produces, replica.counts.messages_in)
+    assert await outcomes(client, requests) == [3, 4, 7, 9]
+    assert (len(writes), replica.counts.produces, replica.counts.messages_in) == (1, 7, 10)
 
 
 async def test_s13_repeated_batches_in_a_series_are_written_once(cluster, client):
@@ -382,10 +382,10 @@ async def test_s13_repeated_batches_in_a_series_are_written_once(cluster, client
         batches = [batch(b"v", producer_id=5, producer_epoch=0, base_sequence=one) for one in sequences]
         return outcomes(client, [produce(topic.topic_id, records=one) for one in batches])
 
-    assert [3, 4, 5] == await sent(0, 1, 2)
-    assert [4, 5] == await sent(1, 2)
-    assert [5, 6, 6, "OUT_OF_ORDER_SEQUENCE_NUMBER", 7] == await sent(2, 3, 3, 9, 4)
-    assert 8 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
+    assert await sent(0, 1, 2) == [3, 4, 5]
+    assert await sent(1, 2) == [4, 5]
+    assert await sent(2, 3, 3, 9, 4) == [5, 6, 6, "OUT_OF_ORDER_SEQUENCE_NUMBER", 7]
+    assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 8
 
 
 async def test_a_refused_series_does_not_hide_an_unreadable_one_of_the_first_batches(cluster, client):
@@ -397,7 +397,7 @@ async def test_a_refused_series_does_not_hide_an_unreadable_one_of_the_first_bat
     numbers = {"attributes": 0, "base_timestamp": NOW_MS, "max_timestamp": NOW_MS, "record_count": 1}
     unreadable = produce(topic.topic_id, records=bytes(rebuild_batch(header, b"no record", **numbers)))
     found = await outcomes(client, [good, early, good, good, good, unreadable, good])
-    assert [3, "NOT_ENOUGH_REPLICAS", 4, 5, 6, "INVALID_RECORD", 7] == found
+    assert found == [3, "NOT_ENOUGH_REPLICAS", 4, 5, 6, "INVALID_RECORD", 7]
 
 
 async def test_t1_a_series_takes_no_transactional_batch_without_a_transactional_id(cluster, client):
@@ -405,7 +405,7 @@ async def test_t1_a_series_takes_no_transactional_batch_without_a_transactional_
     good = produce(topic.topic_id, b"v")
     await known(client, good)
     records = batch(b"v", producer_id=5, producer_epoch=0, base_sequence=0, is_transactional=True)
-    assert [3, "INVALID_RECORD"] == await outcomes(client, [good, produce(topic.topic_id, records=records)])
+    assert await outcomes(client, [good, produce(topic.topic_id, records=records)]) == [3, "INVALID_RECORD"]
 
 
 @pytest.mark.ci
@@ -417,7 +417,7 @@ async def test_s15_a_disk_that_fails_in_a_series_leaves_all_of_it_in_doubt(clust
     send_together(client, [request] * 3)
     for _ in range(3):
         assert "may or may not be kept" in produced(await client.answer()).error_message
-    assert 1 == Segment.append.call_count
+    assert Segment.append.call_count == 1
 
 
 @pytest.mark.sampled(1)
@@ -433,7 +433,7 @@ async def test_segments_begin_at_the_same_batches_as_without_series(cluster, cli
             await outcomes(client, requests[start : start + together])
         bases.append([one.base_offset for one in cluster.nodes[0].node.replica(topic.topic_id, 0).log.segments])
     assert WAYS["in a series"]
-    assert (3, bases[1]) == (len(bases[0]), bases[0])
+    assert (len(bases[0]), bases[0]) == (3, bases[1])
 
 
 # -- acks=all --------------------------------------------------------------------------------------------------------
@@ -464,11 +464,11 @@ async def test_s2_an_answer_waits_until_the_records_are_synced(cluster, client, 
         for acks in (-1, -1, 1):
             client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v", acks=acks))
         replica = cluster.nodes[0].node.replica(topic.topic_id, 0)
-        await until(lambda: 6 == replica.log.log_end_offset)
-        assert (3, b"") == (replica.high_watermark, bytes(client.reader._buffer))
+        await until(lambda: replica.log.log_end_offset == 6)
+        assert (replica.high_watermark, bytes(client.reader._buffer)) == (3, b"")
     finally:
         release.set()
-    assert [3, 4, 5] == [produced(await client.answer()).base_offset for _ in range(3)]
+    assert [produced(await client.answer()).base_offset for _ in range(3)] == [3, 4, 5]
 
 
 async def test_s2_a_series_waits_for_its_sync_and_within_the_limit_of_pipelining(cluster, client, held_disk):
@@ -480,10 +480,10 @@ async def test_s2_a_series_waits_for_its_sync_and_within_the_limit_of_pipelining
         send_together(client, [request] * (limit + 5))
         replica = cluster.nodes[0].node.replica(topic.topic_id, 0)
         await until(lambda: replica.log.log_end_offset > 3)
-        assert (3 + limit, b"") == (replica.log.log_end_offset, bytes(client.reader._buffer))
+        assert (replica.log.log_end_offset, bytes(client.reader._buffer)) == (3 + limit, b"")
     finally:
         release.set()
-    assert list(range(3, limit + 8)) == [produced(await client.answer()).base_offset for _ in range(limit + 5)]
+    assert [produced(await client.answer()).base_offset for _ in range(limit + 5)] == list(range(3, limit + 8))
 
 
 async def test_a_large_request_that_is_in_the_log_takes_no_memory_behind_one_that_waits(cluster, client, held_disk):
@@ -495,8 +495,8 @@ async def test_a_large_request_that_is_in_the_log_takes_no_memory_behind_one_tha
         latest = ListOffsetsPartition(0, -1, -1)
         client.send(ApiKey.LIST_OFFSETS, ListOffsetsRequest(-1, 0, [ListOffsetsTopic("t", [latest])]))
         client.send(ApiKey.PRODUCE, produce(topic.topic_id, bytes(100_000)))
-        await until(lambda: 5 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset)
-        assert 0 == cluster.context.bytes_in_flight.requests.held_bytes
+        await until(lambda: cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset == 5)
+        assert cluster.context.bytes_in_flight.requests.held_bytes == 0
     finally:
         release.set()
 
@@ -510,12 +510,12 @@ async def test_after_its_timeout_a_write_is_in_doubt_and_a_lost_connection_leave
     release = held_disk()
     try:
         doubt = produced(await client.ask(ApiKey.PRODUCE, short))
-        assert (ErrorCode.REQUEST_TIMED_OUT, -1) == (doubt.error_code, doubt.base_offset)
+        assert (doubt.error_code, doubt.base_offset) == (ErrorCode.REQUEST_TIMED_OUT, -1)
         assert "may or may not be kept" in doubt.error_message
         client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
-        await until(lambda: 1 == node.purgatory.count(replica.safe_key))
+        await until(lambda: node.purgatory.count(replica.safe_key) == 1)
         client.close()
-        await until(lambda: 0 == node.purgatory.count(replica.safe_key))
+        await until(lambda: node.purgatory.count(replica.safe_key) == 0)
     finally:
         release.set()
 
@@ -531,8 +531,8 @@ async def test_a_connection_with_many_partitions_takes_spare_destinations_and_re
     for _ in range(2):
         WAYS.clear()
         for request in requests:
-            assert 0 == produced(await client.ask(ApiKey.PRODUCE, request)).error_code
-    assert (5, 1, 0) == (WAYS["short"], WAYS["usual"], context.spare_destinations)
+            assert produced(await client.ask(ApiKey.PRODUCE, request)).error_code == 0
+    assert (WAYS["short"], WAYS["usual"], context.spare_destinations) == (5, 1, 0)
     client.writer.close()
     await until(lambda: context.spare_destinations == 3)
 
@@ -544,7 +544,7 @@ async def test_five_requests_in_flight_are_a_full_window(cluster, client, monkey
     fetches, may_sync, run = only_connection(cluster).listener.context.fetches, threading.Event(), LogSync.run
     monkeypatch.setattr(LogSync, "run", lambda sync: (may_sync.wait(30), run(sync)))
     for before in (0, 1):  # the usual way, and the short one
-        assert before == fetches.full_windows
+        assert fetches.full_windows == before
         for partition in range(5):
             client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v", partition=partition))
         await until(lambda before=before: fetches.full_windows > before)

@@ -28,7 +28,7 @@ async def test_what_was_acknowledged_by_all_lies_on_every_replica(three: RealClu
         for number in range(5):
             answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"%d" % number, partition=partition))
             (one,) = answer.responses[0].partition_responses
-            assert (ErrorCode.NONE, number) == (one.error_code, one.base_offset), one
+            assert (one.error_code, one.base_offset) == (ErrorCode.NONE, number), one
         client.close()
     for real in three.nodes:
         for partition in range(3):
@@ -36,4 +36,4 @@ async def test_what_was_acknowledged_by_all_lies_on_every_replica(three: RealClu
             await until(lambda log=log: log.high_watermark == 5)
             data = log.read(0, max_bytes=1 << 20, upper_offset=5).data
             values = [record.value for batch in iterate_batches(data) for record in batch.records()]
-            assert [b"0", b"1", b"2", b"3", b"4"] == values
+            assert values == [b"0", b"1", b"2", b"3", b"4"]

@@ -29,9 +29,9 @@ async def written(client):
 
 async def test_an_unknown_producer_goes_on_with_the_batches_that_it_repeats(cluster, client):
     await cluster.create("t")
-    assert [AGAIN] * 3 + [0] * 4 == await send(client, 5, 6, 7, 5, 6, 7, 5)
-    assert [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] == await send(client, 9), "from now on a gap is a gap"
-    assert [b"5", b"6", b"7"] == await written(client)
+    assert await send(client, 5, 6, 7, 5, 6, 7, 5) == [AGAIN] * 3 + [0] * 4
+    assert await send(client, 9) == [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER], "from now on a gap is a gap"
+    assert await written(client) == [b"5", b"6", b"7"]
 
 
 @pytest.mark.sampled(1)
@@ -39,19 +39,19 @@ async def test_an_unknown_producer_goes_on_with_the_batches_that_it_repeats(clus
 async def test_s1_a_batch_does_not_overtake_one_that_another_broker_has_refused(cluster, client, first):
     await cluster.create("t")
     codes = await send(client, first + 1, *[first, first + 1] * 2)
-    assert ([AGAIN] * 3 + [0] * 2 if first else [AGAIN] + [0] * 4) == codes
-    assert [b"%d" % first, b"%d" % (first + 1)] == await written(client)
+    assert codes == ([AGAIN] * 3 + [0] * 2 if first else [AGAIN] + [0] * 4)
+    assert await written(client) == [b"%d" % first, b"%d" % (first + 1)]
 
 
 async def test_s1_an_invited_batch_does_not_overtake_one_that_the_disk_refuses(cluster, client, monkeypatch):
     topic = await cluster.create("t")
-    assert [AGAIN] == await send(client, 1)
+    assert await send(client, 1) == [AGAIN]
     with monkeypatch.context() as full:
         full.setattr(cluster.nodes[0].node.replica(topic.topic_id, 0).log.disk, "reserved_bytes", 2**62)
         full.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)
-        assert [ErrorCode.KAFKA_STORAGE_ERROR] == await send(client, 0)
-    assert [AGAIN, 0, 0] == await send(client, 1, 0, 1)
-    assert [b"0", b"1"] == await written(client)
+        assert await send(client, 0) == [ErrorCode.KAFKA_STORAGE_ERROR]
+    assert await send(client, 1, 0, 1) == [AGAIN, 0, 0]
+    assert await written(client) == [b"0", b"1"]
 
 
 @pytest.mark.ci
@@ -64,14 +64,14 @@ async def test_librdkafka_lives_through_the_re_creation_of_its_topic(cluster, cl
     def write():
         for value in sent:
             producer.produce("t", value, on_delivery=lambda error, _: errors.append(error))
-        assert 0 == producer.flush(60)
+        assert producer.flush(60) == 0
 
     await in_thread(write)
     await cluster.nodes[0].node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
     await cluster.create("t")
     await in_thread(write)
-    assert [None] * 40 == errors
-    assert sent == await written(client)
+    assert errors == [None] * 40
+    assert await written(client) == sent
 
 
 @pytest.mark.ci
@@ -84,7 +84,7 @@ async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
 
     def write():
         producer.produce("t", b"value", on_delivery=lambda error, _: errors.append(error))
-        assert 0 == producer.flush(20)
+        assert producer.flush(20) == 0
 
     async def admin(request):
         answer = await node.admin(request, timeout_s=30)
@@ -97,7 +97,7 @@ async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
     await admin(DeleteTopicRequest(name="t"))
     await admin(CreateTopicRequest(name="t", replicas_assignments=((third,),)))
     await in_thread(write)
-    assert [None, None] == errors
+    assert errors == [None, None]
 
 
 @pytest.mark.ci
@@ -120,16 +120,16 @@ async def test_s17_librdkafka_reads_a_recreated_topic_from_its_start(cluster, cl
     async def create_with(*records):
         await cluster.create("t")
         answer = await client.ask(ApiKey.PRODUCE, produce("t", records=batch(*records), acks=-1), BY_NAME)
-        assert 0 == produced(answer).error_code
+        assert produced(answer).error_code == 0
 
     try:
         await create_with(b"old")
         consumer.assign(partition)
-        assert [b"old"] == await in_thread(lambda: read_up_to(b"old"))
+        assert await in_thread(lambda: read_up_to(b"old")) == [b"old"]
         consumer.pause(partition)
         await cluster.nodes[0].node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
         await create_with(b"first", b"second")
         consumer.resume(partition)
-        assert [b"first", b"second"] == await in_thread(lambda: read_up_to(b"second"))
+        assert await in_thread(lambda: read_up_to(b"second")) == [b"first", b"second"]
     finally:
         await in_thread(consumer.close)

@@ -67,11 +67,11 @@ async def test_a_write_is_answered_while_a_consumer_waits_for_the_disk(cluster, 
     client.send(ApiKey.FETCH, fetch(old.topic_id, **options))
     await until(disk.is_read.is_set)
     writer = await RawClient.connect(cluster.nodes[0].listener.port)
-    assert 0 == produced(await writer.ask(ApiKey.PRODUCE, produce(live.topic_id, b"now"))).base_offset
+    assert produced(await writer.ask(ApiKey.PRODUCE, produce(live.topic_id, b"now"))).base_offset == 0
     assert b"now" in bytes(fetched(await writer.ask(ApiKey.FETCH, fetch(live.topic_id))).records)
     disk.answers.set()
     assert b"of last week" in bytes(fetched(await client.answer()).records)
-    assert 0 == disk.loop_reads
+    assert disk.loop_reads == 0
 
 
 @pytest.mark.ci
@@ -86,7 +86,7 @@ async def test_a_topic_may_be_deleted_while_a_thread_reads_it(cluster, client, o
     client.send(ApiKey.FETCH, fetch(old.topic_id, max_wait_ms=20_000))
     await until(disk.is_read.is_set)
     await cluster.nodes[0].node.admin(DeleteTopicRequest(topic_id=old.topic_id), timeout_s=30)
-    assert ErrorCode.NONE != fetched(await client.answer()).error_code
+    assert fetched(await client.answer()).error_code != ErrorCode.NONE
 
 
 async def test_l1_other_reads_wait_for_the_disk_too_but_not_for_ever(cluster, old, disk, monkeypatch):
@@ -99,7 +99,7 @@ async def test_l1_other_reads_wait_for_the_disk_too_but_not_for_ever(cluster, ol
     reading = asyncio.ensure_future(leader.fetch(0, max_bytes=1000))
     disk.answers.set()
     assert b"of last week" in bytes((await reading).slice.data)
-    assert 0 == disk.loop_reads
+    assert disk.loop_reads == 0
 
 
 @pytest.mark.sampled(1)
@@ -108,7 +108,7 @@ async def test_a_search_by_time_lets_a_thread_wait_for_the_disk(client, disk, ti
     topics = [ListOffsetsTopic("old", [ListOffsetsPartition(timestamp=timestamp)])]
     disk.answers.set()
     answer = await client.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=topics), 9)
-    assert (0, 0) == (answer.topics[0].partitions[0].offset, disk.loop_reads)
+    assert (answer.topics[0].partitions[0].offset, disk.loop_reads) == (0, 0)
 
 
 async def test_s12_a_search_that_ended_before_the_high_watermark_was_known_is_refused(client, disk, monkeypatch):
@@ -125,4 +125,4 @@ async def test_s12_a_search_that_ended_before_the_high_watermark_was_known_is_re
     topics = [ListOffsetsTopic("old", [ListOffsetsPartition(timestamp=0)])]
     disk.answers.set()
     answer = await client.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=topics), 9)
-    assert ErrorCode.OFFSET_NOT_AVAILABLE == answer.topics[0].partitions[0].error_code
+    assert answer.topics[0].partitions[0].error_code == ErrorCode.OFFSET_NOT_AVAILABLE

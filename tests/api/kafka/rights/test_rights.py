@@ -52,7 +52,7 @@ async def test_a_request_is_answered_for_the_topics_that_the_client_may_use(clus
     request.topic_data.extend(produce("secrets", b"2").topic_data + produce("nothing", b"3").topic_data)
     answer = await alice.ask(ApiKey.PRODUCE, request, 12)
     codes = {topic.name: topic.partition_responses[0].error_code for topic in answer.responses}
-    assert {"orders": 0, "secrets": REFUSED, "nothing": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == codes
+    assert codes == {"orders": 0, "secrets": REFUSED, "nothing": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
     root = await connect_as(cluster.nodes[0].listener, "root")
     assert not (await root.ask(ApiKey.FETCH, fetch("secrets"), 12)).responses[0].partitions[0].records
 
@@ -68,9 +68,9 @@ async def test_only_consumers_that_may_have_lost_a_right_are_checked_again(clust
     await create_user(node, "bob", "hidden")
     await set_acls(node, allow("alice", READ, TOPIC, "*"), allow("bob", READ, TOPIC, "*"))
     await set_acls(node, allow("alice", READ, TOPIC, "*"), deny("bob", READ, TOPIC, "*"))
-    assert [] == checked
+    assert checked == []
     await set_acls(node)
-    assert ["User:alice"] == checked
+    assert checked == ["User:alice"]
 
 
 @pytest.mark.sampled(1)
@@ -79,7 +79,7 @@ async def test_a_refused_client_does_not_create_the_offsets_topic(cluster, versi
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     answer = await alice.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest("g", coordinator_keys=["g"]), version)
     found = answer if version < 4 else answer.coordinators[0]
-    assert ErrorCode.GROUP_AUTHORIZATION_FAILED == found.error_code
+    assert found.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
     assert not cluster.nodes[0].node.image.topics
 
 
@@ -91,9 +91,9 @@ async def test_a_refused_write_without_acks_closes_the_connection_after_the_allo
     request = produce("orders", b"1", acks=0)
     request.topic_data.extend(produce("secrets", b"2").topic_data)
     alice.send(ApiKey.PRODUCE, request, 12)
-    assert b"" == await alice.closed()
+    assert await alice.closed() == b""
     root = await connect_as(cluster.nodes[0].listener, "root")
-    assert [b"1"] == values(fetched(await root.ask(ApiKey.FETCH, fetch("orders", max_wait_ms=9_000), 12)))
+    assert values(fetched(await root.ask(ApiKey.FETCH, fetch("orders", max_wait_ms=9_000), 12))) == [b"1"]
 
 
 @pytest.mark.sampled(2)
@@ -115,16 +115,16 @@ async def test_a_waiting_fetch_ends_when_its_right_does(cluster, version, with_s
     alice.send(ApiKey.FETCH, waiting, version)
     asked = asyncio.ensure_future(alice.answer(timeout_s=10))
     await set_acls(node, allow("alice", READ, TOPIC, "*"), deny("alice", READ, TOPIC, "orders"))
-    assert REFUSED == fetched(await asked).error_code
+    assert fetched(await asked).error_code == REFUSED
 
     if with_session:  # it names no topics, and asks for them each time
         following = [FetchRequest(session_id=session_id, session_epoch=epoch, min_bytes=1) for epoch in (2, 3, 4)]
-        assert REFUSED == fetched(await alice.ask(ApiKey.FETCH, following[0], version)).error_code
+        assert fetched(await alice.ask(ApiKey.FETCH, following[0], version)).error_code == REFUSED
         root = await connect_as(cluster.nodes[0].listener, "root")
         assert not produced(await root.ask(ApiKey.PRODUCE, produce("orders", b"1"), 12)).error_code
-        assert REFUSED == fetched(await alice.ask(ApiKey.FETCH, following[1], version)).error_code
+        assert fetched(await alice.ask(ApiKey.FETCH, following[1], version)).error_code == REFUSED
         await set_acls(node, allow("alice", READ, TOPIC, "*"))
-        assert [b"1"] == values(fetched(await alice.ask(ApiKey.FETCH, following[2], version)))
+        assert values(fetched(await alice.ask(ApiKey.FETCH, following[2], version))) == [b"1"]
 
 
 async def test_a_fetch_session_belongs_to_who_made_it(cluster):
@@ -134,7 +134,7 @@ async def test_a_fetch_session_belongs_to_who_made_it(cluster):
     await set_acls(cluster.nodes[0].node, allow("alice", READ, TOPIC, "*"))
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     stolen = await alice.ask(ApiKey.FETCH, FetchRequest(session_id=answer.session_id, session_epoch=1), 12)
-    assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == stolen.error_code
+    assert stolen.error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
 # -- metadata
@@ -153,11 +153,11 @@ async def test_a_missing_topic_is_created_only_for_who_may_create_it(cluster):
     await set_acls(node, allow("alice", READ, TOPIC, "*"), allow("alice", Operation.CREATE, TOPIC, "mine"))
     asked = [MetadataRequestTopic(name=name) for name in ("mine", "theirs")]
     answer = await described(alice, *asked)
-    assert REFUSED == answer["theirs"][0]
-    assert ErrorCode.TOPIC_AUTHORIZATION_FAILED != answer["mine"][0]
-    assert {"mine"} == set(node.image.topic_ids)
+    assert answer["theirs"][0] == REFUSED
+    assert answer["mine"][0] != ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    assert set(node.image.topic_ids) == {"mine"}
     answer = await described(alice, asked[1], allow_auto_topic_creation=False)
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == answer["theirs"][0], "she may know that there is none"
+    assert answer["theirs"][0] == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "she may know that there is none"
 
 
 async def test_metadata_says_what_the_client_may_do(cluster):
@@ -165,14 +165,14 @@ async def test_metadata_says_what_the_client_may_do(cluster):
     asked = MetadataRequestTopic(name="orders")
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     await set_acls(cluster.nodes[0].node, allow("alice", READ, TOPIC, "orders"))
-    assert {"orders": (0, 1 << READ | 1 << Operation.DESCRIBE)} == await described(alice, asked)
+    assert await described(alice, asked) == {"orders": (0, 1 << READ | 1 << Operation.DESCRIBE)}
     root = await connect_as(cluster.nodes[0].listener, "root")
-    assert {"orders": (0, ALL_TOPIC_OPERATIONS)} == await described(root, asked)
+    assert await described(root, asked) == {"orders": (0, ALL_TOPIC_OPERATIONS)}
     both = MetadataRequest(include_cluster_authorized_operations=True)
-    assert ALL_CLUSTER_OPERATIONS == (await root.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations
-    assert 0 == (await alice.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations
+    assert (await root.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations == ALL_CLUSTER_OPERATIONS
+    assert (await alice.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations == 0
     of_cluster = DescribeClusterRequest(include_cluster_authorized_operations=True)
-    assert 0 == (await alice.ask(ApiKey.DESCRIBE_CLUSTER, of_cluster)).cluster_authorized_operations
+    assert (await alice.ask(ApiKey.DESCRIBE_CLUSTER, of_cluster)).cluster_authorized_operations == 0
 
 
 async def test_a_topic_id_has_the_permissions_of_its_topics_name(cluster):
@@ -182,7 +182,7 @@ async def test_a_topic_id_has_the_permissions_of_its_topics_name(cluster):
         cluster.nodes[0].node, allow("alice", Operation.ALL, TOPIC, "*"), deny("alice", Operation.ALL, TOPIC, "secrets")
     )
     found = await described(alice, *(MetadataRequestTopic(topic_id=one.topic_id, name=None) for one in topics))
-    assert {"orders": 0, None: REFUSED} == {name: code for name, (code, _) in found.items()}
+    assert {name: code for name, (code, _) in found.items()} == {"orders": 0, None: REFUSED}
 
 
 async def test_a_name_beside_an_id_opens_no_other_topic(cluster):
@@ -190,9 +190,9 @@ async def test_a_name_beside_an_id_opens_no_other_topic(cluster):
     await cluster.create("orders")
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     await set_acls(cluster.nodes[0].node, allow("alice", Operation.ALL, TOPIC, "orders"))
-    assert {None: (REFUSED, OPERATIONS_NOT_REQUESTED)} == await described(
-        alice, MetadataRequestTopic(topic_id=topic.topic_id, name="orders")
-    )
+    assert await described(alice, MetadataRequestTopic(topic_id=topic.topic_id, name="orders")) == {
+        None: (REFUSED, OPERATIONS_NOT_REQUESTED)
+    }
 
 
 # -- other answers that say more to some
@@ -204,13 +204,13 @@ async def test_only_who_may_describe_configs_sees_those_of_a_new_topic(cluster):
     await set_acls(cluster.nodes[0].node, allow("alice", create, TOPIC, "*"), allow("alice", describe, TOPIC, "b"))
     request = CreateTopicsRequest([CreatableTopic(name, 1, 1) for name in ("a", "b")])
     closed, shown = (await alice.ask(ApiKey.CREATE_TOPICS, request, 7)).topics
-    assert (0, REFUSED, -1, []) == (
-        closed.error_code,
-        closed.topic_config_error_code,
-        closed.num_partitions,
-        closed.configs,
+    assert (closed.error_code, closed.topic_config_error_code, closed.num_partitions, closed.configs) == (
+        0,
+        REFUSED,
+        -1,
+        [],
     )
-    assert (0, 0, 1) == (shown.error_code, shown.topic_config_error_code, shown.num_partitions)
+    assert (shown.error_code, shown.topic_config_error_code, shown.num_partitions) == (0, 0, 1)
     assert shown.configs
 
 
@@ -224,7 +224,7 @@ async def test_offsets_of_all_topics_are_those_of_topics_that_the_client_may_des
         await cluster.create(name)
         topic = OffsetCommitRequestTopic(name, partitions=[OffsetCommitRequestPartition(0, 5)])
         answer = await root.ask(ApiKey.OFFSET_COMMIT, OffsetCommitRequest("billing", topics=[topic]), 9)
-        assert 0 == answer.topics[0].partitions[0].error_code
+        assert answer.topics[0].partitions[0].error_code == 0
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     group = ResourceType.GROUP
     await set_acls(node, allow("alice", READ, TOPIC, "orders"), allow("alice", Operation.DESCRIBE, group, "billing"))
@@ -235,16 +235,16 @@ async def test_offsets_of_all_topics_are_those_of_topics_that_the_client_may_des
         other = OffsetFetchRequestGroup("other", topics=None)
         answer = await alice.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=[other, one]), version)
         refused, answer = answer.groups
-        assert ("other", ErrorCode.GROUP_AUTHORIZATION_FAILED) == (refused.group_id, refused.error_code)
-    assert [("orders", 5)] == [(topic.name, topic.partitions[0].committed_offset) for topic in answer.topics]
+        assert (refused.group_id, refused.error_code) == ("other", ErrorCode.GROUP_AUTHORIZATION_FAILED)
+    assert [(topic.name, topic.partitions[0].committed_offset) for topic in answer.topics] == [("orders", 5)]
 
 
 async def test_a_user_who_may_write_to_any_topic_may_be_an_idempotent_producer(cluster):
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     request = InitProducerIdRequest(transactional_id=None)
-    assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code
+    assert (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     await set_acls(cluster.nodes[0].node, allow("alice", WRITE, TOPIC, "nothing yet"))
-    assert 0 == (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code
+    assert (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code == 0
 
 
 @pytest.mark.ci
@@ -253,11 +253,11 @@ async def test_followers_copy_what_clients_may_not_read(tmp_path):
         topic = await cluster.create("orders", replicas=3, min_insync_replicas="3")
         leader = cluster.leader(topic)
         root = await connect_as(leader.listener, "root")
-        assert 0 == produced(await root.ask(ApiKey.PRODUCE, produce("orders", b"1"), 12)).error_code
+        assert produced(await root.ask(ApiKey.PRODUCE, produce("orders", b"1"), 12)).error_code == 0
         alice = await connect_as(leader.listener, "alice")
         follower = leader.node.image.brokers[next(one for one in (1, 2, 3) if one != leader.node.broker_id)]
         posing = fetch(topic.topic_id, follower=(follower.broker_id, follower.epoch))
-        assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == (await alice.ask(ApiKey.FETCH, posing, 17)).error_code
+        assert (await alice.ask(ApiKey.FETCH, posing, 17)).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
 @pytest.mark.sampled(1)
@@ -279,5 +279,5 @@ async def test_every_name_of_a_long_subscription_is_checked_with_pauses(cluster,
     names = [*(f"t{number}" for number in range(1000)), last]
     request = ConsumerGroupHeartbeatRequest("g", "member", 0, rebalance_timeout_ms=1000, subscribed_topic_names=names)
     answer = await alice.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)
-    assert (last == "secrets") == (REFUSED == answer.error_code)
+    assert (answer.error_code == REFUSED) == (last == "secrets")
     assert len(iterations_of_checks) > 100

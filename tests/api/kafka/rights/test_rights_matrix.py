@@ -7,6 +7,6 @@ from tests.api.kafka.harness.rights_matrix import RECORDED, record
 async def test_each_api_needs_what_was_recorded(tmp_path):
     recorded = RECORDED.read_text()
     found = await record(tmp_path)
-    assert {key.name for key in VERSIONS} == {line.split()[0] for line in found.splitlines()}
+    assert {line.split()[0] for line in found.splitlines()} == {key.name for key in VERSIONS}
     again = "if intended: python -m tests.api.kafka.harness.rights_matrix --rewrite, and review the change"
-    assert recorded == found, again
+    assert found == recorded, again

@@ -37,7 +37,7 @@ class World:
         await api.commit("classic", {(self.topic.name, 0): 0})
         member = {"rebalance_timeout_ms": 1000, "subscribed_topic_names": [self.topic.name], "topic_partitions": []}
         joined = await self.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, "consumer", "member", 0, **member)
-        assert 0 == joined.error_code
+        assert joined.error_code == 0
 
     async def ask(self, key, *values, version=None, **fields):
         with closing(await connect_as(self.listener, "alice")) as client:
@@ -60,16 +60,16 @@ async def test_a_description_names_only_the_operations_that_the_client_may_do(wo
         (ApiKey.SHARE_GROUP_DESCRIBE, world.queue),
     ):
         (group,) = (await world.ask(key, [name], include_authorized_operations=True)).groups
-        assert (0, READ_AND_DESCRIBE) == (group.error_code, group.authorized_operations), key
+        assert (group.error_code, group.authorized_operations) == (0, READ_AND_DESCRIBE), key
     (topic,) = (await world.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, [TopicRequest(world.topic.name)])).topics
-    assert READ_AND_DESCRIBE == topic.topic_authorized_operations
+    assert topic.topic_authorized_operations == READ_AND_DESCRIBE
 
 
 @pytest.mark.parametrize(("operation", "bits"), [(Operation.DESCRIBE, 1 << 8), (Operation.CREATE, 0)])
 async def test_the_operations_on_the_cluster_are_shown_only_with_describe(world, operation, bits):
     await set_acls(world.node, allow("alice", operation, ResourceType.CLUSTER))
     answer = await world.ask(ApiKey.DESCRIBE_CLUSTER, include_cluster_authorized_operations=True)
-    assert bits == answer.cluster_authorized_operations
+    assert answer.cluster_authorized_operations == bits
 
 
 async def test_all_offsets_of_a_group_leave_out_a_hidden_topic(world):
@@ -77,7 +77,7 @@ async def test_all_offsets_of_a_group_leave_out_a_hidden_topic(world):
         await set_acls(world.node, *EVERYTHING, *denials)
         classic = await world.ask(ApiKey.OFFSET_FETCH, "classic", topics=None, version=7)
         (share,) = (await world.ask(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, [RequestGroup(world.queue, None)])).groups
-        assert [(0, count)] * 2 == [(one.error_code, len(one.topics)) for one in (classic, share)]
+        assert [(one.error_code, len(one.topics)) for one in (classic, share)] == [(0, count)] * 2
 
 
 async def test_a_refused_deletion_by_id_names_the_topic_only_with_describe(world):
@@ -85,4 +85,4 @@ async def test_a_refused_deletion_by_id_names_the_topic_only_with_describe(world
     for acls, name in ([allow("alice", Operation.DESCRIBE, TOPIC, "*")], world.topic.name), ([], None):
         await set_acls(world.node, *acls)
         (refused,) = (await world.ask(ApiKey.DELETE_TOPICS, topics=[wanted], version=6)).responses
-        assert (ErrorCode.TOPIC_AUTHORIZATION_FAILED, name) == (refused.error_code, refused.name)
+        assert (refused.error_code, refused.name) == (ErrorCode.TOPIC_AUTHORIZATION_FAILED, name)

@@ -75,7 +75,7 @@ class Member:
     async def wait_for(self, count):
         async with asyncio.timeout(60):
             while len(self.partitions) != count:
-                assert 0 == (await self.heartbeat()).error_code
+                assert (await self.heartbeat()).error_code == 0
                 await asyncio.sleep(0.005)
 
     def _fields(self, acknowledged, epoch):
@@ -103,7 +103,7 @@ class Member:
         ranges = [some for one in parts for some in one.acquired_records]
         found = {at: one.delivery_count for one in ranges for at in range(one.first_offset, one.last_offset + 1)}
         batches = [batch for one in parts for batch in iterate_batches(one.records)]
-        assert [*found] == [record.offset for batch in batches for record in batch.records()]
+        assert [record.offset for batch in batches for record in batch.records()] == [*found]
         return found
 
     async def acknowledge(self, *acknowledged, epoch=None):
@@ -131,13 +131,13 @@ async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_
     queue = await HttpQueue(node).create("old")
     member = await join(queue)
     await queue.produce("new")
-    assert 200 == (await node("PATCH", f"{C}/topics/{queue.name}", json={"partitions_count": 2})).status
+    assert (await node("PATCH", f"{C}/topics/{queue.name}", json={"partitions_count": 2})).status == 200
     await queue.produce("added", partition=1)
     await member.wait_for(2)
-    assert [(1, 1), (0, 1)] == await offsets(member)
-    assert {1: 1} == await member.fetch()
-    assert [("added", {})] == [
-        (one["value"]["data"], (await queue.described())["presets"]) for one in await queue.acquire()
+    assert await offsets(member) == [(1, 1), (0, 1)]
+    assert await member.fetch() == {1: 1}
+    assert [(one["value"]["data"], (await queue.described())["presets"]) for one in await queue.acquire()] == [
+        ("added", {})
     ]
 
 
@@ -145,26 +145,26 @@ async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_
 async def test_q8_a_member_gets_no_job_of_a_paused_queue_and_only_as_many_as_the_limit_allows(node):
     queue = await HttpQueue(node).create("a", "b", "c", share_paused="true", share_rate_limit="1/h", **EARLIEST)
     member = await join(queue)
-    assert {} == await member.fetch(wait_ms=20)
+    assert await member.fetch(wait_ms=20) == {}
     waiting = asyncio.ensure_future(member.fetch(wait_ms=30_000))
     await queue.configure(share_paused="false")
-    assert {0: 1} == await waiting
+    assert await waiting == {0: 1}
     async with asyncio.timeout(10):  # Q7: the response to the verdict does not wait for the next permit
-        assert {} == await member.fetch((0, 0, ACCEPT), wait_ms=30_000)
+        assert await member.fetch((0, 0, ACCEPT), wait_ms=30_000) == {}
     await queue.configure(share_rate_limit="1000/s")
     async with asyncio.timeout(60):  # a member that never waits gets jobs too
         while not (found := await member.fetch()):
             pass
-    assert 1 == found[1]
+    assert found[1] == 1
 
 
 async def test_q9_a_member_gets_one_job_of_each_key_at_a_time(node):
     queue = await HttpQueue(node).create(share_order="key", **EARLIEST)
     await queue.produce_keyed("a1", "a2", "b1", "a3", "-", compression=Compression.GZIP)
     member = await join(queue)
-    assert {0: 1, 2: 1, 4: 1} == await member.fetch(wait_ms=30_000)
-    assert {0: 2} == await member.fetch((0, 0, RELEASE))
-    assert {1: 1} == await member.fetch((0, 0, ACCEPT))
+    assert await member.fetch(wait_ms=30_000) == {0: 1, 2: 1, 4: 1}
+    assert await member.fetch((0, 0, RELEASE)) == {0: 2}
+    assert await member.fetch((0, 0, ACCEPT)) == {1: 1}
 
 
 @pytest.mark.ci
@@ -172,22 +172,22 @@ async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node
     earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
     await join(earlier)
     setting = f"{C}/broker-configs/group.share.presets.enable"
-    assert 204 == (await node("PUT", setting, json={"value": True})).status
+    assert (await node("PUT", setting, json={"value": True})).status == 204
     try:
         announced = await node("GET", f"{C}/groups/{queue.name}/configs/share.auto.offset.reset")
-        assert "earliest" == announced.body["value"]
+        assert announced.body["value"] == "earliest"
         member = await join(queue)
         await join(earlier, "second")
         request = ShareGroupHeartbeatRequest("no topic's name", "m", 0, None, [queue.name])
         refusal = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request)
-        assert ErrorCode.INVALID_GROUP_ID == refusal.error_code
+        assert refusal.error_code == ErrorCode.INVALID_GROUP_ID
     finally:
         await node("DELETE", setting)
-    assert {0: 1} == await member.fetch()
-    assert ErrorCode.NONE == await member.acknowledge((0, 0, REJECT))
+    assert await member.fetch() == {0: 1}
+    assert await member.acknowledge((0, 0, REJECT)) == ErrorCode.NONE
     await queue.described(dead_count=1)
-    assert ["old"] == await node.values(f"dlq.{queue.name}")
-    assert {} == (await earlier.described())["presets"]
+    assert await node.values(f"dlq.{queue.name}") == ["old"]
+    assert (await earlier.described())["presets"] == {}
     assert node.cluster.running_nodes[0].image.topic(f"dlq.{earlier.name}") is None
 
 
@@ -198,7 +198,7 @@ async def test_a_group_may_start_some_time_back(node):
     )
     batch = build_batch([(None, b"", (), broker.clock.wall_ms() - minutes * 60_000) for minutes in (90, 30, 0)])
     await broker.replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
-    assert {1: 1, 2: 1} == await (await join(queue)).fetch()
+    assert await (await join(queue)).fetch() == {1: 1, 2: 1}
 
 
 async def test_a_member_gets_no_more_of_a_large_batch_than_it_asks_for(node):
@@ -206,68 +206,71 @@ async def test_a_member_gets_no_more_of_a_large_batch_than_it_asks_for(node):
     batch = build_batch([(None, b"x" * 100, (), 1)] * 5000, compression=Compression.LZ4)
     await node.cluster.running_nodes[0].replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
     one, other = await join(queue, "one"), await join(queue, "other")
-    assert dict.fromkeys(range(10), 1) == await one.fetch(count=10)
-    assert {} == await other.fetch(max_bytes=0)
-    assert {10: 1, 11: 1} == await other.fetch(max_bytes=300)
-    assert {1: 2, 4: 2, 5: 2, 12: 1} == await one.fetch(
-        (0, 3, ACCEPT, RELEASE, REJECT, ACCEPT), (4, 5, RELEASE), count=4
-    )
-    assert 1990 == len(await other.fetch(count=5000))
+    assert await one.fetch(count=10) == dict.fromkeys(range(10), 1)
+    assert await other.fetch(max_bytes=0) == {}
+    assert await other.fetch(max_bytes=300) == {10: 1, 11: 1}
+    assert await one.fetch((0, 3, ACCEPT, RELEASE, REJECT, ACCEPT), (4, 5, RELEASE), count=4) == {
+        1: 2,
+        4: 2,
+        5: 2,
+        12: 1,
+    }
+    assert len(await other.fetch(count=5000)) == 1990
     await queue.described(acquired_count=2000, dropped_count=1, lag=4997)
 
 
 async def test_the_acknowledgements_of_a_partition_count_all_or_none(node):
     queue = await HttpQueue(node).create(*"abcd", **EARLIEST)
     one, other = await join(queue, "one"), await join(queue, "other")
-    assert ({0: 1, 1: 1}, {2: 1}) == (await one.fetch(count=2), await other.fetch(count=1))
-    assert ErrorCode.INVALID_RECORD_STATE == await one.acknowledge((0, 0, ACCEPT), (2, 2, ACCEPT))
-    assert ErrorCode.INVALID_RECORD_STATE == await one.acknowledge((0, 2**62, ACCEPT))
+    assert (await one.fetch(count=2), await other.fetch(count=1)) == ({0: 1, 1: 1}, {2: 1})
+    assert await one.acknowledge((0, 0, ACCEPT), (2, 2, ACCEPT)) == ErrorCode.INVALID_RECORD_STATE
+    assert await one.acknowledge((0, 2**62, ACCEPT)) == ErrorCode.INVALID_RECORD_STATE
     twice = ShareAcknowledgeRequest(**one._fields([(0, 0, ACCEPT)], None))
     twice.topics[0].partitions.append(AcknowledgePartition(0, [AcknowledgementBatch(2, 2, [ACCEPT])]))
     assert (await one.client.ask(ApiKey.SHARE_ACKNOWLEDGE, twice)).responses[0].partitions[0].error_code
     for invalid in [(1, 0, ACCEPT)], [(0, 1, 9)], [(0, 1)], [(0, 2, ACCEPT, ACCEPT)], [(1, 1, ACCEPT), (0, 0, ACCEPT)]:
-        assert ErrorCode.INVALID_REQUEST == await one.acknowledge(*invalid)
-    assert [(0, 4)] == await offsets(one)
-    assert {} == await one.fetch((0, 0, ACCEPT), (1, 1, RENEW)), "a fetch that renews acquires nothing"
-    assert ErrorCode.NONE == await one.acknowledge((0, 1, ACCEPT)), "offsets below the first unfinished one are ignored"
-    assert [(2, 2)] == await offsets(one)
+        assert await one.acknowledge(*invalid) == ErrorCode.INVALID_REQUEST
+    assert await offsets(one) == [(0, 4)]
+    assert await one.fetch((0, 0, ACCEPT), (1, 1, RENEW)) == {}, "a fetch that renews acquires nothing"
+    assert await one.acknowledge((0, 1, ACCEPT)) == ErrorCode.NONE, "offsets below the first unfinished one are ignored"
+    assert await offsets(one) == [(2, 2)]
 
 
 async def test_a_closed_session_or_connection_frees_its_records_at_once(node):
     queue = await HttpQueue(node).create(*"ab", share_retry_delays_ms=600_000, **EARLIEST)
     closing, dying, last = [await join(queue, name) for name in ("closing", "dying", "last")]
-    assert {0: 1, 1: 1} == await closing.fetch()
+    assert await closing.fetch() == {0: 1, 1: 1}
     waiting = asyncio.create_task(dying.fetch(wait_ms=60_000))
     await closing.heartbeat(epoch=-1)
-    assert ErrorCode.NONE == await closing.acknowledge((0, 0, ACCEPT), epoch=-1)
-    assert {1: 2} == await waiting
+    assert await closing.acknowledge((0, 0, ACCEPT), epoch=-1) == ErrorCode.NONE
+    assert await waiting == {1: 2}
     dying.client.close()
-    assert {1: 3} == await last.fetch(wait_ms=60_000)
-    assert ErrorCode.SHARE_SESSION_NOT_FOUND == await closing.acknowledge()
-    assert ErrorCode.INVALID_SHARE_SESSION_EPOCH == (await last.ask(epoch=7)).error_code
-    assert ErrorCode.INVALID_SHARE_SESSION_EPOCH == await last.acknowledge(epoch=0)
-    assert ErrorCode.INVALID_REQUEST == (await last.ask((1, 1, ACCEPT), epoch=0)).error_code
+    assert await last.fetch(wait_ms=60_000) == {1: 3}
+    assert await closing.acknowledge() == ErrorCode.SHARE_SESSION_NOT_FOUND
+    assert (await last.ask(epoch=7)).error_code == ErrorCode.INVALID_SHARE_SESSION_EPOCH
+    assert await last.acknowledge(epoch=0) == ErrorCode.INVALID_SHARE_SESSION_EPOCH
+    assert (await last.ask((1, 1, ACCEPT), epoch=0)).error_code == ErrorCode.INVALID_REQUEST
 
 
 async def test_members_are_fenced_and_expire_but_the_group_never_does(node):
     queue = await HttpQueue(node).create("a", share_session_timeout_ms=60_000)
     member = await join(queue)
-    assert (None, 5000) == ((quiet := await member.heartbeat()).assignment, quiet.heartbeat_interval_ms)
-    assert ErrorCode.FENCED_MEMBER_EPOCH == (await member.heartbeat(epoch=member.epoch + 1)).error_code
+    assert ((quiet := await member.heartbeat()).assignment, quiet.heartbeat_interval_ms) == (None, 5000)
+    assert (await member.heartbeat(epoch=member.epoch + 1)).error_code == ErrorCode.FENCED_MEMBER_EPOCH
     (group,) = (await member.client.ask(ApiKey.SHARE_GROUP_DESCRIBE, ShareGroupDescribeRequest([queue.name]))).groups
-    assert ("Stable", [[0]]) == (
-        group.group_state,
-        [one.partitions for one in group.members[0].assignment.topic_partitions],
+    assert (group.group_state, [one.partitions for one in group.members[0].assignment.topic_partitions]) == (
+        "Stable",
+        [[0]],
     )
     listed = await member.client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=["Share"]))
     assert (queue.name, "share") in [(one.group_id, one.protocol_type) for one in listed.groups]
     await queue.configure(share_session_timeout_ms=100)
     await member.heartbeat()
     await queue.described(state="EMPTY")
-    assert ErrorCode.UNKNOWN_MEMBER_ID == (await member.heartbeat()).error_code
+    assert (await member.heartbeat()).error_code == ErrorCode.UNKNOWN_MEMBER_ID
     shard = node.cluster.running_nodes[0].groups.shard(queue.name)
     shard.execute(lambda core, now: core.offsets.expire([queue.name], now._replace(wall_ms=2**60)))
-    assert [(1, 0)] == await offsets(member)
+    assert await offsets(member) == [(1, 0)]
 
 
 async def test_a_heartbeat_that_could_not_be_stored_is_refused(node):
@@ -275,10 +278,10 @@ async def test_a_heartbeat_that_could_not_be_stored_is_refused(node):
     member = await join(queue)
     request, octets = ShareGroupHeartbeatRequest(queue.name, "?" * 20_000, 0, None, [queue.name]), b"\xff" * 20_000
     answer = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request, instead=(b"?" * 20_000, octets))
-    assert ErrorCode.INVALID_REQUEST == answer.error_code, "each of these bytes is read as three"
+    assert answer.error_code == ErrorCode.INVALID_REQUEST, "each of these bytes is read as three"
     names = [f"{number:0>30000}" for number in range(100)]
-    assert ErrorCode.INVALID_REQUEST == (await member.heartbeat(topics=names)).error_code
-    assert 0 == (await member.heartbeat()).error_code
+    assert (await member.heartbeat(topics=names)).error_code == ErrorCode.INVALID_REQUEST
+    assert (await member.heartbeat()).error_code == 0
 
 
 async def test_a_large_group_divides_its_partitions_so_that_each_has_a_member(node, monkeypatch):
@@ -287,7 +290,7 @@ async def test_a_large_group_divides_its_partitions_so_that_each_has_a_member(no
     members = [await join(queue, name, count=count) for name, count in (("a", 5), ("b", 3), ("c", 2))]
     for member in members:
         await member.wait_for(2)
-    assert {*range(5)} == {index for member in members for index in member.partitions}
+    assert {index for member in members for index in member.partitions} == {*range(5)}
 
 
 async def test_one_id_is_one_group_of_one_type(node):
@@ -295,15 +298,15 @@ async def test_one_id_is_one_group_of_one_type(node):
     member = await join(queue)
     await node.commit(classic.name, {(classic.name, 0): 0})
     assert (
-        ErrorCode.GROUP_ID_NOT_FOUND == (await Member(classic, member.client, "m").heartbeat(topics=["t"])).error_code
-    )
+        await Member(classic, member.client, "m").heartbeat(topics=["t"])
+    ).error_code == ErrorCode.GROUP_ID_NOT_FOUND
     joined = await member.client.ask(ApiKey.JOIN_GROUP, joining(group=queue.name))
-    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == joined.error_code
+    assert joined.error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     await member.heartbeat(epoch=-1)
     beat = ConsumerGroupHeartbeatRequest(
         queue.name, "m", rebalance_timeout_ms=1000, subscribed_topic_names=["t"], topic_partitions=[]
     )
-    assert ErrorCode.GROUP_ID_NOT_FOUND == (await member.client.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, beat)).error_code
+    assert (await member.client.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, beat)).error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
 async def test_offsets_are_altered_and_deleted_only_without_members(node):
@@ -325,16 +328,16 @@ async def test_offsets_are_altered_and_deleted_only_without_members(node):
     async def delete_group():
         return (await member.client.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest([queue.name]))).results[0].error_code
 
-    assert [ErrorCode.NON_EMPTY_GROUP] * 3 == [await change(1), await change(None), await delete_group()]
+    assert [await change(1), await change(None), await delete_group()] == [ErrorCode.NON_EMPTY_GROUP] * 3
     await member.heartbeat(epoch=-1)
-    assert (0, [(3, 0)]) == (await change(99), await offsets(member))
-    assert (0, [(1, 2)]) == (await change(1), await offsets(member))
-    assert ErrorCode.INVALID_RECORD_STATE == await member.acknowledge((1, 1, ACCEPT))
-    assert {1: 1, 2: 1} == await member.fetch()
-    assert (0, []) == (await change(None), await offsets(member))
+    assert (await change(99), await offsets(member)) == (0, [(3, 0)])
+    assert (await change(1), await offsets(member)) == (0, [(1, 2)])
+    assert await member.acknowledge((1, 1, ACCEPT)) == ErrorCode.INVALID_RECORD_STATE
+    assert await member.fetch() == {1: 1, 2: 1}
+    assert (await change(None), await offsets(member)) == (0, [])
     (refused,) = (await member.ask(wait_ms=200)).responses[0].partitions
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == refused.error_code
-    assert [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND] == [await delete_group(), await delete_group()]
+    assert refused.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert [await delete_group(), await delete_group()] == [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND]
 
 
 async def test_a_new_coordinator_has_members_and_states_and_forgets_deleted_topics(node):
@@ -343,14 +346,14 @@ async def test_a_new_coordinator_has_members_and_states_and_forgets_deleted_topi
     await member.fetch()
     former = broker.groups.shard(queue.name)
     former.resign()
-    assert ErrorCode.NONE == await member.acknowledge((0, 0, ACCEPT))
+    assert await member.acknowledge((0, 0, ACCEPT)) == ErrorCode.NONE
     assert former is not broker.groups.shard(queue.name)
-    assert (0, None) == ((answer := await member.heartbeat()).error_code, answer.assignment)
-    assert [(1, 1)] == await offsets(member)
+    assert ((answer := await member.heartbeat()).error_code, answer.assignment) == (0, None)
+    assert await offsets(member) == [(1, 1)]
     await node("DELETE", f"{C}/topics/{queue.name}")
     await member.wait_for(0)
     await broker.shares.coordinator.watch()
-    assert {} == broker.shares.coordinator.group(queue.name).states
+    assert broker.shares.coordinator.group(queue.name).states == {}
 
 
 async def test_a_session_needs_the_right_to_read_at_every_request(tmp_path):
@@ -366,10 +369,10 @@ async def test_a_session_needs_the_right_to_read_at_every_request(tmp_path):
         batch = build_batch([(None, b"secret", (), 1)])
         await broker.replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
         for answer in await waiting, await member.ask():
-            assert [(ErrorCode.TOPIC_AUTHORIZATION_FAILED, b"")] == [
-                (one.error_code, one.records) for one in answer.responses[0].partitions
+            assert [(one.error_code, one.records) for one in answer.responses[0].partitions] == [
+                (ErrorCode.TOPIC_AUTHORIZATION_FAILED, b"")
             ]
-        assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == await member.acknowledge((0, 0, ACCEPT))
+        assert await member.acknowledge((0, 0, ACCEPT)) == ErrorCode.TOPIC_AUTHORIZATION_FAILED
         member.client.close()
 
 
@@ -389,21 +392,21 @@ async def test_a_share_group_shows_a_topic_only_to_who_may_describe_it(tmp_path)
             await join(queue, client=root)
             on_group = allow("bob", Operation.DESCRIBE, ResourceType.GROUP, queue.name)
             on_topic = allow("bob", Operation.DESCRIBE, ResourceType.TOPIC, queue.name)
-            assert (ErrorCode.NONE, 1, [queue.name]) == await shown(on_group, on_topic)
-            assert (ErrorCode.TOPIC_AUTHORIZATION_FAILED, 0, []) == await shown(on_group)
+            assert await shown(on_group, on_topic) == (ErrorCode.NONE, 1, [queue.name])
+            assert await shown(on_group) == (ErrorCode.TOPIC_AUTHORIZATION_FAILED, 0, [])
 
 
 async def test_a_renewal_gives_the_lock_that_its_answer_names(node):
     queue = await HttpQueue(node).create("a", share_record_lock_duration_ms=30_000, **EARLIEST)
     member = await join(queue)
-    assert {0: 1} == await member.fetch(wait_ms=60_000)
+    assert await member.fetch(wait_ms=60_000) == {0: 1}
     await queue.configure(share_record_lock_duration_ms=60_000)
-    assert 60_000 == (await member.ask((0, 0, RENEW), count=0)).acquisition_lock_timeout_ms
+    assert (await member.ask((0, 0, RENEW), count=0)).acquisition_lock_timeout_ms == 60_000
     opened = node.cluster.running_nodes[0].shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
     opened.skip_time(40_000)
-    assert {} == await member.fetch()
+    assert await member.fetch() == {}
     opened.skip_time(20_000)
-    assert {0: 2} == await member.fetch()
+    assert await member.fetch() == {0: 2}
 
 
 async def test_partitions_with_jobs_take_equal_turns_in_a_session(node):
@@ -417,7 +420,7 @@ async def test_partitions_with_jobs_take_equal_turns_in_a_session(node):
         request = ShareFetchRequest(queue.name, member.name, epoch, max_records=1, max_wait_ms=60_000, topics=named)
         (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
         served += [part.partition_index for part in topic.partitions if part.acquired_records]
-    assert [6, 6, 6, 7, 7, 7] == sorted(served)
+    assert sorted(served) == [6, 6, 6, 7, 7, 7]
 
 
 async def test_the_bound_on_scattered_offsets_holds_for_all_partitions_of_a_fetch_together(node, monkeypatch):
@@ -436,7 +439,7 @@ async def test_the_bound_on_scattered_offsets_holds_for_all_partitions_of_a_fetc
         )
         (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
         counts.append(sum(len(partition.acquired_records) for partition in topic.partitions))
-    assert [4, 2] == counts
+    assert counts == [4, 2]
 
 
 async def test_a_share_consumer_gets_a_large_job_only_in_its_turn(node, monkeypatch):
@@ -448,5 +451,5 @@ async def test_a_share_consumer_gets_a_large_job_only_in_its_turn(node, monkeypa
     fetching = asyncio.create_task(member.fetch(wait_ms=30_000))
     await until(lambda: memory.large.waiting)
     other.close()
-    assert {0: 1} == await fetching
+    assert await fetching == {0: 1}
     await until(lambda: not memory.held_bytes)

@@ -77,7 +77,7 @@ class Steps:
 
     def _adopt(self, answer: Any) -> str:
         if answer.error_code or answer.producer_id < 0:
-            assert (-1, -1) == (answer.producer_id, answer.producer_epoch), answer
+            assert (answer.producer_id, answer.producer_epoch) == (-1, -1), answer
             return name_of(answer.error_code)
         self._epoch = answer.producer_epoch
         return f"{self._producer(answer.producer_id)} epoch {self._epoch}"
@@ -101,7 +101,7 @@ class Steps:
 
     async def prepare(self) -> None:
         """Create the topic, and wait until the one broker coordinates all groups and transactions."""
-        assert "ok" == await self.create_topic()
+        assert await self.create_topic() == "ok"
         for kind in (0, 1):
             await self.find(kind=kind)
         await self.offsets()

@@ -23,4 +23,4 @@ async def test_the_answers_are_kafkas(tmp_path, monkeypatch, file):
         monkeypatch.setattr(transitions, "initialize", initialize_late)
     recorded = file.read_text()
     async with RealCluster(tmp_path, settings=KRAFT_SETTINGS) as cluster:
-        assert recorded == await play(recorded, cluster.nodes[0].listener.port)
+        assert await play(recorded, cluster.nodes[0].listener.port) == recorded

@@ -73,10 +73,10 @@ async def test_a_transaction_that_is_sent_without_waiting_takes_effect_in_its_or
     for request in requests:
         client.send(*request)
     answers = [await client.answer() for _ in requests]
-    assert [] == [code for answer in answers for code in error_codes(answer)]
+    assert [code for answer in answers for code in error_codes(answer)] == []
     assert answers[-1].transaction_states[0].transaction_state.endswith("Commit")
     await steps.describe()
-    assert ("stable 2 of 2, aborted nothing", "0 at 7, 1 at -1") == (await steps.read(), await steps.offsets())
+    assert (await steps.read(), await steps.offsets()) == ("stable 2 of 2, aborted nothing", "0 at 7, 1 at -1")
 
 
 async def test_each_transaction_of_a_brokers_request_has_its_own_result(cluster, client):
@@ -85,14 +85,14 @@ async def test_each_transaction_of_a_brokers_request_has_its_own_result(cluster,
     transactions = [AddPartitionsToTxnTransaction(name, *producer, topics=PARTITION) for name in ("other", "t")]
     answer = await client.ask(ApiKey.ADD_PARTITIONS_TO_TXN, AddPartitionsToTxnRequest(transactions))
     found = {one.transactional_id: error_codes(one) for one in answer.results_by_transaction}
-    assert {"other": [ErrorCode.INVALID_PRODUCER_ID_MAPPING], "t": []} == found
+    assert found == {"other": [ErrorCode.INVALID_PRODUCER_ID_MAPPING], "t": []}
 
 
 async def test_offsets_can_be_added_before_any_group_exists(client):
     steps = Steps(client, "t")
     await steps.find()
     await steps.init()
-    assert "ok" == await steps.add_offsets()
+    assert await steps.add_offsets() == "ok"
     assert (await steps.describe()).endswith("in __consumer_offsets:0")
 
 
@@ -102,27 +102,27 @@ async def test_the_oldest_clients_get_no_code_that_says_loading(cluster, client)
     await coordinate(cluster.running_nodes[0])
     request = TxnOffsetCommitRequest("t", "t", topics=OFFSET)
     for version, code in ((1, ErrorCode.COORDINATOR_NOT_AVAILABLE), (2, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)):
-        assert [code] == error_codes(await client.ask(ApiKey.TXN_OFFSET_COMMIT, request, version))
+        assert error_codes(await client.ask(ApiKey.TXN_OFFSET_COMMIT, request, version)) == [code]
 
 
 async def test_clients_cannot_use_the_ids_of_nodes(client):
     steps = await prepared(client, f"{HTTP_ID_PREFIX}node.1.0")
-    assert {"TRANSACTIONAL_ID_AUTHORIZATION_FAILED"} == await codes_of_a_transaction(steps)
-    assert "TRANSACTIONAL_ID_NOT_FOUND" == await steps.describe(), "operators may look"
+    assert await codes_of_a_transaction(steps) == {"TRANSACTIONAL_ID_AUTHORIZATION_FAILED"}
+    assert await steps.describe() == "TRANSACTIONAL_ID_NOT_FOUND", "operators may look"
 
 
 async def test_a_marker_is_audited_and_needs_a_producer_and_a_log_that_can_have_it(client):
     steps = await prepared(client)
     await steps.init()
     refused = "__transaction_state:0 INVALID_TOPIC_EXCEPTION"
-    assert refused == await steps.marker(to="__transaction_state:0")
-    assert refused == await steps.add(v=5, to="__transaction_state:0")
-    assert "0 INVALID_REQUEST" == await steps.marker(epoch=-1)
+    assert await steps.marker(to="__transaction_state:0") == refused
+    assert await steps.add(v=5, to="__transaction_state:0") == refused
+    assert await steps.marker(epoch=-1) == "0 INVALID_REQUEST"
     with capture_logs() as events:
-        assert "0 ok" == await steps.marker()
+        assert await steps.marker() == "0 ok"
     (event,) = [one for one in events if one["event"] == "administrative change"]
-    assert ("write abort marker", ["t-0"], "done") == (event["change"], event["partitions"], event["outcome"])
-    assert "stable 1 of 1, aborted nothing" == await steps.read()
+    assert (event["change"], event["partitions"], event["outcome"]) == ("write abort marker", ["t-0"], "done")
+    assert await steps.read() == "stable 1 of 1, aborted nothing"
 
 
 async def test_nothing_of_a_transaction_is_written_before_the_upgrade(first_version):
@@ -130,12 +130,12 @@ async def test_nothing_of_a_transaction_is_written_before_the_upgrade(first_vers
     await node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
     steps = Steps(await RawClient.connect(first_version.nodes[0].listener.port), "t")
     await steps.create_topic()
-    assert "UNSUPPORTED_VERSION, broker -1" == await steps.find()
-    assert {"UNSUPPORTED_VERSION"} == await codes_of_a_transaction(steps) | {await steps.produce(v=12)}
-    assert ("0 UNSUPPORTED_VERSION", "nothing") == (await steps.marker(), await steps.search())
-    assert (["t"], "stable 0 of 0, aborted nothing") == (list(node.image.topic_ids), await steps.read())
+    assert await steps.find() == "UNSUPPORTED_VERSION, broker -1"
+    assert await codes_of_a_transaction(steps) | {await steps.produce(v=12)} == {"UNSUPPORTED_VERSION"}
+    assert (await steps.marker(), await steps.search()) == ("0 UNSUPPORTED_VERSION", "nothing")
+    assert (list(node.image.topic_ids), await steps.read()) == (["t"], "stable 0 of 0, aborted nothing")
     await node.admin(SetMetadataVersionRequest(version=3), timeout_s=30)
-    assert "0 ok" == await steps.marker()
+    assert await steps.marker() == "0 ok"
 
 
 async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
@@ -150,13 +150,13 @@ async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
         await set_acls(node, *own)
         alice = Steps(await connect_as(listener, "alice"), "t")
         await alice.init()
-        assert "0 OPERATION_NOT_ATTEMPTED, secret:0 TOPIC_AUTHORIZATION_FAILED" == await alice.add(to="0,secret:0")
+        assert await alice.add(to="0,secret:0") == "0 OPERATION_NOT_ATTEMPTED, secret:0 TOPIC_AUTHORIZATION_FAILED"
         assert (await alice.describe()).startswith("Empty")
-        assert "0 ok, secret:0 TOPIC_AUTHORIZATION_FAILED" == await alice.send_offset(v=5, to="0,secret:0")
+        assert await alice.send_offset(v=5, to="0,secret:0") == "0 ok, secret:0 TOPIC_AUTHORIZATION_FAILED"
         await set_acls(node, *own, allow("alice", Operation.CLUSTER_ACTION, ResourceType.CLUSTER))
-        assert "0 ok, secret:0 ok" == await alice.add(v=5, to="0,secret:0")
+        assert await alice.add(v=5, to="0,secret:0") == "0 ok, secret:0 ok"
         assert (await alice.describe()).endswith(", in 0")
-        assert "0 ok" == await alice.marker()
+        assert await alice.marker() == "0 ok"
 
 
 @pytest.mark.ci
@@ -166,7 +166,7 @@ async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tm
         clients = {node_id: await RawClient.connect(one.listener.port) for node_id, one in cluster.members.items()}
         (found,) = {await Steps(client, "t").find() for client in clients.values()}
         coordinator_id = int(found.removeprefix("ok, broker "))
-        assert "p1 epoch 0" == await Steps(clients[coordinator_id], "t").init()
+        assert await Steps(clients[coordinator_id], "t").init() == "p1 epoch 0"
         other = clients[coordinator_id % 3 + 1]
         for request in (
             (ApiKey.INIT_PRODUCER_ID, InitProducerIdRequest("t", 60_000)),
@@ -174,10 +174,10 @@ async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tm
             (ApiKey.END_TXN, EndTxnRequest("t")),
             (ApiKey.DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest(["t"])),
         ):
-            assert [ErrorCode.NOT_COORDINATOR] == error_codes(await other.ask(*request))
-        assert "nothing" == await Steps(other, "t").search()
+            assert error_codes(await other.ask(*request)) == [ErrorCode.NOT_COORDINATOR]
+        assert await Steps(other, "t").search() == "nothing"
         follower = clients[cluster.leader(topic).node.broker_id % 3 + 1]
-        assert "0 NOT_LEADER_OR_FOLLOWER" == await Steps(follower, "t").marker()
+        assert await Steps(follower, "t").marker() == "0 NOT_LEADER_OR_FOLLOWER"
 
 
 @pytest.mark.ci
@@ -189,4 +189,4 @@ async def test_markers_that_are_written_in_steps_reach_every_partition(client, m
         await steps.produce(12, to=partition)
     await steps.commit(5)
     await steps.describe(until="CompleteCommit")
-    assert ["stable 2 of 2, aborted nothing"] * 2 == [await steps.read(to=partition) for partition in range(2)]
+    assert [await steps.read(to=partition) for partition in range(2)] == ["stable 2 of 2, aborted nothing"] * 2

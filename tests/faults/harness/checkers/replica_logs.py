@@ -31,7 +31,7 @@ def segments_of(folder: Path) -> list[Segment]:
     for content in uploaded_objects(folder):
         for batch in whole_batches(content):
             offset, _ = LENGTH.unpack_from(batch)
-            assert batch == remote.setdefault(offset, batch), f"R2: two batches of {folder.name} are stored at {offset}"
+            assert remote.setdefault(offset, batch) == batch, f"R2: two batches of {folder.name} are stored at {offset}"
     freed = [offset for offset in sorted(remote) if not segments or offset < segments[0].base_offset]
     return [Segment("the store", freed[0], b"".join(map(remote.__getitem__, freed))), *segments] if freed else segments
 

@@ -50,9 +50,9 @@ def flooding(nodes: Iterable[Node], *, acks: str) -> Iterator[Counter[str]]:
             output, _ = process.communicate(timeout=ENDING_S)
         finally:
             process.kill()
-    assert 0 == process.returncode, "the flood has failed; its error is above"
+    assert process.returncode == 0, "the flood has failed; its error is above"
     counts.update(json.loads(output))
-    assert 0 == counts["lost records"], f"acknowledged records of the flood are lost (L9): {counts}"
+    assert counts["lost records"] == 0, f"acknowledged records of the flood are lost (L9): {counts}"
 
 
 def fences_of(nodes: Iterable[Node]) -> Counter[int]:

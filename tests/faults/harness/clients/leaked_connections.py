@@ -51,7 +51,7 @@ def restart_among_full_nodes(field: Battlefield, victim: Node) -> Iterator[None]
         for node in field.nodes:
             for path in "/healthz", "/metrics":
                 with node.client() as client:
-                    assert 200 == client.get(path).status, f"L8: node {node.node_id} does not answer {path}"
+                    assert client.get(path).status == 200, f"L8: node {node.node_id} does not answer {path}"
         yield
     finally:
         leak.stop()

@@ -113,7 +113,7 @@ class ReplicatedWorkload(Workload):
                 producer.poll(0.01 if self.in_flight > 100 or chance.random() < 0.2 else 0)
             if producer.flush(FLUSH_S):
                 producer.purge()  # their delivery reports then have an error
-            assert 0 == producer.flush(FLUSH_S), "messages were neither delivered nor given up"
+            assert producer.flush(FLUSH_S) == 0, "messages were neither delivered nor given up"
 
     def _deliver(self, producer: confluent_kafka.Producer, partition: int, value: str) -> None:
         began_s = time.monotonic()

@@ -64,7 +64,7 @@ def trim(cluster: Cluster, topic: str) -> Check:
     with cluster[1].client() as client:
         body = json.dumps({"before_offset": trimmed[-1][0] + 1}).encode()
         answer = client.request("POST", f"{TOPICS}/{topic}/partitions/0/records:trim", body)
-    assert 200 == answer.status, answer.body
+    assert answer.status == 200, answer.body
     kept = _write(cluster[1], topic, _texts("after", 2))
     return lambda: _expect(cluster, topic, kept)
 
@@ -94,7 +94,7 @@ def compaction(cluster: Cluster, topic: str) -> Check:
             return kept[-1] in served
 
         wait_until(has_read_all, f"{topic} is served to its end")
-        assert kept == served
+        assert served == kept
 
     return check
 
@@ -156,7 +156,7 @@ def _expect(cluster: Cluster, topic: str, kept: list[tuple[int, str]]) -> None:
 
     with contextlib.suppress(AssertionError):  # the comparison below says more
         wait_until(has_read_all, f"{topic} is served to its end")
-    assert kept == served
+    assert served == kept
     for replica in settled_replicas(nodes, topic, 0, replicas=len(nodes), deadline=Deadline(HEALED_S)):
-        assert ("", set()) == (replica.damage, set(kept) - set(replica.records)), replica.source
-    assert [] == [node.node_id for node in nodes if b"removed" in _logged(node, topic)]
+        assert (replica.damage, set(kept) - set(replica.records)) == ("", set()), replica.source
+    assert [node.node_id for node in nodes if b"removed" in _logged(node, topic)] == []
