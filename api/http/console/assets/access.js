@@ -29,27 +29,48 @@ export function open(root) {
   const problem = element("div");
   const control = element("div", { class: "toolbar" });
   const refused = element("div", { class: "pane" });
-  const refusals = createTable({ label: "Denied", columns: [...rightColumns, { title: "Times", cell: (one) => count(one.count), isNumber: true, width: "80px", order: (one) => one.count }] });
+  const refusals = createTable({
+    label: "Denied",
+    columns: [
+      ...rightColumns,
+      { title: "Times", cell: (one) => count(one.count), isNumber: true, width: "80px", order: (one) => one.count },
+    ],
+  });
   const users = createTable({
     label: "Users",
     empty: "There are no users",
     columns: [
       { title: "User", cell: (one) => one.user_name, order: (one) => one.user_name },
       { title: "Authentication", cell: (one) => one.mechanisms.join(", "), isWide: true },
-      { title: "", cell: (one) => [button("Password", setPassword, one.user_name), button("Delete", deleteUser, one.user_name)], width: "205px", class: "end" },
+      {
+        title: "",
+        cell: (one) => [button("Password", setPassword, one.user_name), button("Delete", deleteUser, one.user_name)],
+        width: "205px",
+        class: "end",
+      },
     ],
   });
   const rights = createTable({
     label: "ACLs",
     empty: "There are no ACLs",
-    columns: [...rightColumns, { title: "", cell: (one) => button("Remove", removeRight, one), width: "90px", class: "end" }],
+    columns: [
+      ...rightColumns,
+      { title: "", cell: (one) => button("Remove", removeRight, one), width: "90px", class: "end" },
+    ],
   });
   const quotas = createTable({
     label: "Quotas",
     empty: "There are no quotas, so clients are not throttled",
     columns: [
       { title: "For", cell: quotaOwner },
-      { title: "Limits", cell: (one) => Object.entries(one.limits).map(([name, value]) => `${LIMITS[name][0]} ${LIMITS[name][1](value)}`).join(", "), width: "45%" },
+      {
+        title: "Limits",
+        cell: (one) =>
+          Object.entries(one.limits)
+            .map(([name, value]) => `${LIMITS[name][0]} ${LIMITS[name][1](value)}`)
+            .join(", "),
+        width: "45%",
+      },
       { title: "", cell: (one) => button("Remove", removeQuota, one), width: "90px", class: "end" },
     ],
   });
@@ -73,12 +94,37 @@ export function open(root) {
       await setControl(wanted);
       loading.now();
     };
-    show(control, choice("Access control", [["off", "Off"], ["report", "Report"], ["on", "On"]], state.control, change), element("span", { class: "muted" }, MEANINGS[state.control]));
-    show(refused, state.refusals.length > 0 && [element("h2", {}, state.control === "on" ? "Recently denied" : "Would be denied"), refusals.root]);
+    show(
+      control,
+      choice(
+        "Access control",
+        [
+          ["off", "Off"],
+          ["report", "Report"],
+          ["on", "On"],
+        ],
+        state.control,
+        change,
+      ),
+      element("span", { class: "muted" }, MEANINGS[state.control]),
+    );
+    show(
+      refused,
+      state.refusals.length > 0 && [
+        element("h2", {}, state.control === "on" ? "Recently denied" : "Would be denied"),
+        refusals.root,
+      ],
+    );
     refusals.setRows(state.refusals);
   }
 
-  const section = (name, table, ...more) => element("div", { class: "pane" }, element("div", { class: "toolbar" }, element("h2", {}, name), element("span", { class: "spacer" }), more), table.root);
+  const section = (name, table, ...more) =>
+    element(
+      "div",
+      { class: "pane" },
+      element("div", { class: "toolbar" }, element("h2", {}, name), element("span", { class: "spacer" }), more),
+      table.root,
+    );
   show(
     root,
     pageHead(title),
@@ -95,8 +141,17 @@ export function open(root) {
 
 const rightColumns = [
   { title: "User", cell: (one) => userText(one.principal), order: (one) => one.principal },
-  { title: "", cell: (one) => (one.permission === "DENY" ? badge("may not", "bad") : one.permission ? badge("may", "good") : ""), width: "76px" },
-  { title: "Operation", cell: (one) => one.operation.toLowerCase().replaceAll("_", " "), order: (one) => one.operation, width: "min(140px, 20vw)" },
+  {
+    title: "",
+    cell: (one) => (one.permission === "DENY" ? badge("may not", "bad") : one.permission ? badge("may", "good") : ""),
+    width: "76px",
+  },
+  {
+    title: "Operation",
+    cell: (one) => one.operation.toLowerCase().replaceAll("_", " "),
+    order: (one) => one.operation,
+    width: "min(140px, 20vw)",
+  },
   { title: "On", cell: resourceText, order: resourceText },
   { title: "From", cell: (one) => (one.host === "*" ? "anywhere" : one.host), isWide: true, width: "140px" },
 ];
@@ -115,7 +170,9 @@ function resourceText(one) {
 
 function quotaOwner({ entity }) {
   const nouns = { user: "user", client_id: "application", ip: "address" };
-  return Object.entries(entity).map(([kind, name]) => (name === null ? `each other ${nouns[kind]}` : `${nouns[kind]} ${name}`)).join(", ");
+  return Object.entries(entity)
+    .map(([kind, name]) => (name === null ? `each other ${nouns[kind]}` : `${nouns[kind]} ${name}`))
+    .join(", ");
 }
 
 async function removeRight({ kind, metadata, cluster_id, ...acl }) {

@@ -7,7 +7,16 @@ import { call } from "./request.js";
 const OPERATIONS = {
   TOPIC: ["READ", "WRITE", "CREATE", "DESCRIBE", "DELETE", "ALTER", "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "ALL"],
   GROUP: ["READ", "DESCRIBE", "DELETE", "ALL"],
-  CLUSTER: ["DESCRIBE", "ALTER", "CREATE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "IDEMPOTENT_WRITE", "CLUSTER_ACTION", "ALL"],
+  CLUSTER: [
+    "DESCRIBE",
+    "ALTER",
+    "CREATE",
+    "DESCRIBE_CONFIGS",
+    "ALTER_CONFIGS",
+    "IDEMPOTENT_WRITE",
+    "CLUSTER_ACTION",
+    "ALL",
+  ],
   TRANSACTIONAL_ID: ["WRITE", "DESCRIBE", "ALL"],
 };
 const CLUSTER_NAME = "kafka-cluster";
@@ -42,14 +51,27 @@ export function deleteUser(user) {
     title: `Delete ${user}`,
     action: "Delete user",
     isDangerous: true,
-    fields: [element("p", {}, "The user can no longer log in. The user's ACLs stay, and apply to a new user with the same name.")],
+    fields: [
+      element(
+        "p",
+        {},
+        "The user can no longer log in. The user's ACLs stay, and apply to a new user with the same name.",
+      ),
+    ],
     submit: () => call("deleteKraftUser", { user }),
   });
 }
 
 export function grantRight() {
   const user = element("input", { required: true, autofocus: true, autocomplete: "off", spellcheck: "false" });
-  const permission = select({}, [["ALLOW", "may"], ["DENY", "may not"]], "ALLOW");
+  const permission = select(
+    {},
+    [
+      ["ALLOW", "may"],
+      ["DENY", "may not"],
+    ],
+    "ALLOW",
+  );
   const operation = select({}, OPERATIONS.TOPIC.map(words), "READ");
   const kind = select({ onchange: onKind }, Object.keys(OPERATIONS).map(words), "TOPIC");
   const name = element("input", { required: true, autocomplete: "off", spellcheck: "false" });
@@ -79,7 +101,13 @@ export function grantRight() {
     title: "Add ACL",
     action: "Add",
     fields: [
-      element("div", { class: "columns" }, field("User", user, "“*” is every user"), field("Permission", permission), field("Operation", operation)),
+      element(
+        "div",
+        { class: "columns" },
+        field("User", user, "“*” is every user"),
+        field("Permission", permission),
+        field("Operation", operation),
+      ),
       element("div", { class: "columns" }, field("On", kind), nameField),
       field("From address", host),
     ],
@@ -88,8 +116,20 @@ export function grantRight() {
 }
 
 export function setQuota() {
-  const kind = select({}, [["user", "A user"], ["client_id", "An application, by its client id"]], "user");
-  const name = element("input", { placeholder: "empty for the default quota", autofocus: true, autocomplete: "off", spellcheck: "false" });
+  const kind = select(
+    {},
+    [
+      ["user", "A user"],
+      ["client_id", "An application, by its client id"],
+    ],
+    "user",
+  );
+  const name = element("input", {
+    placeholder: "empty for the default quota",
+    autofocus: true,
+    autocomplete: "off",
+    spellcheck: "false",
+  });
   const megabytes = () => element("input", { type: "number", min: 0.001, step: "any", placeholder: "no limit" });
   const [write, read] = [megabytes(), megabytes()];
   const limit = (input) => (input.value === "" ? null : Number(input.value) * MB);
@@ -103,7 +143,11 @@ export function setQuota() {
     ],
     submit: () => {
       const limits = { producer_byte_rate: limit(write), consumer_byte_rate: limit(read) };
-      return call("updateKraftQuotas", {}, { body: { data: [{ entity: { [kind.value]: name.value || null }, limits }] } });
+      return call(
+        "updateKraftQuotas",
+        {},
+        { body: { data: [{ entity: { [kind.value]: name.value || null }, limits }] } },
+      );
     },
   });
 }
@@ -112,7 +156,8 @@ export function setQuota() {
 export function setControl(control) {
   const texts = {
     off: "Every client may then do everything.",
-    report: "Nothing is denied. This page lists the requests that would be denied, so that you can add the missing ACLs.",
+    report:
+      "Nothing is denied. This page lists the requests that would be denied, so that you can add the missing ACLs.",
     on: "Clients may then do only what the ACLs allow, also on open connections. Use “Report” first to see what would be denied.",
   };
   return openForm({

@@ -18,10 +18,21 @@ const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
  * [from, to], remark?)` takes points `[ms, value]` in order; a null value is a gap. `colour` is a class.
  */
 export function createChart({ title, format, isWhole = false }) {
-  const plot = drawing("svg", { role: "img", "aria-label": title, height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
+  const plot = drawing("svg", {
+    role: "img",
+    "aria-label": title,
+    height: HEIGHT,
+    onpointermove: onMove,
+    onpointerleave: () => showValues(null),
+  });
   const note = element("small");
   const values = element("span", { class: "values" });
-  const root = element("figure", { class: "chart" }, element("figcaption", {}, element("h2", {}, title), note, values), plot);
+  const root = element(
+    "figure",
+    { class: "chart" },
+    element("figcaption", {}, element("h2", {}, title), note, values),
+    plot,
+  );
   let series = [];
   let [from, to] = [0, 1];
   let width = 0;
@@ -34,7 +45,9 @@ export function createChart({ title, format, isWhole = false }) {
     show(note, [remark, timeZone.get()].filter(Boolean).join(", "));
     series = next;
     [from, to] = span;
-    highest = roundUp(Math.max(0, ...series.map(({ points }) => points.reduce((most, [, value]) => Math.max(most, value ?? 0), 0))));
+    highest = roundUp(
+      Math.max(0, ...series.map(({ points }) => points.reduce((most, [, value]) => Math.max(most, value ?? 0), 0))),
+    );
     draw();
     showValues(null);
   }
@@ -43,10 +56,12 @@ export function createChart({ title, format, isWhole = false }) {
     width = plot.clientWidth;
     if (!width) return;
     plot.setAttribute("viewBox", `0 0 ${width} ${HEIGHT}`);
-    const levels = [0, highest / 2, highest].filter((value) => !isWhole || Number.isInteger(value)).map((value) => [
-      drawing("line", { class: "grid", x1: LEFT, x2: width, y1: y(value), y2: y(value) }),
-      drawing("text", { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" }, format(value)),
-    ]);
+    const levels = [0, highest / 2, highest]
+      .filter((value) => !isWhole || Number.isInteger(value))
+      .map((value) => [
+        drawing("line", { class: "grid", x1: LEFT, x2: width, y1: y(value), y2: y(value) }),
+        drawing("text", { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" }, format(value)),
+      ]);
     const lines = series.map(({ points, colour }, index) => {
       const shown = points.filter(([ms]) => ms >= from);
       const [ms, value] = shown.at(-1) ?? [0, null];
@@ -78,7 +93,13 @@ export function createChart({ title, format, isWhole = false }) {
     const at = ms !== null && found.find(Boolean)?.[0];
     if (at) plot.append(drawing("line", { class: "cursor", x1: x(at), x2: x(at), y1: TOP, y2: HEIGHT - BOTTOM }));
     const texts = series.map(({ name, colour }, index) =>
-      element("span", {}, element("i", { class: colour ?? `colour-${index % COLOURS}` }), name && `${name} `, element("b", {}, found[index] ? format(found[index][1]) : "–")),
+      element(
+        "span",
+        {},
+        element("i", { class: colour ?? `colour-${index % COLOURS}` }),
+        name && `${name} `,
+        element("b", {}, found[index] ? format(found[index][1]) : "–"),
+      ),
     );
     show(values, at && time(at).slice(11, 19), texts);
     if (ms === null) plot.setAttribute("aria-label", `${title}: ${values.textContent}`);
@@ -89,7 +110,10 @@ export function createChart({ title, format, isWhole = false }) {
 }
 
 function nearest(points, ms) {
-  return points.reduce((best, point) => (!best || Math.abs(point[0] - ms) < Math.abs(best[0] - ms) ? point : best), null);
+  return points.reduce(
+    (best, point) => (!best || Math.abs(point[0] - ms) < Math.abs(best[0] - ms) ? point : best),
+    null,
+  );
 }
 
 /** The last hour, or as much of it as there are values for, so that a new node's first minutes are not a spike. */
@@ -118,14 +142,26 @@ export function sparkline(points) {
   const [width, height] = [80, 18];
   const [from, to] = [points[0][0], points.at(-1)[0]];
   const highest = Math.max(1, ...points.map(([, value]) => value ?? 0));
-  const path = pathOf(points, (ms) => ((ms - from) / (to - from || 1)) * width, (value) => height - 1 - (value / highest) * (height - 2));
-  return drawing("svg", { class: "sparkline", width, height, "aria-hidden": "true" }, drawing("path", { class: "line", d: path }));
+  const path = pathOf(
+    points,
+    (ms) => ((ms - from) / (to - from || 1)) * width,
+    (value) => height - 1 - (value / highest) * (height - 2),
+  );
+  return drawing(
+    "svg",
+    { class: "sparkline", width, height, "aria-hidden": "true" },
+    drawing("path", { class: "line", d: path }),
+  );
 }
 
 /** With `floor`, each piece of the line is closed down to that height. */
 function pathOf(points, x, y, floor = null) {
   const pieces = [[]];
-  for (const [ms, value] of points) value === null ? pieces.push([]) : pieces.at(-1).push([x(ms).toFixed(1), y(value).toFixed(1)]);
+  for (const [ms, value] of points)
+    value === null ? pieces.push([]) : pieces.at(-1).push([x(ms).toFixed(1), y(value).toFixed(1)]);
   const close = (piece) => (floor === null ? "" : `V${floor}H${piece[0][0]}Z`);
-  return pieces.filter((piece) => piece.length).map((piece) => `M${piece.join("L")}${close(piece)}`).join("");
+  return pieces
+    .filter((piece) => piece.length)
+    .map((piece) => `M${piece.join("L")}${close(piece)}`)
+    .join("");
 }

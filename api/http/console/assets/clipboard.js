@@ -7,7 +7,10 @@ const KEPT_MS = 60_000;
 
 /** Saves texts or bytes as a file. */
 export function download(name, parts) {
-  const link = element("a", { href: URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" })), download: name });
+  const link = element("a", {
+    href: URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" })),
+    download: name,
+  });
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), KEPT_MS);
 }

@@ -14,7 +14,9 @@ let search = null;
 
 /** Takes the addresses that the API lists; a page that came over TLS uses no others. */
 export function knowNodes(origins) {
-  others = origins.filter((one) => loopback(one) !== loopback(HOME) && (location.protocol === "http:" || one.startsWith("https:")));
+  others = origins.filter(
+    (one) => loopback(one) !== loopback(HOME) && (location.protocol === "http:" || one.startsWith("https:")),
+  );
 }
 
 export const knownNodes = () => others;
@@ -36,7 +38,9 @@ async function look() {
   const asked = new Map([...new Set([...preferred, ...others])].map((one) => [one, isAlive(one)]));
   let found = null;
   for (const one of preferred) if (found === null && (await asked.get(one))) found = one;
-  found ??= await Promise.any([...asked].map(([one, answer]) => answer.then((alive) => alive ? one : Promise.reject()))).catch(() => null);
+  found ??= await Promise.any(
+    [...asked].map(([one, answer]) => answer.then((alive) => (alive ? one : Promise.reject()))),
+  ).catch(() => null);
   if (found !== node) connection.set({ home: HOME, node: found });
   return found;
 }

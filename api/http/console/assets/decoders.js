@@ -4,7 +4,15 @@ import { beginsAsDocument, isJson } from "./json_text.js";
 import { messagePackText } from "./message_pack.js";
 import { jsonAfterSchema, octetsOf, schemaOf, textOf, withoutSchema } from "./octets.js";
 
-export const DECODERS = [["auto", "Automatic"], ["text", "Text"], ["json", "JSON"], ["schema", "Schema"], ["integer", "Integer"], ["msgpack", "MessagePack"], ["hex", "Hex"]];
+export const DECODERS = [
+  ["auto", "Automatic"],
+  ["text", "Text"],
+  ["json", "JSON"],
+  ["schema", "Schema"],
+  ["integer", "Integer"],
+  ["msgpack", "MessagePack"],
+  ["hex", "Hex"],
+];
 
 /** Whether the decoder needs the stored bytes of a part that the node has decoded. */
 export const needsStored = (part, decoder) => Boolean(part?.isDecoded) && !["auto", "json", "schema"].includes(decoder);
@@ -27,7 +35,8 @@ const WAYS = {
   text: (part) => ({ text: new TextDecoder("utf-8", { ignoreBOM: true }).decode(octetsOf(part)) }),
   json(part, isCut) {
     const found = automatic(part, isCut);
-    if (found.label === "MessagePack" || !(found.isJson || (found.text !== undefined && isJson(found.text)))) throw new Error("This is not JSON.");
+    if (found.label === "MessagePack" || !(found.isJson || (found.text !== undefined && isJson(found.text))))
+      throw new Error("This is not JSON.");
     return { ...found, isJson: true };
   },
   schema(part, isCut) {
@@ -36,8 +45,17 @@ const WAYS = {
   },
   integer(part) {
     const octets = octetsOf(part);
-    if (![1, 2, 4, 8].includes(part.size ?? octets.length)) throw new Error("This is not an integer of 1, 2, 4 or 8 bytes.");
-    return { text: String(BigInt.asIntN(8 * octets.length, octets.reduce((sum, octet) => (sum << 8n) + BigInt(octet), 0n))), isJson: true };
+    if (![1, 2, 4, 8].includes(part.size ?? octets.length))
+      throw new Error("This is not an integer of 1, 2, 4 or 8 bytes.");
+    return {
+      text: String(
+        BigInt.asIntN(
+          8 * octets.length,
+          octets.reduce((sum, octet) => (sum << 8n) + BigInt(octet), 0n),
+        ),
+      ),
+      isJson: true,
+    };
   },
   msgpack(part, isCut) {
     try {
@@ -53,7 +71,8 @@ const whyUndecoded = (part) => `This is not decoded: ${part.error}`;
 function automatic(part, isCut) {
   if (part.isDecoded) return { text: part.data, isJson: true, label: `schema ${part.schema_id}` };
   const problem = part.error && whyUndecoded(part);
-  if (part.type === "STRING" && part.data[0] !== "\0") return { text: part.data, isJson: beginsAsDocument(part.data) && (isCut || isJson(part.data)), problem };
+  if (part.type === "STRING" && part.data[0] !== "\0")
+    return { text: part.data, isJson: beginsAsDocument(part.data) && (isCut || isJson(part.data)), problem };
   const octets = octetsOf(part);
   const schema = schemaOf(octets);
   if (schema !== null) {

@@ -12,7 +12,17 @@ export const STAY_OPEN = Symbol("stay open");
  * A caller that changes the look of the action's `button` passes that element.
  * `title` may be a link, and following a link closes the dialog. Returns a promise: true if it was submitted, false if it was closed.
  */
-export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, button = element("button"), isWide = false, dismissal = action ? "Cancel" : "Close" }) {
+export function openForm({
+  title,
+  fields,
+  action,
+  submit,
+  buttons = [],
+  isDangerous = false,
+  button = element("button"),
+  isWide = false,
+  dismissal = action ? "Cancel" : "Close",
+}) {
   const problem = element("div", { role: "alert" });
   button.className = isDangerous ? "danger" : "primary";
   show(button, action);
@@ -22,10 +32,21 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
     element("h1", {}, title),
     fields,
     problem,
-    element("div", { class: "actions" }, buttons, element("button", { type: "button", onclick: () => dialog.close() }, dismissal), action && button),
+    element(
+      "div",
+      { class: "actions" },
+      buttons,
+      element("button", { type: "button", onclick: () => dialog.close() }, dismissal),
+      action && button,
+    ),
   );
-  const onclick = (event) => isPlainClick(event) && event.target.closest("a[href]:not([target], [download])") && dialog.close();
-  const dialog = element("dialog", { class: isWide && "is-wide", "aria-label": title.textContent ?? title, onclick }, form);
+  const onclick = (event) =>
+    isPlainClick(event) && event.target.closest("a[href]:not([target], [download])") && dialog.close();
+  const dialog = element(
+    "dialog",
+    { class: isWide && "is-wide", "aria-label": title.textContent ?? title, onclick },
+    form,
+  );
   let isDone = false;
 
   async function onSubmit(event) {
@@ -56,11 +77,19 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
 /** Asks before something that cannot be undone; with `nameToType` the user types that name first. `losses` shows counts. */
 export function confirmDeed({ title, text, losses, action, nameToType = null, submit, dismissal }) {
   const typed = nameToType === null ? null : element("input", { autocomplete: "off", required: true, autofocus: true });
-  typed?.addEventListener("input", () => typed.setCustomValidity(visible(typed.value) === visible(nameToType) ? "" : `Type ${visible(nameToType)}`));
+  typed?.addEventListener("input", () =>
+    typed.setCustomValidity(visible(typed.value) === visible(nameToType) ? "" : `Type ${visible(nameToType)}`),
+  );
   const fields = [
     element("p", {}, text),
     losses,
-    typed && element("label", { class: "field" }, element("span", {}, "Type ", element("code", {}, nameToType), " to confirm"), typed),
+    typed &&
+      element(
+        "label",
+        { class: "field" },
+        element("span", {}, "Type ", element("code", {}, nameToType), " to confirm"),
+        typed,
+      ),
   ];
   return openForm({ title, fields, action, submit, dismissal, isDangerous: true });
 }

@@ -50,7 +50,8 @@ export function createDifferences(before, after) {
     else shown.push(1);
   });
   const view = createLines("Differences", (index) => {
-    if (typeof shown[index] === "number") return element("div", { class: "muted" }, `  ⋯ ${counted(shown[index], "equal line")}`);
+    if (typeof shown[index] === "number")
+      return element("div", { class: "muted" }, `  ⋯ ${counted(shown[index], "equal line")}`);
     const [sign, line] = shown[index];
     return element("div", { class: KINDS[sign] }, `${sign} ${line}`);
   });

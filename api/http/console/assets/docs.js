@@ -30,10 +30,23 @@ function showOperations(root, route, document) {
   const tags = new Set(operations.map((operation) => operation.tags[0])); // those that clients use most come first
   const sections = [...tags].map((name) => {
     const own = entries.filter(({ operation }) => operation.tags[0] === name);
-    return { own, node: element("section", {}, element("h2", {}, name), own.map(({ node }) => node)) };
+    return {
+      own,
+      node: element(
+        "section",
+        {},
+        element("h2", {}, name),
+        own.map(({ node }) => node),
+      ),
+    };
   });
   const none = emptyState("No operation matches");
-  const search = element("input", { type: "search", placeholder: "Search operations", "aria-label": "Search operations", oninput: debounce(filter, 60) });
+  const search = element("input", {
+    type: "search",
+    placeholder: "Search operations",
+    "aria-label": "Search operations",
+    oninput: debounce(filter, 60),
+  });
 
   function filter() {
     const words = search.value.toLowerCase().split(/\s+/).filter(Boolean);
@@ -45,8 +58,25 @@ function showOperations(root, route, document) {
     none.hidden = sections.some(({ node }) => !node.hidden);
   }
 
-  const intro = element("p", { class: "muted" }, prose(document.info.description), " Generate a client for any language from ", element("a", { href: HOME + DOCUMENT }, "openapi.json"), ".");
-  show(root, pageHead(document.info.title, search), intro, element("div", { class: "operations" }, sections.map(({ node }) => node), none));
+  const intro = element(
+    "p",
+    { class: "muted" },
+    prose(document.info.description),
+    " Generate a client for any language from ",
+    element("a", { href: HOME + DOCUMENT }, "openapi.json"),
+    ".",
+  );
+  show(
+    root,
+    pageHead(document.info.title, search),
+    intro,
+    element(
+      "div",
+      { class: "operations" },
+      sections.map(({ node }) => node),
+      none,
+    ),
+  );
   filter();
   const wanted = entries.find(({ operation }) => operation.operationId === route.query.get("operation"));
   if (wanted) {
@@ -85,7 +115,14 @@ function contents(operation, document) {
     return element(
       "details",
       { open: !isError && Boolean(text) },
-      element("summary", {}, element("b", {}, status), " ", prose(description), mediaType && element("small", {}, ` ${mediaType}`)),
+      element(
+        "summary",
+        {},
+        element("b", {}, status),
+        " ",
+        prose(description),
+        mediaType && element("small", {}, ` ${mediaType}`),
+      ),
       text && element("pre", { tabindex: "0" }, text),
     );
   });

@@ -54,7 +54,12 @@ export function badge(text, kind = "") {
 
 /** A page's head: its title and, at the right, what one can do. */
 export function pageHead(title, ...actions) {
-  return element("div", { class: "page-head" }, element("h1", {}, title), element("div", { class: "actions" }, actions));
+  return element(
+    "div",
+    { class: "page-head" },
+    element("h1", {}, title),
+    element("div", { class: "actions" }, actions),
+  );
 }
 
 /** What stands in the place of a list that has nothing, with what to do about it. */
@@ -90,18 +95,23 @@ export function choice(label, options, chosen, onChoose) {
 
 /** Links to the parts of a page, of which one is shown: `options` are `[value, text, address]`. */
 export function tabs(label, options, chosen, onChoose) {
-  const links = options.map(([value, text, href]) => element("a", { href, "aria-current": value === chosen && "page", onclick: (event) => choose(event, value) }, text));
+  const links = options.map(([value, text, href]) =>
+    element("a", { href, "aria-current": value === chosen && "page", onclick: (event) => choose(event, value) }, text),
+  );
   function choose(event, value) {
     if (!isPlainClick(event)) return;
     event.preventDefault();
-    links.forEach((link) => (link === event.target ? link.setAttribute("aria-current", "page") : link.removeAttribute("aria-current")));
+    links.forEach((link) =>
+      link === event.target ? link.setAttribute("aria-current", "page") : link.removeAttribute("aria-current"),
+    );
     onChoose(value);
   }
   return element("nav", { class: "tabs", "aria-label": label }, links);
 }
 
 /** Whether a click on a link means to open it in this tab. */
-export const isPlainClick = (event) => event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
+export const isPlainClick = (event) =>
+  event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
 
 /** The title of a page about one thing, after a link to the list of them. */
 export function trail(list, address, name) {
@@ -111,7 +121,12 @@ export function trail(list, address, name) {
 /** A part of a page under a title; `title` may be `[text, link]`. */
 export function pane(title, ...children) {
   const [text, link] = [title].flat();
-  return element("section", { class: "pane" }, element("div", { class: "pane-head" }, element("h2", {}, text), link), children);
+  return element(
+    "section",
+    { class: "pane" },
+    element("div", { class: "pane-head" }, element("h2", {}, text), link),
+    children,
+  );
 }
 
 /** The field that `/` leads to. */

@@ -19,19 +19,29 @@ export function mirroredCluster({ mirror_source }) {
 }
 
 export function copyBadge(topic) {
-  return Boolean(topic.mirror_source) && badge(mirroredCluster(topic) === undefined ? "being restored" : "mirror", "warning");
+  return (
+    Boolean(topic.mirror_source) && badge(mirroredCluster(topic) === undefined ? "being restored" : "mirror", "warning")
+  );
 }
 
 /** The size of records that are on the disks, in the store or in both: the larger one. `stored` is null without a store. */
 export function sizeCell(local, stored) {
   if (local === null || !stored) return bytes(local);
-  return element("span", { title: `${bytes(local)} on disk, ${bytes(stored)} in remote storage` }, bytes(Math.max(local, stored)));
+  return element(
+    "span",
+    { title: `${bytes(local)} on disk, ${bytes(stored)} in remote storage` },
+    bytes(Math.max(local, stored)),
+  );
 }
 
 /** A bar that is full to `share` (0 to 1), with a text beside it. */
 export function meter(share, text) {
   const level = share > 0.9 ? "bad" : share > 0.75 ? "warning" : "";
-  const bar = element("span", { class: `meter ${level}` }, element("span", { style: { width: `${Math.round(100 * share)}%` } }));
+  const bar = element(
+    "span",
+    { class: `meter ${level}` },
+    element("span", { style: { width: `${Math.round(100 * share)}%` } }),
+  );
   return element("span", { class: "metered" }, bar, text);
 }
 
@@ -57,7 +67,10 @@ export function keepLoaded(place, load, everyMs) {
 /** The same for a part that a page can do without: `part` is hidden if the user may not see it, and pale while it cannot be loaded. */
 export function keepLoadedIfAllowed(part, load, everyMs) {
   const loading = repeat(async (signal) => {
-    const error = await load(signal).then(() => null, (failure) => failure);
+    const error = await load(signal).then(
+      () => null,
+      (failure) => failure,
+    );
     if (signal.aborted) return;
     part.classList.toggle("is-stale", error !== null);
     part.title = visible(error?.message ?? "");

@@ -17,7 +17,12 @@ const HISTORY_MS = 10_000;
 const LOOKS_KEPT = 20;
 const TREND_MS = 30_000;
 const STATES = { STABLE: "good", EMPTY: "", DEAD: "bad" };
-const AWAITED = { JOIN: "must join", ASSIGN: "must assign", REVOKE: "must give up partitions", HEARTBEAT: "must send a heartbeat" };
+const AWAITED = {
+  JOIN: "must join",
+  ASSIGN: "must assign",
+  REVOKE: "must give up partitions",
+  HEARTBEAT: "must send a heartbeat",
+};
 
 export function typeText(group) {
   return group.type.toLowerCase() + (group.is_mixed_consumer_group ? " (mixed)" : "");
@@ -29,14 +34,28 @@ export function stateBadge(state) {
 
 /** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions, and `losses()` counts for the deletion. */
 export function groupActions(group, { topics, noun, text, losses, onReset, onDelete }) {
-  const reset = async () => (await resetOffsets(group, [...new Set(topics())], { isQueue: noun === "queue" })) && onReset?.();
+  const reset = async () =>
+    (await resetOffsets(group, [...new Set(topics())], { isQueue: noun === "queue" })) && onReset?.();
   const remove = async () => {
     const submit = () => call("deleteKafkaConsumerGroup", { group });
-    if (!(await confirmDeed({ title: `Delete ${group}`, text, losses: losses?.(), action: `Delete ${noun}`, nameToType: group, submit }))) return;
+    if (
+      !(await confirmDeed({
+        title: `Delete ${group}`,
+        text,
+        losses: losses?.(),
+        action: `Delete ${noun}`,
+        nameToType: group,
+        submit,
+      }))
+    )
+      return;
     announce(`${group} is deleted.`);
     onDelete();
   };
-  return [element("button", { type: "button", onclick: reset }, "Reset offsets"), element("button", { type: "button", class: "danger", onclick: remove }, `Delete ${noun}`)];
+  return [
+    element("button", { type: "button", onclick: reset }, "Reset offsets"),
+    element("button", { type: "button", class: "danger", onclick: remove }, `Delete ${noun}`),
+  ];
 }
 
 export function openGroup(root, route, group) {
@@ -51,13 +70,49 @@ export function openGroup(root, route, group) {
     label: "Lag by partition",
     empty: "The group has no committed offsets and no assigned partitions",
     columns: [
-      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
-      { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "85px", order: (one) => one.partition_id },
-      { title: "Committed", cell: (one) => count(one.current_offset), isNumber: true, isWide: true, order: (one) => one.current_offset, hint: "The next offset that the group reads" },
-      { title: "End", cell: (one) => count(one.log_end_offset), isNumber: true, isWide: true, order: (one) => one.log_end_offset },
+      {
+        title: "Topic",
+        cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name),
+        order: (one) => one.topic_name,
+      },
+      {
+        title: "Partition",
+        cell: (one) => count(one.partition_id),
+        isNumber: true,
+        width: "85px",
+        order: (one) => one.partition_id,
+      },
+      {
+        title: "Committed",
+        cell: (one) => count(one.current_offset),
+        isNumber: true,
+        isWide: true,
+        order: (one) => one.current_offset,
+        hint: "The next offset that the group reads",
+      },
+      {
+        title: "End",
+        cell: (one) => count(one.log_end_offset),
+        isNumber: true,
+        isWide: true,
+        order: (one) => one.log_end_offset,
+      },
       { title: "Lag", cell: (one) => count(one.lag), isNumber: true, order: (one) => one.lag },
-      { title: "Change/s", cell: (one) => growthText(change(one)), isNumber: true, width: "95px", order: change, hint: "The change of the lag in the last 30 seconds" },
-      { title: "Read by", cell: (one) => one.client_id ?? "–", isWide: true, order: (one) => one.client_id, hint: "The member's client id" },
+      {
+        title: "Change/s",
+        cell: (one) => growthText(change(one)),
+        isNumber: true,
+        width: "95px",
+        order: change,
+        hint: "The change of the lag in the last 30 seconds",
+      },
+      {
+        title: "Read by",
+        cell: (one) => one.client_id ?? "–",
+        isWide: true,
+        order: (one) => one.client_id,
+        hint: "The member's client id",
+      },
     ],
   });
 
@@ -73,7 +128,10 @@ export function openGroup(root, route, group) {
 
   async function load(signal) {
     const asked = { signal };
-    const [facts, { data: readers }] = await Promise.all([call("getKafkaConsumerGroup", { group }, asked), call("listKafkaConsumers", { group }, asked)]);
+    const [facts, { data: readers }] = await Promise.all([
+      call("getKafkaConsumerGroup", { group }, asked),
+      call("listKafkaConsumers", { group }, asked),
+    ]);
     if (facts.type === "SHARE") return route.go(queueAddress(group), { isRedirect: true });
     lags = (await call("listKafkaConsumerLags", { group }, asked)).data;
     const total = lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
@@ -86,7 +144,9 @@ export function openGroup(root, route, group) {
 
   async function loadHistory(signal) {
     const { data } = await call("listKraftConsumerLags", { group, seconds: 3600, limit: COLOURS }, { signal });
-    const series = data.map((one) => ({ name: one.topic_name, points: pointsOf(one) })).sort((one, other) => (one.name < other.name ? -1 : 1));
+    const series = data
+      .map((one) => ({ name: one.topic_name, points: pointsOf(one) }))
+      .sort((one, other) => (one.name < other.name ? -1 : 1));
     chart.setSeries(series, lastHour(series));
   }
 
@@ -101,9 +161,17 @@ export function openGroup(root, route, group) {
         ["State", stateBadge(facts.state)],
         ["Lag", count(total), "Consumer lag: records that the group has not read yet"],
         ["Change/s", growthText(perSecond)],
-        ["Caught up", total === 0 ? "yes" : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "Estimated from the last 30 seconds"],
+        [
+          "Caught up",
+          total === 0 ? "yes" : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–",
+          "Estimated from the last 30 seconds",
+        ],
         ["Members", count(facts.members_count)],
-        ["Type", typeText(facts), "The group's protocol. A mixed group still has members that use the classic protocol"],
+        [
+          "Type",
+          typeText(facts),
+          "The group's protocol. A mixed group still has members that use the classic protocol",
+        ],
         ["Coordinator", `node ${facts.coordinator_id}`],
       ]),
     );
@@ -120,7 +188,15 @@ export function openGroup(root, route, group) {
     onDelete: () => route.go(pageAddress("groups")),
   });
   route.setTitle(group);
-  show(root, pageHead(trail("Groups", pageAddress("groups"), group), actions), problem, figures, chart.root, pane, members);
+  show(
+    root,
+    pageHead(trail("Groups", pageAddress("groups"), group), actions),
+    problem,
+    figures,
+    chart.root,
+    pane,
+    members,
+  );
   const loading = keepLoaded(problem, load, LOAD_MS);
   const history = keepLoadedIfAllowed(chart.root, loadHistory, HISTORY_MS);
   return () => [loading, history].forEach((part) => part.end());
@@ -132,10 +208,22 @@ function memberList(readers, lags) {
   const rows = readers.map((member) => {
     const read = lags.filter((one) => one.consumer_id === member.consumer_id);
     const topics = Map.groupBy(read, (one) => one.topic_name);
-    const text = [...topics].map(([topic, ones]) => `${topic} ${ones.map((one) => one.partition_id).join(", ")}`).join(" · ");
+    const text = [...topics]
+      .map(([topic, ones]) => `${topic} ${ones.map((one) => one.partition_id).join(", ")}`)
+      .join(" · ");
     const mark = member.awaited_step ? [" ", badge(AWAITED[member.awaited_step], "warning")] : [];
-    return [element("span", { title: member.consumer_id }, member.client_id, ...mark), member.host.replace(/^\//, ""), member.instance_id ?? "–", text || "nothing"];
+    return [
+      element("span", { title: member.consumer_id }, member.client_id, ...mark),
+      member.host.replace(/^\//, ""),
+      member.instance_id ?? "–",
+      text || "nothing",
+    ];
   });
-  const waiting = readers.some((member) => member.awaited_step) && element("p", {}, "The rebalance waits for the marked members.");
-  return [element("h2", {}, "Members"), waiting, plainTable("Members", [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]], rows)];
+  const waiting =
+    readers.some((member) => member.awaited_step) && element("p", {}, "The rebalance waits for the marked members.");
+  return [
+    element("h2", {}, "Members"),
+    waiting,
+    plainTable("Members", [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]], rows),
+  ];
 }

@@ -38,12 +38,35 @@ function openList(root, route) {
     empty: "No consumer group",
     onOpen: (group) => route.go(groupAddress(group.consumer_group_id)),
     columns: [
-      { title: "Group", cell: (group) => element("a", { href: groupAddress(group.consumer_group_id) }, group.consumer_group_id), order: (group) => group.consumer_group_id },
+      {
+        title: "Group",
+        cell: (group) => element("a", { href: groupAddress(group.consumer_group_id) }, group.consumer_group_id),
+        order: (group) => group.consumer_group_id,
+      },
       { title: "State", cell: (group) => stateBadge(group.state), order: (group) => group.state, width: "110px" },
       { title: "Type", cell: typeText, order: typeText, isWide: true, width: "140px" },
-      { title: "Members", cell: (group) => count(group.members_count), isNumber: true, isWide: true, width: "90px", order: (group) => group.members_count },
-      { title: "Lag", cell: lagCell, isNumber: true, width: "100px", hint: "Consumer lag: records that the group has not read yet" },
-      { title: "Coordinator", cell: (group) => `node ${group.coordinator_id}`, isWide: true, width: "110px", order: (group) => group.coordinator_id },
+      {
+        title: "Members",
+        cell: (group) => count(group.members_count),
+        isNumber: true,
+        isWide: true,
+        width: "90px",
+        order: (group) => group.members_count,
+      },
+      {
+        title: "Lag",
+        cell: lagCell,
+        isNumber: true,
+        width: "100px",
+        hint: "Consumer lag: records that the group has not read yet",
+      },
+      {
+        title: "Coordinator",
+        cell: (group) => `node ${group.coordinator_id}`,
+        isWide: true,
+        width: "110px",
+        order: (group) => group.coordinator_id,
+      },
     ],
   });
   let groups = [];
@@ -70,7 +93,15 @@ function openList(root, route) {
 }
 
 function createLagCells(signal) {
-  const readLag = (group) => call("getKafkaConsumerGroupLagSummary", { group }, { signal }).then((one) => one.total_lag, () => null);
-  const cell = createLazyCells({ read: (groups) => Promise.all(groups.map(readLag)), together: LAGS_AT_ONCE, freshMs: LAG_FRESH_MS });
+  const readLag = (group) =>
+    call("getKafkaConsumerGroupLagSummary", { group }, { signal }).then(
+      (one) => one.total_lag,
+      () => null,
+    );
+  const cell = createLazyCells({
+    read: (groups) => Promise.all(groups.map(readLag)),
+    together: LAGS_AT_ONCE,
+    freshMs: LAG_FRESH_MS,
+  });
   return (group) => cell(group.consumer_group_id, count);
 }

@@ -34,7 +34,9 @@ export function watchHealth() {
 
 /** Whether nothing is known to be wrong, but a check has not run yet. */
 function isPending(state) {
-  return !state.healthy && state.reasons.length > 0 && state.reasons.every((reason) => reason.startsWith("not known yet: "));
+  return (
+    !state.healthy && state.reasons.length > 0 && state.reasons.every((reason) => reason.startsWith("not known yet: "))
+  );
 }
 
 /** `[kind, text]`: the worst that is wrong, in a few words; null if the user may not know. */
@@ -44,7 +46,8 @@ function summaryOf(state) {
   const fenced = state.fenced_brokers;
   const troubles = [
     fenced.length > 0 && (fenced.length === 1 ? `Node ${fenced[0]} is offline` : `${fenced.length} nodes are offline`),
-    state.leaderless_partitions_count > 0 && `${counted(state.leaderless_partitions_count, "partition")} without a leader`,
+    state.leaderless_partitions_count > 0 &&
+      `${counted(state.leaderless_partitions_count, "partition")} without a leader`,
   ].filter(Boolean);
   if (isPending(state)) return ["warning", "Not known yet"];
   if (!state.healthy) return ["bad", troubles.join(", ") || "Unhealthy"];
@@ -58,14 +61,23 @@ export function showHealthIn(place) {
     const [kind, text] = summaryOf(state) ?? [];
     if (text === shown) return; // screen readers announce each change
     shown = text;
-    show(place, text && element("a", { class: `health ${kind}`, href: pageAddress("overview"), title: text }, element("span", {}, text)));
+    show(
+      place,
+      text &&
+        element(
+          "a",
+          { class: `health ${kind}`, href: pageAddress("overview"), title: text },
+          element("span", {}, text),
+        ),
+    );
   });
 }
 
 /** The name and severity of a message's condition, and a link to its runbook at a node that responds. */
 function conditionLine({ name, severity, recipe }) {
   const [, page] = /^docs\/([\w/-]+\.md(#[\w-]+)?)$/.exec(recipe) ?? [];
-  const runbook = page && element("a", { href: `${connection.get().node ?? HOME}/console/manual/${page}` }, "Open the runbook");
+  const runbook =
+    page && element("a", { href: `${connection.get().node ?? HOME}/console/manual/${page}` }, "Open the runbook");
   return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}) `, runbook);
 }
 
@@ -73,12 +85,20 @@ function conditionLine({ name, severity, recipe }) {
 export function verdictOf(state) {
   const conditions = new Map(state.conditions?.map((condition) => [condition.message, condition]));
   const named = (text) => [text, conditions.has(text) && conditionLine(conditions.get(text))];
-  const list = (texts) => element("ul", {}, texts.map((text) => element("li", {}, named(text))));
-  const [kind, heading] = isPending(state) ? ["warning", "Some checks have not run yet:"] : ["bad", "The cluster is unhealthy:"];
+  const list = (texts) =>
+    element(
+      "ul",
+      {},
+      texts.map((text) => element("li", {}, named(text))),
+    );
+  const [kind, heading] = isPending(state)
+    ? ["warning", "Some checks have not run yet:"]
+    : ["bad", "The cluster is unhealthy:"];
   return [
     !state.healthy && notice(kind, element("div", {}, element("b", {}, heading), list(state.reasons))),
     (state.notices ?? []).map((text) => notice("warning", element("div", {}, named(text)))),
-    state.keeping?.length > 0 && notice("", element("div", {}, element("b", {}, "Automatic repair:"), list(state.keeping))),
+    state.keeping?.length > 0 &&
+      notice("", element("div", {}, element("b", {}, "Automatic repair:"), list(state.keeping))),
   ];
 }
 
@@ -87,8 +107,18 @@ export function createTroubles() {
   const table = createTable({
     label: "Partitions with problems",
     columns: [
-      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "partitions") }, one.topic_name), order: (one) => one.topic_name },
-      { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "90px", order: (one) => one.partition_id },
+      {
+        title: "Topic",
+        cell: (one) => element("a", { href: topicAddress(one.topic_name, "partitions") }, one.topic_name),
+        order: (one) => one.topic_name,
+      },
+      {
+        title: "Partition",
+        cell: (one) => count(one.partition_id),
+        isNumber: true,
+        width: "90px",
+        order: (one) => one.partition_id,
+      },
       { title: "State", cell: (one) => badge(one.text, one.kind), width: "150px", order: (one) => one.text },
     ],
   });
@@ -108,7 +138,9 @@ export function createTroubles() {
     const isCut = TROUBLES.some(([name]) => state[`${name}_partitions_count`] > NAMED_MAX);
     show(more, isCut && `These are the first ${NAMED_MAX} of each state. The command kraft partition list shows all.`);
     root.hidden = worst.size === 0;
-    table.setRows([...worst.values()].sort((one, other) => one.topic_name.startsWith("__") - other.topic_name.startsWith("__")));
+    table.setRows(
+      [...worst.values()].sort((one, other) => one.topic_name.startsWith("__") - other.topic_name.startsWith("__")),
+    );
   }
 
   return { root, showState };

@@ -23,10 +23,17 @@ export async function searchJobs(topics, id, { signal, onProgress }) {
 
   const searchRecords = (filter) => async (topic, onGap) => {
     const partitions = await findPartitions(topic, null, signal);
-    const onRecords = (found) => (records = [...records, ...found.map((one) => ({ ...one, topic }))].sort(newestFirst).slice(0, FOUND_MAX));
+    const onRecords = (found) =>
+      (records = [...records, ...found.map((one) => ({ ...one, topic }))].sort(newestFirst).slice(0, FOUND_MAX));
     const positions = partitions.map((one) => one.end ?? "latest");
     if (positions.includes("latest")) onGap({ message: "a partition has no leader" });
-    await searchBack({ topic, only: null, filter }, partitions, positions, { signal, limit: 1, onRecords, onGap, onProgress: (done, total) => onProgress(topic, done, total) });
+    await searchBack({ topic, only: null, filter }, partitions, positions, {
+      signal,
+      limit: 1,
+      onRecords,
+      onGap,
+      onProgress: (done, total) => onProgress(topic, done, total),
+    });
   };
 
   // Schedules come first, so that one which falls due meanwhile is found as a record.

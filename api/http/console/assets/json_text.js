@@ -6,7 +6,7 @@ const FIELD_DEPTH_MAX = 8;
 /** Yields `[kind, from, to]`, also for a document that was cut off. */
 export function* tokensOf(text, start = 0) {
   const word = /[^\s,:[\]{}"]+/y;
-  for (let at = start; at < text.length; ) {
+  for (let at = start; at < text.length;) {
     const character = text[at];
     let to = at + 1;
     let kind = null;
@@ -120,6 +120,9 @@ export const INDENTED_MAX = 40;
 
 /** A valid document with a line for each value. */
 export function indented(text) {
-  const spaced = (part) => [...tokensOf(part)].map(([kind, from, to]) => (kind === "colon" ? ": " : part.slice(from, to))).join("");
-  return linesOf(text).map(({ depth, part }) => "  ".repeat(Math.min(depth, INDENTED_MAX)) + spaced(text.slice(...part))).join("\n");
+  const spaced = (part) =>
+    [...tokensOf(part)].map(([kind, from, to]) => (kind === "colon" ? ": " : part.slice(from, to))).join("");
+  return linesOf(text)
+    .map(({ depth, part }) => "  ".repeat(Math.min(depth, INDENTED_MAX)) + spaced(text.slice(...part)))
+    .join("\n");
 }

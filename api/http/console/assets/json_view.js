@@ -18,8 +18,23 @@ export function createJsonView(text, matches = []) {
     const index = shown[at];
     const line = lines[index];
     const isFolded = folded.has(index);
-    const fold = line.closes > 0 && element("button", { type: "button", class: "fold", "aria-expanded": String(!isFolded), "aria-label": "Fold", onclick: () => toggle(index) }, isFolded ? "▸" : "▾");
-    const rest = isFolded && [element("span", { class: "muted" }, ` … ${count(line.closes - index - 1)} lines `), coloured(lines[line.closes].part)];
+    const fold =
+      line.closes > 0 &&
+      element(
+        "button",
+        {
+          type: "button",
+          class: "fold",
+          "aria-expanded": String(!isFolded),
+          "aria-label": "Fold",
+          onclick: () => toggle(index),
+        },
+        isFolded ? "▸" : "▾",
+      );
+    const rest = isFolded && [
+      element("span", { class: "muted" }, ` … ${count(line.closes - index - 1)} lines `),
+      coloured(lines[line.closes].part),
+    ];
     const indent = { paddingLeft: `${2 + 2 * Math.min(line.depth, INDENTED_MAX)}ch` };
     return element("div", { style: indent }, fold, coloured(line.part), rest);
   });
@@ -30,7 +45,10 @@ export function createJsonView(text, matches = []) {
     let instant = null;
     const nodes = tokens.map(([kind, from, to], index) => {
       if (kind === "colon") return ": ";
-      const content = [marked(text, matches, from, Math.min(to, from + TEXT_MAX)), to - from > TEXT_MAX && `… ${count(to - from)} characters`];
+      const content = [
+        marked(text, matches, from, Math.min(to, from + TEXT_MAX)),
+        to - from > TEXT_MAX && `… ${count(to - from)} characters`,
+      ];
       if (kind === "word") return element("span", { class: "json-word" }, content);
       if (kind !== "string") return content;
       instant = instantOf(text.slice(from + 1, to - 1));

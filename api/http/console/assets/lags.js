@@ -26,7 +26,11 @@ export function growthOf(one) {
 /** Whether the lag grew with each sample of the last two minutes. That of a group that keeps up goes up and down with its commits. */
 export function isFallingBehind(one) {
   const earlier = one.samples.filter(({ timestamp }) => timestamp > Date.now() - TREND_MS).slice(0, -1);
-  return growthOf(one) >= STEADY && earlier.length > 0 && earlier.every(({ lag }, index) => lag < (earlier[index + 1] ?? one).lag);
+  return (
+    growthOf(one) >= STEADY &&
+    earlier.length > 0 &&
+    earlier.every(({ lag }, index) => lag < (earlier[index + 1] ?? one).lag)
+  );
 }
 
 export function growthText(perSecond, isAlarming = true) {
@@ -42,12 +46,41 @@ export function missingGroups({ is_complete }) {
 
 /** Columns for tables of lags. */
 export const LAG_COLUMNS = {
-  group: { title: "Group", cell: (one) => element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id), order: (one) => one.consumer_group_id },
-  topic: { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
+  group: {
+    title: "Group",
+    cell: (one) => element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id),
+    order: (one) => one.consumer_group_id,
+  },
+  topic: {
+    title: "Topic",
+    cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name),
+    order: (one) => one.topic_name,
+  },
   line: { title: "", cell: (one) => sparkline(pointsOf(one)), width: "100px", isWide: true },
-  lag: { title: "Lag", cell: (one) => count(one.lag), isNumber: true, width: "100px", order: (one) => one.lag, hint: "Consumer lag: records that the group has not read yet" },
-  growth: { title: "Change/s", cell: (one) => growthText(growthOf(one), isFallingBehind(one)), isNumber: true, width: "85px", order: growthOf, hint: "The change of the lag in the last two minutes" },
+  lag: {
+    title: "Lag",
+    cell: (one) => count(one.lag),
+    isNumber: true,
+    width: "100px",
+    order: (one) => one.lag,
+    hint: "Consumer lag: records that the group has not read yet",
+  },
+  growth: {
+    title: "Change/s",
+    cell: (one) => growthText(growthOf(one), isFallingBehind(one)),
+    isNumber: true,
+    width: "85px",
+    order: growthOf,
+    hint: "The change of the lag in the last two minutes",
+  },
 };
 
 /** A column for tables of groups, in which only queues have a value. */
-export const DEAD_COLUMN = { title: "Dead letters", cell: (one) => element("span", { class: one.dead_count > 0 && "warning-text" }, count(one.dead_count)), isNumber: true, width: "105px", order: (one) => one.dead_count, hint: "Jobs that failed for good, and wait to be retried or discarded" };
+export const DEAD_COLUMN = {
+  title: "Dead letters",
+  cell: (one) => element("span", { class: one.dead_count > 0 && "warning-text" }, count(one.dead_count)),
+  isNumber: true,
+  width: "105px",
+  order: (one) => one.dead_count,
+  hint: "Jobs that failed for good, and wait to be retried or discarded",
+};

@@ -30,7 +30,11 @@ export async function readSummary(group, filters, signal, onPage) {
       const id = JSON.stringify([one.kind, one.task]);
       const known = kinds.get(id) ?? { ...one, count: 0 };
       const names = [...new Set([...known.names, ...one.names])].filter((name) => name !== NO_TASK);
-      kinds.set(id, { ...(known.last_timestamp > one.last_timestamp ? known : one), count: known.count + one.count, names });
+      kinds.set(id, {
+        ...(known.last_timestamp > one.last_timestamp ? known : one),
+        count: known.count + one.count,
+        names,
+      });
       total += one.count;
     }
     letters = [...letters, ...page.letters].sort(newestFirst).slice(0, LETTERS_SHOWN);
@@ -59,12 +63,26 @@ export function kindList(kinds, act) {
       "li",
       {},
       element("b", {}, count(one.count)),
-      element("div", { title: one.example }, one.names.length > 0 && [element("strong", {}, one.names.join(", ")), " · "], one.kind, one.last_timestamp !== null && element("small", {}, "last at ", zonedTime(one.last_timestamp))),
+      element(
+        "div",
+        { title: one.example },
+        one.names.length > 0 && [element("strong", {}, one.names.join(", ")), " · "],
+        one.kind,
+        one.last_timestamp !== null && element("small", {}, "last at ", zonedTime(one.last_timestamp)),
+      ),
       element("button", { type: "button", onclick: () => act(one, false) }, "Retry these"),
       element("button", { type: "button", class: "danger", onclick: () => act(one, true) }, "Discard these"),
     );
-  const list = element("ul", { class: "failure-kinds", "aria-label": "Kinds of failure" }, kinds.slice(0, KINDS_SHOWN).map(item));
-  const more = element("div", {}, element("button", { type: "button", onclick: showAll }, `Show all ${count(kinds.length)} rows`));
+  const list = element(
+    "ul",
+    { class: "failure-kinds", "aria-label": "Kinds of failure" },
+    kinds.slice(0, KINDS_SHOWN).map(item),
+  );
+  const more = element(
+    "div",
+    {},
+    element("button", { type: "button", onclick: showAll }, `Show all ${count(kinds.length)} rows`),
+  );
   function showAll() {
     for (const one of kinds.slice(KINDS_SHOWN)) list.append(item(one));
     list.children[KINDS_SHOWN].querySelector("button").focus();

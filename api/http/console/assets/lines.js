@@ -9,7 +9,13 @@ const LINES_AROUND = 20;
 export function createLines(label, draw) {
   const above = element("div", { class: "space" });
   const below = element("div", { class: "space" });
-  const root = element("div", { class: "lines mono", tabindex: "0", role: "group", "aria-label": label, onscroll: () => schedule() });
+  const root = element("div", {
+    class: "lines mono",
+    tabindex: "0",
+    role: "group",
+    "aria-label": label,
+    onscroll: () => schedule(),
+  });
   let count = 0;
   let frame = 0;
 
@@ -24,7 +30,9 @@ export function createLines(label, draw) {
     const height = parseFloat(getComputedStyle(root).lineHeight) || 18;
     const isWhole = count <= ALL_MAX;
     const first = isWhole ? 0 : Math.max(0, Math.floor(root.scrollTop / height) - LINES_AROUND);
-    const last = isWhole ? count : Math.min(count, Math.ceil((root.scrollTop + root.clientHeight) / height) + LINES_AROUND);
+    const last = isWhole
+      ? count
+      : Math.min(count, Math.ceil((root.scrollTop + root.clientHeight) / height) + LINES_AROUND);
     above.style.height = `${first * height}px`;
     below.style.height = `${(count - last) * height}px`;
     const lines = [];
@@ -40,7 +48,13 @@ export function createLines(label, draw) {
       drawAll();
     },
     reveal(index) {
-      requestAnimationFrame(() => (root.scrollTop = Math.max(0, (index + 2) * parseFloat(getComputedStyle(root).lineHeight) - root.clientHeight)));
+      requestAnimationFrame(
+        () =>
+          (root.scrollTop = Math.max(
+            0,
+            (index + 2) * parseFloat(getComputedStyle(root).lineHeight) - root.clientHeight,
+          )),
+      );
     },
   };
 }

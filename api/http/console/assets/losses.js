@@ -21,7 +21,9 @@ async function countLosses(find) {
   try {
     for await (const sentence of find(read)) found.push(sentence);
   } catch (error) {
-    found.push(`Could not count what would be lost: ${signal.aborted ? "counting took more than 2 s" : error.message}.`);
+    found.push(
+      `Could not count what would be lost: ${signal.aborted ? "counting took more than 2 s" : error.message}.`,
+    );
   }
   return found.join(" ");
 }
@@ -35,8 +37,13 @@ export function lossesPart(find) {
 
 async function* recordLosses(read, topic) {
   const { data } = await read("listKafkaPartitions", { topic });
-  const known = data.filter((one) => one.high_watermark !== null).map((one) => one.high_watermark - one.log_start_offset);
-  const silent = known.length < data.length ? `, and ${counted(data.length - known.length, "partition")} whose leader does not respond` : "";
+  const known = data
+    .filter((one) => one.high_watermark !== null)
+    .map((one) => one.high_watermark - one.log_start_offset);
+  const silent =
+    known.length < data.length
+      ? `, and ${counted(data.length - known.length, "partition")} whose leader does not respond`
+      : "";
   // The markers of transactions and the holes of compaction take offsets too.
   const records = sum(known) ? `up to ${counted(sum(known), "record")}` : "no records";
   yield `Topic ${topic} has ${records}${silent}.`;
@@ -77,16 +84,24 @@ export async function* queueLosses(read, group) {
 async function* finishedJobLosses(read, topic, group, starts) {
   const { data } = await read("listKafkaPartitions", { topic });
   const lost = sum(data.map((one) => Math.max(0, (starts.get(one.partition_id) ?? 0) - one.log_start_offset)));
-  if (lost) yield `With retention.queue, topic ${topic} deletes all records before the first unfinished job of queue ${group}. About ${counted(lost, "record")} will go, even if a mirror or a backup has not copied them.`;
-  const others = (await read("listKraftConsumerLags", { topic })).data.map((one) => one.consumer_group_id).filter((one) => one !== group);
-  if (others.length > 0) yield `These groups read ${topic} too, and lose the records that ${group} finishes before them: ${others.slice(0, 10).join(", ")}${others.length > 10 ? " and more" : ""}.`;
+  if (lost)
+    yield `With retention.queue, topic ${topic} deletes all records before the first unfinished job of queue ${group}. About ${counted(lost, "record")} will go, even if a mirror or a backup has not copied them.`;
+  const others = (await read("listKraftConsumerLags", { topic })).data
+    .map((one) => one.consumer_group_id)
+    .filter((one) => one !== group);
+  if (others.length > 0)
+    yield `These groups read ${topic} too, and lose the records that ${group} finishes before them: ${others.slice(0, 10).join(", ")}${others.length > 10 ? " and more" : ""}.`;
 }
 
 /** What a reset deletes in the topics that name the group in retention.queue. `moves` are the rows of its dry run. */
 export async function* seekLosses(read, group, moves) {
-  for (const [topic, own] of Map.groupBy(moves.filter((one) => one.new_offset > (one.old_offset ?? 0)), (one) => one.topic_name)) {
+  for (const [topic, own] of Map.groupBy(
+    moves.filter((one) => one.new_offset > (one.old_offset ?? 0)),
+    (one) => one.topic_name,
+  )) {
     const { data } = await read("listKafkaTopicConfigs", { topic });
-    if (data.some((one) => one.name === QUEUE && one.value === group)) yield* finishedJobLosses(read, topic, group, new Map(own.map((one) => [one.partition_id, one.new_offset])));
+    if (data.some((one) => one.name === QUEUE && one.value === group))
+      yield* finishedJobLosses(read, topic, group, new Map(own.map((one) => [one.partition_id, one.new_offset])));
   }
 }
 
@@ -114,7 +129,9 @@ export async function settingLosses({ preview, topic }, name, value) {
   const key = RETENTION.exec(name)?.[2].replace(".", "_");
   if (!key || !preview) return "";
   return countLosses(async function* (read) {
-    const { warning } = await preview(read, { [key]: value }).catch((error) => (error.status === 400 ? {} : Promise.reject(error))); // saving says what is wrong
+    const { warning } = await preview(read, { [key]: value }).catch((error) =>
+      error.status === 400 ? {} : Promise.reject(error),
+    ); // saving says what is wrong
     if (warning) yield warning;
   });
 }

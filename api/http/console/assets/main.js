@@ -13,7 +13,11 @@ import { errorNotice, notice } from "./notices.js";
 import { learnNodes, login, logIn, logOut } from "./request.js";
 import { repeat } from "./store.js";
 
-const ALIASES = new Map([["", "overview"], ["messages", "topics"], ["cluster", "nodes"]]); // as in console_files.py
+const ALIASES = new Map([
+  ["", "overview"],
+  ["messages", "topics"],
+  ["cluster", "nodes"],
+]); // as in console_files.py
 const LEARN_EVERY_MS = 30_000;
 
 const root = document.getElementById("page");
@@ -58,7 +62,8 @@ async function openPage() {
   const { signal } = (opening = new AbortController());
   const name = nameIn(location);
   const link = links.find((one) => nameIn(one) === name);
-  for (const one of links) one === link ? one.setAttribute("aria-current", "page") : one.removeAttribute("aria-current");
+  for (const one of links)
+    one === link ? one.setAttribute("aria-current", "page") : one.removeAttribute("aria-current");
   if (login.get().refusal) return showLogin();
   if (!link) return showNoPage();
   try {
@@ -73,7 +78,10 @@ async function openPage() {
     const node = await findNode();
     if (signal.aborted) return;
     if (node !== HOME && node !== null) return location.assign(addressAt(node)); // it has the files that are missing
-    show(root, errorNotice({ message: `This page cannot be shown: ${error.message}` }, () => location.reload()));
+    show(
+      root,
+      errorNotice({ message: `This page cannot be shown: ${error.message}` }, () => location.reload()),
+    );
     throw error;
   }
 }
@@ -81,7 +89,14 @@ async function openPage() {
 function showNoPage() {
   document.title = "No such page · Kraft";
   const pages = links.map(({ href, textContent }) => element("a", { class: "button", href }, textContent));
-  show(root, emptyState("There is no such page", `The console has nothing at ${decodedPath()}. It has these pages:`, element("div", { class: "toolbar" }, pages)));
+  show(
+    root,
+    emptyState(
+      "There is no such page",
+      `The console has nothing at ${decodedPath()}. It has these pages:`,
+      element("div", { class: "toolbar" }, pages),
+    ),
+  );
 }
 
 function decodedPath() {
@@ -99,7 +114,12 @@ function showLogin() {
   document.title = "Log in · Kraft";
   delete root.dataset.page;
   const user = element("input", { name: "user", autocomplete: "username", required: true });
-  const password = element("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
+  const password = element("input", {
+    name: "password",
+    type: "password",
+    autocomplete: "current-password",
+    required: true,
+  });
   const token = takesTokens ? element("input", { name: "token", autocomplete: "off" }) : null;
   const problem = element("div", { role: "alert" });
   const button = element("button", { class: "primary" }, "Log in");
@@ -150,7 +170,17 @@ login.subscribe(({ user, refusal }) => {
     document.getElementById("session"),
     user && element("span", { class: "user" }, user),
     user && element("button", { type: "button", class: "plain", onclick: logOut }, "Log out"),
-    element("button", { type: "button", class: "plain theme", title: "Light or dark", "aria-label": "Light or dark", onclick: changeTheme }, "◐"),
+    element(
+      "button",
+      {
+        type: "button",
+        class: "plain theme",
+        title: "Light or dark",
+        "aria-label": "Light or dark",
+        onclick: changeTheme,
+      },
+      "◐",
+    ),
   );
   if (refusal === shownRefusal) return;
   shownRefusal = refusal;
@@ -174,7 +204,8 @@ const addressAt = (node) => node + location.href.slice(HOME.length);
 connection.subscribe(({ home, node }) => {
   const line = document.getElementById("connection");
   if (node === home) return show(line);
-  if (node === null) return show(line, notice("bad", "No node of the cluster responds. The page resumes as soon as a node does."));
+  if (node === null)
+    return show(line, notice("bad", "No node of the cluster responds. The page resumes as soon as a node does."));
   const there = element("a", { href: addressAt(node) }, nameOf(node));
   show(line, notice("warning", element("span", {}, `${nameOf(home)} does not respond. Switched to `, there, ".")));
 });
@@ -191,7 +222,8 @@ document.addEventListener("click", (event) => {
 
 document.addEventListener("keydown", (event) => {
   if (event.key === "ArrowDown" && event.target.type === "search") return goToList(event);
-  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog")) return;
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog"))
+    return;
   const search = root.querySelector("input[type=search]");
   if (!search) return;
   event.preventDefault();

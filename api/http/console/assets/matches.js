@@ -15,7 +15,11 @@ export function matchesIn(text, { filter, text: wanted, hasCase }, place, name =
   const [, path, operator, value] = CONDITION.exec(wanted).map((part = "") => fold(part.trim()));
   if (filter === "header") return place === "header" && fold(name) === unquoted(path) ? [[0, text.length]] : [];
   if (place !== "value" || !beginsAsDocument(text)) return [];
-  const names = path.replace(/^\$\.?|["']|\[(-?\d+|\*)\]/g, "").split(/[.[\]]+/).filter((step) => !/^(-?\d+|\*|)$/.test(step)).join(".");
+  const names = path
+    .replace(/^\$\.?|["']|\[(-?\d+|\*)\]/g, "")
+    .split(/[.[\]]+/)
+    .filter((step) => !/^(-?\d+|\*|)$/.test(step))
+    .join(".");
   const fields = [];
   for (const { steps, from, to } of fieldsOf(text)) {
     const isNamed = fold(steps.filter((step) => typeof step === "string").join(".")) === names;
@@ -39,7 +43,9 @@ function placesOf(wanted, text, hasCase) {
   const literal = (part) => part.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
   const escaped = (one) => (one === '"' ? one : `u${one.charCodeAt(0).toString(16).padStart(4, "0")}`);
   const cases = (one) => [...new Set(hasCase ? [one] : [one.toLowerCase(), one.toUpperCase()])];
-  const spellings = wanted.split("").map((one) => `(?:${literal(one)}|\\\\{1,7}(?:${cases(one).map(escaped).join("|")}))`);
+  const spellings = wanted
+    .split("")
+    .map((one) => `(?:${literal(one)}|\\\\{1,7}(?:${cases(one).map(escaped).join("|")}))`);
   const found = [];
   for (const match of text.matchAll(new RegExp(spellings.join(""), hasCase ? "g" : "gi"))) {
     if (found.push([match.index, match.index + match[0].length]) === MATCHES_MAX) break;

@@ -4,7 +4,18 @@ import { textOf, toBase64 } from "./octets.js";
 
 const DEPTH_MAX = 100;
 const TIMESTAMP = -1;
-const NUMBERS = [["Float32", 4], ["Float64", 8], ["Uint8", 1], ["Uint16", 2], ["Uint32", 4], ["BigUint64", 8], ["Int8", 1], ["Int16", 2], ["Int32", 4], ["BigInt64", 8]];
+const NUMBERS = [
+  ["Float32", 4],
+  ["Float64", 8],
+  ["Uint8", 1],
+  ["Uint16", 2],
+  ["Uint32", 4],
+  ["BigUint64", 8],
+  ["Int8", 1],
+  ["Int16", 2],
+  ["Int32", 4],
+  ["BigInt64", 8],
+];
 
 /** Throws why the bytes are none. `isCut`: they are only the beginning, and so is the text. */
 export function messagePackText(octets, isCut = false) {
@@ -30,10 +41,21 @@ export function messagePackText(octets, isCut = false) {
 
   function extension(count) {
     const [type, start] = [view.getInt8(skip(1)), skip(count)];
-    if (type !== TIMESTAMP || ![4, 8, 12].includes(count)) return (text += `{"extension":${type},"data":"${toBase64(octets.subarray(start, at))}"}`);
+    if (type !== TIMESTAMP || ![4, 8, 12].includes(count))
+      return (text += `{"extension":${type},"data":"${toBase64(octets.subarray(start, at))}"}`);
     const first = view.getUint32(start);
-    const [seconds, nanoseconds] = count === 4 ? [first, 0] : count === 8 ? [(first & 3) * 2 ** 32 + view.getUint32(start + 4), first >>> 2] : [Number(view.getBigInt64(start + 4)), first];
-    text += JSON.stringify(new Date(seconds * 1000)).replace("000Z", `${String(nanoseconds).padStart(9, "0").replace(/(000){1,2}$/, "")}Z`);
+    const [seconds, nanoseconds] =
+      count === 4
+        ? [first, 0]
+        : count === 8
+          ? [(first & 3) * 2 ** 32 + view.getUint32(start + 4), first >>> 2]
+          : [Number(view.getBigInt64(start + 4)), first];
+    text += JSON.stringify(new Date(seconds * 1000)).replace(
+      "000Z",
+      `${String(nanoseconds)
+        .padStart(9, "0")
+        .replace(/(000){1,2}$/, "")}Z`,
+    );
   }
 
   function items(count, depth, isMap) {
@@ -86,6 +108,7 @@ export function messagePackText(octets, isCut = false) {
 /** A float of 32 bits with the fewest digits that name it. */
 function numberText(number, isShort) {
   if (typeof number === "number" && !Number.isFinite(number)) return `"${number}"`;
-  for (let digits = 1; isShort && digits < 9; digits++) if (Math.fround(number.toPrecision(digits)) === number) return String(Number(number.toPrecision(digits)));
+  for (let digits = 1; isShort && digits < 9; digits++)
+    if (Math.fround(number.toPrecision(digits)) === number) return String(Number(number.toPrecision(digits)));
   return String(number);
 }

@@ -31,14 +31,27 @@ export function open(root, route) {
 /** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories`, `busy` and `memory`. */
 async function readNodes(signal) {
   const ask = (operation, values = {}) => call(operation, values, { signal });
-  const [brokers, quorum, disks, versions, rates] = await Promise.all([ask("listKafkaBrokers"), ask("getKraftQuorum"), ask("listKraftLogDirectories"), ask("listKraftBrokerVersions"), ask("listKraftBrokerRates", { seconds: 1 })]);
+  const [brokers, quorum, disks, versions, rates] = await Promise.all([
+    ask("listKafkaBrokers"),
+    ask("getKraftQuorum"),
+    ask("listKraftLogDirectories"),
+    ask("listKraftBrokerVersions"),
+    ask("listKraftBrokerRates", { seconds: 1 }),
+  ]);
   const nodes = brokers.data.map((broker) => {
     const isIt = (one) => one.broker_id === broker.broker_id;
     const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
     const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "observer";
     const directories = disks.data.find(isIt)?.log_directories;
     const memory = { used: rates.data.find(isIt)?.memory_used_bytes, limit: rates.data.find(isIt)?.memory_limit_bytes };
-    return { ...broker, role, directories, memory, busy: rates.data.find(isIt)?.busy_percent ?? null, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
+    return {
+      ...broker,
+      role,
+      directories,
+      memory,
+      busy: rates.data.find(isIt)?.busy_percent ?? null,
+      version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–"),
+    };
   });
   return { quorum, nodes };
 }
@@ -46,10 +59,18 @@ async function readNodes(signal) {
 /** A leader of an older release sends no `observers`, `wanted_voters` or `generation`. */
 function quorumTiles({ leader_id, term, voters, observers, wanted_voters, generation }) {
   return tiles([
-    ["Controller", leader_id === null ? element("span", { class: "bad-text" }, "none") : `node ${leader_id}`, "The leader of the metadata quorum"],
+    [
+      "Controller",
+      leader_id === null ? element("span", { class: "bad-text" }, "none") : `node ${leader_id}`,
+      "The leader of the metadata quorum",
+    ],
     ["Term", count(term), "The Raft term, which grows with each election"],
     ["Voters", count(voters.length)],
-    ["Wanted voters", wanted_voters === 0 ? "manual" : count(wanted_voters), "The number of voters that automatic repair maintains"],
+    [
+      "Wanted voters",
+      wanted_voters === 0 ? "manual" : count(wanted_voters),
+      "The number of voters that automatic repair maintains",
+    ],
     ["Observers", count(observers?.length), "Running nodes that keep the metadata without a vote"],
     ["Recoveries", count(generation), "How often the quorum was recovered after it lost a majority of its voters"],
   ]);
@@ -64,16 +85,75 @@ function openList(root, route) {
     label: "Nodes",
     onOpen: (one) => route.go(nodeAddress(one.broker_id)),
     columns: [
-      { title: "Node", cell: (one) => [element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`), " ", stateBadge(one)], order: (one) => one.broker_id, width: "min(175px, 46vw)" },
-      { title: "Role", cell: (one) => one.role, order: (one) => one.role, width: "min(100px, 22vw)", hint: "Every node is a broker. Voters elect one of them as the controller" },
+      {
+        title: "Node",
+        cell: (one) => [
+          element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`),
+          " ",
+          stateBadge(one),
+        ],
+        order: (one) => one.broker_id,
+        width: "min(175px, 46vw)",
+      },
+      {
+        title: "Role",
+        cell: (one) => one.role,
+        order: (one) => one.role,
+        width: "min(100px, 22vw)",
+        hint: "Every node is a broker. Voters elect one of them as the controller",
+      },
       { title: "Version", cell: (one) => one.version, isWide: true, width: "85px", order: (one) => one.version },
       { title: "Address", cell: (one) => [`${one.host}:${one.port} `, one.rack && badge(one.rack)], isWide: true },
-      { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "65px", order: (one) => one.leaders_count, hint: "The number of partitions that this node leads" },
-      { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
-      { title: "Out of sync", cell: behindCell, isNumber: true, isWide: true, width: "100px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
-      { title: "Busy", cell: busyCell, isNumber: true, isWide: true, width: "65px", order: (one) => one.busy ?? -1, hint: BUSY_HINT },
-      { title: "Memory", cell: memoryCell, isNumber: true, isWide: true, width: "150px", order: (one) => one.memory.used ?? -1, hint: MEMORY_HINT },
-      { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(200px, 30vw)", hint: "Space used, over all log directories" },
+      {
+        title: "Leads",
+        cell: (one) => count(one.leaders_count),
+        isNumber: true,
+        isWide: true,
+        width: "65px",
+        order: (one) => one.leaders_count,
+        hint: "The number of partitions that this node leads",
+      },
+      {
+        title: "Replicas",
+        cell: (one) => count(one.replicas_count),
+        isNumber: true,
+        isWide: true,
+        width: "85px",
+        order: (one) => one.replicas_count,
+      },
+      {
+        title: "Out of sync",
+        cell: behindCell,
+        isNumber: true,
+        isWide: true,
+        width: "100px",
+        order: (one) => one.out_of_sync_replicas_count,
+        hint: "Replicas that are not in sync",
+      },
+      {
+        title: "Busy",
+        cell: busyCell,
+        isNumber: true,
+        isWide: true,
+        width: "65px",
+        order: (one) => one.busy ?? -1,
+        hint: BUSY_HINT,
+      },
+      {
+        title: "Memory",
+        cell: memoryCell,
+        isNumber: true,
+        isWide: true,
+        width: "150px",
+        order: (one) => one.memory.used ?? -1,
+        hint: MEMORY_HINT,
+      },
+      {
+        title: "Disk",
+        cell: (one) => diskCell(one.directories),
+        width: "min(200px, 30vw)",
+        hint: "Space used, over all log directories",
+      },
     ],
   });
 
@@ -84,7 +164,16 @@ function openList(root, route) {
   }
 
   const charts = createCharts(() => true);
-  show(root, pageHead(title), problem, verdict, figures, element("div", { class: "pane" }, table.root), troubles.root, charts.root);
+  show(
+    root,
+    pageHead(title),
+    problem,
+    verdict,
+    figures,
+    element("div", { class: "pane" }, table.root),
+    troubles.root,
+    charts.root,
+  );
   const loading = keepLoaded(problem, load, LOAD_MS);
   const unsubscribe = health.subscribe((state) => {
     if (state === null || state.error) return;
@@ -113,17 +202,47 @@ function openNode(root, route, id) {
   async function load(signal) {
     const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
-    const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
-    show(figures, tiles([...facts, ["Busy", busyCell(node), BUSY_HINT], ["Memory", memoryCell(node), MEMORY_HINT], ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
+    const facts = [
+      ["State", stateBadge(node)],
+      ["Role", node.role],
+      ["Version", node.version],
+      ["Rack", node.rack ?? "–"],
+    ];
+    show(
+      figures,
+      tiles([
+        ...facts,
+        ["Busy", busyCell(node), BUSY_HINT],
+        ["Memory", memoryCell(node), MEMORY_HINT],
+        ["Leads", count(node.leaders_count)],
+        ["Replicas", count(node.replicas_count)],
+        ["Out of sync", behindCell(node), "Replicas that are not in sync"],
+      ]),
+    );
     const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
-    show(addresses, listeners.map(([name, at]) => [element("dt", {}, name), element("dd", { class: "mono" }, `${at.host}:${at.port}`)]));
+    show(
+      addresses,
+      listeners.map(([name, at]) => [
+        element("dt", {}, name),
+        element("dd", { class: "mono" }, `${at.host}:${at.port}`),
+      ]),
+    );
     disks.setRows(node.directories ?? []);
   }
 
   const charts = createCharts((series) => String(series.id) === id);
   const settings = createNodeSettings(id);
   route.setTitle(`Node ${id}`);
-  show(root, pageHead(trail(title, pageAddress("nodes"), `node ${id}`)), problem, figures, addresses, pane("Disks", disks.root), charts.root, pane("Settings", settings.root));
+  show(
+    root,
+    pageHead(trail(title, pageAddress("nodes"), `node ${id}`)),
+    problem,
+    figures,
+    addresses,
+    pane("Disks", disks.root),
+    charts.root,
+    pane("Settings", settings.root),
+  );
   const loading = keepLoaded(problem, load, LOAD_MS);
   return () => [loading, charts, settings].forEach((one) => one.end());
 }
@@ -131,7 +250,11 @@ function openNode(root, route, id) {
 function createCharts(isShown) {
   const traffic = createTraffic();
   const charts = CHARTS.map(([name, options]) => [name, createChart(options)]);
-  const root = element("div", { class: "pair" }, charts.map(([, chart]) => chart.root));
+  const root = element(
+    "div",
+    { class: "pair" },
+    charts.map(([, chart]) => chart.root),
+  );
 
   async function load(signal) {
     await traffic.load(signal);
@@ -146,7 +269,11 @@ function createCharts(isShown) {
 }
 
 function stateBadge(node) {
-  return node.is_fenced ? badge("offline", "bad") : node.is_draining ? badge("stopping", "warning") : badge("online", "good");
+  return node.is_fenced
+    ? badge("offline", "bad")
+    : node.is_draining
+      ? badge("stopping", "warning")
+      : badge("online", "good");
 }
 
 function behindCell({ out_of_sync_replicas_count: behind }) {
@@ -154,13 +281,17 @@ function behindCell({ out_of_sync_replicas_count: behind }) {
 }
 
 function busyCell({ busy }) {
-  return busy === null ? "–" : element("span", { class: busy > 90 ? "bad-text" : busy > 60 && "warning-text" }, `${Math.round(busy)}%`);
+  return busy === null
+    ? "–"
+    : element("span", { class: busy > 90 ? "bad-text" : busy > 60 && "warning-text" }, `${Math.round(busy)}%`);
 }
 
 /** Shows MiB, as `kraft status` does, because the limits of containers are set in that unit. */
 function memoryCell({ memory: { used, limit } }) {
   const mib = (size) => count(Math.floor(size / 2 ** 20));
-  return used && limit ? element("span", { class: used > 0.85 * limit && "bad-text" }, `${mib(used)}/${mib(limit)} MiB`) : "–";
+  return used && limit
+    ? element("span", { class: used > 0.85 * limit && "bad-text" }, `${mib(used)}/${mib(limit)} MiB`)
+    : "–";
 }
 
 function diskCell(directories) {

@@ -37,6 +37,10 @@ export async function attempt(root, load) {
   try {
     await load();
   } catch (error) {
-    if (error.name !== "AbortError") show(root, errorNotice(error, () => attempt(root, load)));
+    if (error.name !== "AbortError")
+      show(
+        root,
+        errorNotice(error, () => attempt(root, load)),
+      );
   }
 }

@@ -28,7 +28,8 @@ function possibleSchemaOf(octets) {
 }
 
 /** The same, but 8 bytes are a number, unless JSON follows the id. */
-export const schemaOf = (octets) => (octets.length === 8 && jsonAfterSchema(octets) === null ? null : possibleSchemaOf(octets));
+export const schemaOf = (octets) =>
+  octets.length === 8 && jsonAfterSchema(octets) === null ? null : possibleSchemaOf(octets);
 
 /** The JSON behind the id, or null. Avro may begin as JSON does. */
 export function jsonAfterSchema(octets) {

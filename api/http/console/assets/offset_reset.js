@@ -20,7 +20,11 @@ const ALL = "";
 
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
 export async function resetOffsets(group, topics, { isQueue }) {
-  const topic = select({ onchange: preview }, [[ALL, "All topics of the group"], ...topics.map((one) => [one, one])], ALL);
+  const topic = select(
+    { onchange: preview },
+    [[ALL, "All topics of the group"], ...topics.map((one) => [one, one])],
+    ALL,
+  );
   const target = select({ onchange: onTarget }, TARGETS, "earliest");
   const value = element("input", { oninput: debounce(preview, 300) });
   const zone = element("span");
@@ -68,12 +72,25 @@ export async function resetOffsets(group, topics, { isQueue }) {
         { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "85px" },
         { title: "Current offset", cell: (one) => count(one.old_offset), isNumber: true },
         { title: "New offset", cell: (one) => count(one.new_offset), isNumber: true },
-        { title: "Reads again", cell: (one) => (one.old_offset === null ? "–" : count(one.old_offset - one.new_offset)), isNumber: true, hint: "A negative number means that records are skipped" },
+        {
+          title: "Reads again",
+          cell: (one) => (one.old_offset === null ? "–" : count(one.old_offset - one.new_offset)),
+          isNumber: true,
+          hint: "A negative number means that records are skipped",
+        },
       ],
     });
     table.setRows(moved);
-    const text = moved.length === 0 ? "Nothing would change." : `${count(moved.length)} of ${count(data.length)} partitions would change:`;
-    show(place, element("p", {}, text), moved.length > 0 && table.root, isQueue && lossesPart((read) => seekLosses(read, group, moved)));
+    const text =
+      moved.length === 0
+        ? "Nothing would change."
+        : `${count(moved.length)} of ${count(data.length)} partitions would change:`;
+    show(
+      place,
+      element("p", {}, text),
+      moved.length > 0 && table.root,
+      isQueue && lossesPart((read) => seekLosses(read, group, moved)),
+    );
   }
 
   preview();
@@ -82,13 +99,20 @@ export async function resetOffsets(group, topics, { isQueue }) {
     action: "Reset offsets",
     isWide: true,
     isDangerous: true,
-    fields: [element("div", { class: "columns" }, field("Topic", topic), field("Read again from", target), valueField), place],
+    fields: [
+      element("div", { class: "columns" }, field("Topic", topic), field("Read again from", target), valueField),
+      place,
+    ],
     submit: async () => {
       const body = wanted();
       if (body === null) throw new Error("Enter the new position.");
       const reset = (sent) => call("resetKafkaConsumerGroupOffsets", { group }, { body: sent, isRead: sent.dry_run });
       const { data } = await reset({ ...body, dry_run: true });
-      const offsets = data.map(({ topic_name, partition_id, new_offset }) => ({ topic_name, partition_id, offset: new_offset }));
+      const offsets = data.map(({ topic_name, partition_id, new_offset }) => ({
+        topic_name,
+        partition_id,
+        offset: new_offset,
+      }));
       return reset({ offsets }).catch(orElse(() => reset(body)));
     },
   });

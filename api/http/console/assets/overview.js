@@ -40,14 +40,50 @@ export function open(root) {
     show(
       figures,
       tiles([
-        ["Nodes", element("a", { href: pageAddress("nodes"), class: state.fenced_brokers.length > 0 && "bad-text" }, nodes), "Nodes that are online"],
-        ["Topics", element("a", { href: pageAddress("topics") }, count(ownTopicsCount(state))), "Not counting internal topics"],
-        ["Partitions", [count(state.partitions_count - internalCount), internalCount > 0 && element("small", {}, ` + ${count(internalCount)} internal`)], "Internal partitions hold the cluster's own state, such as committed offsets"],
-        ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "Partitions that can be neither written nor read. Includes internal partitions"],
-        ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "Partitions that reject writes with acks=all. Includes internal partitions"],
-        ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "Partitions with a replica that is offline or behind. Includes internal partitions"],
+        [
+          "Nodes",
+          element("a", { href: pageAddress("nodes"), class: state.fenced_brokers.length > 0 && "bad-text" }, nodes),
+          "Nodes that are online",
+        ],
+        [
+          "Topics",
+          element("a", { href: pageAddress("topics") }, count(ownTopicsCount(state))),
+          "Not counting internal topics",
+        ],
+        [
+          "Partitions",
+          [
+            count(state.partitions_count - internalCount),
+            internalCount > 0 && element("small", {}, ` + ${count(internalCount)} internal`),
+          ],
+          "Internal partitions hold the cluster's own state, such as committed offsets",
+        ],
+        [
+          "Without a leader",
+          alarm(state.leaderless_partitions_count, "bad"),
+          "Partitions that can be neither written nor read. Includes internal partitions",
+        ],
+        [
+          "Below min ISR",
+          alarm(state.under_min_isr_partitions_count, "bad"),
+          "Partitions that reject writes with acks=all. Includes internal partitions",
+        ],
+        [
+          "Under-replicated",
+          alarm(state.under_replicated_partitions_count, "warning"),
+          "Partitions with a replica that is offline or behind. Includes internal partitions",
+        ],
         ["Records/s", rate(rates), "Records written per second, not counting internal topics"],
-        ...(store ? [["Remote storage", bytes(store.size_bytes), `${bytes(store.waiting_bytes)} more wait for their upload`], ["Checkpoint age", duration(store.checkpoint_age_ms), "If all nodes were lost, the changes since this checkpoint would be lost too"]] : []),
+        ...(store
+          ? [
+              ["Remote storage", bytes(store.size_bytes), `${bytes(store.waiting_bytes)} more wait for their upload`],
+              [
+                "Checkpoint age",
+                duration(store.checkpoint_age_ms),
+                "If all nodes were lost, the changes since this checkpoint would be lost too",
+              ],
+            ]
+          : []),
       ]),
     );
   }
@@ -55,9 +91,36 @@ export function open(root) {
   function showHealth(state) {
     showFigures();
     if (state === null) return;
-    if (state.error) return show(verdict, state.error.status === 403 ? notice("", `Health and traffic are not shown: ${state.error.message}.`) : errorNotice(state.error));
-    const isWell = state.healthy && notice("good", element("span", {}, element("b", {}, "The cluster is healthy. "), "Every partition has a leader, and all replicas are in sync."));
-    const isNew = ownTopicsCount(state) === 0 && notice("", element("span", {}, "There is no topic yet: create one under ", element("a", { href: pageAddress("topics") }, "Topics"), ", or connect a client."));
+    if (state.error)
+      return show(
+        verdict,
+        state.error.status === 403
+          ? notice("", `Health and traffic are not shown: ${state.error.message}.`)
+          : errorNotice(state.error),
+      );
+    const isWell =
+      state.healthy &&
+      notice(
+        "good",
+        element(
+          "span",
+          {},
+          element("b", {}, "The cluster is healthy. "),
+          "Every partition has a leader, and all replicas are in sync.",
+        ),
+      );
+    const isNew =
+      ownTopicsCount(state) === 0 &&
+      notice(
+        "",
+        element(
+          "span",
+          {},
+          "There is no topic yet: create one under ",
+          element("a", { href: pageAddress("topics") }, "Topics"),
+          ", or connect a client.",
+        ),
+      );
     show(verdict, isWell, isNew, verdictOf(state));
     troubles.showState(state);
   }
@@ -69,7 +132,17 @@ export function open(root) {
   const lagging = createLaggingGroups();
   const parts = [traffic, createBusiestTopics(), lagging, createQueues(lagging.largestLags), createAddresses()];
   const [, topics, groups, queues, addresses] = parts.map((one) => one.root);
-  show(root, pageHead(title), verdict, figures, traffic.root, element("div", { class: "pair" }, topics, groups), queues, troubles.root, addresses);
+  show(
+    root,
+    pageHead(title),
+    verdict,
+    figures,
+    traffic.root,
+    element("div", { class: "pair" }, topics, groups),
+    queues,
+    troubles.root,
+    addresses,
+  );
   const unsubscribe = health.subscribe(showHealth);
   return () => {
     unsubscribe();
@@ -90,7 +163,14 @@ function createTrafficCharts(onRate) {
     const written = [{ name: "", points: traffic.total("records_in_per_s", "internal_records_in_per_s") }];
     const remark = traffic.silentIds().length > 0 && `without node ${traffic.silentIds().join(", ")}`;
     messages.setSeries(written, lastHour(written), remark);
-    volume.setSeries([{ name: "written", points: traffic.total("bytes_in_per_s", "internal_bytes_in_per_s") }, { name: "read", points: traffic.total("bytes_out_per_s") }], lastHour(written), remark);
+    volume.setSeries(
+      [
+        { name: "written", points: traffic.total("bytes_in_per_s", "internal_bytes_in_per_s") },
+        { name: "read", points: traffic.total("bytes_out_per_s") },
+      ],
+      lastHour(written),
+      remark,
+    );
     onRate(written[0].points.at(-1)?.[1]);
   }
 
@@ -104,7 +184,13 @@ function createBusiestTopics() {
     empty: "No topic has traffic now",
     columns: [
       { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name) }, one.topic_name) },
-      { title: "Records/s", cell: (one) => rate(one.records_in_per_s), isNumber: true, width: "100px", hint: "Records written per second, in the last 30 seconds" },
+      {
+        title: "Records/s",
+        cell: (one) => rate(one.records_in_per_s),
+        isNumber: true,
+        width: "100px",
+        hint: "Records written per second, in the last 30 seconds",
+      },
       { title: "Written/s", cell: (one) => bytes(one.bytes_in_per_s), isNumber: true, width: "100px" },
       { title: "Read/s", cell: (one) => bytes(one.bytes_out_per_s), isNumber: true, width: "100px", isWide: true },
     ],
@@ -115,7 +201,11 @@ function createBusiestTopics() {
     table.setRows(data.filter((one) => !one.topic_name.startsWith("__")).slice(0, ROWS));
   }
 
-  const root = pane(["Busiest topics", element("a", { href: pageAddress("topics") }, "All topics")], problem, table.root);
+  const root = pane(
+    ["Busiest topics", element("a", { href: pageAddress("topics") }, "All topics")],
+    problem,
+    table.root,
+  );
   return { root, end: keepLoaded(problem, load, RATES_MS).end };
 }
 
@@ -124,7 +214,11 @@ function createLaggingGroups() {
   const missing = element("div");
   const { group, topic, line, lag, growth } = LAG_COLUMNS;
   let latest = null; // the promise of the latest response
-  const table = createTable({ label: "Consumer lag", empty: "No group has lag", columns: [group, { ...topic, isWide: true }, line, lag, growth] });
+  const table = createTable({
+    label: "Consumer lag",
+    empty: "No group has lag",
+    columns: [group, { ...topic, isWide: true }, line, lag, growth],
+  });
 
   /** Those that fall behind come first: a large lag that shrinks needs no help. One that is unknown now stays listed. */
   async function load(signal) {
@@ -143,7 +237,12 @@ function createLaggingGroups() {
     return new Map(data.toReversed().map((one) => [one.consumer_group_id, one.lag]));
   }
 
-  const root = pane(["Consumer lag", element("a", { href: pageAddress("groups") }, "All groups")], problem, table.root, missing);
+  const root = pane(
+    ["Consumer lag", element("a", { href: pageAddress("groups") }, "All groups")],
+    problem,
+    table.root,
+    missing,
+  );
   return { root, largestLags, end: keepLoaded(problem, load, LAGS_MS).end };
 }
 
@@ -175,8 +274,17 @@ function createAddresses() {
   async function load(signal) {
     const { cluster_id, listeners } = await call("getKafkaCluster", {}, { signal });
     const forClients = listeners.filter((one) => !one.is_for_replication);
-    const kafka = (forClients.length ? forClients : listeners).map((one) => [`Kafka clients, ${one.security_protocol}`, one.bootstrap_servers.join(",")]);
-    show(facts, [...kafka, ["HTTP and schema registry", HOME], ["Cluster id", cluster_id]].map(([name, value]) => [element("dt", {}, name), element("dd", { class: "mono" }, value)]));
+    const kafka = (forClients.length ? forClients : listeners).map((one) => [
+      `Kafka clients, ${one.security_protocol}`,
+      one.bootstrap_servers.join(","),
+    ]);
+    show(
+      facts,
+      [...kafka, ["HTTP and schema registry", HOME], ["Cluster id", cluster_id]].map(([name, value]) => [
+        element("dt", {}, name),
+        element("dd", { class: "mono" }, value),
+      ]),
+    );
   }
 
   return { root, end: keepLoadedIfAllowed(root, load, CLUSTER_MS).end };

@@ -22,10 +22,18 @@ const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" }
 
 export const jobName = (topic, partition, offset) => `${topic}-${partition} at ${offset}`;
 /** A link to the record of a job. */
-export const jobLink = (topic, partition, offset) => element("a", { href: recordAddress(topic, partition, offset) }, jobName(topic, partition, offset));
+export const jobLink = (topic, partition, offset) =>
+  element("a", { href: recordAddress(topic, partition, offset) }, jobName(topic, partition, offset));
 export const textCell = (text) => (text ? element("span", { title: text }, text) : "–");
 /** A part of a dialog for a user's text, which may be long. */
-export const textSection = (title, text) => text && element("section", { class: "field", "aria-label": title }, element("span", {}, title), element("pre", { class: "wrapped", tabindex: "0" }, text));
+export const textSection = (title, text) =>
+  text &&
+  element(
+    "section",
+    { class: "field", "aria-label": title },
+    element("span", {}, title),
+    element("pre", { class: "wrapped", tabindex: "0" }, text),
+  );
 
 /** A key or value, of which the page may have only the beginning. The link to its record leads to the rest. */
 export function contentText(part) {
@@ -52,16 +60,35 @@ export function payloadCell(value) {
   const text = contentText(value);
   const name = taskName(text);
   if (!name) return textCell(text);
-  return element("span", { title: text }, element("strong", {}, name), " ", text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"\})?$/, "$1"));
+  return element(
+    "span",
+    { title: text },
+    element("strong", {}, name),
+    " ",
+    text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"\})?$/, "$1"),
+  );
 }
 
 export const taskSection = (value) => textSection("Task", taskName(contentText(value)));
 
 /** Columns for lists of jobs. On a phone each row is a card, in which `area` says where a cell stands. */
-export const cardColumn = (title, area, cell, more) => ({ title, cell, class: `${area} ${["key", "payload"].includes(area) ? "mono" : ""}`, ...more });
-export const detailsColumn = (open) => cardColumn("", "action", (row) => element("button", { type: "button", onclick: () => open(row) }, "Details"), { width: "100px" });
+export const cardColumn = (title, area, cell, more) => ({
+  title,
+  cell,
+  class: `${area} ${["key", "payload"].includes(area) ? "mono" : ""}`,
+  ...more,
+});
+export const detailsColumn = (open) =>
+  cardColumn("", "action", (row) => element("button", { type: "button", onclick: () => open(row) }, "Details"), {
+    width: "100px",
+  });
 
-const chosen = ({ topic_name, partition_id, offset, delivery_count }) => ({ topic_name, partition_id, offset, delivery_count });
+const chosen = ({ topic_name, partition_id, offset, delivery_count }) => ({
+  topic_name,
+  partition_id,
+  offset,
+  delivery_count,
+});
 
 function timeText({ running_ms, next_try_ms }) {
   if (running_ms !== null) return `for ${duration(running_ms)}`;
@@ -81,9 +108,19 @@ function createRecordCells() {
     });
   }
 
-  const draw = (name) => ({ error, ...record }) =>
-    error ? element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read") : name === "value" ? payloadCell(record.value) : textCell(contentText(record.key));
-  const cell = createLazyCells({ read: (positions) => Promise.all(positions.map(read)), together: RECORDS_AT_ONCE, freshMs: RECORD_FRESH_MS });
+  const draw =
+    (name) =>
+    ({ error, ...record }) =>
+      error
+        ? element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read")
+        : name === "value"
+          ? payloadCell(record.value)
+          : textCell(contentText(record.key));
+  const cell = createLazyCells({
+    read: (positions) => Promise.all(positions.map(read)),
+    together: RECORDS_AT_ONCE,
+    freshMs: RECORD_FRESH_MS,
+  });
   return (job, name) => cell(JSON.stringify([job.topic_name, job.partition_id, job.offset]), draw(name));
 }
 
@@ -94,7 +131,8 @@ export function createJobs(group, onChange) {
   let deliveriesMax = null;
   const open = (job) => openJob(group, job, deliveriesMax, onChange);
   const finder = createFinder(group, open);
-  const waitText = (job) => (typeof job.blocked_by_offset === "number" ? `blocked by ${job.blocked_by_offset}` : timeText(job));
+  const waitText = (job) =>
+    typeof job.blocked_by_offset === "number" ? `blocked by ${job.blocked_by_offset}` : timeText(job);
   const table = createTable({
     label: "Jobs",
     empty: "No job is running, delayed or blocked",
@@ -103,13 +141,33 @@ export function createJobs(group, onChange) {
       cardColumn("Job", "job", (job) => jobLink(job.topic_name, job.partition_id, job.offset), { width: "15%" }),
       cardColumn("Key", "key", (job) => recordCell(job, "key"), { width: "9%", isWide: true }),
       cardColumn("Payload", "payload", (job) => recordCell(job, "value")),
-      cardColumn("State", "state", (job) => [badge(job.state, KINDS[job.state]), " ", waitText(job)], { order: (job) => job.state, width: "210px" }),
-      { title: "Deliveries", cell: (job) => `${job.delivery_count} of ${deliveriesMax}`, order: (job) => job.delivery_count, isNumber: true, isWide: true, width: "90px" },
-      cardColumn("Last failure, or why it waits", "reason", (job) => textCell([job.reason, job.note].filter(Boolean).join(" · "))),
+      cardColumn("State", "state", (job) => [badge(job.state, KINDS[job.state]), " ", waitText(job)], {
+        order: (job) => job.state,
+        width: "210px",
+      }),
+      {
+        title: "Deliveries",
+        cell: (job) => `${job.delivery_count} of ${deliveriesMax}`,
+        order: (job) => job.delivery_count,
+        isNumber: true,
+        isWide: true,
+        width: "90px",
+      },
+      cardColumn("Last failure, or why it waits", "reason", (job) =>
+        textCell([job.reason, job.note].filter(Boolean).join(" · ")),
+      ),
       detailsColumn(open),
     ],
   });
-  const runAll = element("button", { type: "button", hidden: true, onclick: () => runAllNow(group).then(onChange, (error) => announce(error.message, "bad")) }, "Run delayed jobs now");
+  const runAll = element(
+    "button",
+    {
+      type: "button",
+      hidden: true,
+      onclick: () => runAllNow(group).then(onChange, (error) => announce(error.message, "bad")),
+    },
+    "Run delayed jobs now",
+  );
   const root = pane(["Jobs", runAll], table.root, remarks, finder.root);
   root.classList.add("is-low", "has-cards");
 
@@ -117,12 +175,17 @@ export function createJobs(group, onChange) {
     runAll.hidden = !queue.delayed_count;
     finder.setTopics([...new Set(queue.partitions.map((one) => one.topic_name))]);
     try {
-      const { jobs, total_count, deliveries_max, unanswered } = await call("listKraftShareGroupJobs", { group, limit: JOBS_SHOWN }, { signal });
+      const { jobs, total_count, deliveries_max, unanswered } = await call(
+        "listKraftShareGroupJobs",
+        { group, limit: JOBS_SHOWN },
+        { signal },
+      );
       deliveriesMax = deliveries_max;
       table.setRows(jobs);
       show(
         remarks,
-        unanswered.length > 0 && notice("warning", `Jobs may be missing here: the leader of ${unanswered[0]} does not respond.`),
+        unanswered.length > 0 &&
+          notice("warning", `Jobs may be missing here: the leader of ${unanswered[0]} does not respond.`),
         total_count > jobs.length && element("small", {}, `${count(jobs.length)} of ${count(total_count)} are listed.`),
       );
     } catch (error) {
@@ -140,10 +203,18 @@ async function openJob(group, job, deliveries_max, onChange) {
   const position = [job.topic_name, job.partition_id, job.offset];
   const record = element("div", { class: "pane" });
   readBeginning(...position).then(
-    ({ key, value }) => show(record, taskSection(value), textSection("Key", contentText(key)), textSection("Payload", contentText(value))),
+    ({ key, value }) =>
+      show(
+        record,
+        taskSection(value),
+        textSection("Key", contentText(key)),
+        textSection("Payload", contentText(value)),
+      ),
     (error) => show(record, notice("warning", error.message)),
   );
-  const blocker = typeof job.blocked_by_offset === "number" && element("p", {}, "Blocked by ", jobLink(job.topic_name, job.partition_id, job.blocked_by_offset), ".");
+  const blocker =
+    typeof job.blocked_by_offset === "number" &&
+    element("p", {}, "Blocked by ", jobLink(job.topic_name, job.partition_id, job.blocked_by_offset), ".");
 
   async function runNow() {
     const { skipped } = await call("runKraftShareGroupJobsNow", { group }, { body: { jobs: [chosen(job)] } });
@@ -154,15 +225,32 @@ async function openJob(group, job, deliveries_max, onChange) {
   async function cancel({ target }) {
     const text = "The job becomes a dead letter, which you can retry.";
     const submit = () => call("cancelKraftShareGroupJob", { group }, { body: chosen(job) });
-    if (!(await confirmDeed({ title: `Cancel ${jobName(...position)}`, text, action: "Cancel it", dismissal: "Keep it", submit }))) return;
+    if (
+      !(await confirmDeed({
+        title: `Cancel ${jobName(...position)}`,
+        text,
+        action: "Cancel it",
+        dismissal: "Keep it",
+        submit,
+      }))
+    )
+      return;
     announce("The job is cancelled.");
     target.closest("dialog").close();
   }
 
   await openForm({
     title: jobLink(...position),
-    fields: [element("p", {}, jobState({ jobs: [{ ...job, reason: null }], deliveries_max })), blocker, textSection("Last failure", job.reason), record, textSection("Traceback", job.dead_letter?.traceback)],
-    buttons: ["delayed", "waiting"].includes(job.state) && element("button", { type: "button", class: "danger", onclick: cancel }, "Cancel the job…"),
+    fields: [
+      element("p", {}, jobState({ jobs: [{ ...job, reason: null }], deliveries_max })),
+      blocker,
+      textSection("Last failure", job.reason),
+      record,
+      textSection("Traceback", job.dead_letter?.traceback),
+    ],
+    buttons:
+      ["delayed", "waiting"].includes(job.state) &&
+      element("button", { type: "button", class: "danger", onclick: cancel }, "Cancel the job…"),
     action: job.state === "delayed" && "Run now",
     submit: runNow,
     dismissal: "Close",
@@ -173,25 +261,44 @@ async function openJob(group, job, deliveries_max, onChange) {
 
 /** Acts on the jobs that were delayed when the user was asked, with the delivery counts that they had then. */
 async function runAllNow(group) {
-  const { jobs, total_count, unanswered } = await call("listKraftShareGroupJobs", { group, state: "delayed", limit: JOBS_MAX });
+  const { jobs, total_count, unanswered } = await call("listKraftShareGroupJobs", {
+    group,
+    state: "delayed",
+    limit: JOBS_MAX,
+  });
   async function submit() {
     let availableCount = 0;
     for (let at = 0; at < jobs.length; at += RUN_AT_ONCE) {
-      availableCount += (await call("runKraftShareGroupJobsNow", { group }, { body: { jobs: jobs.slice(at, at + RUN_AT_ONCE).map(chosen) } })).available_count;
+      availableCount += (
+        await call(
+          "runKraftShareGroupJobsNow",
+          { group },
+          { body: { jobs: jobs.slice(at, at + RUN_AT_ONCE).map(chosen) } },
+        )
+      ).available_count;
     }
     announce(`Ended the delay of ${counted(availableCount, "job")}.`);
   }
   const fields = [
-    element("p", {}, "They stop waiting for their retry. Their next delivery counts as usual, so a job that fails again may become a dead letter."),
-    (total_count > jobs.length || unanswered.length > 0) && notice("warning", "These may not be all delayed jobs. Repeat this for the others."),
+    element(
+      "p",
+      {},
+      "They stop waiting for their retry. Their next delivery counts as usual, so a job that fails again may become a dead letter.",
+    ),
+    (total_count > jobs.length || unanswered.length > 0) &&
+      notice("warning", "These may not be all delayed jobs. Repeat this for the others."),
   ];
   await openForm({ title: `Run ${counted(jobs.length, "delayed job")} now`, fields, action: "Run now", submit });
 }
 
 function createFinder(group, open) {
-  const input = (label, width, more) => element("input", { placeholder: label, "aria-label": label, style: { width, maxWidth: "100%" }, ...more });
+  const input = (label, width, more) =>
+    element("input", { placeholder: label, "aria-label": label, style: { width, maxWidth: "100%" }, ...more });
   const number = (label) => input(label, "110px", { type: "number", min: "0", oninput: () => (key.value = "") });
-  const key = input("Task id or key", "330px", { type: "search", oninput: () => (partition.value = offset.value = "") });
+  const key = input("Task id or key", "330px", {
+    type: "search",
+    oninput: () => (partition.value = offset.value = ""),
+  });
   const [topic, partition, offset] = [select({ "aria-label": "Topic" }, []), number("Partition"), number("Offset")];
   const outcome = element("div", { class: "troubles", role: "status", "aria-label": "Found jobs" });
   const stateAt = (position, signal) => call("listKraftShareGroupJobs", { group, ...position }, { signal });
@@ -202,23 +309,44 @@ function createFinder(group, open) {
   /** Lists what has this key. A task that was retried has several records, and perhaps a schedule. */
   async function findKey(id, signal) {
     show(outcome, element("small", {}, "Searching…"));
-    const onProgress = (name, done, total) => show(outcome, element("small", {}, `Searching ${name}: ${count(done)} of ${count(total)} records…`));
-    const { records, schedules, gaps } = await searchJobs(topic.value ? [topic.value] : topics, id, { signal, onProgress });
-    const states = await Promise.all(records.map((one) => stateAt({ topic: one.topic, partition: one.partition_id, offset: one.offset }, signal)));
-    const scheduleLink = (one) => element("a", { href: pageAddress("schedules", { topic: one.topic_name, id: one.id }) }, one.topic_name);
+    const onProgress = (name, done, total) =>
+      show(outcome, element("small", {}, `Searching ${name}: ${count(done)} of ${count(total)} records…`));
+    const { records, schedules, gaps } = await searchJobs(topic.value ? [topic.value] : topics, id, {
+      signal,
+      onProgress,
+    });
+    const states = await Promise.all(
+      records.map((one) => stateAt({ topic: one.topic, partition: one.partition_id, offset: one.offset }, signal)),
+    );
+    const scheduleLink = (one) =>
+      element("a", { href: pageAddress("schedules", { topic: one.topic_name, id: one.id }) }, one.topic_name);
     show(
       outcome,
-      schedules.map((one) => line(scheduleLink(one), " ", badge("scheduled"), ` for ${zonedTime(Date.parse(one.due))}`)),
-      records.map((one, at) => line(jobLink(one.topic, one.partition_id, one.offset), " ", jobState(states[at]), " ", detailsColumn(open).cell(states[at].jobs[0]))),
+      schedules.map((one) =>
+        line(scheduleLink(one), " ", badge("scheduled"), ` for ${zonedTime(Date.parse(one.due))}`),
+      ),
+      records.map((one, at) =>
+        line(
+          jobLink(one.topic, one.partition_id, one.offset),
+          " ",
+          jobState(states[at]),
+          " ",
+          detailsColumn(open).cell(states[at].jobs[0]),
+        ),
+      ),
       gaps.map((text) => notice("warning", `The search is incomplete in ${text}`)),
-      records.length + schedules.length + gaps.length === 0 && notice("", "No job has this id or key. It was not sent here, or retention has deleted it."),
+      records.length + schedules.length + gaps.length === 0 &&
+        notice("", "No job has this id or key. It was not sent here, or retention has deleted it."),
     );
   }
 
   async function find(signal) {
     if (key.value.trim()) return findKey(key.value.trim(), signal);
     if (!offset.value) return show(outcome, notice("", "Enter a task's id, a key or an offset."));
-    open((await stateAt({ topic: topic.value || null, partition: partition.value || null, offset: offset.value }, signal)).jobs[0]);
+    open(
+      (await stateAt({ topic: topic.value || null, partition: partition.value || null, offset: offset.value }, signal))
+        .jobs[0],
+    );
   }
 
   function onsubmit(event) {
@@ -232,10 +360,27 @@ function createFinder(group, open) {
   function setTopics(names) {
     if (String(names) === String(topics)) return;
     topics = names;
-    show(topic, names.length > 1 && element("option", { value: "" }, "All topics"), names.map((value) => element("option", { value }, value)));
+    show(
+      topic,
+      names.length > 1 && element("option", { value: "" }, "All topics"),
+      names.map((value) => element("option", { value }, value)),
+    );
   }
 
-  const form = element("form", { onsubmit }, element("div", { class: "toolbar" }, topic, key, element("small", {}, "or"), partition, offset, element("button", {}, "Find job")));
+  const form = element(
+    "form",
+    { onsubmit },
+    element(
+      "div",
+      { class: "toolbar" },
+      topic,
+      key,
+      element("small", {}, "or"),
+      partition,
+      offset,
+      element("button", {}, "Find job"),
+    ),
+  );
   return { root: [form, outcome], setTopics, end: () => search.abort() };
 }
 

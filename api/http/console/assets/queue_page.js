@@ -38,8 +38,11 @@ export function openQueue(root, route, group) {
     const failures = new Set(queue.partitions.map((one) => one.copy_failure).filter(Boolean));
     show(
       reasons,
-      reasonsToWait(queue).map(({ state, kind, text }) => notice(kind, element("span", {}, element("b", {}, `${state[0].toUpperCase()}${state.slice(1)}. `), text))),
-      queue.dropped_count > 0 && notice("warning", `The queue has dropped ${counted(queue.dropped_count, "job")} without a dead letter.`),
+      reasonsToWait(queue).map(({ state, kind, text }) =>
+        notice(kind, element("span", {}, element("b", {}, `${state[0].toUpperCase()}${state.slice(1)}. `), text)),
+      ),
+      queue.dropped_count > 0 &&
+        notice("warning", `The queue has dropped ${counted(queue.dropped_count, "job")} without a dead letter.`),
       [...failures].map((text) => notice("warning", `Dead letters can't be written: ${text}`)),
     );
     await part.update?.(queue, signal);
@@ -47,26 +50,48 @@ export function openQueue(root, route, group) {
 
   async function togglePause() {
     const [change, done] = queue.is_paused ? [{ operation: "DELETE" }, "resumed"] : [{ value: "true" }, "paused"];
-    await call("updateKafkaGroupConfigBatch", { group }, { body: { data: [{ name: "share.paused", ...change }] } }).then(
+    await call(
+      "updateKafkaGroupConfigBatch",
+      { group },
+      { body: { data: [{ name: "share.paused", ...change }] } },
+    ).then(
       () => announce(`${group} is ${done}.`),
       (error) => announce(error.message, "bad"),
     );
     loading.now();
   }
 
-  const links = [[null, "Jobs"], ["settings", "Settings"]].map(([value, text]) => [value, text, queueAddress(group, value)]);
-  const bar = element("div", { class: "tab-bar" }, tabs("Queue", links, shown, (value) => route.go(queueAddress(group, value))));
+  const links = [
+    [null, "Jobs"],
+    ["settings", "Settings"],
+  ].map(([value, text]) => [value, text, queueAddress(group, value)]);
+  const bar = element(
+    "div",
+    { class: "tab-bar" },
+    tabs("Queue", links, shown, (value) => route.go(queueAddress(group, value))),
+  );
   route.setTitle(group);
-  show(root, pageHead([trail("Queues", pageAddress("queues"), group), " ", state], pause), problem, bar, reasons, part.root);
+  show(
+    root,
+    pageHead([trail("Queues", pageAddress("queues"), group), " ", state], pause),
+    problem,
+    bar,
+    reasons,
+    part.root,
+  );
   const loading = keepLoaded(problem, load, LOAD_MS);
   return () => [loading, part].forEach((one) => one.end());
 }
 
 function createSettingsTab(group, route, queue) {
   const topics = () => queue()?.partitions.map((one) => one.topic_name) ?? [];
-  const text = "This deletes the queue's progress, so its next worker runs the finished jobs again, or skips the unfinished jobs if it starts at the end of a topic. Its topics and settings stay. The queue must have no workers.";
+  const text =
+    "This deletes the queue's progress, so its next worker runs the finished jobs again, or skips the unfinished jobs if it starts at the end of a topic. Its topics and settings stay. The queue must have no workers.";
   const losses = () => lossesPart((read) => queueLosses(read, group));
-  return createQueueSettings(group, groupActions(group, { topics, noun: "queue", text, losses, onDelete: () => route.go(pageAddress("queues")) }));
+  return createQueueSettings(
+    group,
+    groupActions(group, { topics, noun: "queue", text, losses, onDelete: () => route.go(pageAddress("queues")) }),
+  );
 }
 
 /** Returns `{root, update(queue, signal), end}`. `onChange` runs after the user has changed a job. */
@@ -77,13 +102,23 @@ function createJobsTab(group, onChange) {
   const scheduled = createScheduled();
   const figures = element("div");
   const workers = element("div");
-  const column = (title, field, more) => ({ title, cell: (one) => count(one[field]), isNumber: true, order: (one) => one[field], ...more });
+  const column = (title, field, more) => ({
+    title,
+    cell: (one) => count(one[field]),
+    isNumber: true,
+    order: (one) => one[field],
+    ...more,
+  });
   const time = (title, field) => column(title, field, { cell: (one) => duration(one[field]), isWide: true });
   const partitions = createTable({
     label: "Jobs by partition",
     empty: "The queue reads no topic",
     columns: [
-      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
+      {
+        title: "Topic",
+        cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name),
+        order: (one) => one.topic_name,
+      },
       column("Partition", "partition_id", { width: "85px" }),
       column("Waiting", "waiting_count"),
       column("Running", "acquired_count"),
@@ -106,7 +141,19 @@ function createJobsTab(group, onChange) {
   }
 
   const failures = element("div", { class: "pane first-on-phones" }, jobs.root, letters.root);
-  return { root: element("div", { class: "pane" }, history.root, figures, failures, workers, pane("Partitions", partitions.root)), update, end: () => [history, jobs, letters, scheduled].forEach((one) => one.end()) };
+  return {
+    root: element(
+      "div",
+      { class: "pane" },
+      history.root,
+      figures,
+      failures,
+      workers,
+      pane("Partitions", partitions.root),
+    ),
+    update,
+    end: () => [history, jobs, letters, scheduled].forEach((one) => one.end()),
+  };
 }
 
 /** The count of the topics' pending schedules. It loads by itself, because the page must work without their coordinators. */
@@ -138,13 +185,21 @@ function createScheduled() {
 function queueTiles(queue, scheduled) {
   return [
     ["Waiting", count(queue.waiting_count), "Jobs that no worker has now, and that are not delayed"],
-    queue.is_ordered && ["Blocked", count(queue.blocked_count), "The waiting jobs that wait for an earlier job with their key"],
+    queue.is_ordered && [
+      "Blocked",
+      count(queue.blocked_count),
+      "The waiting jobs that wait for an earlier job with their key",
+    ],
     ["Running", count(queue.acquired_count), "Jobs that a worker has acquired"],
     ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for a retry"],
     ["Scheduled", scheduled, "Records that become jobs at their time, such as tasks with a countdown"],
     ["Dead letters", count(queue.dead_count), "Jobs that failed for good, and wait to be retried or discarded"],
     ["Dropped", count(queue.dropped_count), "Jobs that failed for good without a dead letter"],
-    ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs whose records were deleted before the jobs finished"],
+    [
+      "Expired",
+      (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count),
+      "Jobs whose records were deleted before the jobs finished",
+    ],
     ["Oldest job", duration(queue.oldest_age_ms)],
     ["Longest run", duration(queue.longest_run_ms), "How long the oldest running job has been with its worker"],
   ].filter(Boolean);
@@ -160,16 +215,35 @@ function createHistory(group) {
 
   function draw() {
     seen = seen.filter(([ms]) => ms > (sampled.at(-1)?.[0] ?? Date.now() - HOUR_MS));
-    const total = (samples, field) => (samples.every((one) => typeof one[field] === "number") ? samples.reduce((sum, one) => sum + one[field], 0) : null);
-    const line = (name, field, scale = (value) => value) => ({ name, points: [...sampled, ...seen].map(([ms, samples]) => [ms, scale(total(samples, field))]) });
+    const total = (samples, field) =>
+      samples.every((one) => typeof one[field] === "number") ? samples.reduce((sum, one) => sum + one[field], 0) : null;
+    const line = (name, field, scale = (value) => value) => ({
+      name,
+      points: [...sampled, ...seen].map(([ms, samples]) => [ms, scale(total(samples, field))]),
+    });
     const lag = [line("", "lag")];
-    outcomes.setSeries([line("finished", "finished_per_s", perMinute), { ...line("failed", "failed_per_s", perMinute), colour: "bad-text" }], lastHour(lag));
+    outcomes.setSeries(
+      [
+        line("finished", "finished_per_s", perMinute),
+        { ...line("failed", "failed_per_s", perMinute), colour: "bad-text" },
+      ],
+      lastHour(lag),
+    );
     backlog.setSeries(lag, lastHour(lag));
   }
 
   async function load(signal) {
-    const { data } = await call("listKraftConsumerLags", { group, seconds: HOUR_MS / 1000, limit: TOPICS_MAX }, { signal });
-    sampled = [...Map.groupBy(data.flatMap((one) => one.samples), (one) => one.timestamp)].sort(([one], [other]) => one - other);
+    const { data } = await call(
+      "listKraftConsumerLags",
+      { group, seconds: HOUR_MS / 1000, limit: TOPICS_MAX },
+      { signal },
+    );
+    sampled = [
+      ...Map.groupBy(
+        data.flatMap((one) => one.samples),
+        (one) => one.timestamp,
+      ),
+    ].sort(([one], [other]) => one - other);
     draw();
   }
 
@@ -184,7 +258,13 @@ function createHistory(group) {
 /** `members`: those of Kafka's protocol. */
 function workerPane(queue, members) {
   const rows = [
-    ...queue.http_workers.map((worker) => [worker.user_agent || "–", worker.host, "HTTP", count(worker.acquired_count), `${duration(worker.idle_ms)} ago`]),
+    ...queue.http_workers.map((worker) => [
+      worker.user_agent || "–",
+      worker.host,
+      "HTTP",
+      count(worker.acquired_count),
+      `${duration(worker.idle_ms)} ago`,
+    ]),
     ...members.map((member) => [member.client_id, member.host.replace(/^\//, ""), "Kafka", "–", "–"]),
   ];
   const heads = [["Client"], ["Host"], ["Protocol", "wide"], ["Jobs", "end"], ["Last request", "end wide"]];

@@ -25,7 +25,11 @@ export function reasonsToWait(queue) {
     queue.lag === null && reason("unknown", true, "The leader of a partition does not respond."),
     queue.workers_count === 0 && reason("no worker", queue.lag !== 0, "Start a worker to run this queue's jobs."),
     queue.blocked_count > 0 &&
-      reason("blocked", queue.partitions.some((one) => one.blocked_count > 0 && isStuck(one)), `An earlier job with the same key blocks ${counted(queue.blocked_count, "job")}.`),
+      reason(
+        "blocked",
+        queue.partitions.some((one) => one.blocked_count > 0 && isStuck(one)),
+        `An earlier job with the same key blocks ${counted(queue.blocked_count, "job")}.`,
+      ),
     full.length > 0 && reason("blocked", full.some(isStuck), `${full[0].full_reason}, so its later jobs wait.`),
     limit && reason("limited", false, `The queue hands out at most ${limit}, over all its workers.`),
   ].filter(Boolean);
@@ -42,18 +46,30 @@ export function queueBadge(queue) {
 /** A table for the entries of `listKraftShareGroups`. A queue's counts take a request, so only the rows in view get them. */
 export function createQueueTable(options) {
   const read = (group) => call("getKraftShareGroup", { group }).catch(() => null);
-  const cell = createLazyCells({ read: (groups) => Promise.all(groups.map(read)), together: QUEUES_AT_ONCE, freshMs: FRESH_MS });
+  const cell = createLazyCells({
+    read: (groups) => Promise.all(groups.map(read)),
+    together: QUEUES_AT_ONCE,
+    freshMs: FRESH_MS,
+  });
   const of = (draw) => (one) => cell(one.share_group_id, (queue) => (queue ? draw(queue) : "–"));
   const figure = (title, draw, hint) => ({ title, cell: of(draw), isNumber: true, isWide: true, width: "115px", hint });
   return createTable({
     label: "Queues",
     columns: [
-      { title: "Queue", cell: (one) => element("a", { href: queueAddress(one.share_group_id) }, one.share_group_id), order: (one) => one.share_group_id },
+      {
+        title: "Queue",
+        cell: (one) => element("a", { href: queueAddress(one.share_group_id) }, one.share_group_id),
+        order: (one) => one.share_group_id,
+      },
       { title: "State", cell: of(queueBadge), width: "min(110px, 24vw)" },
       { ...figure("Waiting", (queue) => count(queue.waiting_count)), isWide: false, width: "min(90px, 17vw)" },
       figure("Oldest job", (queue) => duration(queue.oldest_age_ms), "The age of the oldest unfinished job"),
       figure("Finished/min", (queue) => rate(perMinute(queue.finished_per_s))),
-      figure("Failed/min", (queue) => rate(perMinute(queue.failed_per_s)), "Deliveries that were released or rejected, or lost their lock"),
+      figure(
+        "Failed/min",
+        (queue) => rate(perMinute(queue.failed_per_s)),
+        "Deliveries that were released or rejected, or lost their lock",
+      ),
       figure("Workers", (queue) => count(queue.workers_count)),
       { ...DEAD_COLUMN, width: "min(105px, 25vw)" },
     ],

@@ -22,8 +22,15 @@ function openList(root, route) {
   const problem = element("div");
   const total = element("small", { role: "status" });
   const search = searchBox("Search queues", route.query.get("search"), debounce(showRows, 60));
-  const table = createQueueTable({ empty: "No queue matches", onOpen: (one) => route.go(queueAddress(one.share_group_id)) });
-  const none = emptyState("No queue", ["A queue hands out a topic's records as jobs. Start a worker with ", element("code", {}, "kraft work"), " or the Python client."]);
+  const table = createQueueTable({
+    empty: "No queue matches",
+    onOpen: (one) => route.go(queueAddress(one.share_group_id)),
+  });
+  const none = emptyState("No queue", [
+    "A queue hands out a topic's records as jobs. Start a worker with ",
+    element("code", {}, "kraft work"),
+    " or the Python client.",
+  ]);
   let queues = [];
 
   function showRows() {

@@ -13,7 +13,9 @@ const storageKey = (topic) => `kraft.display ${HOME} ${topic}`;
 
 /** Returns `{key, value, columns}`: two names of `DECODERS`, and the paths of fields. */
 export function readDisplay(topic, address) {
-  const given = NAMES.some((name) => address.has(name)) ? address : new URLSearchParams(localStorage.getItem(storageKey(topic)) ?? "");
+  const given = NAMES.some((name) => address.has(name))
+    ? address
+    : new URLSearchParams(localStorage.getItem(storageKey(topic)) ?? "");
   const decoder = (name) => DECODERS.find(([one]) => one === given.get(name))?.[0] ?? "auto";
   return { key: decoder("key_as"), value: decoder("value_as"), columns: given.getAll("column") };
 }
@@ -23,7 +25,9 @@ export function addressOfDisplay({ key, value, columns }) {
 }
 
 function remember(topic, display) {
-  const kept = new URLSearchParams(Object.entries(addressOfDisplay(display)).flatMap(([name, values]) => values.map((one) => [name, one])));
+  const kept = new URLSearchParams(
+    Object.entries(addressOfDisplay(display)).flatMap(([name, values]) => values.map((one) => [name, one])),
+  );
   kept.size ? localStorage.setItem(storageKey(topic), kept) : localStorage.removeItem(storageKey(topic));
 }
 
@@ -45,7 +49,12 @@ export function createDisplayBar(topic, display, { fields, onChange }) {
   }
 
   const labelled = (text, control) => element("label", { class: "check muted" }, text, control);
-  const decoder = (name) => select({ "aria-label": `Decoder of ${name}s`, onchange: ({ target }) => change({ [name]: target.value }) }, DECODERS, display[name]);
+  const decoder = (name) =>
+    select(
+      { "aria-label": `Decoder of ${name}s`, onchange: ({ target }) => change({ [name]: target.value }) },
+      DECODERS,
+      display[name],
+    );
   const zones = [["", "Local time"], ...new Set(["UTC", ...Intl.supportedValuesOf("timeZone")])];
   const controls = element(
     "div",
@@ -56,7 +65,10 @@ export function createDisplayBar(topic, display, { fields, onChange }) {
     element("button", { type: "button", onclick: chooseColumns }, "Columns"),
   );
   const toggle = ({ target }) => target.setAttribute("aria-expanded", controls.classList.toggle("is-open"));
-  return [element("button", { type: "button", class: "narrow", "aria-expanded": "false", onclick: toggle }, "Display"), controls];
+  return [
+    element("button", { type: "button", class: "narrow", "aria-expanded": "false", onclick: toggle }, "Display"),
+    controls,
+  ];
 }
 
 /** Returns the chosen paths, in the order of the choice; null if the dialog was closed. */
@@ -64,10 +76,23 @@ async function askForColumns(before, found) {
   const chosen = new Set(before);
   const labels = [...new Set([...before, ...found])].map((path) => {
     const onchange = ({ target }) => (target.checked ? chosen.add(path) : chosen.delete(path));
-    return element("label", { class: "check mono" }, element("input", { type: "checkbox", checked: chosen.has(path), onchange }), path);
+    return element(
+      "label",
+      { class: "check mono" },
+      element("input", { type: "checkbox", checked: chosen.has(path), onchange }),
+      path,
+    );
   });
-  const search = searchBox("Search fields", "", () => labels.forEach((one) => (one.hidden = !one.textContent.toLowerCase().includes(search.value.toLowerCase()))));
-  const none = element("p", { class: "muted" }, "The values in the list have no fields: they are not JSON, and not written with a schema.");
+  const search = searchBox("Search fields", "", () =>
+    labels.forEach((one) => (one.hidden = !one.textContent.toLowerCase().includes(search.value.toLowerCase()))),
+  );
+  const none = element(
+    "p",
+    { class: "muted" },
+    "The values in the list have no fields: they are not JSON, and not written with a schema.",
+  );
   const fields = labels.length ? [search, element("div", { class: "checks" }, labels)] : none;
-  return (await openForm({ title: "Fields as columns", fields, action: "Show", submit: () => null })) ? [...chosen] : null;
+  return (await openForm({ title: "Fields as columns", fields, action: "Show", submit: () => null }))
+    ? [...chosen]
+    : null;
 }

@@ -26,7 +26,11 @@ const WIDEST = 38; // characters of a key or a field: a UUID fits
  */
 export function createRecordList({ topic, partitions, query, display, signal }, { onOpen, onMove }) {
   const root = element("div", { class: "records" });
-  const storedCell = createLazyCells({ read: (records) => readStored(topic, records, { signal, isWhole: false }), together: 100, freshMs: 60_000 });
+  const storedCell = createLazyCells({
+    read: (records) => readStored(topic, records, { signal, isWhole: false }),
+    together: 100,
+    freshMs: 60_000,
+  });
   let records = null;
   let table = null;
   let widths = {};
@@ -35,14 +39,38 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   function redraw() {
     const widthOf = (index) => `var(--width-${index})`;
     const columns = [
-      { title: `Time${timeZone.get() ? `, ${timeZone.get()}` : ""}`, cell: (record) => time(record.timestamp), width: "calc(21.5ch + 20px)", isWide: true, class: "mono" },
-      partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "min(54px, 12vw)" },
+      {
+        title: `Time${timeZone.get() ? `, ${timeZone.get()}` : ""}`,
+        cell: (record) => time(record.timestamp),
+        width: "calc(21.5ch + 20px)",
+        isWide: true,
+        class: "mono",
+      },
+      partitions.length > 1 && {
+        title: "Part.",
+        cell: (record) => count(record.partition_id),
+        isNumber: true,
+        width: "min(54px, 12vw)",
+      },
       { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: widthOf("offset") },
       { title: "Key", cell: (record) => partCell(record, "key"), width: `min(${widthOf("key")}, 24vw)`, class: "mono" },
-      ...display.columns.map((path, index) => ({ title: path, hint: path, cell: (record) => fieldCell(record, path), order: (record) => orderOf(fieldOf(record, path)), width: widthOf(index), class: "mono" })),
+      ...display.columns.map((path, index) => ({
+        title: path,
+        hint: path,
+        cell: (record) => fieldCell(record, path),
+        order: (record) => orderOf(fieldOf(record, path)),
+        width: widthOf(index),
+        class: "mono",
+      })),
       { title: "Value", cell: (record) => partCell(record, "value"), class: "mono" },
     ];
-    table = createTable({ label: "Records", columns: columns.filter(Boolean), onOpen, onMove, empty: "No records here" });
+    table = createTable({
+      label: "Records",
+      columns: columns.filter(Boolean),
+      onOpen,
+      onMove,
+      empty: "No records here",
+    });
     fieldsByRecord = new WeakMap();
     show(root, table.root);
     fit(records ?? [], true);
@@ -59,10 +87,13 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     if (part === null) return element("span", { class: "muted" }, "–");
     const { text, octets, label, problem, isMismatch } = decode(part, display[place]);
     const mismatch = isMismatch && badge(`not ${DECODERS.find(([name]) => name === display[place])[1]}`, "warning");
-    const signs = [mismatch, label && badge(label, problem && !isMismatch ? "warning" : "wide")].filter(Boolean).map((one) => [one, " "]);
+    const signs = [mismatch, label && badge(label, problem && !isMismatch ? "warning" : "wide")]
+      .filter(Boolean)
+      .map((one) => [one, " "]);
     if (octets) return [signs, hex(octets.subarray(0, PREVIEW_OCTETS))];
     const matches = matchesIn(text, query, place);
-    const inView = place === "key" ? WIDEST : (table.root.querySelector("th:last-child").offsetWidth - 100) / CHARACTER_PX;
+    const inView =
+      place === "key" ? WIDEST : (table.root.querySelector("th:last-child").offsetWidth - 100) / CHARACTER_PX;
     const start = matches[0]?.[1] > inView ? Math.max(0, matches[0][0] - BEFORE_MATCH) : 0;
     return [signs, start > 0 && "…", marked(text, matches, start, Math.min(text.length, start + PREVIEW_CHARACTERS))];
   }
@@ -70,8 +101,13 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   /** The value's text, and the places of its fields by path. */
   function documentOf(record) {
     if (!fieldsByRecord.has(record)) {
-      const { text = "", isJson } = record.value ? decode(record.value, needsStored(record.value, display.value) ? "auto" : display.value) : {};
-      fieldsByRecord.set(record, { text, fields: new Map(Array.from(isJson ? fieldsOf(text) : [], (one) => [one.steps.join("."), one])) });
+      const { text = "", isJson } = record.value
+        ? decode(record.value, needsStored(record.value, display.value) ? "auto" : display.value)
+        : {};
+      fieldsByRecord.set(record, {
+        text,
+        fields: new Map(Array.from(isJson ? fieldsOf(text) : [], (one) => [one.steps.join("."), one])),
+      });
     }
     return fieldsByRecord.get(record);
   }
@@ -85,12 +121,25 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   function fieldCell(record, path) {
     const json = fieldOf(record, path);
     const isCut = record.value?.size !== undefined;
-    if (json === null) return element("span", { class: "muted", title: isCut && "The list has only the beginning of this value" }, isCut ? "…" : "–");
+    if (json === null)
+      return element(
+        "span",
+        { class: "muted", title: isCut && "The list has only the beginning of this value" },
+        isCut ? "…" : "–",
+      );
     const { text, fields } = documentOf(record);
     const { from, to } = fields.get(path);
     const shown = fieldText(json).slice(0, PREVIEW_CHARACTERS);
-    const isMatch = query.filter === "json" && matchesIn(text, query, "value").some(([start, end]) => start < to && end > from);
-    return element("span", { title: json.slice(0, PREVIEW_CHARACTERS) }, marked(shown, isMatch ? [[0, shown.length]] : query.filter === "contains" ? matchesIn(shown, query, "value") : []));
+    const isMatch =
+      query.filter === "json" && matchesIn(text, query, "value").some(([start, end]) => start < to && end > from);
+    return element(
+      "span",
+      { title: json.slice(0, PREVIEW_CHARACTERS) },
+      marked(
+        shown,
+        isMatch ? [[0, shown.length]] : query.filter === "contains" ? matchesIn(shown, query, "value") : [],
+      ),
+    );
   }
 
   /** Columns only grow while records are added, so that a live list does not shake. */
@@ -99,7 +148,10 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     const lengths = {
       offset: [6, (record) => 1.1 * count(record.offset).length],
       key: [4, (record) => keyLength(record.key, display.key)],
-      ...display.columns.map((path) => [1.15 * path.length + 2, (record) => fieldText(fieldOf(record, path) ?? "").length]),
+      ...display.columns.map((path) => [
+        1.15 * path.length + 2,
+        (record) => fieldText(fieldOf(record, path) ?? "").length,
+      ]),
     };
     if (isNew) widths = {};
     for (const [name, [least, lengthOf]] of Object.entries(lengths)) {
@@ -118,7 +170,9 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   /** Adds records in their order: the newest first, except when one reads on from a place. */
   function add(found) {
     const direction = query.live || isBackwards(query) ? -1 : 1;
-    const order = (one, other) => direction * (one.timestamp - other.timestamp || one.offset - other.offset || one.partition_id - other.partition_id);
+    const order = (one, other) =>
+      direction *
+      (one.timestamp - other.timestamp || one.offset - other.offset || one.partition_id - other.partition_id);
     found.sort(order);
     records ??= [];
     const isAbove = records.length > 0 && found.length > 0 && order(found.at(-1), records[0]) < 0;
@@ -131,7 +185,10 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   /** The paths in the first records, those of later elements of lists left out. */
   function fields() {
     const inOrder = (record) => [...documentOf(record).fields].sort(([, one], [, other]) => one.from - other.from);
-    const found = (records ?? []).slice(0, MEASURED_MAX).flatMap(inOrder).filter(([, { steps }]) => !steps.some((step) => typeof step === "number" && step > 0));
+    const found = (records ?? [])
+      .slice(0, MEASURED_MAX)
+      .flatMap(inOrder)
+      .filter(([, { steps }]) => !steps.some((step) => typeof step === "number" && step > 0));
     return [...new Set(found.map(([path]) => path))].slice(0, FIELDS_MAX);
   }
 

@@ -24,7 +24,10 @@ export function createRecordQueues(topic, signal) {
   /** `[group, state]`, or null if the group is no queue. One queue's error does not hide the others. */
   async function stateIn(group, { partition_id, offset }) {
     try {
-      return [group, jobState(await call("listKraftShareGroupJobs", { group, topic, partition: partition_id, offset }, { signal }))];
+      return [
+        group,
+        jobState(await call("listKraftShareGroupJobs", { group, topic, partition: partition_id, offset }, { signal })),
+      ];
     } catch (error) {
       if (error.body?.error_code !== NO_SHARE_GROUP) return [group, [badge("unknown"), " ", error.message]];
       consumerGroups.add(group);
@@ -35,25 +38,51 @@ export function createRecordQueues(topic, signal) {
   return (record) => {
     const states = element("dl", { class: "facts" });
     const rest = element("div");
-    const root = element("section", { "aria-label": "Queues", hidden: true }, element("h2", {}, "Queues"), states, rest);
+    const root = element(
+      "section",
+      { "aria-label": "Queues", hidden: true },
+      element("h2", {}, "Queues"),
+      states,
+      rest,
+    );
 
     async function load() {
       const lags = await call("listKraftConsumerLags", { topic, limit: GROUPS_MAX }, { signal }).catch((error) => {
         root.hidden = error.status === 403;
         throw error;
       });
-      const unlisted = lags.total_count > lags.data.length && element("small", {}, `Only the ${GROUPS_MAX} groups with the most lag are checked, of ${count(lags.total_count)}.`);
-      await loadMore(lags.data.map((one) => one.consumer_group_id).filter((group) => !consumerGroups.has(group)), [missingGroups(lags), unlisted].filter(Boolean));
+      const unlisted =
+        lags.total_count > lags.data.length &&
+        element(
+          "small",
+          {},
+          `Only the ${GROUPS_MAX} groups with the most lag are checked, of ${count(lags.total_count)}.`,
+        );
+      await loadMore(
+        lags.data.map((one) => one.consumer_group_id).filter((group) => !consumerGroups.has(group)),
+        [missingGroups(lags), unlisted].filter(Boolean),
+      );
     }
 
     async function loadMore(groups, remarks) {
       show(rest);
-      for (let foundCount = 0; groups.length > 0 && foundCount < QUEUES_SHOWN && root.isConnected; ) {
-        const found = (await Promise.all(groups.splice(0, AT_ONCE).map((group) => stateIn(group, record)))).filter(Boolean);
-        for (const [group, state] of found) states.append(element("dt", {}, element("a", { href: queueAddress(group) }, group)), element("dd", {}, state));
+      for (let foundCount = 0; groups.length > 0 && foundCount < QUEUES_SHOWN && root.isConnected;) {
+        const found = (await Promise.all(groups.splice(0, AT_ONCE).map((group) => stateIn(group, record)))).filter(
+          Boolean,
+        );
+        for (const [group, state] of found)
+          states.append(
+            element("dt", {}, element("a", { href: queueAddress(group) }, group)),
+            element("dd", {}, state),
+          );
         foundCount += found.length;
       }
-      show(rest, groups.length > 0 ? element("button", { type: "button", onclick: () => loadMore(groups, remarks) }, "More queues") : remarks);
+      show(
+        rest,
+        groups.length > 0
+          ? element("button", { type: "button", onclick: () => loadMore(groups, remarks) }, "More queues")
+          : remarks,
+      );
       root.hidden = states.children.length + rest.children.length === 0;
     }
 

@@ -38,7 +38,8 @@ function parse(text) {
   }
   const answer = JSON.parse(quoted + text.slice(at));
   const records = answer.records ?? answer.partition_data_list?.flatMap((part) => part.records ?? []) ?? [answer];
-  for (const part of records.flatMap(({ key, value }) => [key, value])) if (part?.schema_id !== undefined && !part.error) part.isDecoded = true;
+  for (const part of records.flatMap(({ key, value }) => [key, value]))
+    if (part?.schema_id !== undefined && !part.error) part.isDecoded = true;
   return answer;
 }
 
@@ -51,7 +52,8 @@ export async function findPartitions(topic, only, signal) {
       id: one.partition_id,
       start: one.log_start_offset,
       end: one.last_stable_offset ?? one.high_watermark,
-      recordBytes: Math.max(one.size_bytes, one.remote?.size_bytes ?? 0) / Math.max(1, one.high_watermark - one.log_start_offset),
+      recordBytes:
+        Math.max(one.size_bytes, one.remote?.size_bytes ?? 0) / Math.max(1, one.high_watermark - one.log_start_offset),
     }));
 }
 
@@ -70,27 +72,35 @@ export async function readBack(topic, partitions, positions, { signal, add, onPr
     const wanted = shareOf(partition, partitions);
     return spanBefore(positions[index], { id: partition.id, index, first: partition.start, wanted, size: wanted });
   });
-  const groups = Array.from({ length: Math.ceil(spans.length / TOGETHER) }, (_, at) => spans.slice(at * TOGETHER, (at + 1) * TOGETHER));
-  await readAll(groups, async (group) => {
-    const found = [];
-    for (let left = group; left.length; ) {
-      const asked = left;
-      left = (await readTogether(topic, asked, signal)).flatMap((part) => {
-        const span = asked.find((one) => one.id === part.partition_id);
-        if (!part.records) {
-          onGap({ message: `Partition ${span.id} is missing here: ${part.message}` });
-          return [];
-        }
-        const records = span.records.concat(part.records.filter((record) => record.offset < span.end)).slice(-span.wanted);
-        if (part.next_offset < span.end) return [{ ...span, records, next: part.next_offset }];
-        found.push(...records);
-        const wanted = span.wanted - records.length;
-        positions[span.index] = wanted ? span.start : records[0].offset;
-        return wanted ? spanBefore(span.start, { ...span, wanted, size: 2 * span.size }) : [];
-      });
-    }
-    return found;
-  }, { add, onProgress });
+  const groups = Array.from({ length: Math.ceil(spans.length / TOGETHER) }, (_, at) =>
+    spans.slice(at * TOGETHER, (at + 1) * TOGETHER),
+  );
+  await readAll(
+    groups,
+    async (group) => {
+      const found = [];
+      for (let left = group; left.length;) {
+        const asked = left;
+        left = (await readTogether(topic, asked, signal)).flatMap((part) => {
+          const span = asked.find((one) => one.id === part.partition_id);
+          if (!part.records) {
+            onGap({ message: `Partition ${span.id} is missing here: ${part.message}` });
+            return [];
+          }
+          const records = span.records
+            .concat(part.records.filter((record) => record.offset < span.end))
+            .slice(-span.wanted);
+          if (part.next_offset < span.end) return [{ ...span, records, next: part.next_offset }];
+          found.push(...records);
+          const wanted = span.wanted - records.length;
+          positions[span.index] = wanted ? span.start : records[0].offset;
+          return wanted ? spanBefore(span.start, { ...span, wanted, size: 2 * span.size }) : [];
+        });
+      }
+      return found;
+    },
+    { add, onProgress },
+  );
 }
 
 /** The `size` offsets before `end`, if there are any. They may have fewer records than `wanted`: transactions and compaction leave gaps. */
@@ -103,20 +113,35 @@ async function readTogether(topic, spans, signal) {
   const offsets = spans.map(({ id, next }) => ({ partition_id: id, offset: next }));
   const records = spans.reduce((sum, { next, end }) => sum + end - next, 0);
   const body = { offsets, max_poll_records: records, fetch_max_bytes: ANSWER_BYTES };
-  const answer = await call("consumeRecords", { topic, partition: "-", ...listed(topic) }, { body, signal, isRead: true, parse });
+  const answer = await call(
+    "consumeRecords",
+    { topic, partition: "-", ...listed(topic) },
+    { body, signal, isRead: true, parse },
+  );
   return answer.partition_data_list;
 }
 
 /** Reads the page from `positions` on, which move forward; a position may be `{timestamp}`. The calls are as above. */
 export async function readOn(topic, partitions, positions, { signal, add, onProgress }) {
-  const wanted = partitions.map((partition, index) => [{ partition, index }]).filter(([{ partition }]) => partition.end > partition.start);
-  await readAll(wanted, async ([{ partition, index }]) => {
-    const from = positions[index];
-    const place = typeof from === "number" ? { offset: from } : from;
-    const page = await readSome(topic, partition.id, { ...place, max_records: shareOf(partition, partitions) }, signal);
-    positions[index] = page.next_offset;
-    return page.records;
-  }, { add, onProgress });
+  const wanted = partitions
+    .map((partition, index) => [{ partition, index }])
+    .filter(([{ partition }]) => partition.end > partition.start);
+  await readAll(
+    wanted,
+    async ([{ partition, index }]) => {
+      const from = positions[index];
+      const place = typeof from === "number" ? { offset: from } : from;
+      const page = await readSome(
+        topic,
+        partition.id,
+        { ...place, max_records: shareOf(partition, partitions) },
+        signal,
+      );
+      positions[index] = page.next_offset;
+      return page.records;
+    },
+    { add, onProgress },
+  );
 }
 
 /** Reads groups of partitions, some at once. */
@@ -146,7 +171,8 @@ function readSome(topic, partition, place, signal) {
 
 /** One record, whole; throws if it is not there. */
 export async function readRecord(topic, partition, offset, signal) {
-  const [record] = (await readSome(topic, partition, { offset, max_records: 1, max_value_bytes: null }, signal)).records;
+  const [record] = (await readSome(topic, partition, { offset, max_records: 1, max_value_bytes: null }, signal))
+    .records;
   if (record?.offset !== offset) throw noRecord(partition, offset);
   return record;
 }
@@ -158,11 +184,13 @@ export async function readBeginning(topic, partition, offset) {
   return record;
 }
 
-const noRecord = (partition, offset) => new RequestError(404, { message: `Partition ${partition} has no record at offset ${offset} now.` });
+const noRecord = (partition, offset) =>
+  new RequestError(404, { message: `Partition ${partition} has no record at offset ${offset} now.` });
 
 /** The same records with their stored bytes: whole, or as much as a list has. Neighbours take one request. */
 export async function readStored(topic, records, { signal, isWhole = true }) {
-  const isLacking = (record) => (isWhole && isCut(record)) || [record.key, record.value].some((part) => part?.isDecoded);
+  const isLacking = (record) =>
+    (isWhole && isCut(record)) || [record.key, record.value].some((part) => part?.isDecoded);
   const found = new Map();
   for (const [partition, lacking] of Map.groupBy(records.filter(isLacking), (record) => record.partition_id)) {
     const offsets = lacking.map((record) => record.offset).sort((one, other) => one - other);
@@ -170,13 +198,20 @@ export async function readStored(topic, records, { signal, isWhole = true }) {
       if (found.has(`${partition}:${offset}`)) continue;
       let run = 1;
       while (run < PAGE_RECORDS && offsets[index + run] === offset + run) run++;
-      const page = await readSome(topic, partition, { offset, max_records: run, format: "decoded", max_value_bytes: isWhole ? null : VALUE_BYTES }, signal);
+      const page = await readSome(
+        topic,
+        partition,
+        { offset, max_records: run, format: "decoded", max_value_bytes: isWhole ? null : VALUE_BYTES },
+        signal,
+      );
       if (page.records[0]?.offset !== offset) throw noRecord(partition, offset);
       for (const record of page.records) found.set(`${partition}:${record.offset}`, record);
     }
   }
   const plain = (part) => part && { type: part.type, data: part.data, size: part.size };
-  return records.map((one) => found.get(`${one.partition_id}:${one.offset}`) ?? { ...one, key: plain(one.key), value: plain(one.value) });
+  return records.map(
+    (one) => found.get(`${one.partition_id}:${one.offset}`) ?? { ...one, key: plain(one.key), value: plain(one.value) },
+  );
 }
 
 /** Whether a list has only the beginning of its key or value. */
@@ -188,7 +223,11 @@ export function isCut(record) {
  * Follows the records from `positions` on, which move with it. `filter` is that of `filterOf`. Ends at the end of
  * the log, or never with `isLive`; after `limit` records; or when `isDone()`, which is asked after each piece. `onGap` gets what is missing now, and null when all is well.
  */
-export async function follow(source, positions, { signal, isLive = false, limit = null, isDone = () => false, onRecords, onProgress, onGap }) {
+export async function follow(
+  source,
+  positions,
+  { signal, isLive = false, limit = null, isDone = () => false, onRecords, onProgress, onGap },
+) {
   const { topic, only, filter = {} } = source;
   const operation = only === null ? "streamRecords" : "streamPartitionRecords";
   let left = limit;
@@ -196,7 +235,15 @@ export async function follow(source, positions, { signal, isLive = false, limit 
   for (;;) {
     const before = searched;
     const mine = new AbortController();
-    const query = { topic, partition: only, ...filter, offset: positions.join(","), timeout: isLive ? null : 0, max_records: left, ...listed(topic) };
+    const query = {
+      topic,
+      partition: only,
+      ...filter,
+      offset: positions.join(","),
+      timeout: isLive ? null : 0,
+      max_records: left,
+      ...listed(topic),
+    };
     if (only === null) delete query.partition;
     let ending = null;
     let pauseMs = PAUSE_MS;
@@ -204,17 +251,20 @@ export async function follow(source, positions, { signal, isLive = false, limit 
     const onHeaders = (headers) => {
       const topicId = headers.get("Topic-Id");
       source.topicId ??= topicId;
-      if (topicId !== null && topicId !== source.topicId) throw new RequestError(404, { message: `Topic ${topic} was deleted and recreated: reload the page.` });
+      if (topicId !== null && topicId !== source.topicId)
+        throw new RequestError(404, { message: `Topic ${topic} was deleted and recreated: reload the page.` });
     };
     const onLines = (lines) => {
       const records = lines.filter((line) => line.event === undefined);
       for (const line of lines) {
         if (line.event === undefined) positions[only === null ? line.partition_id : 0] = line.offset + 1;
-        else if (line.event !== "start" || line.id) line.id.split(",").forEach((text, index) => (positions[index] = /^\d/.test(text) ? Number(text) : text));
+        else if (line.event !== "start" || line.id)
+          line.id.split(",").forEach((text, index) => (positions[index] = /^\d/.test(text) ? Number(text) : text));
         if (line.event === "end") ending = line;
         if (line.event === "start") onGap?.(null);
         if (line.event === "gap") onGap?.(line);
-        if (line.event === "progress" || line.event === "end") onProgress?.((searched = before + line.searched_records), line);
+        if (line.event === "progress" || line.event === "end")
+          onProgress?.((searched = before + line.searched_records), line);
       }
       if (left !== null) left -= records.length;
       if (records.length) onRecords(records);
@@ -245,12 +295,18 @@ export async function searchBack(query, partitions, positions, { signal, limit, 
   let found = 0;
   for (let size = WINDOW_RECORDS; ; size *= WINDOW_GROWTH) {
     const ends = [...positions];
-    const starts = partitions.map((one, index) => (typeof ends[index] === "number" ? Math.max(one.start, ends[index] - size) : ends[index]));
+    const starts = partitions.map((one, index) =>
+      typeof ends[index] === "number" ? Math.max(one.start, ends[index] - size) : ends[index],
+    );
     const at = [...starts];
     let exact; // offsets count more where compaction or transactions left gaps
     const indexOf = (record) => (query.only === null ? record.partition_id : 0);
     const records = (from, to) => Math.max(0, to - from || 0);
-    const left = () => partitions.reduce((sum, one, index) => sum + records(one.start, starts[index]) + records(at[index], ends[index]), 0);
+    const left = () =>
+      partitions.reduce(
+        (sum, one, index) => sum + records(one.start, starts[index]) + records(at[index], ends[index]),
+        0,
+      );
     await follow(query, at, {
       signal,
       isDone: () => at.every((offset, index) => !(offset < ends[index])),

@@ -23,7 +23,11 @@ export function readingFor(query) {
 /** The same way for the records from a time on. Producers set the times, so older records may lie between them. */
 function since(sinceMs, read) {
   return async ({ add, ...reader }) => {
-    const next = await read({ ...reader, sinceMs, add: (records) => add(records.filter((record) => record.timestamp >= sinceMs)) });
+    const next = await read({
+      ...reader,
+      sinceMs,
+      add: (records) => add(records.filter((record) => record.timestamp >= sinceMs)),
+    });
     return next && since(sinceMs, next);
   };
 }
@@ -43,11 +47,16 @@ async function browse({ topic, query, signal, sinceMs, ...calls }) {
   const isBack = isBackwards(query);
   const positions = partitions.map((one) => startIn(one, query));
   const silent = partitions.filter((one) => one.end === null).map((one) => one.id);
-  if (silent.length) calls.onGap({ message: `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.` });
+  if (silent.length)
+    calls.onGap({
+      message: `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.`,
+    });
 
   async function readPage(calls) {
     await (isBack ? readBack : readOn)(topic, partitions, positions, calls);
-    const isEnd = partitions.every((one, index) => (isBack ? positions[index] <= one.start : positions[index] >= one.end));
+    const isEnd = partitions.every((one, index) =>
+      isBack ? positions[index] <= one.start : positions[index] >= one.end,
+    );
     return isEnd ? null : readPage;
   }
 
@@ -104,7 +113,11 @@ async function searchOn({ topic, query, signal, ...calls }) {
 
 async function findStart(topic, partition, query, signal) {
   if (query.from !== "time") return startIn(partition, query);
-  const found = await call("listKafkaPartitionOffsets", { topic, partition: partition.id, timestamp: query.at }, { signal });
+  const found = await call(
+    "listKafkaPartitionOffsets",
+    { topic, partition: partition.id, timestamp: query.at },
+    { signal },
+  );
   return found.offset ?? partition.end;
 }
 
@@ -122,10 +135,16 @@ async function followRecords({ topic, query, signal, add, onFollow, onProgress, 
   const onRecords = (records) => {
     if (pending.length === 0) requestAnimationFrame(addPending);
     pending.push(...records);
-    if (pending.length > 2 * PENDING_MAX) { // nothing is drawn while the window is hidden
+    if (pending.length > 2 * PENDING_MAX) {
+      // nothing is drawn while the window is hidden
       pending.sort((one, other) => other.timestamp - one.timestamp).length = PENDING_MAX;
     }
   };
-  await follow({ topic, only: query.partition, filter: filterOf(query) }, positions, { signal, isLive: true, onRecords, onGap });
+  await follow({ topic, only: query.partition, filter: filterOf(query) }, positions, {
+    signal,
+    isLive: true,
+    onRecords,
+    onGap,
+  });
   return null;
 }

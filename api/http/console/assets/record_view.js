@@ -30,8 +30,24 @@ export function createRecordView({ topic, query, display }, record, { stored, on
   return element(
     "aside",
     { class: "record", "aria-label": "Record" },
-    element("div", { class: "page-head" }, element("div", {}, element("h2", {}, `Partition ${record.partition_id}, offset ${count(record.offset)}`), element("small", {}, when)), close),
-    element("div", { class: "toolbar" }, copyButton("Copy record", "Record", async () => JSON.stringify(await stored())), copyButton("Copy link", "Link", () => location.href), actions),
+    element(
+      "div",
+      { class: "page-head" },
+      element(
+        "div",
+        {},
+        element("h2", {}, `Partition ${record.partition_id}, offset ${count(record.offset)}`),
+        element("small", {}, when),
+      ),
+      close,
+    ),
+    element(
+      "div",
+      { class: "toolbar" },
+      copyButton("Copy record", "Record", async () => JSON.stringify(await stored())),
+      copyButton("Copy link", "Link", () => location.href),
+      actions,
+    ),
     queues,
     part("Key", "key"),
     record.headers.length > 0 && createHeaders(record.headers, query),
@@ -42,7 +58,11 @@ export function createRecordView({ topic, query, display }, record, { stored, on
 function createPart(title, part, { topic, decoder, stored, matchesOf, fileName }) {
   if (part === null) {
     const what = title === "Key" ? "none" : "none: in a compacted topic, this is a tombstone";
-    return element("section", {}, element("div", { class: "toolbar" }, element("h2", {}, title), element("span", { class: "muted" }, what)));
+    return element(
+      "section",
+      {},
+      element("div", { class: "toolbar" }, element("h2", {}, title), element("span", { class: "muted" }, what)),
+    );
   }
   const facts = element("span", { class: "toolbar muted" });
   const place = element("div", { class: "content" });
@@ -57,9 +77,19 @@ function createPart(title, part, { topic, decoder, stored, matchesOf, fileName }
       if (wanted !== chosen.value) return;
       const { text, octets, isJson, label, problem } = (shown = decode(source, wanted));
       copy.disabled = saving.disabled = false;
-      const sign = source.isDecoded ? element("button", { type: "button", class: "badge", onclick: () => openSchemaOfRecord(topic, source.schema_id) }, label) : label && badge(label);
+      const sign = source.isDecoded
+        ? element(
+            "button",
+            { type: "button", class: "badge", onclick: () => openSchemaOfRecord(topic, source.schema_id) },
+            label,
+          )
+        : label && badge(label);
       show(facts, !source.isDecoded && bytes(octetsOf(source).length), sign);
-      const content = octets ? createHexView(octets) : isJson ? createJsonView(text, matchesOf(text)) : createTextView(text, matchesOf(text));
+      const content = octets
+        ? createHexView(octets)
+        : isJson
+          ? createJsonView(text, matchesOf(text))
+          : createTextView(text, matchesOf(text));
       show(place, problem && element("small", { class: "warning-text" }, problem), content);
     });
   }
@@ -72,10 +102,20 @@ function createPart(title, part, { topic, decoder, stored, matchesOf, fileName }
   }
 
   const copy = copyButton("Copy", title, () => shown.text ?? toBase64(shown.octets));
-  const saving = element("button", { type: "button", "aria-label": `Download ${title.toLowerCase()}`, onclick: save }, "Download");
+  const saving = element(
+    "button",
+    { type: "button", "aria-label": `Download ${title.toLowerCase()}`, onclick: save },
+    "Download",
+  );
   copy.setAttribute("aria-label", `Copy ${title.toLowerCase()}`);
   showContent();
-  const head = element("div", { class: "toolbar" }, element("h2", {}, title), facts, element("div", { class: "actions" }, chosen, copy, saving));
+  const head = element(
+    "div",
+    { class: "toolbar" },
+    element("h2", {}, title),
+    facts,
+    element("div", { class: "actions" }, chosen, copy, saving),
+  );
   return element("section", { class: title === "Value" && "value" }, head, place);
 }
 
@@ -84,7 +124,8 @@ function createTextView(text, matches) {
   const lines = []; // [from, to]
   let start = 0;
   for (const { length } of text.split("\n")) {
-    for (let at = 0; at === 0 || at < length; at += LINE_MAX) lines.push([start + at, start + Math.min(length, at + LINE_MAX)]);
+    for (let at = 0; at === 0 || at < length; at += LINE_MAX)
+      lines.push([start + at, start + Math.min(length, at + LINE_MAX)]);
     start += length + 1;
   }
   const view = createLines("Text", (index) => element("div", {}, marked(text, matches, ...lines[index])));
@@ -97,9 +138,17 @@ function createHexView(octets) {
   const digits = Math.max(4, octets.length.toString(16).length);
   const view = createLines("Bytes", (index) => {
     const row = octets.subarray(index * HEX_BYTES, (index + 1) * HEX_BYTES);
-    const letters = Array.from(row, (octet) => (octet >= 0x20 && octet < 0x7f ? String.fromCharCode(octet) : "·")).join("");
+    const letters = Array.from(row, (octet) => (octet >= 0x20 && octet < 0x7f ? String.fromCharCode(octet) : "·")).join(
+      "",
+    );
     const place = (index * HEX_BYTES).toString(16).padStart(digits, "0");
-    return element("div", {}, element("span", { class: "muted" }, `${place}  `), hex(row).padEnd(3 * HEX_BYTES + 1), element("span", { class: "json-text" }, letters));
+    return element(
+      "div",
+      {},
+      element("span", { class: "muted" }, `${place}  `),
+      hex(row).padEnd(3 * HEX_BYTES + 1),
+      element("span", { class: "json-text" }, letters),
+    );
   });
   view.setCount(Math.ceil(octets.length / HEX_BYTES));
   return view.root;
@@ -116,6 +165,10 @@ function createHeaders(headers, query) {
     "section",
     {},
     element("h2", {}, "Headers"),
-    element("dl", { class: "facts mono" }, headers.map((header) => [element("dt", {}, nameOf(header)), element("dd", {}, valueOf(header))])),
+    element(
+      "dl",
+      { class: "facts mono" },
+      headers.map((header) => [element("dt", {}, nameOf(header)), element("dd", {}, valueOf(header))]),
+    ),
   );
 }

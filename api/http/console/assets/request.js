@@ -33,7 +33,11 @@ export class RequestError extends Error {
  */
 export async function call(operation, parameters = {}, { body, signal, isRead, parse = JSON.parse } = {}) {
   const timeout = AbortSignal.timeout(ANSWER_MS);
-  const response = await send(operation, parameters, { body, isRead, signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+  const response = await send(operation, parameters, {
+    body,
+    isRead,
+    signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+  });
   const text = await response.text();
   return text ? parse(text) : null;
 }
@@ -93,12 +97,18 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
   const patientUntil = performance.now() + ELECTION_MS;
   for (let tries = knownNodes().length + 2; ; tries--) {
     const node = connection.get().node ?? (await findNode());
-    if (node === null) throw new RequestError(0, { message: "No node of the cluster responds. The page resumes as soon as a node does." });
+    if (node === null)
+      throw new RequestError(0, {
+        message: "No node of the cluster responds. The page resumes as soon as a node does.",
+      });
     try {
       return await checked(await fetchPatiently(node + address, options));
     } catch (error) {
       const isOfProxy = error.status >= 500 && error.body.error_code === undefined;
-      if (isOfProxy && !mayRepeat) throw new RequestError(error.status, { message: `A proxy responded with ${error.status}, so the change may or may not have been made. Check before you retry.` });
+      if (isOfProxy && !mayRepeat)
+        throw new RequestError(error.status, {
+          message: `A proxy responded with ${error.status}, so the change may or may not have been made. Check before you retry.`,
+        });
       if (mayRepeat && (isOfProxy || [502, 503].includes(error.status)) && performance.now() < patientUntil) {
         await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
         tries++;
@@ -111,7 +121,10 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
       }
       if (!(error instanceof TypeError)) throw error; // TypeError: there is no answer
       await findNode();
-      if (!mayRepeat) throw new RequestError(0, { message: `${node} disconnected before it responded, so the change may or may not have been made. Check before you retry.` });
+      if (!mayRepeat)
+        throw new RequestError(0, {
+          message: `${node} disconnected before it responded, so the change may or may not have been made. Check before you retry.`,
+        });
       if (tries <= 0) throw new RequestError(0, { message: `${node} closed the connection without a response.` });
     }
   }
@@ -131,12 +144,16 @@ async function fetchPatiently(address, options) {
 }
 
 /** The jitter keeps the clients that a node has refused together from returning together. */
-const retryAfterMs = (response) => 1000 * (Number(response.headers.get("Retry-After")) || 1) + JITTER_MS * Math.random();
+const retryAfterMs = (response) =>
+  1000 * (Number(response.headers.get("Retry-After")) || 1) + JITTER_MS * Math.random();
 
 /** Sends what the caller made itself, with the user's login, and returns whatever answer comes; a 429 at once only with `retry: false`. */
 export async function fetchAsUser(address, { retry = true, ...options } = {}) {
   const node = connection.get().node ?? (await findNode()) ?? HOME;
-  return (retry ? fetchPatiently : fetch)(node + address, { ...options, headers: { ...loginHeaders(login.get().authorization), ...options.headers } });
+  return (retry ? fetchPatiently : fetch)(node + address, {
+    ...options,
+    headers: { ...loginHeaders(login.get().authorization), ...options.headers },
+  });
 }
 
 async function checked(response) {
@@ -174,7 +191,8 @@ export function logOut() {
 
 /** Only this tab has the login, and only until it is closed. */
 function keepLogin(next) {
-  if (next.authorization) sessionStorage.setItem(LOGIN, JSON.stringify({ user: next.user, authorization: next.authorization }));
+  if (next.authorization)
+    sessionStorage.setItem(LOGIN, JSON.stringify({ user: next.user, authorization: next.authorization }));
   else sessionStorage.removeItem(LOGIN);
   login.set(next);
 }

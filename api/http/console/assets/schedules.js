@@ -21,7 +21,12 @@ const RECORD_FRESH_MS = 300_000;
 const RECORD_BYTES_MAX = 256 * 1024;
 
 const addressOf = (topic) => pageAddress("schedules", { topic });
-const withCode = (text) => element("span", {}, text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part)));
+const withCode = (text) =>
+  element(
+    "span",
+    {},
+    text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part)),
+  );
 
 function distance(due) {
   const aheadMs = Math.round((Date.parse(due) - Date.now()) / 1000) * 1000;
@@ -29,7 +34,8 @@ function distance(due) {
   return aheadMs > 0 ? `in ${duration(aheadMs)}` : `${duration(-aheadMs)} ago`;
 }
 
-const lastRun = ({ last_run }) => (last_run ? element("span", { title: zonedTime(Date.parse(last_run)) }, distance(last_run)) : "–");
+const lastRun = ({ last_run }) =>
+  last_run ? element("span", { title: zonedTime(Date.parse(last_run)) }, distance(last_run)) : "–";
 
 function repetition({ cron, timezone, every_s }) {
   if (cron !== null) return `${cron} ${timezone ?? ""}`;
@@ -53,10 +59,33 @@ function openAll(root, route) {
     label: "Topics with schedules",
     onOpen: (row) => route.go(addressOf(row.topic_name)),
     columns: [
-      { title: "Topic", cell: (row) => element("a", { href: addressOf(row.topic_name) }, row.topic_name), order: (row) => row.topic_name },
-      { title: "Pending", cell: (row) => count(row.pending_count), isNumber: true, width: "100px", order: (row) => row.pending_count },
-      { title: "Overdue", cell: (row) => (row.overdue_count ? badge(count(row.overdue_count), "bad") : "–"), isNumber: true, width: "100px", order: (row) => row.overdue_count },
-      { title: "Next", cell: (row) => distance(row.next_due), isNumber: true, isWide: true, width: "130px", order: (row) => Date.parse(row.next_due) },
+      {
+        title: "Topic",
+        cell: (row) => element("a", { href: addressOf(row.topic_name) }, row.topic_name),
+        order: (row) => row.topic_name,
+      },
+      {
+        title: "Pending",
+        cell: (row) => count(row.pending_count),
+        isNumber: true,
+        width: "100px",
+        order: (row) => row.pending_count,
+      },
+      {
+        title: "Overdue",
+        cell: (row) => (row.overdue_count ? badge(count(row.overdue_count), "bad") : "–"),
+        isNumber: true,
+        width: "100px",
+        order: (row) => row.overdue_count,
+      },
+      {
+        title: "Next",
+        cell: (row) => distance(row.next_due),
+        isNumber: true,
+        isWide: true,
+        width: "130px",
+        order: (row) => Date.parse(row.next_due),
+      },
     ],
   });
 
@@ -64,7 +93,10 @@ function openAll(root, route) {
     const { data } = await call("countKraftSchedules", {}, { signal });
     const blocked = data.filter((row) => row.obstacle).slice(0, OBSTACLES_SHOWN);
     show(total, data.length > 0 && `${count(data.reduce((sum, row) => sum + row.pending_count, 0))} pending`);
-    show(troubles, blocked.map((row) => notice("bad", withCode(`${row.topic_name}: ${row.obstacle}`))));
+    show(
+      troubles,
+      blocked.map((row) => notice("bad", withCode(`${row.topic_name}: ${row.obstacle}`))),
+    );
     table.setRows(data);
     show(list, data.length ? table.root : none);
   }
@@ -88,7 +120,11 @@ function createTaskCells(topic) {
     }
   }
 
-  const cell = createLazyCells({ read: (ids) => Promise.all(ids.map(read)), together: RECORDS_AT_ONCE, freshMs: RECORD_FRESH_MS });
+  const cell = createLazyCells({
+    read: (ids) => Promise.all(ids.map(read)),
+    together: RECORDS_AT_ONCE,
+    freshMs: RECORD_FRESH_MS,
+  });
   return (row) => (row.size_bytes > RECORD_BYTES_MAX ? "not read" : cell(row.id, textCell));
 }
 
@@ -105,7 +141,11 @@ function openTopic(root, topic, openedId) {
     columns: [
       { title: "Id", cell: (row) => row.id },
       { title: "Task", cell: createTaskCells(topic) },
-      { title: "Due", cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)), width: "min(130px, 26vw)" },
+      {
+        title: "Due",
+        cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)),
+        width: "min(130px, 26vw)",
+      },
       { title: "Last run", cell: lastRun, isWide: true, width: "130px" },
       { title: "Time", cell: (row) => zonedTime(Date.parse(row.due)), isWide: true, width: "260px" },
       { title: "Repeats", cell: repetition, isWide: true },
@@ -117,7 +157,10 @@ function openTopic(root, topic, openedId) {
     const { data, metadata } = await call("listKraftSchedules", { topic, limit: LISTED_MAX }, { signal });
     const obstacles = [...new Set(data.map((row) => row.obstacle).filter(Boolean))].slice(0, OBSTACLES_SHOWN);
     show(total, metadata.next ? `the next ${count(data.length)}` : counted(data.length, "schedule"));
-    show(troubles, obstacles.map((obstacle) => notice("bad", withCode(`Overdue: ${obstacle}`))));
+    show(
+      troubles,
+      obstacles.map((obstacle) => notice("bad", withCode(`Overdue: ${obstacle}`))),
+    );
     table.setRows((listed = data));
   }
 
@@ -125,17 +168,35 @@ function openTopic(root, topic, openedId) {
   async function find(event) {
     event?.preventDefault();
     try {
-      const row = listed.find(({ id }) => id === wanted.value) ?? (await call("getKraftSchedule", { topic, schedule_id: wanted.value }));
+      const row =
+        listed.find(({ id }) => id === wanted.value) ??
+        (await call("getKraftSchedule", { topic, schedule_id: wanted.value }));
       openSchedule(topic, row, loading.now);
     } catch (error) {
       announce(error.message, "warning");
     }
   }
 
-  const wanted = element("input", { type: "search", placeholder: "Find by id", "aria-label": "Find by id", value: openedId ?? "", required: true });
-  const create = element("button", { class: "primary", onclick: () => openCreation(topic, loading.now) }, "Schedule a record…");
+  const wanted = element("input", {
+    type: "search",
+    placeholder: "Find by id",
+    "aria-label": "Find by id",
+    value: openedId ?? "",
+    required: true,
+  });
+  const create = element(
+    "button",
+    { class: "primary", onclick: () => openCreation(topic, loading.now) },
+    "Schedule a record…",
+  );
   const records = element("a", { class: "button", href: topicAddress(topic) }, "Topic");
-  show(root, pageHead(trail(title, addressOf(null), topic), total, element("form", { onsubmit: find }, wanted), records, create), problem, troubles, table.root);
+  show(
+    root,
+    pageHead(trail(title, addressOf(null), topic), total, element("form", { onsubmit: find }, wanted), records, create),
+    problem,
+    troubles,
+    table.root,
+  );
   const loading = keepLoaded(problem, load, EVERY_MS);
   if (openedId) find();
   return loading.end;
@@ -153,24 +214,46 @@ async function openSchedule(topic, row, onChange) {
   const record = element("div", { class: "pane" });
   call("getKraftSchedule", name).then(
     // During an upgrade, a node of release 0.4.0 may answer, which names no next times.
-    ({ key, value, next_times = [row.due] }) => show(
-      record,
-      field(next_times.length > 1 ? "Next times" : "Time", element("pre", { class: "wrapped" }, next_times.map((due) => zonedTime(Date.parse(due))).join("\n"))),
-      key && field("Key", element("pre", { class: "wrapped" }, contentOf(key))),
-      field("Value", element("pre", { class: "wrapped" }, contentOf(value))),
-    ),
+    ({ key, value, next_times = [row.due] }) =>
+      show(
+        record,
+        field(
+          next_times.length > 1 ? "Next times" : "Time",
+          element("pre", { class: "wrapped" }, next_times.map((due) => zonedTime(Date.parse(due))).join("\n")),
+        ),
+        key && field("Key", element("pre", { class: "wrapped" }, contentOf(key))),
+        field("Value", element("pre", { class: "wrapped" }, contentOf(value))),
+      ),
     (error) => show(record, notice("warning", error.message)),
   );
-  const facts = tiles([["Due", distance(row.due), zonedTime(Date.parse(row.due))], ["Last run", lastRun(row)], ["Repeats", repetition(row)], ["Missed", count(row.missed_count)], ["Owner", row.owner]]);
+  const facts = tiles([
+    ["Due", distance(row.due), zonedTime(Date.parse(row.due))],
+    ["Last run", lastRun(row)],
+    ["Repeats", repetition(row)],
+    ["Missed", count(row.missed_count)],
+    ["Owner", row.owner],
+  ]);
   const fields = [facts, row.obstacle && notice("bad", withCode(row.obstacle)), record];
-  if (!(await openForm({ title: row.id, fields, action: "Cancel the schedule…", dismissal: "Close", submit: () => {}, isDangerous: true, isWide: true }))) return;
+  if (
+    !(await openForm({
+      title: row.id,
+      fields,
+      action: "Cancel the schedule…",
+      dismissal: "Close",
+      submit: () => {},
+      isDangerous: true,
+      isWide: true,
+    }))
+  )
+    return;
   async function submit() {
     const { is_cancelled } = await call("cancelKraftSchedule", name);
     if (is_cancelled) announce("The schedule is cancelled");
     else announce("Too late: the schedule was delivered or cancelled already", "warning");
   }
   const text = `${row.id} will write no further record to ${topic}. This cannot be undone.`;
-  if (await confirmDeed({ title: "Cancel the schedule", text, action: "Cancel it", dismissal: "Keep it", submit })) onChange();
+  if (await confirmDeed({ title: "Cancel the schedule", text, action: "Cancel it", dismissal: "Keep it", submit }))
+    onChange();
 }
 
 async function openCreation(topic, onChange) {
@@ -186,7 +269,12 @@ async function openCreation(topic, onChange) {
     field("Value", value),
   ];
   async function submit() {
-    const body = { id: id.value || null, delay_s: minutes.valueAsNumber * 60, key: key.value ? text(key.value) : null, value: text(value.value) };
+    const body = {
+      id: id.value || null,
+      delay_s: minutes.valueAsNumber * 60,
+      key: key.value ? text(key.value) : null,
+      value: text(value.value),
+    };
     const { due } = await call("createKraftSchedule", { topic }, { body });
     announce(`The record is due ${distance(due)}`);
   }

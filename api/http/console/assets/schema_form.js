@@ -7,7 +7,11 @@ import { indented, isJson } from "./json_text.js";
 import { announce, errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
 
-export const TYPES = new Map([["AVRO", "Avro"], ["PROTOBUF", "Protobuf"], ["JSON", "JSON Schema"]]);
+export const TYPES = new Map([
+  ["AVRO", "Avro"],
+  ["PROTOBUF", "Protobuf"],
+  ["JSON", "JSON Schema"],
+]);
 const ENDINGS = { avsc: "AVRO", proto: "PROTOBUF", json: "JSON" };
 
 /** A version's schema as people read it: clients register JSON in one line. */
@@ -18,28 +22,61 @@ export function schemaText({ schema, schemaType }) {
 /** The same with all else in which two versions can differ. */
 export function comparedText(one) {
   const metadata = one.metadata ? [`metadata: ${indented(JSON.stringify(one.metadata))}`] : [];
-  return [schemaText(one).trimEnd(), ...(one.references ?? []).map((reference) => `reference: ${lineOf(reference)}`), ...metadata].join("\n");
+  return [
+    schemaText(one).trimEnd(),
+    ...(one.references ?? []).map((reference) => `reference: ${lineOf(reference)}`),
+    ...metadata,
+  ].join("\n");
 }
 
 const lineOf = ({ name, subject, version }) => `${name} ${subject} ${version}`;
 
 function referenceOf(line) {
   const [, name, subject, version] = /^(\S+)\s+(.+?)\s+(-?\d+)$/.exec(line.trim()) ?? [];
-  if (!name) throw new Error(`A reference is a name, a subject and a version, such as "money.proto money 1", not "${line}".`);
+  if (!name)
+    throw new Error(`A reference is a name, a subject and a version, such as "money.proto money 1", not "${line}".`);
   return { name, subject, version: Number(version) };
 }
 
 /** Asks for a schema, beginning with the version `like`; `latest` is the subject's. Returns `{subject, version}`, or null. */
 export async function registerSchema({ subject = "", like = null, latest = null } = {}) {
-  const name = element("input", { value: subject, required: true, readOnly: like !== null, autofocus: subject === "", placeholder: "orders-value", autocomplete: "off", spellcheck: "false" });
+  const name = element("input", {
+    value: subject,
+    required: true,
+    readOnly: like !== null,
+    autofocus: subject === "",
+    placeholder: "orders-value",
+    autocomplete: "off",
+    spellcheck: "false",
+  });
   const type = select({}, [...TYPES], like?.schemaType ?? "AVRO");
-  const text = element("textarea", { rows: 14, required: true, autofocus: subject !== "", spellcheck: "false", wrap: "off", value: like ? schemaText(like) : "" });
-  const references = element("textarea", { rows: 2, spellcheck: "false", placeholder: "name subject version", value: (like?.references ?? []).map(lineOf).join("\n") });
+  const text = element("textarea", {
+    rows: 14,
+    required: true,
+    autofocus: subject !== "",
+    spellcheck: "false",
+    wrap: "off",
+    value: like ? schemaText(like) : "",
+  });
+  const references = element("textarea", {
+    rows: 2,
+    spellcheck: "false",
+    placeholder: "name subject version",
+    value: (like?.references ?? []).map(lineOf).join("\n"),
+  });
   const file = element("input", { type: "file", hidden: true, accept: ".avsc,.proto,.json", onchange: readFile });
   const verdict = element("div", { class: "content", role: "status" });
   let made = null;
 
-  const body = () => ({ schema: text.value, schemaType: type.value, references: references.value.split("\n").filter((line) => line.trim()).map(referenceOf), metadata: like?.metadata });
+  const body = () => ({
+    schema: text.value,
+    schemaType: type.value,
+    references: references.value
+      .split("\n")
+      .filter((line) => line.trim())
+      .map(referenceOf),
+    metadata: like?.metadata,
+  });
 
   async function readFile() {
     const [chosen] = file.files;
@@ -53,10 +90,20 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     if (!text.form.reportValidity()) return;
     try {
       const wanted = body();
-      const { is_compatible, messages } = await call("checkCompatibility", { subject: name.value, verbose: true }, { body: wanted, isRead: true });
+      const { is_compatible, messages } = await call(
+        "checkCompatibility",
+        { subject: name.value, verbose: true },
+        { body: wanted, isRead: true },
+      );
       if (JSON.stringify(wanted) !== JSON.stringify(body())) return; // it was changed meanwhile
-      const reasons = element("ul", {}, (messages ?? []).map((one) => element("li", {}, one)));
-      const answer = is_compatible ? notice("good", "The schema is valid and compatible.") : notice("bad", element("div", {}, element("b", {}, "The registry would reject this schema:"), reasons));
+      const reasons = element(
+        "ul",
+        {},
+        (messages ?? []).map((one) => element("li", {}, one)),
+      );
+      const answer = is_compatible
+        ? notice("good", "The schema is valid and compatible.")
+        : notice("bad", element("div", {}, element("b", {}, "The registry would reject this schema:"), reasons));
       show(verdict, answer, latest && createDifferences(comparedText(latest), comparedText(wanted)));
     } catch (error) {
       show(verdict, errorNotice(error));
@@ -68,19 +115,47 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     show(verdict);
     const { version, id } = await call("registerSchema", { subject: name.value }, { body: body() });
     made = { subject: name.value, version };
-    announce(version <= latest?.version ? `This is version ${version}, which was already registered.` : `Registered as version ${version}, with the id ${id}.`);
+    announce(
+      version <= latest?.version
+        ? `This is version ${version}, which was already registered.`
+        : `Registered as version ${version}, with the id ${id}.`,
+    );
   }
 
   const fields = element(
     "div",
     { class: "form", oninput: () => show(verdict) },
-    element("div", { class: "columns" }, field("Subject", name, like === null && "TOPIC-value for the values of a topic, TOPIC-key for its keys."), field("Type", type)),
+    element(
+      "div",
+      { class: "columns" },
+      field("Subject", name, like === null && "TOPIC-value for the values of a topic, TOPIC-key for its keys."),
+      field("Type", type),
+    ),
     field("Schema", text),
-    element("details", { open: references.value !== "" }, element("summary", {}, "References"), field("One per line", references, "The name of the type or file in this schema, and the subject and version that have it.")),
+    element(
+      "details",
+      { open: references.value !== "" },
+      element("summary", {}, "References"),
+      field(
+        "One per line",
+        references,
+        "The name of the type or file in this schema, and the subject and version that have it.",
+      ),
+    ),
     verdict,
     file,
   );
-  const buttons = [["Open a file", () => file.click()], ["Check", check]].map(([label, onclick]) => element("button", { type: "button", onclick }, label));
-  await openForm({ title: like ? `New version of ${subject}` : "Register schema", fields, buttons, action: "Register", submit, isWide: true });
+  const buttons = [
+    ["Open a file", () => file.click()],
+    ["Check", check],
+  ].map(([label, onclick]) => element("button", { type: "button", onclick }, label));
+  await openForm({
+    title: like ? `New version of ${subject}` : "Register schema",
+    fields,
+    buttons,
+    action: "Register",
+    submit,
+    isWide: true,
+  });
   return made;
 }

@@ -29,23 +29,54 @@ function openSubject(root, route, subject, signal) {
 function openList(root, route, signal) {
   const problem = element("div");
   const total = element("small", { role: "status" });
-  const search = searchBox("Search subjects", route.query.get("search"), debounce(() => search.isConnected && showRows(), 60));
-  const readLatest = (subject) => call("getSubjectVersion", { subject, version: "latest" }, { signal }).then((one) => ({ ...one, schema: null }), () => null);
-  const lazyCell = createLazyCells({ read: (subjects) => Promise.all(subjects.map(readLatest)), together: 6, freshMs: LOAD_MS - 1000 });
+  const search = searchBox(
+    "Search subjects",
+    route.query.get("search"),
+    debounce(() => search.isConnected && showRows(), 60),
+  );
+  const readLatest = (subject) =>
+    call("getSubjectVersion", { subject, version: "latest" }, { signal }).then(
+      (one) => ({ ...one, schema: null }),
+      () => null,
+    );
+  const lazyCell = createLazyCells({
+    read: (subjects) => Promise.all(subjects.map(readLatest)),
+    together: 6,
+    freshMs: LOAD_MS - 1000,
+  });
   const latest = (draw) => (subject) => lazyCell(subject, (one) => (one === null ? "–" : draw(one)));
   const table = createTable({
     label: "Subjects",
     empty: "No subject matches",
     onOpen: (subject) => route.go(subjectAddress(subject)),
     columns: [
-      { title: "Subject", cell: (subject) => element("a", { href: subjectAddress(subject) }, subject), order: (subject) => subject },
+      {
+        title: "Subject",
+        cell: (subject) => element("a", { href: subjectAddress(subject) }, subject),
+        order: (subject) => subject,
+      },
       { title: "Type", cell: latest((one) => TYPES.get(one.schemaType)), width: "min(130px, 28vw)" },
-      { title: "Version", cell: latest((one) => count(one.version)), isNumber: true, width: "80px", hint: "The latest" },
+      {
+        title: "Version",
+        cell: latest((one) => count(one.version)),
+        isNumber: true,
+        width: "80px",
+        hint: "The latest",
+      },
       { title: "Id", cell: latest((one) => String(one.id)), isNumber: true, isWide: true, width: "80px" },
-      { title: "Registered", cell: latest((one) => time(one.ts).slice(0, 16)), isNumber: true, isWide: true, width: "170px" },
+      {
+        title: "Registered",
+        cell: latest((one) => time(one.ts).slice(0, 16)),
+        isNumber: true,
+        isWide: true,
+        width: "170px",
+      },
     ],
   });
-  const none = emptyState("There is no schema yet", `Register one here, or give your producers schema.registry.url=${HOME}`);
+  const none = emptyState(
+    "There is no schema yet",
+    `Register one here, or give your producers schema.registry.url=${HOME}`,
+  );
   let subjects = [];
 
   function showRows() {
@@ -68,6 +99,17 @@ function openList(root, route, signal) {
   }
 
   none.hidden = true;
-  show(root, pageHead(title, total, search, element("button", { type: "button", class: "primary", onclick: register }, "Register schema")), problem, table.root, none);
+  show(
+    root,
+    pageHead(
+      title,
+      total,
+      search,
+      element("button", { type: "button", class: "primary", onclick: register }, "Register schema"),
+    ),
+    problem,
+    table.root,
+    none,
+  );
   return keepLoaded(problem, load, LOAD_MS).end;
 }

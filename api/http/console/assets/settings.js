@@ -12,17 +12,43 @@ import { takesUnit, withoutUnit } from "./units.js";
 const SPREAD_MS = 1000;
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
 const CHOICES = { "share.order": ["none", "key"] };
-const NAMES_IN_CODE = { "share.delivery.count.limit": "max_deliveries", "share.retry.delays.ms": "retry_delays_s", "share.rate.limit": "rate_limit", "share.order": "order", "share.urgent.topics": "urgent_topic" };
-const SOURCES = { PRESET_CONFIG: "preset", STATIC_BROKER_CONFIG: "node's file", DYNAMIC_DEFAULT_BROKER_CONFIG: "all nodes", DYNAMIC_BROKER_CONFIG: "node" };
+const NAMES_IN_CODE = {
+  "share.delivery.count.limit": "max_deliveries",
+  "share.retry.delays.ms": "retry_delays_s",
+  "share.rate.limit": "rate_limit",
+  "share.order": "order",
+  "share.urgent.topics": "urgent_topic",
+};
+const SOURCES = {
+  PRESET_CONFIG: "preset",
+  STATIC_BROKER_CONFIG: "node's file",
+  DYNAMIC_DEFAULT_BROKER_CONFIG: "all nodes",
+  DYNAMIC_BROKER_CONFIG: "node",
+};
 
 // Each returns `{root, end}`.
 
 export function createTopicSettings(topic, actions) {
   return createSettings({
     actions,
-    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", topic, alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }), preview: (read, query) => read("previewKraftTopicRetention", { topic, ...query }) }],
-    common: ["cleanup.policy", "retention.ms", "retention.bytes", "min.insync.replicas", "max.message.bytes", "compression.type"],
-    read: async (signal) => (await call("listKafkaTopicConfigs", { topic }, { signal })).data.filter((one) => one.topic_name === topic), // "-" also stands for all topics
+    scopes: [
+      {
+        source: "DYNAMIC_TOPIC_CONFIG",
+        topic,
+        alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }),
+        preview: (read, query) => read("previewKraftTopicRetention", { topic, ...query }),
+      },
+    ],
+    common: [
+      "cleanup.policy",
+      "retention.ms",
+      "retention.bytes",
+      "min.insync.replicas",
+      "max.message.bytes",
+      "compression.type",
+    ],
+    read: async (signal) =>
+      (await call("listKafkaTopicConfigs", { topic }, { signal })).data.filter((one) => one.topic_name === topic), // "-" also stands for all topics
   });
 }
 
@@ -31,10 +57,20 @@ export function createQueueSettings(group, actions) {
   return createSettings({
     actions,
     scopes: [{ source, alter: (body) => call("updateKafkaGroupConfigBatch", { group }, { body }) }],
-    common: ["share.delivery.count.limit", "share.retry.delays.ms", "share.record.lock.duration.ms", "share.rate.limit", "share.order", "share.urgent.topics", "errors.deadletterqueue.topic.name"],
+    common: [
+      "share.delivery.count.limit",
+      "share.retry.delays.ms",
+      "share.record.lock.duration.ms",
+      "share.rate.limit",
+      "share.order",
+      "share.urgent.topics",
+      "errors.deadletterqueue.topic.name",
+    ],
     async read(signal) {
       const { data } = await call("listKafkaGroupConfigs", { group }, { signal });
-      return data.filter((one) => !one.name.startsWith("consumer.")).map((one) => ({ ...one, is_default: one.source !== source }));
+      return data
+        .filter((one) => !one.name.startsWith("consumer."))
+        .map((one) => ({ ...one, is_default: one.source !== source }));
     },
   });
 }
@@ -42,10 +78,26 @@ export function createQueueSettings(group, actions) {
 export function createNodeSettings(broker_id) {
   return createSettings({
     scopes: [
-      { text: "All nodes", source: "DYNAMIC_DEFAULT_BROKER_CONFIG", alter: (body) => call("updateKafkaClusterConfigs", {}, { body }), preview: (read, query) => read("previewKraftClusterRetention", query) },
-      { text: `Node ${broker_id} only`, source: "DYNAMIC_BROKER_CONFIG", alter: (body) => call("updateKafkaBrokerConfigs", { broker_id }, { body }) },
+      {
+        text: "All nodes",
+        source: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        alter: (body) => call("updateKafkaClusterConfigs", {}, { body }),
+        preview: (read, query) => read("previewKraftClusterRetention", query),
+      },
+      {
+        text: `Node ${broker_id} only`,
+        source: "DYNAMIC_BROKER_CONFIG",
+        alter: (body) => call("updateKafkaBrokerConfigs", { broker_id }, { body }),
+      },
     ],
-    common: ["auto.create.topics.enable", "num.partitions", "default.replication.factor", "min.insync.replicas", "log.retention.ms", "message.max.bytes"],
+    common: [
+      "auto.create.topics.enable",
+      "num.partitions",
+      "default.replication.factor",
+      "min.insync.replicas",
+      "log.retention.ms",
+      "message.max.bytes",
+    ],
     isLong: true,
     read: async (signal) => (await call("listKafkaBrokerConfigs", { broker_id }, { signal })).data,
   });
@@ -67,30 +119,78 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
 
   function showSections() {
     const wanted = search.value.trim().toLowerCase();
-    const found = Map.groupBy(settings.filter((one) => `${one.name} ${NAMES_IN_CODE[one.name] ?? ""} ${one.documentation}`.toLowerCase().includes(wanted)), sectionOf);
-    found.get("Common")?.sort((one, other) => common.indexOf(one.name) - common.indexOf(other.name));
-    const sections = ["Changed", "Common", "Other", "No effect"].filter((name) => found.has(name)).map((name) =>
-      element(
-        "details",
-        { open: wanted !== "" || opened.get(name), ontoggle: ({ target }) => wanted === "" && opened.set(name, target.open) },
-        element("summary", {}, element("b", {}, name), element("small", {}, counted(found.get(name).length, "setting"))),
-        element("table", { "aria-label": `${name} settings` }, element("tbody", {}, found.get(name).map(rowOf))),
+    const found = Map.groupBy(
+      settings.filter((one) =>
+        `${one.name} ${NAMES_IN_CODE[one.name] ?? ""} ${one.documentation}`.toLowerCase().includes(wanted),
       ),
+      sectionOf,
     );
+    found.get("Common")?.sort((one, other) => common.indexOf(one.name) - common.indexOf(other.name));
+    const sections = ["Changed", "Common", "Other", "No effect"]
+      .filter((name) => found.has(name))
+      .map((name) =>
+        element(
+          "details",
+          {
+            open: wanted !== "" || opened.get(name),
+            ontoggle: ({ target }) => wanted === "" && opened.set(name, target.open),
+          },
+          element(
+            "summary",
+            {},
+            element("b", {}, name),
+            element("small", {}, counted(found.get(name).length, "setting")),
+          ),
+          element("table", { "aria-label": `${name} settings` }, element("tbody", {}, found.get(name).map(rowOf))),
+        ),
+      );
     show(place, sections.length ? sections : element("p", { class: "muted" }, "No setting matches."));
   }
 
   function rowOf(one) {
     const edit = async () => (await change(one, scopes)) && reload();
-    const source = one.source === scopes.at(-1).source ? badge("set here", "good") : SOURCES[one.source] && badge(SOURCES[one.source]);
+    const source =
+      one.source === scopes.at(-1).source
+        ? badge("set here", "good")
+        : SOURCES[one.source] && badge(SOURCES[one.source]);
     const value = one.is_sensitive ? "hidden" : valueText(one.name, one.value);
     return element(
       "tr",
       {},
-      element("th", { scope: "row" }, element("code", {}, one.name.split(/(?<=\.)/).map((word) => [word, element("wbr")])), nameInCode(one.name)),
-      element("td", {}, value || element("span", { class: "muted" }, "none"), " ", source, one.future_preset && element("p", { class: "muted" }, `The first HTTP worker makes it ${one.future_preset}.`)),
-      element("td", { class: "wide muted" }, prose(one.documentation), one.warning && one.warning !== one.documentation && element("p", { class: "warning-text" }, one.warning)),
-      element("td", { class: "end" }, !one.is_read_only && element("button", { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit }, "Change")),
+      element(
+        "th",
+        { scope: "row" },
+        element(
+          "code",
+          {},
+          one.name.split(/(?<=\.)/).map((word) => [word, element("wbr")]),
+        ),
+        nameInCode(one.name),
+      ),
+      element(
+        "td",
+        {},
+        value || element("span", { class: "muted" }, "none"),
+        " ",
+        source,
+        one.future_preset && element("p", { class: "muted" }, `The first HTTP worker makes it ${one.future_preset}.`),
+      ),
+      element(
+        "td",
+        { class: "wide muted" },
+        prose(one.documentation),
+        one.warning && one.warning !== one.documentation && element("p", { class: "warning-text" }, one.warning),
+      ),
+      element(
+        "td",
+        { class: "end" },
+        !one.is_read_only &&
+          element(
+            "button",
+            { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit },
+            "Change",
+          ),
+      ),
     );
   }
 
@@ -108,24 +208,53 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
   }
 
   load();
-  return { root: element("div", { class: "pane" }, element("div", { class: "toolbar" }, search, element("div", { class: "actions" }, actions)), place), end: () => ending.abort() };
+  return {
+    root: element(
+      "div",
+      { class: "pane" },
+      element("div", { class: "toolbar" }, search, element("div", { class: "actions" }, actions)),
+      place,
+    ),
+    end: () => ending.abort(),
+  };
 }
 
 /** The argument of Python's `Queue` for a setting, if it has one. */
-const nameInCode = (name) => NAMES_IN_CODE[name] && element("p", { class: "muted" }, "Python: ", element("code", {}, NAMES_IN_CODE[name]), name.endsWith(".ms") && " (seconds there, ms here)");
+const nameInCode = (name) =>
+  NAMES_IN_CODE[name] &&
+  element(
+    "p",
+    { class: "muted" },
+    "Python: ",
+    element("code", {}, NAMES_IN_CODE[name]),
+    name.endsWith(".ms") && " (seconds there, ms here)",
+  );
 
 async function change(setting, scopes) {
   const { name, value, documentation, warning } = setting;
   const own = scopes.find((one) => one.source === setting.source);
-  const scope = select({}, scopes.map((one) => [one.source, one.text]), own?.source);
+  const scope = select(
+    {},
+    scopes.map((one) => [one.source, one.text]),
+    own?.source,
+  );
   const byDefault = setting.synonyms.find((one) => one.source !== own?.source)?.value ?? null;
   const choices = setting.type === "BOOLEAN" ? ["true", "false"] : CHOICES[name];
   const input = choices
     ? select({ autofocus: true }, choices, value)
-    : element("input", { value: value ?? "", autofocus: true, autocomplete: "off", spellcheck: "false", inputMode: NUMBERS.includes(setting.type) && !takesUnit(name) ? "numeric" : "text" });
+    : element("input", {
+        value: value ?? "",
+        autofocus: true,
+        autocomplete: "off",
+        spellcheck: "false",
+        inputMode: NUMBERS.includes(setting.type) && !takesUnit(name) ? "numeric" : "text",
+      });
   const reading = element("small");
   const typedValue = () => withoutUnit(name, input.value);
-  const useDefault = element("input", { type: "checkbox", onchange: () => (input.disabled = scope.disabled = useDefault.checked) });
+  const useDefault = element("input", {
+    type: "checkbox",
+    onchange: () => (input.disabled = scope.disabled = useDefault.checked),
+  });
   const accept = element("input", { type: "checkbox", required: true });
   const acceptance = element("div", { class: "troubles", role: "alert" });
   const button = element("button");
@@ -150,7 +279,11 @@ async function change(setting, scopes) {
     const losses = accept.checked ? "" : await settingLosses(chosen, name, wanted.value ?? "default");
     if (editsCount !== editsBefore) return STAY_OPEN;
     if (!losses) return chosen.alter({ data: [wanted] });
-    show(acceptance, notice("warning", losses), element("label", { class: "check" }, accept, "Save despite this warning"));
+    show(
+      acceptance,
+      notice("warning", losses),
+      element("label", { class: "check" }, accept, "Save despite this warning"),
+    );
     acceptance.scrollIntoView({ block: "nearest" });
     button.className = "danger";
     return STAY_OPEN;

@@ -20,7 +20,8 @@ const LEVELS = {
   FULL: "Both backward and forward. Upgrade in any order.",
   NONE: "New versions are not checked.",
 };
-const PROTO_TOKEN = /(\/\/.*)|("(?:[^"\\]|\\.)*")|(\b\d+\b)|(^\s*(?:syntax|edition|package|import|option|message|enum|oneof|repeated|optional|required|reserved|service|rpc)\b)/g;
+const PROTO_TOKEN =
+  /(\/\/.*)|("(?:[^"\\]|\\.)*")|(\b\d+\b)|(^\s*(?:syntax|edition|package|import|option|message|enum|oneof|repeated|optional|required|reserved|service|rpc)\b)/g;
 const PROTO_COLOURS = ["muted", "json-text", "json-word", "json-key"];
 
 /** The address has the `version`, and the one that it is compared `against`. `onDelete` runs when no version is left. */
@@ -33,21 +34,35 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
     const mine = ++loads;
     route.keep(changes);
     return attempt(root, async () => {
-      const [versions, { compatibilityLevel }] = await Promise.all([ask("listSubjectVersions"), ask("getSubjectConfig", { defaultToGlobal: true })]);
+      const [versions, { compatibilityLevel }] = await Promise.all([
+        ask("listSubjectVersions"),
+        ask("getSubjectConfig", { defaultToGlobal: true }),
+      ]);
       const [version, against] = [route.query.get("version") ?? versions.at(-1), route.query.get("against")];
-      const [shown, other] = await Promise.all([ask("getSubjectVersion", { version }), against && ask("getSubjectVersion", { version: against })]);
+      const [shown, other] = await Promise.all([
+        ask("getSubjectVersion", { version }),
+        against && ask("getSubjectVersion", { version: against }),
+      ]);
       if (mine !== loads || signal.aborted) return;
       const focused = root.contains(document.activeElement) && document.activeElement.name;
       const content = other ? createDifferences(comparedText(other), comparedText(shown)) : createSchemaView(shown);
-      show(root, toolbarOf(versions, shown, other), figuresOf(shown, versions, compatibilityLevel), referencesOf(shown), element("div", { class: "content schema" }, content));
+      show(
+        root,
+        toolbarOf(versions, shown, other),
+        figuresOf(shown, versions, compatibilityLevel),
+        referencesOf(shown),
+        element("div", { class: "content schema" }, content),
+      );
       if (focused) root.querySelector(`[name=${focused}]`)?.focus();
     });
   }
 
   function toolbarOf(versions, shown, other) {
-    const options = (text) => versions.toReversed().map((one) => [one, `${text} ${one}${one === versions.at(-1) ? " (latest)" : ""}`]);
+    const options = (text) =>
+      versions.toReversed().map((one) => [one, `${text} ${one}${one === versions.at(-1) ? " (latest)" : ""}`]);
     const button = (text, onclick, kind) => element("button", { type: "button", class: kind, onclick }, text);
-    const onVersion = ({ target }) => load({ version: target.value, against: other && versions[versions.indexOf(Number(target.value)) - 1] });
+    const onVersion = ({ target }) =>
+      load({ version: target.value, against: other && versions[versions.indexOf(Number(target.value)) - 1] });
 
     async function register() {
       const latest = shown.version === versions.at(-1) ? shown : await ask("getSubjectVersion", { version: "latest" });
@@ -56,8 +71,17 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
     }
 
     async function remove() {
-      const text = "Records that were written with it can still be read. Producers that do not register schemas themselves can no longer use it.";
-      if (!(await confirmDeed({ title: `Delete version ${shown.version} of ${subject}`, text, action: "Delete version", submit: () => ask("deleteSubjectVersion", { version: shown.version }) }))) return;
+      const text =
+        "Records that were written with it can still be read. Producers that do not register schemas themselves can no longer use it.";
+      if (
+        !(await confirmDeed({
+          title: `Delete version ${shown.version} of ${subject}`,
+          text,
+          action: "Delete version",
+          submit: () => ask("deleteSubjectVersion", { version: shown.version }),
+        }))
+      )
+        return;
       announce(`Version ${shown.version} is deleted.`);
       versions.length > 1 ? load({ version: null, against: null }) : onDelete();
     }
@@ -66,19 +90,47 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
       "div",
       { class: "toolbar" },
       select({ name: "version", "aria-label": "Version", onchange: onVersion }, options("Version"), shown.version),
-      versions.length > 1 && select({ name: "against", "aria-label": "Compare with", onchange: ({ target }) => load({ against: target.value }) }, [["", "Compare with…"], ...options("Changes from").filter(([one]) => one !== shown.version)], other?.version ?? ""),
-      element("div", { class: "actions" }, copyButton("Copy", "Schema", () => schemaText(shown)), button("Delete version", remove), button("New version", register, "primary")),
+      versions.length > 1 &&
+        select(
+          { name: "against", "aria-label": "Compare with", onchange: ({ target }) => load({ against: target.value }) },
+          [["", "Compare with…"], ...options("Changes from").filter(([one]) => one !== shown.version)],
+          other?.version ?? "",
+        ),
+      element(
+        "div",
+        { class: "actions" },
+        copyButton("Copy", "Schema", () => schemaText(shown)),
+        button("Delete version", remove),
+        button("New version", register, "primary"),
+      ),
     );
   }
 
   function figuresOf(shown, versions, level) {
     async function changeLevel() {
       const meaning = element("span");
-      const explain = () => show(meaning, LEVELS[chosen.value.split("_")[0]], chosen.value.includes("_") && " This holds for all earlier versions, not only the last.");
-      const chosen = select({ onchange: explain }, Object.keys(LEVELS).flatMap((one) => (one === "NONE" ? one : [one, `${one}_TRANSITIVE`])), level);
+      const explain = () =>
+        show(
+          meaning,
+          LEVELS[chosen.value.split("_")[0]],
+          chosen.value.includes("_") && " This holds for all earlier versions, not only the last.",
+        );
+      const chosen = select(
+        { onchange: explain },
+        Object.keys(LEVELS).flatMap((one) => (one === "NONE" ? one : [one, `${one}_TRANSITIVE`])),
+        level,
+      );
       explain();
       const submit = () => ask("updateSubjectConfig", {}, { compatibility: chosen.value });
-      if (await openForm({ title: `Compatibility of ${subject}`, fields: field("Level", chosen, meaning), action: "Save", submit })) load();
+      if (
+        await openForm({
+          title: `Compatibility of ${subject}`,
+          fields: field("Level", chosen, meaning),
+          action: "Save",
+          submit,
+        })
+      )
+        load();
     }
 
     return tiles([
@@ -86,7 +138,11 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
       ["Schema id", String(shown.id), "Records refer to their schema by this id"],
       ["Versions", count(versions.length)],
       ["Registered", time(shown.ts).slice(0, 16)],
-      ["Compatibility", element("button", { type: "button", class: "link", onclick: changeLevel }, level), LEVELS[level.split("_")[0]]],
+      [
+        "Compatibility",
+        element("button", { type: "button", class: "link", onclick: changeLevel }, level),
+        LEVELS[level.split("_")[0]],
+      ],
     ]);
   }
 
@@ -105,7 +161,10 @@ export function openSchemaOfRecord(topic, id) {
 }
 
 function referencesOf({ references }) {
-  const line = ({ name, subject, version }) => [element("dt", {}, "Refers to ", element("code", {}, name)), element("dd", {}, element("a", { href: subjectAddress(subject, version) }, `${subject}, version ${version}`))];
+  const line = ({ name, subject, version }) => [
+    element("dt", {}, "Refers to ", element("code", {}, name)),
+    element("dd", {}, element("a", { href: subjectAddress(subject, version) }, `${subject}, version ${version}`)),
+  ];
   return references?.length > 0 && element("dl", { class: "facts" }, references.map(line));
 }
 
@@ -115,7 +174,11 @@ function createSchemaView({ schema, schemaType }) {
   const view = createLines("Schema", (index) => {
     const parts = lines[index].split(PROTO_TOKEN); // the text between tokens, then each group
     const colourOf = (at) => PROTO_COLOURS[(at % (PROTO_COLOURS.length + 1)) - 1];
-    return element("div", {}, parts.map((part, at) => (part && colourOf(at) ? element("span", { class: colourOf(at) }, part) : part)));
+    return element(
+      "div",
+      {},
+      parts.map((part, at) => (part && colourOf(at) ? element("span", { class: colourOf(at) }, part) : part)),
+    );
   });
   view.setCount(lines.length);
   return view.root;

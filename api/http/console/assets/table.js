@@ -19,7 +19,12 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
   const heads = columns.map((column) =>
     element(
       "th",
-      { class: classOf({ ...column, class: null }), title: column.hint, scope: "col", style: { width: column.width ?? "" } },
+      {
+        class: classOf({ ...column, class: null }),
+        title: column.hint,
+        scope: "col",
+        style: { width: column.width ?? "" },
+      },
       column.order ? element("button", { type: "button", onclick: () => sortBy(column) }, column.title) : column.title,
     ),
   );
@@ -88,7 +93,19 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
     for (let index = first; index < last; index++) drawn.set(index, before.get(index) ?? drawRow(rows[index], index));
     above.style.height = `${first * height}px`;
     below.style.height = `${(rows.length - last) * height}px`;
-    if (rows.length === 0) return show(body, element("tr", {}, element("td", { colspan: heads.filter((head) => head.offsetWidth > 0).length, class: "muted" }, given === null ? "Not known yet" : empty)));
+    if (rows.length === 0)
+      return show(
+        body,
+        element(
+          "tr",
+          {},
+          element(
+            "td",
+            { colspan: heads.filter((head) => head.offsetWidth > 0).length, class: "muted" },
+            given === null ? "Not known yet" : empty,
+          ),
+        ),
+      );
     show(
       body,
       first > 0 && element("tr", { class: "space", "aria-hidden": "true" }, above),
@@ -108,7 +125,8 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
   function choose(row, opens = false) {
     chosen = row;
     const index = rows.indexOf(row);
-    for (const [at, node] of drawn) at === index ? node.setAttribute("aria-selected", "true") : node.removeAttribute("aria-selected");
+    for (const [at, node] of drawn)
+      at === index ? node.setAttribute("aria-selected", "true") : node.removeAttribute("aria-selected");
     if (index >= 0) table.setAttribute("aria-activedescendant", `${id}-${index}`);
     if (opens) onOpen?.(row);
   }
@@ -117,7 +135,14 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
     if (event.target !== table || rows.length === 0) return;
     const index = rows.indexOf(chosen);
     const page = Math.max(1, Math.floor(root.clientHeight / rowHeight()) - 2);
-    const targets = { ArrowDown: index + 1, ArrowUp: index - 1, PageDown: index + page, PageUp: index - page, Home: 0, End: rows.length - 1 };
+    const targets = {
+      ArrowDown: index + 1,
+      ArrowUp: index - 1,
+      PageDown: index + page,
+      PageUp: index - page,
+      Home: 0,
+      End: rows.length - 1,
+    };
     if (event.key === "Enter" && index >= 0) onOpen?.(chosen);
     else if (event.key in targets) {
       const next = Math.min(rows.length - 1, Math.max(0, targets[event.key]));
@@ -132,7 +157,8 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
     const height = rowHeight();
     const top = index * height;
     if (top < root.scrollTop) root.scrollTop = top;
-    else if (top + 2 * height > root.scrollTop + root.clientHeight) root.scrollTop = top + 2 * height - root.clientHeight;
+    else if (top + 2 * height > root.scrollTop + root.clientHeight)
+      root.scrollTop = top + 2 * height - root.clientHeight;
     draw();
   }
 
@@ -146,7 +172,26 @@ function classOf(column) {
 
 /** A short table. `heads`: `[text, class?, width?]`; `rows`: lists of cells, which get the classes of their heads. */
 export function plainTable(label, heads, rows) {
-  const head = heads.map(([text, kind, width]) => element("th", { class: kind, scope: "col", style: { width: width ?? "" } }, text));
-  const body = rows.map((cells) => element("tr", {}, cells.map((cell, index) => element("td", { class: heads[index][1], title: typeof cell === "string" && cell }, cell))));
-  return element("div", { class: "table short" }, element("table", { "aria-label": label }, element("thead", {}, element("tr", {}, head)), element("tbody", {}, body)));
+  const head = heads.map(([text, kind, width]) =>
+    element("th", { class: kind, scope: "col", style: { width: width ?? "" } }, text),
+  );
+  const body = rows.map((cells) =>
+    element(
+      "tr",
+      {},
+      cells.map((cell, index) =>
+        element("td", { class: heads[index][1], title: typeof cell === "string" && cell }, cell),
+      ),
+    ),
+  );
+  return element(
+    "div",
+    { class: "table short" },
+    element(
+      "table",
+      { "aria-label": label },
+      element("thead", {}, element("tr", {}, head)),
+      element("tbody", {}, body),
+    ),
+  );
 }

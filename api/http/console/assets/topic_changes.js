@@ -27,7 +27,15 @@ const PROTECTION_WAIT_MS = 2000;
 
 /** Returns the new topic's name, or null. */
 export async function createTopic() {
-  const name = element("input", { required: true, autofocus: true, maxLength: 249, pattern: "[a-zA-Z0-9._\\-]+", title: "Letters, digits, dots, hyphens and underscores", autocomplete: "off", spellcheck: "false" });
+  const name = element("input", {
+    required: true,
+    autofocus: true,
+    maxLength: 249,
+    pattern: "[a-zA-Z0-9._\\-]+",
+    title: "Letters, digits, dots, hyphens and underscores",
+    autocomplete: "off",
+    spellcheck: "false",
+  });
   const partitions = element("input", { type: "number", min: 1, max: 10_000, placeholder: "default" });
   const replicas = element("input", { type: "number", min: 1, max: 100, placeholder: "default" });
   const retention = select({}, RETENTIONS, "");
@@ -63,7 +71,9 @@ export async function createTopic() {
 
 /** The names of the ordered queues that read the topic, as far as the user may see them. */
 async function orderedQueues(topic) {
-  const names = (await call("listKraftShareGroups")).data.filter((one) => one.is_ordered).map((one) => one.share_group_id);
+  const names = (await call("listKraftShareGroups")).data
+    .filter((one) => one.is_ordered)
+    .map((one) => one.share_group_id);
   const queues = await Promise.all(names.map((group) => call("getKraftShareGroup", { group })));
   return names.filter((_, index) => queues[index].partitions.some((one) => one.topic_name === topic));
 }
@@ -72,25 +82,48 @@ export async function growTopic(topic, partitionsCount) {
   const warnings = element("div", { class: "troubles", role: "status" });
   const warn = (text) => show(warnings, notice("warning", text));
   orderedQueues(topic).then(
-    (names) => names.length > 0 && warn(`Ordered queues read this topic: ${names.join(", ")}. Keys will move, so their unfinished jobs lose their order. To keep it, stop the producers and let those jobs finish first.`),
+    (names) =>
+      names.length > 0 &&
+      warn(
+        `Ordered queues read this topic: ${names.join(", ")}. Keys will move, so their unfinished jobs lose their order. To keep it, stop the producers and let those jobs finish first.`,
+      ),
     (error) => warn(`Could not check whether an ordered queue reads this topic: ${error.message}`),
   );
-  const wanted = element("input", { type: "number", min: partitionsCount + 1, max: 10_000, value: partitionsCount + 1, required: true, autofocus: true });
+  const wanted = element("input", {
+    type: "number",
+    min: partitionsCount + 1,
+    max: 10_000,
+    value: partitionsCount + 1,
+    required: true,
+    autofocus: true,
+  });
   return openForm({
     title: `Add partitions to ${topic}`,
     action: "Add partitions",
     fields: [
       field("Total partitions", wanted, `There are ${count(partitionsCount)} now. The number can't be reduced.`),
-      element("p", { class: "muted" }, "Records with a key may go to another partition from then on, so the order of a key's records can break."),
+      element(
+        "p",
+        { class: "muted" },
+        "Records with a key may go to another partition from then on, so the order of a key's records can break.",
+      ),
       warnings,
     ],
-    submit: () => call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: Number(wanted.value) } }),
+    submit: () =>
+      call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: Number(wanted.value) } }),
   });
 }
 
 export function trimPartition(topic, partition) {
   const { partition_id, log_start_offset, high_watermark } = partition;
-  const before = element("input", { type: "number", min: log_start_offset, max: high_watermark, value: high_watermark, required: true, autofocus: true });
+  const before = element("input", {
+    type: "number",
+    min: log_start_offset,
+    max: high_watermark,
+    value: high_watermark,
+    required: true,
+    autofocus: true,
+  });
   const losses = element("div");
 
   function countJobs() {
@@ -104,8 +137,16 @@ export function trimPartition(topic, partition) {
     title: `Trim partition ${partition_id} of ${topic}`,
     action: "Delete records",
     isDangerous: true,
-    fields: [field("Delete all records before offset", before, `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`), losses],
-    submit: () => call("trimKafkaPartition", { topic, partition: partition_id }, { body: { before_offset: Number(before.value) } }),
+    fields: [
+      field(
+        "Delete all records before offset",
+        before,
+        `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`,
+      ),
+      losses,
+    ],
+    submit: () =>
+      call("trimKafkaPartition", { topic, partition: partition_id }, { body: { before_offset: Number(before.value) } }),
   });
 }
 
@@ -120,7 +161,10 @@ export async function emptyTopic(topic) {
   const protection = element("b", {}, "This topic has deletion.protection, but that does not protect its records. ");
   return confirmDeed({
     title: `Delete all records of ${topic}`,
-    text: [(await isProtected(topic)) && protection, "The topic, its settings and its offsets stay. The records cannot be restored."],
+    text: [
+      (await isProtected(topic)) && protection,
+      "The topic, its settings and its offsets stay. The records cannot be restored.",
+    ],
     losses: lossesPart((read) => emptyingLosses(read, topic)),
     action: "Delete all records",
     nameToType: topic,
@@ -129,7 +173,10 @@ export async function emptyTopic(topic) {
       const trim = async () => {
         while (waiting.length) {
           const place = { topic, partition: waiting.pop() };
-          const { latest_offset } = await call("listKafkaPartitionOffsets", { ...place, isolation: "read_uncommitted" });
+          const { latest_offset } = await call("listKafkaPartitionOffsets", {
+            ...place,
+            isolation: "read_uncommitted",
+          });
           await call("trimKafkaPartition", place, { body: { before_offset: latest_offset } });
         }
       };

@@ -28,8 +28,22 @@ export function createConsumersTab({ topic, route }) {
     onOpen: (one) => route.go(groupAddress(one.consumer_group_id)),
     columns: [
       group,
-      { title: "State", cell: (one) => (isQueue(one) ? badge(stateOf(one), one.is_paused ? "warning" : "") : stateBadge(one.state)), order: stateOf, width: "150px", isWide: true },
-      { title: "Members", cell: (one) => count(membersOf(one)), isNumber: true, isWide: true, width: "90px", order: membersOf, hint: "The members that read this topic. For a queue, all its workers" },
+      {
+        title: "State",
+        cell: (one) => (isQueue(one) ? badge(stateOf(one), one.is_paused ? "warning" : "") : stateBadge(one.state)),
+        order: stateOf,
+        width: "150px",
+        isWide: true,
+      },
+      {
+        title: "Members",
+        cell: (one) => count(membersOf(one)),
+        isNumber: true,
+        isWide: true,
+        width: "90px",
+        order: membersOf,
+        hint: "The members that read this topic. For a queue, all its workers",
+      },
       line,
       lag,
       growth,
@@ -45,9 +59,17 @@ export function createConsumersTab({ topic, route }) {
     const { data, total_count } = answer;
     const series = data.slice(0, COLOURS).map((one) => ({ name: one.consumer_group_id, points: pointsOf(one) }));
     chart.root.hidden = data.length === 0;
-    chart.setSeries(series.sort((one, other) => (one.name < other.name ? -1 : 1)), lastHour(series)); // so that each keeps its colour
+    chart.setSeries(
+      series.sort((one, other) => (one.name < other.name ? -1 : 1)),
+      lastHour(series),
+    ); // so that each keeps its colour
     table.setRows(withQueues(data));
-    show(missing, missingGroups(answer), total_count > data.length && element("small", {}, `These are the ${data.length} largest lags of ${count(total_count)}.`));
+    show(
+      missing,
+      missingGroups(answer),
+      total_count > data.length &&
+        element("small", {}, `These are the ${data.length} largest lags of ${count(total_count)}.`),
+    );
     if (data.length === 0) return;
     // This list fails while any coordinator is away, so the lags do not wait for it.
     const listed = await call("listKraftShareGroups", {}, { signal, isRead: false }).catch(() => ({ data: [] }));
@@ -56,5 +78,8 @@ export function createConsumersTab({ topic, route }) {
   }
 
   chart.root.hidden = true;
-  return { root: element("div", { class: "pane" }, problem, chart.root, table.root, missing), end: keepLoaded(problem, load, LOAD_MS).end };
+  return {
+    root: element("div", { class: "pane" }, problem, chart.root, table.root, missing),
+    end: keepLoaded(problem, load, LOAD_MS).end,
+  };
 }

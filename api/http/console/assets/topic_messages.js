@@ -26,14 +26,33 @@ async function openMessages(root, route, topic, signal) {
   if (!partitions.some((one) => one.id === query.partition)) query.partition = null;
   const display = readDisplay(topic, route.query);
   const page = { topic, partitions, query, display, signal };
-  const list = createRecordList(page, { onOpen: openRecord, onMove: (row) => place.children.length > 1 && openRecord(row) });
+  const list = createRecordList(page, {
+    onOpen: openRecord,
+    onMove: (row) => place.children.length > 1 && openRecord(row),
+  });
   const place = element("div", { class: "split" }, list.root);
   const queuesOf = createRecordQueues(topic, signal);
   const reading = createReading(topic, query, list, signal);
-  const live = element("button", { type: "button", "aria-pressed": String(query.live), onclick: () => change({ live: !query.live }) }, "Live");
-  const save = element("button", { type: "button", onclick: () => openExport(topic, query, list.records(), signal) }, "Export");
+  const live = element(
+    "button",
+    { type: "button", "aria-pressed": String(query.live), onclick: () => change({ live: !query.live }) },
+    "Live",
+  );
+  const save = element(
+    "button",
+    { type: "button", onclick: () => openExport(topic, query, list.records(), signal) },
+    "Export",
+  );
   const bar = createQueryBar(partitions, query, change, signal);
-  bar.append(element("div", { class: "actions" }, live, save, element("button", { type: "button", class: "primary", onclick: () => write(null) }, "Produce")));
+  bar.append(
+    element(
+      "div",
+      { class: "actions" },
+      live,
+      save,
+      element("button", { type: "button", class: "primary", onclick: () => write(null) }, "Produce"),
+    ),
+  );
   const displayBar = createDisplayBar(topic, display, { fields: list.fields, onChange: redraw });
   show(root, bar, element("div", { class: "toolbar" }, reading.status, displayBar), reading.problem, place);
   route.keep(addressOfDisplay(display));
@@ -68,9 +87,18 @@ async function openMessages(root, route, topic, signal) {
     const load = async () => {
       const record = known ?? (await readRecord(topic, partition, offset, signal));
       const stored = async () => (await readStored(topic, [record], { signal }))[0];
-      const onAgain = () => stored().then((bytes) => write(record, bytes), (error) => announce(error.message, "bad"));
+      const onAgain = () =>
+        stored().then(
+          (bytes) => write(record, bytes),
+          (error) => announce(error.message, "bad"),
+        );
       const again = element("button", { type: "button", onclick: onAgain }, "Produce again");
-      const view = createRecordView(page, record, { stored, onClose: closeRecord, actions: [again], queues: queuesOf(record) });
+      const view = createRecordView(page, record, {
+        stored,
+        onClose: closeRecord,
+        actions: [again],
+        queues: queuesOf(record),
+      });
       if (panel.isConnected) panel.replaceWith(view); // else another record was opened meanwhile
     };
     showBeside(panel);
@@ -133,7 +161,9 @@ function createReading(topic, query, list, signal) {
     const mine = (current = new AbortController());
     const ending = AbortSignal.any([signal, mine.signal]);
     const isCurrent = () => mine === current && !signal.aborted;
-    const own = Object.fromEntries(Object.entries(calls).map(([name, act]) => [name, (...values) => isCurrent() && act(...values)]));
+    const own = Object.fromEntries(
+      Object.entries(calls).map(([name, act]) => [name, (...values) => isCurrent() && act(...values)]),
+    );
     bar.hidden = stop.hidden = next.hidden = true;
     text.textContent = "Reading…";
     show(problem);
@@ -141,7 +171,11 @@ function createReading(topic, query, list, signal) {
     try {
       more = await read({ topic, query, signal: ending, ...own });
     } catch (error) {
-      if (!ending.aborted) show(problem, errorNotice(error, () => run(read)));
+      if (!ending.aborted)
+        show(
+          problem,
+          errorNotice(error, () => run(read)),
+        );
     }
     if (!isCurrent()) return;
     list.add([]); // which says if there is none

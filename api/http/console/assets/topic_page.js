@@ -40,16 +40,24 @@ export function openTopic(root, route, topic) {
   let shownSource; // the notice stays while it holds, so that its command can be copied
 
   async function load(signal) {
-    const [{ data }, about] = await Promise.all(["listKafkaPartitions", "getKafkaTopic"].map((name) => call(name, { topic }, { signal })));
+    const [{ data }, about] = await Promise.all(
+      ["listKafkaPartitions", "getKafkaTopic"].map((name) => call(name, { topic }, { signal })),
+    );
     const isKnown = data.every((one) => one.high_watermark !== null);
     const sum = (name) => data.reduce((all, one) => all + (one[name] ?? 0), 0);
     const now = isKnown ? { at: performance.now(), written: sum("high_watermark") } : null;
     const [first] = (looks = now ? [...looks, now].slice(-LOOKS_KEPT) : []);
-    const perSecond = looks.length > 1 ? Math.max(0, ((now.written - first.written) * 1000) / (now.at - first.at)) : null;
+    const perSecond =
+      looks.length > 1 ? Math.max(0, ((now.written - first.written) * 1000) / (now.at - first.at)) : null;
     show(trouble, copyBadge(about), about.mirror_source && " ", troubleBadge(data));
     if (about.mirror_source !== shownSource) show(readOnly, about.mirror_source && readOnlyNotice(about));
     shownSource = about.mirror_source;
-    showFigures(data, isKnown ? now.written - sum("log_start_offset") : null, isKnown ? sum("size_bytes") : null, perSecond);
+    showFigures(
+      data,
+      isKnown ? now.written - sum("log_start_offset") : null,
+      isKnown ? sum("size_bytes") : null,
+      perSecond,
+    );
     partitions.set(data);
   }
 
@@ -57,21 +65,34 @@ export function openTopic(root, route, topic) {
   async function showSchedules(signal) {
     const { data } = await call("countKraftSchedules", {}, { signal });
     const own = data.find((row) => row.topic_name === topic);
-    const text = own && `${counted(own.pending_count, "pending schedule")}${own.overdue_count ? `, ${count(own.overdue_count)} overdue` : ""}`;
-    if ((text ?? "") !== scheduled.textContent) show(scheduled, own && element("a", { href: pageAddress("schedules", { topic }) }, text));
+    const text =
+      own &&
+      `${counted(own.pending_count, "pending schedule")}${own.overdue_count ? `, ${count(own.overdue_count)} overdue` : ""}`;
+    if ((text ?? "") !== scheduled.textContent)
+      show(scheduled, own && element("a", { href: pageAddress("schedules", { topic }) }, text));
   }
 
   function showFigures(data, offsets, size, perSecond) {
     const isStored = data?.some((one) => one.remote);
-    const inStore = (name) => bytes(size === null ? null : data.reduce((all, one) => all + (one.remote?.[name] ?? 0), 0));
+    const inStore = (name) =>
+      bytes(size === null ? null : data.reduce((all, one) => all + (one.remote?.[name] ?? 0), 0));
     show(
       figures,
       tiles([
         ["Partitions", count(data?.length)],
         ["Replicas", count(data?.[0]?.replica_ids.length)],
-        ["Offsets", count(offsets), "The offsets from the first record to the last, including those that compaction removed"],
+        [
+          "Offsets",
+          count(offsets),
+          "The offsets from the first record to the last, including those that compaction removed",
+        ],
         [isStored ? "On disk" : "Size", bytes(size), "The size of one replica"],
-        ...(isStored ? [["Remote", inStore("size_bytes"), "In remote storage"], ["To upload", inStore("waiting_bytes"), "Not in remote storage yet"]] : []),
+        ...(isStored
+          ? [
+              ["Remote", inStore("size_bytes"), "In remote storage"],
+              ["To upload", inStore("waiting_bytes"), "Not in remote storage yet"],
+            ]
+          : []),
         ["Records/s", rate(perSecond), "Records written per second, in the last 30 seconds"],
       ]),
     );
@@ -90,7 +111,14 @@ export function openTopic(root, route, topic) {
   const links = [...TABS].map(([name, [text]]) => [name, text, topicAddress(topic, name)]);
   route.setTitle(topic);
   showFigures();
-  show(root, head, problem, readOnly, element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, showTab), figures), place);
+  show(
+    root,
+    head,
+    problem,
+    readOnly,
+    element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, showTab), figures),
+    place,
+  );
   const loading = keepLoaded(problem, load, PARTITIONS_MS);
   const schedulesLoading = keepLoadedIfAllowed(scheduled, showSchedules, PARTITIONS_MS);
   showTab(chosen);
@@ -104,7 +132,10 @@ export function openTopic(root, route, topic) {
 function readOnlyNotice(about) {
   const cluster = mirroredCluster(about);
   const code = (text) => element("code", {}, text);
-  const text = cluster === undefined ? ["Read-only until ", code("kraft restore"), " has finished."] : ["A mirror of cluster ", code(cluster), ", read-only until ", code("kraft mirror promote"), "."];
+  const text =
+    cluster === undefined
+      ? ["Read-only until ", code("kraft restore"), " has finished."]
+      : ["A mirror of cluster ", code(cluster), ", read-only until ", code("kraft mirror promote"), "."];
   return notice("warning", element("span", {}, text));
 }
 

@@ -19,18 +19,57 @@ export function createPartitionsTab({ topic, partitions }) {
     label: "Partitions",
     columns: [
       { title: "Partition", cell: partitionCell, order: (one) => one.partition_id },
-      { title: "Leader", cell: (one) => (one.leader_id === null ? "–" : element("a", { href: nodeAddress(one.leader_id) }, `node ${one.leader_id}`)), width: "80px", order: (one) => one.leader_id },
-      { title: "Replicas", cell: replicasCell, isWide: true, width: "130px", hint: "The nodes that have a replica. Out-of-sync replicas are marked" },
-      { title: "First offset", cell: (one) => count(one.log_start_offset), isNumber: true, isWide: true, order: (one) => one.log_start_offset, width: "115px" },
-      { title: "Next offset", cell: (one) => count(one.high_watermark), isNumber: true, order: (one) => one.high_watermark, width: "min(115px, 24vw)" },
-      { title: "Size", cell: (one) => sizeCell(one.size_bytes, one.remote?.size_bytes), isNumber: true, order: (one) => (one.remote?.size_bytes > one.size_bytes ? one.remote.size_bytes : one.size_bytes), width: "100px", isWide: true },
+      {
+        title: "Leader",
+        cell: (one) =>
+          one.leader_id === null ? "–" : element("a", { href: nodeAddress(one.leader_id) }, `node ${one.leader_id}`),
+        width: "80px",
+        order: (one) => one.leader_id,
+      },
+      {
+        title: "Replicas",
+        cell: replicasCell,
+        isWide: true,
+        width: "130px",
+        hint: "The nodes that have a replica. Out-of-sync replicas are marked",
+      },
+      {
+        title: "First offset",
+        cell: (one) => count(one.log_start_offset),
+        isNumber: true,
+        isWide: true,
+        order: (one) => one.log_start_offset,
+        width: "115px",
+      },
+      {
+        title: "Next offset",
+        cell: (one) => count(one.high_watermark),
+        isNumber: true,
+        order: (one) => one.high_watermark,
+        width: "min(115px, 24vw)",
+      },
+      {
+        title: "Size",
+        cell: (one) => sizeCell(one.size_bytes, one.remote?.size_bytes),
+        isNumber: true,
+        order: (one) => (one.remote?.size_bytes > one.size_bytes ? one.remote.size_bytes : one.size_bytes),
+        width: "100px",
+        isWide: true,
+      },
       { title: "", cell: trimButton, width: "min(80px, 19vw)", class: "end" },
     ],
   });
 
   function trimButton(partition) {
     const trim = async () => (await trimPartition(topic, partition)) && partitions.reload();
-    return partition.high_watermark > partition.log_start_offset && element("button", { type: "button", class: "plain", onclick: trim, "aria-label": `Trim partition ${partition.partition_id}` }, "Trim");
+    return (
+      partition.high_watermark > partition.log_start_offset &&
+      element(
+        "button",
+        { type: "button", class: "plain", onclick: trim, "aria-label": `Trim partition ${partition.partition_id}` },
+        "Trim",
+      )
+    );
   }
 
   async function loadRates(signal) {
@@ -43,8 +82,17 @@ export function createPartitionsTab({ topic, partitions }) {
   }
 
   const grow = async () => (await growTopic(topic, partitions.get()?.length ?? 1)) && partitions.reload();
-  const root = element("div", { class: "pane" }, charts, table.root, element("div", {}, element("button", { type: "button", onclick: grow }, "Add partitions")));
-  const ends = [partitions.subscribe((rows) => table.setRows(rows)), keepLoadedIfAllowed(charts, loadRates, RATES_MS).end];
+  const root = element(
+    "div",
+    { class: "pane" },
+    charts,
+    table.root,
+    element("div", {}, element("button", { type: "button", onclick: grow }, "Add partitions")),
+  );
+  const ends = [
+    partitions.subscribe((rows) => table.setRows(rows)),
+    keepLoadedIfAllowed(charts, loadRates, RATES_MS).end,
+  ];
   return { root, end: () => ends.forEach((end) => end()) };
 }
 
@@ -64,5 +112,7 @@ function partitionCell(one) {
 }
 
 function replicasCell(one) {
-  return one.replica_ids.map((id) => (one.in_sync_replica_ids.includes(id) ? `${id} ` : [badge(String(id), "warning"), " "]));
+  return one.replica_ids.map((id) =>
+    one.in_sync_replica_ids.includes(id) ? `${id} ` : [badge(String(id), "warning"), " "],
+  );
 }

@@ -20,16 +20,42 @@ export function createSchemaTab({ topic, route }) {
   function load(wanted) {
     if (wanted !== route.query.get("subject")) route.keep({ subject: wanted, version: null, against: null });
     return attempt(root, async () => {
-      const found = (await call("listSubjects", { subjectPrefix: `${topic}-` }, { signal: ending.signal })).filter(isOwn);
+      const found = (await call("listSubjects", { subjectPrefix: `${topic}-` }, { signal: ending.signal })).filter(
+        isOwn,
+      );
       const subjects = found.sort((one, other) => other.endsWith("-value") - one.endsWith("-value"));
-      const adding = ["value", "key"].filter((part) => !subjects.includes(`${topic}-${part}`)).map((part) => registerButton(part, subjects.length ? "plain" : ""));
-      if (subjects.length === 0) return show(root, emptyState("This topic has no schema", `The registry of this cluster has no subject ${topic}-value or ${topic}-key.`, element("div", { class: "toolbar" }, adding)));
+      const adding = ["value", "key"]
+        .filter((part) => !subjects.includes(`${topic}-${part}`))
+        .map((part) => registerButton(part, subjects.length ? "plain" : ""));
+      if (subjects.length === 0)
+        return show(
+          root,
+          emptyState(
+            "This topic has no schema",
+            `The registry of this cluster has no subject ${topic}-value or ${topic}-key.`,
+            element("div", { class: "toolbar" }, adding),
+          ),
+        );
       const chosen = subjects.includes(wanted) ? wanted : subjects[0];
       const choose = (subject) => {
         route.keep({ version: null, against: null });
         showSubject(subject);
       };
-      show(root, element("div", { class: "toolbar" }, choice("Subject", subjects.map((one) => [one, one]), chosen, choose), element("div", { class: "actions" }, adding)), place);
+      show(
+        root,
+        element(
+          "div",
+          { class: "toolbar" },
+          choice(
+            "Subject",
+            subjects.map((one) => [one, one]),
+            chosen,
+            choose,
+          ),
+          element("div", { class: "actions" }, adding),
+        ),
+        place,
+      );
       showSubject(chosen);
     });
   }

@@ -28,7 +28,11 @@ function openList(root, route) {
   const rateOf = (topic) => (rates && topic.size_bytes !== null ? (rates.get(topic.topic_name) ?? 0) : null); // no size: a leader is silent
   const problem = element("div");
   const total = element("small", { role: "status" });
-  const search = searchBox("Search topics", route.query.get("search"), debounce(() => search.isConnected && showRows(), 60));
+  const search = searchBox(
+    "Search topics",
+    route.query.get("search"),
+    debounce(() => search.isConnected && showRows(), 60),
+  );
   const withInternal = element("input", { type: "checkbox", checked: route.query.has("internal"), onchange: showRows });
   const table = createTable({
     label: "Topics",
@@ -36,17 +40,53 @@ function openList(root, route) {
     onOpen: ({ topic_name }) => route.go(topicAddress(topic_name)),
     columns: [
       { title: "Topic", cell: nameCell, class: "has-dots", order: (topic) => topic.topic_name },
-      { title: "Partitions", cell: (topic) => count(topic.partitions_count), isNumber: true, isWide: true, width: "90px", order: (topic) => topic.partitions_count },
-      { title: "Replicas", cell: (topic) => count(topic.replication_factor), isNumber: true, isWide: true, width: "80px", order: (topic) => topic.replication_factor },
-      { title: "Records/s", cell: (topic) => rate(rateOf(topic)), isNumber: true, width: "105px", order: rateOf, hint: "Records written per second, in the last 30 seconds" },
-      { title: "Size", cell: (topic) => sizeCell(topic.size_bytes, topic.remote_size_bytes), isNumber: true, width: "100px", order: (topic) => (topic.remote_size_bytes > topic.size_bytes ? topic.remote_size_bytes : topic.size_bytes), hint: "The size of one replica" },
-      { title: "Retention", cell: retentionText, isWide: true, width: "170px", order: (topic) => (topic.retention_ms === -1 ? Infinity : topic.retention_ms) },
+      {
+        title: "Partitions",
+        cell: (topic) => count(topic.partitions_count),
+        isNumber: true,
+        isWide: true,
+        width: "90px",
+        order: (topic) => topic.partitions_count,
+      },
+      {
+        title: "Replicas",
+        cell: (topic) => count(topic.replication_factor),
+        isNumber: true,
+        isWide: true,
+        width: "80px",
+        order: (topic) => topic.replication_factor,
+      },
+      {
+        title: "Records/s",
+        cell: (topic) => rate(rateOf(topic)),
+        isNumber: true,
+        width: "105px",
+        order: rateOf,
+        hint: "Records written per second, in the last 30 seconds",
+      },
+      {
+        title: "Size",
+        cell: (topic) => sizeCell(topic.size_bytes, topic.remote_size_bytes),
+        isNumber: true,
+        width: "100px",
+        order: (topic) => (topic.remote_size_bytes > topic.size_bytes ? topic.remote_size_bytes : topic.size_bytes),
+        hint: "The size of one replica",
+      },
+      {
+        title: "Retention",
+        cell: retentionText,
+        isWide: true,
+        width: "170px",
+        order: (topic) => (topic.retention_ms === -1 ? Infinity : topic.retention_ms),
+      },
     ],
   });
 
   function showRows() {
     const wanted = search.value.trim().toLowerCase();
-    const sorted = [...topics.values()].filter((topic) => withInternal.checked || !topic.is_internal).sort((one, other) => one.is_internal - other.is_internal); // else by name
+    const sorted = [...topics.values()]
+      .filter((topic) => withInternal.checked || !topic.is_internal)
+      .sort((one, other) => one.is_internal - other.is_internal); // else by name
     const rows = sorted.filter((topic) => topic.topic_name.toLowerCase().includes(wanted));
     route.keep({ search: search.value, internal: withInternal.checked ? 1 : null });
     show(total, wanted ? `${count(rows.length)} of ${count(sorted.length)}` : counted(sorted.length, "topic"));
@@ -55,7 +95,12 @@ function openList(root, route) {
 
   async function loadSummaries(signal) {
     const { data } = await call("listKraftTopicSummaries", {}, { signal });
-    topics = new Map(data.map((topic) => [topic.topic_name, Object.assign(topics.get(topic.topic_name) ?? {}, { mirror_source: null }, topic)]));
+    topics = new Map(
+      data.map((topic) => [
+        topic.topic_name,
+        Object.assign(topics.get(topic.topic_name) ?? {}, { mirror_source: null }, topic),
+      ]),
+    );
     showRows();
   }
 
@@ -70,7 +115,18 @@ function openList(root, route) {
     const name = await createTopic();
     if (name) route.go(topicAddress(name));
   };
-  show(root, pageHead(title, total, element("label", { class: "check" }, withInternal, "Internal topics"), search, element("button", { type: "button", class: "primary", onclick: create }, "Create topic")), problem, table.root);
+  show(
+    root,
+    pageHead(
+      title,
+      total,
+      element("label", { class: "check" }, withInternal, "Internal topics"),
+      search,
+      element("button", { type: "button", class: "primary", onclick: create }, "Create topic"),
+    ),
+    problem,
+    table.root,
+  );
   if (matchMedia("(hover)").matches) search.focus(); // not where it would bring up a keyboard
   const loading = [keepLoaded(problem, loadSummaries, SUMMARIES_MS), keepLoaded(element("div"), loadRates, RATES_MS)];
   return () => loading.forEach((one) => one.end());
@@ -82,8 +138,11 @@ function nameCell(topic) {
     " ",
     topic.is_internal && badge("internal"),
     copyBadge(topic),
-    topic.leaderless_partitions_count > 0 && badge(`${count(topic.leaderless_partitions_count)} without a leader`, "bad"),
-    topic.leaderless_partitions_count === 0 && topic.under_replicated_partitions_count > 0 && badge(`${count(topic.under_replicated_partitions_count)} under-replicated`, "warning"),
+    topic.leaderless_partitions_count > 0 &&
+      badge(`${count(topic.leaderless_partitions_count)} without a leader`, "bad"),
+    topic.leaderless_partitions_count === 0 &&
+      topic.under_replicated_partitions_count > 0 &&
+      badge(`${count(topic.under_replicated_partitions_count)} under-replicated`, "warning"),
   ];
 }
 
@@ -91,6 +150,8 @@ function nameCell(topic) {
 export function retentionText({ cleanup_policy, retention_ms, retention_bytes }) {
   if (cleanup_policy === null) return "–";
   if (!cleanup_policy.includes("delete")) return "latest of each key";
-  const limits = [retention_ms >= 0 && duration(retention_ms), retention_bytes >= 0 && bytes(retention_bytes)].filter(Boolean);
+  const limits = [retention_ms >= 0 && duration(retention_ms), retention_bytes >= 0 && bytes(retention_bytes)].filter(
+    Boolean,
+  );
   return limits.join(" or ") || "forever";
 }

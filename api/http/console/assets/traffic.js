@@ -21,14 +21,21 @@ export function createTraffic() {
     for (const { broker_id, samples: found } of data) {
       const kept = samples.get(broker_id) ?? [];
       const all = kept.concat((found ?? []).filter((one) => one.timestamp > (kept.at(-1)?.timestamp ?? 0)));
-      samples.set(broker_id, all.filter((one) => one.timestamp > all.at(-1).timestamp - HOUR_MS));
+      samples.set(
+        broker_id,
+        all.filter((one) => one.timestamp > all.at(-1).timestamp - HOUR_MS),
+      );
     }
   }
 
   const ending = (id, ones) => (silent.includes(id) && ones.length ? [[ones.at(-1).timestamp + 1, null]] : []);
 
   function byNode(name) {
-    return [...samples].map(([id, ones]) => ({ id, name: `node ${id}`, points: [...thinned(ones.map((one) => [one.timestamp, one[name]])), ...ending(id, ones)] }));
+    return [...samples].map(([id, ones]) => ({
+      id,
+      name: `node ${id}`,
+      points: [...thinned(ones.map((one) => [one.timestamp, one[name]])), ...ending(id, ones)],
+    }));
   }
 
   /** Nodes end their samples at the same times. The newest sum is left out while a node that had the one before lacks it. */

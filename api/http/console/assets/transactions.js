@@ -42,7 +42,15 @@ function openList(root, route) {
     value: route.query.get("search") ?? "",
     oninput: debounce(() => filter({ search: search.value }), 200),
   });
-  const states = choice("Which ids", [["", "All"], ["open", "Open"]], route.query.get("state") ?? "", (state) => filter({ state }));
+  const states = choice(
+    "Which ids",
+    [
+      ["", "All"],
+      ["open", "Open"],
+    ],
+    route.query.get("state") ?? "",
+    (state) => filter({ state }),
+  );
   const table = createTable({
     label: "Transactional ids",
     empty: "No transactional id",
@@ -50,7 +58,14 @@ function openList(root, route) {
     columns: [
       { title: "Id", cell: linkTo, order: (one) => one.transactional_id },
       { title: "State", cell: stateBadge, width: "150px", order: (one) => one.state },
-      { title: "Open for", cell: (one) => duration(one.open_ms), isNumber: true, isWide: true, width: "90px", order: (one) => one.open_ms ?? -1 },
+      {
+        title: "Open for",
+        cell: (one) => duration(one.open_ms),
+        isNumber: true,
+        isWide: true,
+        width: "90px",
+        order: (one) => one.open_ms ?? -1,
+      },
       { title: "Timeout", cell: (one) => duration(one.timeout_ms), isNumber: true, isWide: true, width: "90px" },
       { title: "Partitions", cell: (one) => count(one.partitions_count), isNumber: true, isWide: true, width: "100px" },
       { title: "Producer", cell: (one) => String(one.producer_id), isNumber: true, isWide: true, width: "100px" },
@@ -60,7 +75,11 @@ function openList(root, route) {
 
   async function load(signal) {
     const [ids, hanging] = await Promise.all([
-      call("listKraftTransactions", { state: route.query.get("state"), contains: route.query.get("search") }, { signal }),
+      call(
+        "listKraftTransactions",
+        { state: route.query.get("state"), contains: route.query.get("search") },
+        { signal },
+      ),
       call("listKraftHangingTransactions", {}, { signal }).catch((error) => {
         if (error.status !== 403) throw error;
         return { data: [], unanswered: [], total_count: 0 };
@@ -78,7 +97,8 @@ function openList(root, route) {
     show(
       troubles,
       data.slice(0, HANGING_SHOWN).map((one) => hangingNotice(one, loading.now)),
-      total_count > HANGING_SHOWN && notice("bad", `${count(total_count - HANGING_SHOWN)} more: kraft transaction list --hanging`),
+      total_count > HANGING_SHOWN &&
+        notice("bad", `${count(total_count - HANGING_SHOWN)} more: kraft transaction list --hanging`),
       unanswered.length > 0 && notice("warning", `Some may be missing: ${unanswered.join("; ")}`),
     );
   }
@@ -94,7 +114,14 @@ function hangingNotice(one, onAborted) {
   const abort = () => call("abortKraftHangingTransaction", { topic, partition }, { body: { producer_id } });
   return notice(
     "bad",
-    element("span", {}, "A transaction of ", one.transactional_id ? linkTo(one) : `producer ${producer_id}`, " hangs: ", advice),
+    element(
+      "span",
+      {},
+      "A transaction of ",
+      one.transactional_id ? linkTo(one) : `producer ${producer_id}`,
+      " hangs: ",
+      advice,
+    ),
     one.cause === "orphaned" && abortButton(`producer ${producer_id} in ${partitionName(one)}`, abort, onAborted),
   );
 }
@@ -112,7 +139,11 @@ function abortButton(whose, submit, onAborted) {
 function openOne(root, transactional_id) {
   const problem = element("div");
   const figures = element("div");
-  const abort = abortButton(transactional_id, () => call("abortKraftTransaction", { transactional_id }), () => loading.now());
+  const abort = abortButton(
+    transactional_id,
+    () => call("abortKraftTransaction", { transactional_id }),
+    () => loading.now(),
+  );
   const table = createTable({
     label: "Partitions",
     empty: "No partition in an open transaction",
@@ -126,14 +157,17 @@ function openOne(root, transactional_id) {
   async function load(signal) {
     const one = await call("getKraftTransaction", { transactional_id }, { signal });
     abort.disabled = one.state !== "Ongoing";
-    show(figures, tiles([
-      ["State", stateBadge(one)],
-      ["Open for", duration(one.open_ms)],
-      ["Timeout", duration(one.timeout_ms)],
-      ["Producer", String(one.producer_id)],
-      ["Epoch", String(one.producer_epoch)],
-      ["Coordinator", `node ${one.coordinator_id}`],
-    ]));
+    show(
+      figures,
+      tiles([
+        ["State", stateBadge(one)],
+        ["Open for", duration(one.open_ms)],
+        ["Timeout", duration(one.timeout_ms)],
+        ["Producer", String(one.producer_id)],
+        ["Epoch", String(one.producer_epoch)],
+        ["Coordinator", `node ${one.coordinator_id}`],
+      ]),
+    );
     table.setRows(one.partitions);
   }
 

@@ -51,7 +51,7 @@ async def test_pages_use_operations_that_exist(api):
     known = json.loads(table.removeprefix("export const OPERATIONS = ").removesuffix(";\n"))
     assert known["getKafkaTopic"] == ["GET", "topics/{topic}"]
     names = {
-        name for path in files(".js") for name in re.findall(r'(?:call|stream|addressOf)\("(\w+)"', path.read_text())
+        name for path in files(".js") for name in re.findall(r'(?:call|stream|addressOf)\(\s*"(\w+)"', path.read_text())
     }
     assert len(names) > 10
     assert names - known.keys() == set()
