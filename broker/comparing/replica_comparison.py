@@ -108,7 +108,7 @@ class ReplicaComparison:
                 if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:  # else retention has just moved a log's start
                     return found
             if found.verdict == "same" or (found.verdict == "different" and has_differed):
-                left_out = [str(one) for one in state.replicas if one not in state.in_sync_replicas]
+                left_out = [str(broker_id) for broker_id in state.replicas if broker_id not in state.in_sync_replicas]
                 return found._replace(problem=f"not in sync: broker {', '.join(left_out)}" if left_out else "")
             has_differed = has_differed or found.verdict == "different"
         return Comparison("unknown", problem="compaction or retention has changed the logs too much to compare them")

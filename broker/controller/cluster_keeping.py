@@ -202,7 +202,9 @@ class ClusterKeeping:
 
     def _check_directory(self, request: ChangeVoterRequest) -> None:
         """Raise RefusedError if the request names a directory id that the observer does not have."""
-        observer = next((one for one in self._quorum.status().observers if one.node_id == request.node_id), None)
+        observer = next(
+            (observer for observer in self._quorum.status().observers if observer.node_id == request.node_id), None
+        )
         broker = self._image().brokers.get(request.node_id)
         if (
             observer is None
@@ -220,7 +222,9 @@ def _view_of(status: QuorumStatus) -> QuorumView:
     def is_up_to_date(lag: int | None, silent_ms: int | None) -> bool:
         return lag is not None and silent_ms is not None and lag <= LAG_MAX and silent_ms <= ANSWERED_MS
 
-    voters = [one.node_id for one in status.voters if one.directory_ok and is_up_to_date(one.lag, one.silent_ms)]
-    observers = [one.node_id for one in status.observers if is_up_to_date(one.lag, one.silent_ms)]
-    barred = [one.node_id for one in status.observers if not one.may_vote]
+    voters = [
+        voter.node_id for voter in status.voters if voter.directory_ok and is_up_to_date(voter.lag, voter.silent_ms)
+    ]
+    observers = [observer.node_id for observer in status.observers if is_up_to_date(observer.lag, observer.silent_ms)]
+    barred = [observer.node_id for observer in status.observers if not observer.may_vote]
     return QuorumView(status.node_id, status.voter_ids, {*voters, *observers}, barred)

@@ -164,7 +164,7 @@ class Heartbeats:
 
         That broker waits until all brokers have reported that they have applied the elections of its successors.
         """
-        if any(one.in_controlled_shutdown and not one.fenced for one in image.brokers.values()):
+        if any(broker.in_controlled_shutdown and not broker.fenced for broker in image.brokers.values()):
             self._soon.set()
 
     async def _register(self) -> None:
@@ -208,7 +208,7 @@ class Heartbeats:
             # A replica is refused if another change came first, such as the election after this registration. The
             # controller may then still count on the replica, so it is reported again (S3).
             refusals = answer.refusals if isinstance(answer, PartitionsChanged) else ()
-            refused = {(one.topic_id, one.partition) for one in refusals}
+            refused = {(refusal.topic_id, refusal.partition) for refusal in refusals}
             reported = {entry for entry in some if entry[1] not in refused}
             self._unreported = [entry for entry in self._unreported if entry not in reported]
             self._on_reported([replica for _, replica in some if replica not in refused])  # in a fixed order

@@ -119,7 +119,7 @@ class InSyncReplicasChanges:
                 self.consider(replica)
             return True
         assert isinstance(answer, PartitionsChanged), answer
-        refusals = {(one.topic_id, one.partition): one for one in answer.refusals}
+        refusals = {(refusal.topic_id, refusal.partition): refusal for refusal in answer.refusals}
         for key, (replica, change) in wanted.items():
             if (refusal := refusals.get(key)) is not None:
                 self._on_refusal(replica, change, refusal.code, refusal.message)

@@ -89,15 +89,24 @@ async def choose_leaders(
     choices = {}
     for name, (topic_id, state) in states.items():
         running = _in_service(image, state)
-        logs = {one: listed[one].get((topic_id, name.partition)) for one in running if one in listed}
+        logs = {
+            broker_id: listed[broker_id].get((topic_id, name.partition)) for broker_id in running if broker_id in listed
+        }
         ranked = without_unfinished_copies(logs)
         # Among equal logs the last leader comes first, and then the order of the replicas decides.
-        best = max(running, key=lambda one: (one in logs, log_rank(ranked.get(one)), one == state.last_known_leader))
+        best = max(
+            running,
+            key=lambda broker_id: (
+                broker_id in logs,
+                log_rank(ranked.get(broker_id)),
+                broker_id == state.last_known_leader,
+            ),
+        )
         choices[name] = Choice(
             leader=best if leader is None else leader,
             logs=logs,
-            silent_ids=tuple(one for one in running if one not in logs),
-            absent_ids=tuple(one for one in state.replicas if one not in running),
+            silent_ids=tuple(broker_id for broker_id in running if broker_id not in logs),
+            absent_ids=tuple(broker_id for broker_id in state.replicas if broker_id not in running),
         )
     return choices
 
@@ -197,7 +206,9 @@ def _can_elect(image: Image, topic: Topic, index: int) -> bool:
 
 
 def _in_service(image: Image, state: Partition) -> list[int]:
-    return [one for one in state.replicas if one in image.brokers and image.brokers[one].in_service]
+    return [
+        broker_id for broker_id in state.replicas if broker_id in image.brokers and image.brokers[broker_id].in_service
+    ]
 
 
 def _refusal(name: PartitionName, error: RefusedError) -> PartitionRefusal:

@@ -49,7 +49,7 @@ async def cluster_state(
     `control` is the mode of access control that this node applies.
     """
     access = image.access
-    topics = (one for one in image.topics.values() if not is_internal(one))
+    topics = (topic for topic in image.topics.values() if not is_internal(topic))
     groups = ((group_id, tuple(committed)) for group_id, committed in offsets.items())
     return Checkpoint(
         number=0,

@@ -133,7 +133,12 @@ def _skip_gap(
     from logstore.damage_repair import placeholders, plan_loss  # noqa: PLC0415 - as in `_ends_with`
 
     log = replica.log
-    if (gap := next((one for one in log.gaps if one.offset <= offset < one.next_offset <= end_offset), None)) is None:
+    if (
+        gap := next(
+            (known_gap for known_gap in log.gaps if known_gap.offset <= offset < known_gap.next_offset <= end_offset),
+            None,
+        )
+    ) is None:
         return None
     parts: list[Buffer] = [*placeholders(log, plan_loss(log, gap), offset, gap.next_offset)]
     return parts, dict.fromkeys(log.aborted_transactions(offset, gap.next_offset), gap.next_offset - 1), gap.next_offset

@@ -79,17 +79,17 @@ class LostMajority:
                 raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: nodes came or went; try again")
             log = await self._quorum.whole_log()
             image = _with_all_entries(log)
-            running = [one.node_id for one in survivors]
+            running = [survivor.node_id for survivor in survivors]
             silent = sorted({*image.brokers, *own.voters.members}.difference(running))
             _check_lost(question, survivors, silent)
-            nodes = await asyncio.gather(*(self._list_logs(one, not question.dry_run) for one in running))
+            nodes = await asyncio.gather(*(self._list_logs(node_id, not question.dry_run) for node_id in running))
             plan = plan_recovery(image, nodes)
             generation = own.voters.lineage.generation + 1
             if not question.dry_run:
                 new_id = self._new_id
                 index = log.last_index + INDEX_JUMP
                 image = next_generation(image, plan, index=index, timeline_id=new_id(), secret=new_id().bytes)
-                await self._store(image, term=max(one.term for one in survivors) + TERM_JUMP, lost=silent)
+                await self._store(image, term=max(survivor.term for survivor in survivors) + TERM_JUMP, lost=silent)
             return structs.replace(plan.report, silent_node_ids=tuple(silent), generation=generation)
 
     async def _store(self, image: Image, *, term: int, lost: Sequence[int]) -> None:
@@ -111,8 +111,8 @@ class LostMajority:
             node_ids = sorted({self._node_id, *self._quorum.connected_ids})
             survivors = await asyncio.gather(*map(self._standing_of, node_ids))
             _check_no_majority(survivors)
-            led = [one for one in survivors if one.leader_id is not None]
-            if not led and all(one.has_tried_all for one in survivors):
+            led = [survivor for survivor in survivors if survivor.leader_id is not None]
+            if not led and all(survivor.has_tried_all for survivor in survivors):
                 return survivors
             if loop.time() > deadline_s and led:
                 raise _not_possible(f"node {led[0].node_id} follows the leader {led[0].leader_id}: fix the network")
@@ -141,7 +141,7 @@ def _with_all_entries(log: WholeLog) -> Image:
 
 def _check_no_majority(survivors: Collection[Standing]) -> None:
     best = best_standing(survivors)
-    voting = sorted(one.node_id for one in survivors if best.voters.has(one.node_id, one.directory))
+    voting = sorted(survivor.node_id for survivor in survivors if best.voters.has(survivor.node_id, survivor.directory))
     if best.voters.is_majority(len(voting)):
         raise _not_possible(f"the voters {voting} respond, and are a majority of {sorted(best.voters.members)}")
     if best.lineage is None:
@@ -149,13 +149,13 @@ def _check_no_majority(survivors: Collection[Standing]) -> None:
 
 
 def _check_lost(question: BeginGeneration, survivors: Collection[Standing], silent: Sequence[int]) -> None:
-    for one in survivors:
-        if linked := sorted(set(one.linked).intersection(silent)):
-            raise _not_possible(f"node {linked[0]} runs, since node {one.node_id} reaches it: fix the network")
+    for survivor in survivors:
+        if linked := sorted(set(survivor.linked).intersection(silent)):
+            raise _not_possible(f"node {linked[0]} runs, since node {survivor.node_id} reaches it: fix the network")
     if question.lost is None or sorted(set(question.lost)) == silent:
         return
     advice = f"name exactly those that are permanently lost: --lost {','.join(map(str, silent))}"
-    if living := sorted({one.node_id for one in survivors}.intersection(question.lost)):
+    if living := sorted({survivor.node_id for survivor in survivors}.intersection(question.lost)):
         raise _not_possible(f"node {living[0]} is not lost, it responds; {advice if silent else 'leave --lost out'}")
     if not silent:
         raise _not_possible("all nodes of the cluster respond; leave --lost out")

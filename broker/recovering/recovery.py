@@ -173,7 +173,9 @@ class Recovery:
         still_open: list[int] = []
         if question.with_transactions:
             aborted = [first for _, first in log.aborted_transactions(offset, offset + 1) if first < offset]
-            still_open = [one.first_offset for one in log.open_transactions() if one.first_offset < offset]
+            still_open = [
+                transaction.first_offset for transaction in log.open_transactions() if transaction.first_offset < offset
+            ]
         return LeaderBatch(
             log_start_offset=log.log_start_offset,
             batch=batch_at(log, offset),
@@ -188,7 +190,7 @@ class Recovery:
         An operator can so repeat the command after it has succeeded.
         """
         brokers = self._node.image.brokers
-        silent = tuple(sorted(one.broker_id for one in brokers.values() if one.mark == "lost"))
+        silent = tuple(sorted(broker.broker_id for broker in brokers.values() if broker.mark == "lost"))
         if not lost or set(lost) != set(silent):
             return None
         return RecoveryReport(

@@ -52,7 +52,7 @@ class DamagedReplica:
         replica = self.replica
         log = self.replica.log
         assert log.gaps == log.segments.gaps(), log
-        assert all(one.next_offset <= other.offset for one, other in pairwise(log.gaps)), log.gaps
+        assert all(earlier.next_offset <= other.offset for earlier, other in pairwise(log.gaps)), log.gaps
         assert {*log.lost_gaps} <= {*log.gaps}, log.lost_gaps
         if log.stopped_from is None:
             assert all(gap.offset < gap.next_offset <= log.log_end_offset for gap in log.gaps), log.gaps

@@ -69,7 +69,9 @@ def join_lost_files(gaps: list[LogGap], lost: Container[LogGap]) -> list[LogGap]
     """Return the gaps, with one gap for each run of files that are `lost`. It is the first with a later end."""
     joined = gaps[:1]
     for before, gap in pairwise(gaps):
-        if before.next_offset == gap.offset and all(one.is_lost_file and one in lost for one in (before, gap)):
+        if before.next_offset == gap.offset and all(
+            neighbour.is_lost_file and neighbour in lost for neighbour in (before, gap)
+        ):
             joined[-1] = joined[-1]._replace(next_offset=gap.next_offset)
         else:
             joined.append(gap)
@@ -85,7 +87,7 @@ def gap_finding(
     """
     subject = f"offsets {gap.offset} to {gap.next_offset - 1} of {log.name}"
     command = f"kraft partition repair {log.name}"
-    if any(one.offset == gap.offset for one in log.lost_gaps):
+    if any(lost_gap.offset == gap.offset for lost_gap in log.lost_gaps):
         cause = " (a segment file is missing, or has lost its end)" if gap.is_lost_file else ""
         text = f"{subject} are damaged{cause}, and no replica has them: `{command} --accept-loss` gives them up"
         return Finding(Condition.BATCH_LOST, text)

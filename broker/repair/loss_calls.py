@@ -108,7 +108,7 @@ def silence_text(name: str, broker_ids: Collection[int]) -> str:
 
 def running_ids(image: Image, broker_ids: Collection[int]) -> set[int]:
     """Return the nodes that still send heartbeats. None of them counts as lost, because it may only be slow."""
-    return {one for one in broker_ids if one in image.brokers and not image.brokers[one].fenced}
+    return {broker_id for broker_id in broker_ids if broker_id in image.brokers and not image.brokers[broker_id].fenced}
 
 
 def lost_advice(image: Image, broker_ids: Collection[int]) -> str:

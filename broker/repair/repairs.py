@@ -124,9 +124,9 @@ class Repairs:
             is_worthless=not log.size_bytes or replica.must_be_copied,
             has_untried_gap=has_untried_gap,
             has_successor=not is_sole and bool(self._intact_followers(damaged)),
-            has_holder=any(one.holder_ids for one in responses),
-            has_exact_donor=not log.may_have_holes and any(one.can_refill for one in responses),
-            has_silent_replica=any(one.awaited_ids for one in responses),
+            has_holder=any(gap_responses.holder_ids for gap_responses in responses),
+            has_exact_donor=not log.may_have_holes and any(gap_responses.can_refill for gap_responses in responses),
+            has_silent_replica=any(gap_responses.awaited_ids for gap_responses in responses),
         )
 
     def verify(self) -> None:
@@ -238,12 +238,14 @@ class Repairs:
         """Return the other assigned replicas, including those that join or leave. The in-sync replicas come first."""
         state = self._node.image.partition(*log.key)
         ordered = () if state is None else dict.fromkeys((*state.in_sync_replicas, *state.replicas))
-        return [one for one in ordered if one != self._node.broker_id]
+        return [broker_id for broker_id in ordered if broker_id != self._node.broker_id]
 
     def _intact_followers(self, damaged: DamagedReplica) -> list[int]:
         state = self._node.image.partition(*damaged.replica.key)
-        unfit = {self._node.broker_id}.union(*(one.damaged_ids | one.awaited_ids for one in damaged.responses.values()))
-        return [] if state is None else [one for one in state.in_sync_replicas if one not in unfit]
+        unfit = {self._node.broker_id}.union(
+            *(responses.damaged_ids | responses.awaited_ids for responses in damaged.responses.values())
+        )
+        return [] if state is None else [broker_id for broker_id in state.in_sync_replicas if broker_id not in unfit]
 
     # ---- for heartbeats and health
 
@@ -286,7 +288,7 @@ class Repairs:
                 responses = {gap.offset: found for gap, found in damaged.open_responses().items()}
                 gaps = join_lost_files([*damaged.open_responses()], {*log.lost_gaps})[:GAPS_NAMED_MAX]
                 found = (
-                    gap_finding(log, one, responses[one.offset], node_id=node_id, is_stuck=is_stuck) for one in gaps
+                    gap_finding(log, gap, responses[gap.offset], node_id=node_id, is_stuck=is_stuck) for gap in gaps
                 )
                 yield from filter(None, found)
         yield from self.history.findings()
