@@ -73,7 +73,8 @@ async def _last_values(
     A share is (mask, bits), and has the keys whose hash has these bits under the mask. A share with more than
     `KEYS_MAX` keys is halved, and its other half is added to `shares`.
     """
-    (mask, bits), values = shares.pop(), dict[int, int]()
+    mask, bits = shares.pop()
+    values = dict[int, int]()
     async for fetched in _slices(log, offsets.start_offset, offsets.compacted_end_offset, run_read):
         for batch in visible_batches(fetched):
             for key_hash, record_hash in _hashed_records(batch, offsets):

@@ -255,7 +255,9 @@ class ActiveController:
         now_ms = int(self._clock.monotonic_ms())
         upgrade = self._controller.upgrade_new_cluster(image, now_ms, self._new_id)
         proposals = self._controller.tick(image, now_ms)
-        for proposal in proposals if upgrade is None else [upgrade, *proposals]:
+        if upgrade is not None:
+            proposals = [upgrade, *proposals]
+        for proposal in proposals:
             self._node.tasks.start(self._propose_and_log(proposal), "proposal")
         wait_ms = self._node.config.broker_session_timeout_ms or image.session_timeout_ms
         due = self._crash_elections.due(image, self._controller.undecided, now_ms=now_ms, wait_ms=wait_ms)

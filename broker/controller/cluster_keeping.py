@@ -90,7 +90,8 @@ class ClusterKeeping:
         term = self._active_term()
         keeper = RedundancyKeeper()
         began_ms = self._clock.monotonic_ms()
-        self.notes, self._busy_until_ms = (), began_ms + BUSY_FOR_MS
+        self.notes = ()
+        self._busy_until_ms = began_ms + BUSY_FOR_MS
         while term is not None and self._active_term() == term:
             self._soon.clear()
             now_ms = self._clock.monotonic_ms()

@@ -77,7 +77,8 @@ class ControllerLink:
             except PeerUnavailable as error:
                 reason = str(error)
             except OutcomeUnknown as error:
-                in_doubt, reason = True, str(error)
+                in_doubt = True
+                reason = str(error)
             except RefusedError as refused:
                 retry_deadline_s = retry_deadline_s or loop.time() + HEARTBEATS_DUE_S
                 if refused.code is not ErrorCode.BROKER_NOT_AVAILABLE or loop.time() > retry_deadline_s:

@@ -66,7 +66,7 @@ async def cluster_state(
             control=control,
             users=access.users,
             acls=tuple(await collect(access.acls)),
-            quotas=(*access.quotas.items(),),
+            quotas=tuple(access.quotas.items()),
         ),
         next_producer_id=image.next_producer_id,
         sections={GROUP_SETTINGS: Raw(msgpack.encode(image.group_configs))},
@@ -79,7 +79,7 @@ def history_of(image: Image) -> History:
 
 
 def _topic_copy(topic: Topic, defaults: Mapping[str, str], image: Image) -> TopicCopy:
-    keys = [*RETENTION_KEYS]
+    keys = list(RETENTION_KEYS)
     has_default_lag = MAX_COMPACTION_LAG in defaults and is_compacted(topic.configs, defaults)
     if has_default_lag and image.cluster_metadata_version >= features.COPIED_COMPACTION_LAG:
         keys.append(MAX_COMPACTION_LAG)

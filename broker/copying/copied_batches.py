@@ -97,7 +97,8 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
     while True:
         try:
             count = _count_for_segment(replica.log, checked)
-            run, checked = checked[:count], checked[count:]
+            run = checked[:count]
+            checked = checked[count:]
             end = checked[0].position if checked else len(batches)
             buffer = bytearray(memoryview(batches)[start:end])
             run = list(iterate_batches(buffer)) if start else run  # for their positions in `buffer`

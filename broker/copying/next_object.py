@@ -89,7 +89,8 @@ async def read_next_object(
     except (DamagedRangeError, AwaitedRepairError):
         if not skips_damage or (skipped := _skip_gap(replica, offset, end_offset)) is None:
             raise
-        (parts, aborts, position), is_damaged = skipped, True
+        parts, aborts, position = skipped
+        is_damaged = True
     was_compacted = log.config.compacts or log.compaction.clean_end_offset > 0
     later_end_offset = max(end_offset, log.readable_end_offset(committed_only=True)) if was_compacted else end_offset
 
@@ -133,14 +134,10 @@ def _skip_gap(
     from logstore.damage_repair import placeholders, plan_loss  # noqa: PLC0415 - as in `_ends_with`
 
     log = replica.log
-    if (
-        gap := next(
-            (known_gap for known_gap in log.gaps if known_gap.offset <= offset < known_gap.next_offset <= end_offset),
-            None,
-        )
-    ) is None:
+    gap = next((gap for gap in log.gaps if gap.offset <= offset < gap.next_offset <= end_offset), None)
+    if gap is None:
         return None
-    parts: list[Buffer] = [*placeholders(log, plan_loss(log, gap), offset, gap.next_offset)]
+    parts: list[Buffer] = list(placeholders(log, plan_loss(log, gap), offset, gap.next_offset))
     return parts, dict.fromkeys(log.aborted_transactions(offset, gap.next_offset), gap.next_offset - 1), gap.next_offset
 
 
