@@ -52,7 +52,9 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
             if any(shard.offsets.log_losses.must_wait(*commit) for commit in group.offsets):
                 reason = f"the offsets of group {group.group_id!r} are being checked, since a log was cut: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, reason)
-            offsets[group.group_id] = [GroupOffset(*one, at.offset, at.metadata) for one, at in group.offsets]
+            offsets[group.group_id] = [
+                GroupOffset(*partition, at.offset, at.metadata) for partition, at in group.offsets
+            ]
         await pace.pause_if_due()
     return CoordinatedOffsets([shard.replica.partition for shard in shards if shard.leads], offsets)
 
@@ -66,7 +68,9 @@ async def collect_all_offsets(image: Image, calls: BrokerCalls) -> OffsetsByGrou
     if topic is None:
         return {}
     partitions = range(len(topic.partitions))
-    leaders = sorted({leader.broker_id for one in partitions if (leader := image.leader_of(topic, one)) is not None})
+    leaders = sorted(
+        {leader.broker_id for partition in partitions if (leader := image.leader_of(topic, partition)) is not None}
+    )
     answers = await asyncio.gather(*(calls.call(broker_id, ListAllOffsets()) for broker_id in leaders))
     if sorted(partition for answer in answers for partition in answer.partitions) != list(partitions):
         raise RefusedError(

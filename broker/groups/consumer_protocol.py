@@ -105,7 +105,7 @@ def has_user_data(assignment: bytes) -> bool:
 
 
 def _flat(topics: Iterable[_TopicPartitions]) -> Iterable[TopicPartition]:
-    return (TopicPartition(one.topic, partition) for one in topics for partition in one.partitions)
+    return (TopicPartition(listed.topic, partition) for listed in topics for partition in listed.partitions)
 
 
 def _encoded(message: Message) -> bytes:

@@ -74,7 +74,10 @@ class GroupCoordinator:
             return ErrorCode.INVALID_GROUP_ID
         if not settings.session_timeout_ms_min <= request.session_timeout_ms <= settings.session_timeout_ms_max:
             return ErrorCode.INVALID_SESSION_TIMEOUT
-        if sum(len(one.metadata) + len(one.name) for one in request.protocols) > settings.member_metadata_bytes_max:
+        if (
+            sum(len(protocol.metadata) + len(protocol.name) for protocol in request.protocols)
+            > settings.member_metadata_bytes_max
+        ):
             return ErrorCode.INVALID_REQUEST
         if group is None:
             return ErrorCode.UNKNOWN_MEMBER_ID if request.member_id else self.offsets.admission_error(request.group_id)
@@ -186,7 +189,7 @@ class GroupCoordinator:
                 group.restore_departures(self._departed.pop(group_id, ()))
             for position, records in sorted(self._loaded.pop(group_id, {}).items()):
                 if group is not None and group.stored_count:
-                    self.context.journal.repair(kind_record(one.key, None) for one in records)
+                    self.context.journal.repair(kind_record(record.key, None) for record in records)
                     continue
                 loaded = self.groups[group_id] = KINDS[position].load(group_id, records, self.context, now())
                 # Loading an offset has created an empty classic group, which only served to hold the offsets.

@@ -72,18 +72,26 @@ class ExpiryWatch:
     async def _check(self, expired: list[tuple[str, Mapping[TopicPartition, int]]]) -> None:
         ids = self._node.image.topic_ids
         pace = Pace()
-        partitions = await pace.collect(one for _, offsets in expired for one in offsets if one.topic in ids)
-        logs = dict(await pace.collect((one, CountedLog(ids[one.topic], one.partition)) for one in partitions))
+        partitions = await pace.collect(
+            partition for _, offsets in expired for partition in offsets if partition.topic in ids
+        )
+        logs = dict(
+            await pace.collect(
+                (partition, CountedLog(ids[partition.topic], partition.partition)) for partition in partitions
+            )
+        )
         found = await self._counter.count(logs.values())
         for group_id, offsets in expired:
             unread = Counter[str]()
             is_known = True
-            for one in offsets.keys() & logs.keys():
-                if (counts := found.get(logs[one])) is None:
+            for partition in offsets.keys() & logs.keys():
+                if (counts := found.get(logs[partition])) is None:
                     is_known = False
                 # A client that has read everything may have committed the offset of the last transaction's marker.
-                elif (lag := counts.end_offset - max(offsets[one], counts.start_offset)) > counts.has_transactions:
-                    unread[one.topic] += lag
+                elif (
+                    lag := counts.end_offset - max(offsets[partition], counts.start_offset)
+                ) > counts.has_transactions:
+                    unread[partition.topic] += lag
             if unread or not is_known:
                 self._report(group_id[:GROUP_ID_SHOWN_MAX], offsets, unread)
             await pace.pause_if_due()
@@ -100,7 +108,10 @@ class ExpiryWatch:
         if family is None or family.count > LINES_A_FAMILY:
             self._left_out += 1
             return
-        old = old_fields(((f"{one.topic}-{one.partition}", offset) for one, offset in offsets.items()), len(offsets))
+        old = old_fields(
+            ((f"{partition.topic}-{partition.partition}", offset) for partition, offset in offsets.items()),
+            len(offsets),
+        )
         logger().warning(
             "offsets expired before their records were read", group=group_id, unread=unread.total() or None, **old
         )

@@ -71,7 +71,7 @@ class LogLosses:
 
     def has_any(self, partitions: Iterable[TopicPartition]) -> bool:
         """Whether any topic of these partitions has a log loss. That is rare, and cheaper to ask than `outdating`."""
-        topics = map(self._image().topic, {one.topic for one in partitions})
+        topics = map(self._image().topic, {partition.topic for partition in partitions})
         return any(topic is not None and topic.cut_epochs for topic in topics)
 
     def outdating(self, partition: TopicPartition, committed: CommittedOffset | None) -> LogLoss | None:

@@ -342,8 +342,10 @@ class Membership:
 
     def _divide(self, protocol: str, members: list[JoinGroupResponseMember]) -> list[SyncGroupRequestAssignment]:
         """As the leader, assign partitions to all members."""
-        subscriptions = {one.member_id: _subscription(one.metadata) for one in members}
-        self._counts = self._counts_of({topic for one in subscriptions.values() for topic in one.topics})
+        subscriptions = {member.member_id: _subscription(member.metadata) for member in members}
+        self._counts = self._counts_of(
+            {topic for subscription in subscriptions.values() for topic in subscription.topics}
+        )
         divided = ASSIGNORS[protocol](subscriptions, self._counts)
         return [SyncGroupRequestAssignment(member_id, encode_assignment(own)) for member_id, own in divided.items()]
 

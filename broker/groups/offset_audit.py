@@ -82,7 +82,7 @@ class OffsetAudit:
         old: OldOffsets,
         requester: Identity | None,
     ) -> None:
-        names = [_name(one) for one in islice(partitions, LISTED_MAX)]
+        names = [_name(partition) for partition in islice(partitions, LISTED_MAX)]
         change: Fields = {"change": "delete offsets", "name": group_id, "count": len(partitions), "partitions": names}
         _when_answered(answer, lambda outcome: log_change(change | _old(old), outcome, requester))
 
@@ -108,15 +108,15 @@ class OffsetAudit:
 
 def old_offsets(committed: GroupOffsets, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
     """Return the committed offset of each of these partitions that has one."""
-    return {one: old.offset for one in partitions if (old := committed.get(one)) is not None}
+    return {partition: old.offset for partition in partitions if (old := committed.get(partition)) is not None}
 
 
 def _old(old: OldOffsets) -> Fields:
-    return old_fields(((_name(one), offset) for one, offset in old.items()), len(old))
+    return old_fields(((_name(partition), offset) for partition, offset in old.items()), len(old))
 
 
 def _set_offsets(commit: OffsetsToCommit, old: OldOffsets) -> Fields:
-    offsets = {_name(one): new.offset for one, new in islice(commit.offsets.items(), LISTED_MAX)}
+    offsets = {_name(partition): new.offset for partition, new in islice(commit.offsets.items(), LISTED_MAX)}
     return {"change": "set offsets", "name": commit.group_id, "count": len(commit.offsets), "offsets": offsets} | _old(
         old
     )

@@ -221,7 +221,7 @@ def _is_final(answer: object) -> bool:
     if isinstance(answer, dict):
         return not FINAL_CODES.isdisjoint(answer.values())
     if isinstance(answer, list):
-        return any(isinstance(one, ErrorCode) and one in FINAL_CODES for one in answer)
+        return any(isinstance(code, ErrorCode) and code in FINAL_CODES for code in answer)
     if isinstance(answer, RefusedError):
         return answer.code in FINAL_CODES
     return (answer if isinstance(answer, ErrorCode) else getattr(answer, "error_code", None)) in FINAL_CODES

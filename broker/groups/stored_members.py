@@ -52,7 +52,11 @@ class Claim(NamedTuple):
     def member_ids(self, group: Group | None) -> list[str]:
         """Return the ids of the group's members that belong to this consumer, whether or not it may resume them."""
         prefix = self._owner_prefix()
-        return [] if group is None else [one.member_id for one in group.members if one.member_id.startswith(prefix)]
+        return (
+            []
+            if group is None
+            else [member.member_id for member in group.members if member.member_id.startswith(prefix)]
+        )
 
     def find(self, group: Group | None, image: Image, topics: Iterable[str]) -> StoredMember | None:
         """Return the member as which the consumer may go on reading these topics, or None.
@@ -83,7 +87,7 @@ def _classic_member(group: ClassicFacts, member_id: str) -> StoredMember | None:
         return None  # it has given up the assignment that the group still shows for it
     counts: dict[str, int] = {}
     if group.leader_id == member_id:
-        assigned = Counter(topic for one in group.members for topic, _ in decode_assignment(one.assignment))
+        assigned = Counter(topic for member in group.members for topic, _ in decode_assignment(member.assignment))
         counts = {topic: assigned[topic] for topic in group.topics_in_use() or assigned}
     return StoredMember(member_id, group.generation_id, frozenset(decode_assignment(member.assignment)), counts)
 

@@ -258,7 +258,11 @@ class Deliveries:
         count = len(topic.partitions)
         first = next(self._rotation)
         partitions = (step % count for step in range(first, first + count))
-        free = (one for one in partitions if (topic.topic_id, one) not in self._busy and image.leader_of(topic, one))
+        free = (
+            partition
+            for partition in partitions
+            if (topic.topic_id, partition) not in self._busy and image.leader_of(topic, partition)
+        )
         return next(free, first % count)
 
     async def _postpone(self, topic_id: UUID, some: Iterable[Due], reason: str) -> None:

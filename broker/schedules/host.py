@@ -163,7 +163,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
         from broker.schedules.views import merge_summaries, summaries  # noqa: PLC0415 - see the module's docstring
 
         shards = self.loaded_shards()
-        return merge_summaries(one for shard in shards for one in summaries(shard, only_overdue=only_overdue))
+        return merge_summaries(summary for shard in shards for summary in summaries(shard, only_overdue=only_overdue))
 
     def state_uses(self) -> list[StateUse]:
         """Return the use of the fullest partition for each kind, because these limits hold for each partition."""

@@ -146,7 +146,11 @@ class Timetable:
 
     def next_time(self) -> int | None:
         """Return the earliest time of a retry or of a schedule that is not held, or None if there is neither."""
-        times = [0 if one.urgent_count else one.probe_ms for one in self._obstacles.values() if one.waiting]
+        times = [
+            0 if obstacle.urgent_count else obstacle.probe_ms
+            for obstacle in self._obstacles.values()
+            if obstacle.waiting
+        ]
         return min([*times, *(entry.time_ms for entry in islice(self._unhindered(), 1))], default=None)
 
     def due(self, now_ms: int, count_max: int) -> list[Entry]:
@@ -207,14 +211,18 @@ class Timetable:
         """Whether a record that is due by `until_ms` is still to be written, and the topic has not refused it."""
         if WHOLE_TOPIC in self.stalls:
             return False
-        passing = (one.waiting for one in self._obstacles.values() if one.cause is Cause.OUTAGE or one.urgent_count)
+        passing = (
+            obstacle.waiting
+            for obstacle in self._obstacles.values()
+            if obstacle.cause is Cause.OUTAGE or obstacle.urgent_count
+        )
         return any(_entry_at(rows.first).time_ms <= until_ms for rows in (self._by_time, *passing) if rows)
 
     def overdue(self, before_ms: int) -> Overdue | None:
         """Describe the schedules that were due before `before_ms`, or return None if there are none."""
         if not self._obstacles and int.from_bytes(self._by_time.first[:TIME_BYTES]) >= before_ms:
             return None  # every heartbeat asks this of every topic
-        parts = [rows for rows in (self._by_time, *(one.waiting for one in self._obstacles.values())) if rows]
+        parts = [rows for rows in (self._by_time, *(obstacle.waiting for obstacle in self._obstacles.values())) if rows]
         if not (count := sum(rows.count_below(max(before_ms, 0).to_bytes(TIME_BYTES)) for rows in parts)):
             return None
         oldest = _entry_at(min(rows.first for rows in parts))

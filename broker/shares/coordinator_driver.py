@@ -266,22 +266,22 @@ class ShareCoordinatorDriver:
         topics = self._context.node.image.topics
         pace = Pace()
         named = await pace.collect(
-            (TopicPartition(topics[key].name, one), CommittedOffset(state.start_offset))
-            for (key, one), state in states.items()
+            (TopicPartition(topics[key].name, index), CommittedOffset(state.start_offset))
+            for (key, index), state in states.items()
             if key in topics
         )
         commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, dict(named))
         shares = self._groups.shard(group_id).core.shares
         position = self._position(group_id)
         plans = dict(
-            await pace.collect((one[0], shares.plan_reset(group_id, *one, position)) for one in states.items())
+            await pace.collect((wanted[0], shares.plan_reset(group_id, *wanted, position)) for wanted in states.items())
         )
 
         old = dict(await pace.collect(_start_offsets(shares.groups.get(group_id), states)))
 
         def reset(core: ShareCoordinator, now: Now) -> None:
             group = core.groups.get(group_id) if only_forward else None
-            starts = {} if group is None else {one: state.start_offset for one, state in group.partitions()}
+            starts = {} if group is None else {partition: state.start_offset for partition, state in group.partitions()}
             if core is not shares:  # another broker has coordinated meanwhile, and may have given out later epochs
                 for partition, state in states.items():
                     plans[partition] = core.plan_reset(group_id, partition, state, self._position(group_id))
@@ -304,7 +304,7 @@ class ShareCoordinatorDriver:
 
     async def delete_topics(self, group_id: str, topic_ids: Collection[UUID], requester: Identity | None) -> None:
         """Delete the group's states in these topics, and have the leaders close those queues."""
-        views = [one for one in self.group(group_id).partitions() if one[0].topic_id in topic_ids]
+        views = [view for view in self.group(group_id).partitions() if view[0].topic_id in topic_ids]
         old = dict(_start_offsets(self.group(group_id), (partition for partition, _ in views)))
         await self._change(
             group_id,
@@ -395,7 +395,7 @@ class ShareCoordinatorDriver:
         answers = await asyncio.gather(*(self._call(at, InspectShares(own)) for at, own in by_leader.items()))
         found: dict[tuple[str, SharedPartition], ShareProgress | None] = {}
         for shares, answer in zip(by_leader.values(), answers, strict=True):
-            found.update(zip(((one.group_id, one.partition) for one in shares), answer or (), strict=False))
+            found.update(zip(((share.group_id, share.partition) for share in shares), answer or (), strict=False))
             await pace.pause_if_due()
         return [await self._views(shard, group, found) for shard, group in groups]
 

@@ -82,6 +82,6 @@ def forget_unused(
 
     A leader can't tell a deleted group from a group whose partitions will come back, so other totals stay.
     """
-    for (group_id, topic), one in list(totals.items()):
-        if one not in used and (topic not in topics or len(totals) > PAIRS_MAX):
+    for (group_id, topic), pair_totals in list(totals.items()):
+        if pair_totals not in used and (topic not in topics or len(totals) > PAIRS_MAX):
             del totals[group_id, topic]

@@ -181,10 +181,10 @@ class JobLog:
         if read.batches:
             read.first = min(offset, read.batches[0].first)
         earlier = self._reads
-        self._reads = [read, *(one for one in earlier if one.end != offset)][:KEPT_READS]
-        for one in earlier:
-            if one.is_repeated and one not in self._reads:
-                self._keep_large_batches(one)
+        self._reads = [read, *(earlier_read for earlier_read in earlier if earlier_read.end != offset)][:KEPT_READS]
+        for earlier_read in earlier:
+            if earlier_read.is_repeated and earlier_read not in self._reads:
+                self._keep_large_batches(earlier_read)
         self._kept_bytes = sum(
             len(kept.data) + sum(BATCH_BYTES + batch.plain_bytes for batch in kept.batches) for kept in self._reads
         )

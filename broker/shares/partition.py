@@ -187,16 +187,22 @@ class SharePartition:
         """The runs that have changed since `forget_changes`, by their first offset. A removed run is None."""
         self.finished: list[range] = []
         """The offsets of the runs that were removed since `forget_changes`."""
-        for one in stored.ranges:
-            run = self._add(one.first_offset, one.first_offset + one.count, one.delivery_count)
-            state = RecordState(one.state)
-            rest_ms = one.rest_ms(max(wall_ms, stored.written_at_ms))
+        for stored_range in stored.ranges:
+            run = self._add(
+                stored_range.first_offset, stored_range.first_offset + stored_range.count, stored_range.delivery_count
+            )
+            state = RecordState(stored_range.state)
+            rest_ms = stored_range.rest_ms(max(wall_ms, stored.written_at_ms))
             self._set(run, state, now_ms + rest_ms if state in (ACQUIRED, DELAYED) else NEVER_MS)
             # A delay whose stored end is missing or too late stays changed, or the next leader would begin it again.
-            if state is not DELAYED or one.due_at_ms == wall_ms + rest_ms or 0 < one.due_at_ms < wall_ms:
+            if (
+                state is not DELAYED
+                or stored_range.due_at_ms == wall_ms + rest_ms
+                or 0 < stored_range.due_at_ms < wall_ms
+            ):
                 del self._changed[run.first]
             if state is ACQUIRED:
-                run.lock = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms)
+                run.lock = Lock(stored_range.lock_epoch, stored_range.lock_number, None, stored_range.wait_ms)
                 run.is_stored = True
                 run.locked_ms = now_ms
 
@@ -756,11 +762,15 @@ class SharePartition:
 def _merged(ranges: list[StoredRange]) -> list[StoredRange]:
     """Join the adjacent ranges that have the same state and no lock."""
     merged = ranges[:1]
-    for one in ranges[1:]:
+    for following in ranges[1:]:
         last = merged[-1]
-        is_next = last.first_offset + last.count == one.first_offset and one.state != ACQUIRED
-        if is_next and (last.delivery_count, last.state, last.wait_ms) == (one.delivery_count, one.state, one.wait_ms):
-            merged[-1] = structs.replace(last, count=last.count + one.count)
+        is_next = last.first_offset + last.count == following.first_offset and following.state != ACQUIRED
+        if is_next and (last.delivery_count, last.state, last.wait_ms) == (
+            following.delivery_count,
+            following.state,
+            following.wait_ms,
+        ):
+            merged[-1] = structs.replace(last, count=last.count + following.count)
         else:
-            merged.append(one)
+            merged.append(following)
     return merged

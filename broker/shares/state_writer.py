@@ -99,10 +99,10 @@ class StateWriter:
             if has_failed:
                 waiting = [*served, *self._waiting]
                 due_s = self._loop.time() - (BLOCKED_LINKS_WAIT_S if self._node.has_blocked_links else SAVE_WAIT_S)
-                self._waiting = [one for one in waiting if one[0] > due_s]
-                served = [one for one in waiting if one[0] <= due_s]
+                self._waiting = [waiter for waiter in waiting if waiter[0] > due_s]
+                served = [waiter for waiter in waiting if waiter[0] <= due_s]
                 # Write the failed states again, but give up a closed queue's state once no request waits.
-                self._changed |= dict.fromkeys(one for one in changed if self._waiting or not one.is_closed)
+                self._changed |= dict.fromkeys(queue for queue in changed if self._waiting or not queue.is_closed)
             for _, callback in served:
                 callback()
             if has_failed:
@@ -121,14 +121,16 @@ class StateWriter:
             try:
                 outcomes = await self._save(call)
             except (RefusedError, OutcomeUnknownError) as error:
-                for one in changed[start:]:
-                    one.on_save_failed(error.message)
+                for queue in changed[start:]:
+                    queue.on_save_failed(error.message)
                 return False
-            for one, share, is_saved in zip(changed[start : start + len(outcomes)], call.shares, outcomes, strict=True):
+            for queue, share, is_saved in zip(
+                changed[start : start + len(outcomes)], call.shares, outcomes, strict=True
+            ):
                 if is_saved:
-                    one.on_saved(share.state.sequence)
+                    queue.on_saved(share.state.sequence)
                 else:
-                    one.on_fenced()
+                    queue.on_fenced()
             start += len(outcomes)
         return True
 
@@ -136,8 +138,8 @@ class StateWriter:
         """Return a call with the states of the first queues in `changed`, up to about `SAVED_BYTES_AT_ONCE`."""
         call = SaveShares(self._group_id, [], {})
         call_bytes = 0
-        for index, one in enumerate(changed):
-            share, base = one.to_save()
+        for index, queue in enumerate(changed):
+            share, base = queue.to_save()
             call.shares.append(share)
             if base is not None:
                 call.bases[index] = base

@@ -145,26 +145,31 @@ class HangingWatch:
         suspects = [*await self._in_partitions(), *await self._at_coordinators()]
         now_ms = self._node.clock.monotonic_ms()
         before = set(self._hanging)
-        self._since_ms = {one: self._since_ms.get(one, now_ms) for one in suspects}
+        self._since_ms = {suspect: self._since_ms.get(suspect, now_ms) for suspect in suspects}
         self._hanging = [
-            one.transaction for one, ms in self._since_ms.items() if now_ms - ms >= one.allowed_ms + LASTING_MS
+            suspect.transaction
+            for suspect, ms in self._since_ms.items()
+            if now_ms - ms >= suspect.allowed_ms + LASTING_MS
         ]
         self._summarize()
-        is_undecided = any(one.is_inherited and one.transaction not in self._hanging for one in suspects)
+        is_undecided = any(suspect.is_inherited and suspect.transaction not in self._hanging for suspect in suspects)
         self.is_unchecked = is_undecided or self._leadership_changed.is_set()
-        for one in [one for one in self._hanging if one not in before][:LISTED_MAX]:
-            log = f"{one.topic}-{one.partition}"
-            logger().warning("transaction hangs", cause=one.cause.value, log=log, producer_id=one.producer_id)
+        for hanging in [hanging for hanging in self._hanging if hanging not in before][:LISTED_MAX]:
+            log = f"{hanging.topic}-{hanging.partition}"
+            logger().warning("transaction hangs", cause=hanging.cause.value, log=log, producer_id=hanging.producer_id)
 
     def on_aborted(self, replica: Replica, producer_id: int) -> None:
         """Drop an orphan that an operator has aborted from the findings, without waiting for the next check."""
         ended = replica.topic, replica.partition, producer_id
-        self._hanging = [one for one in self._hanging if (one.topic, one.partition, one.producer_id) != ended]
+        self._hanging = [
+            hanging for hanging in self._hanging if (hanging.topic, hanging.partition, hanging.producer_id) != ended
+        ]
         self._summarize()
 
     def _summarize(self) -> None:
         self.summary = sum_hanging(
-            HangingTransactions(one.cause, 1, one.topic, one.partition, one.producer_id) for one in self._hanging
+            HangingTransactions(hanging.cause, 1, hanging.topic, hanging.partition, hanging.producer_id)
+            for hanging in self._hanging
         )
 
     async def _old_transactions(self, *, open_ms_min: float) -> list[tuple[Replica, OpenTransaction]]:
@@ -172,7 +177,11 @@ class HangingWatch:
         old: list[tuple[Replica, OpenTransaction]] = []
         for number, replica in enumerate(self._node.replicas(), 1):
             found = open_transactions_of(replica)
-            old += [(replica, one) for one in found if one.open_ms >= open_ms_min or _is_inherited(replica, one)]
+            old += [
+                (replica, transaction)
+                for transaction in found
+                if transaction.open_ms >= open_ms_min or _is_inherited(replica, transaction)
+            ]
             if number % AT_ONCE == 0:
                 await asyncio.sleep(0)
         return old
@@ -181,7 +190,7 @@ class HangingWatch:
         """Return the old open transactions in the partitions that this broker leads, if no coordinator claims them."""
         if not (old := await self._old_transactions(open_ms_min=SUSPECT_MS)):
             return []
-        found = await self._search.unfinished_of([one.producer_id for _, one in old])
+        found = await self._search.unfinished_of([transaction.producer_id for _, transaction in old])
         owners = found.owners()
         return [
             _Suspect(
@@ -189,31 +198,31 @@ class HangingWatch:
                     cause=HangingCause.NO_COORDINATOR if found.unanswered else HangingCause.ORPHANED,
                     topic=replica.topic,
                     partition=replica.partition,
-                    producer_id=one.producer_id,
-                    first_offset=one.first_offset,
+                    producer_id=transaction.producer_id,
+                    first_offset=transaction.first_offset,
                 ),
                 replica.key,
-                is_inherited=_is_inherited(replica, one),
+                is_inherited=_is_inherited(replica, transaction),
             )
-            for replica, one in old
-            if (*replica.key, one.producer_id) not in owners
+            for replica, transaction in old
+            if (*replica.key, transaction.producer_id) not in owners
         ]
 
     async def _at_coordinators(self) -> list[_Suspect]:
         """Return all unfinished transactions that this broker coordinates. Ongoing ones are allowed their timeout."""
         suspects = []
         for shard in self._search.shards():
-            for one in self._search.unfinished_in(shard):
-                is_ongoing = one.state is State.ONGOING
+            for transaction in self._search.unfinished_in(shard):
+                is_ongoing = transaction.state is State.ONGOING
                 hanging = Hanging(
                     cause=HangingCause.OVERDUE if is_ongoing else HangingCause.UNFINISHED,
                     topic=TRANSACTIONS_TOPIC,
                     partition=shard.replica.partition,
-                    producer_id=one.producer.producer_id,
-                    transactional_id=one.transactional_id,
+                    producer_id=transaction.producer.producer_id,
+                    transactional_id=transaction.transactional_id,
                 )
-                stage = shard, one.producer, one.start_ms  # a new shard starts the timeout again
-                suspects.append(_Suspect(hanging, stage, one.timeout_ms if is_ongoing else 0))
+                stage = shard, transaction.producer, transaction.start_ms  # a new shard starts the timeout again
+                suspects.append(_Suspect(hanging, stage, transaction.timeout_ms if is_ongoing else 0))
             await asyncio.sleep(0)
         return suspects
 
@@ -234,5 +243,5 @@ class HangingWatch:
         brokers = sorted(self._node.image.brokers.items()) if self._has_topic.is_set() else []
         unanswered += [f"broker {broker_id} is fenced" for broker_id, broker in brokers if broker.fenced]
         parts = await asyncio.gather(*(ask(broker_id) for broker_id, broker in brokers if not broker.fenced))
-        first = [one for part in parts for one in part.first]
+        first = [hanging for part in parts for hanging in part.first]
         return HangingList(first, sum(part.total_count for part in parts)), sorted(unanswered)

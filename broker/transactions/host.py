@@ -148,13 +148,13 @@ class TransactionHost(LimitedHost[TransactionShard]):
         """
         shard = self._shard_of(asked.transactional_id)
         image = self._node.image
-        for one in asked.partitions:
+        for partition in asked.partitions:
             # The delivery of markers would take a partition that the image lacks for deleted, and skip its marker.
-            if image.partition(one.topic_id, one.partition) is None:
-                reason = f"the coordinator does not know {one.topic}-{one.partition}: try again"
+            if image.partition(partition.topic_id, partition.partition) is None:
+                reason = f"the coordinator does not know {partition.topic}-{partition.partition}: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
         transaction = await self._ask(TransactionCoordinator.add_partitions, asked)
-        if missing := tuple(one for one in asked.partitions if one not in transaction.partitions):
+        if missing := tuple(partition for partition in asked.partitions if partition not in transaction.partitions):
             # This broker may have been replaced, and its successor may have added the missing partitions (S23).
             await shard.confirm()
         return Membership(shard.leader_epoch, missing)
@@ -190,7 +190,7 @@ class TransactionHost(LimitedHost[TransactionShard]):
 
     def transactions(self) -> list[Transaction]:
         """Return the state of every id that this broker coordinates. Raises RefusedError while a shard is loading."""
-        return [one for shard in self.shards() for one in shard.core.transactions.values()]
+        return [transaction for shard in self.shards() for transaction in shard.core.transactions.values()]
 
     def _shard_of(self, transactional_id: str) -> TransactionShard:
         if not 0 < len(transactional_id.encode()) <= ID_BYTES_MAX:

@@ -59,11 +59,11 @@ class MarkerDelivery:
         """Group the partitions by the id of their leader, or None without a leader. Deleted partitions are left out."""
         image = self._node.image
         shares: dict[int | None, _Share] = {}
-        for one in partitions:
-            if (state := image.partition(one.topic_id, one.partition)) is not None:
-                leader = image.leader_of(image.topics[one.topic_id], one.partition)
+        for partition in partitions:
+            if (state := image.partition(partition.topic_id, partition.partition)) is not None:
+                leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
                 share = shares.setdefault(None if leader is None else leader.broker_id, {})
-                share[one] = MarkedPartition(one.topic_id, one.partition, state.leader_epoch)
+                share[partition] = MarkedPartition(partition.topic_id, partition.partition, state.leader_epoch)
         return shares
 
     async def _ask(self, leader_id: int | None, share: _Share) -> dict[TransactionPartition, str]:
@@ -75,7 +75,11 @@ class MarkerDelivery:
             codes = await self._calls.call(leader_id, call)
         except (RefusedError, OutcomeUnknownError) as error:
             return dict.fromkeys(share, error.message)
-        return {one: ErrorCode(code).name for one, code in zip(share, codes, strict=True) if code not in _SETTLED}
+        return {
+            partition: ErrorCode(code).name
+            for partition, code in zip(share, codes, strict=True)
+            if code not in _SETTLED
+        }
 
     def _report_if_late(self, failures: dict[TransactionPartition, str]) -> None:
         if self._report_s is not None and asyncio.get_running_loop().time() >= self._report_s:

@@ -91,9 +91,9 @@ class Orphans:
         replica = self._node.replica(asked.topic_id, asked.partition)
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{replica.name} has another leader: try again")
-        for one in replica.log.open_transactions():
-            if one.producer_id == asked.producer_id:
-                return replica, one
+        for transaction in replica.log.open_transactions():
+            if transaction.producer_id == asked.producer_id:
+                return replica, transaction
         raise RefusedError(
             ErrorCode.RESOURCE_NOT_FOUND,
             f"producer {asked.producer_id} has no open transaction in {replica.name}: see "

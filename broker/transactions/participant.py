@@ -147,14 +147,14 @@ class Participant:
             for replica in replicas
         }
         named: dict[TransactionPartition, Verification] = {}
-        for replica, one in found.items():
+        for replica, verification in found.items():
             # A mirrored topic keeps the offsets of its source, and the transaction's marker would take one of them.
             if replica.log.config.mirror_source:
-                one.refusal = read_only_error(replica.topic)
+                verification.refusal = read_only_error(replica.topic)
             elif replica.is_isolated:
-                one.refusal = replica.isolated_error()
+                verification.refusal = replica.isolated_error()
             else:
-                named[TransactionPartition(replica.topic, replica.partition, replica.key[0])] = one
+                named[TransactionPartition(replica.topic, replica.partition, replica.key[0])] = verification
         if not named:
             return found
         try:
@@ -164,11 +164,11 @@ class Participant:
             )
         except (RefusedError, OutcomeUnknownError) as error:
             code = ErrorCode.INVALID_PRODUCER_EPOCH if error.code is ErrorCode.PRODUCER_FENCED else error.code
-            for one in named.values():
-                one.refusal = RefusedError(code, f"the transaction is not verified: {error.message}")
+            for verification in named.values():
+                verification.refusal = RefusedError(code, f"the transaction is not verified: {error.message}")
             return found
-        for one in found.values():
-            one.coordinator_epoch = membership.coordinator_epoch
+        for verification in found.values():
+            verification.coordinator_epoch = membership.coordinator_epoch
         for partition in membership.missing:
             named[partition].refusal = RefusedError(
                 ErrorCode.TRANSACTION_ABORTABLE,

@@ -57,8 +57,8 @@ def transaction_record(transaction: Transaction) -> LogRecord:
     if transaction.state is State.DEAD:
         return LogRecord(key, None)
     topics: dict[tuple[str, UUID], list[int]] = {}
-    for one in sorted(transaction.partitions):
-        topics.setdefault((one.topic, one.topic_id), []).append(one.partition)
+    for partition in sorted(transaction.partitions):
+        topics.setdefault((partition.topic, partition.topic_id), []).append(partition.partition)
     previous = transaction.previous or Producer(NONE, NONE)
     value = TransactionLogValue(
         producer_id=transaction.producer.producer_id,

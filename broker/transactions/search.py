@@ -68,9 +68,9 @@ class Findings(Struct):
     def owners(self) -> dict[tuple[UUID, int, int], Transaction]:
         """Return the found transactions by each marker that they will write: (topic id, partition, producer id)."""
         return {
-            (marked.topic_id, marked.partition, one.producer.producer_id): one
-            for one, _ in self.entries
-            for marked in one.partitions
+            (marked.topic_id, marked.partition, transaction.producer.producer_id): transaction
+            for transaction, _ in self.entries
+            for marked in transaction.partitions
         }
 
 
@@ -184,7 +184,9 @@ class TransactionSearch:
         end_offset = shard.replica.log.log_end_offset
         known = self._unfinished.get(shard)
         if known is None or known[0] != end_offset:
-            with_partitions = [one for one in shard.core.transactions.values() if one.partitions]
+            with_partitions = [
+                transaction for transaction in shard.core.transactions.values() if transaction.partitions
+            ]
             known = self._unfinished[shard] = end_offset, with_partitions
         return known[1]
 
@@ -210,8 +212,12 @@ class TransactionSearch:
     async def _find_here(self, asked: FindUnfinished) -> Findings:
         found = Findings()
         for shard in self._answering(asked.leader_epochs, found):
-            wanted = (one for one in self.unfinished_in(shard) if one.producer.producer_id in asked.producer_ids)
-            found.entries += [Entry(one, self._node.broker_id) for one in wanted]
+            wanted = (
+                transaction
+                for transaction in self.unfinished_in(shard)
+                if transaction.producer.producer_id in asked.producer_ids
+            )
+            found.entries += [Entry(transaction, self._node.broker_id) for transaction in wanted]
             await asyncio.sleep(0)
         return found
 
@@ -229,13 +235,17 @@ class TransactionSearch:
         return found
 
     def _select(self, transactions: list[Transaction], selection: Selection, found: Findings) -> None:
-        for one in transactions:
-            name = one.transactional_id
-            if one.state in selection.states and selection.contains in name and self._may_see(selection.client, name):
+        for transaction in transactions:
+            name = transaction.transactional_id
+            if (
+                transaction.state in selection.states
+                and selection.contains in name
+                and self._may_see(selection.client, name)
+            ):
                 found.total_count += 1
                 position = position_of(name)
                 if position > selection.after and (found.next_after is None or position < found.next_after):
-                    found.entries.append(Entry(one, self._node.broker_id))
+                    found.entries.append(Entry(transaction, self._node.broker_id))
 
     def _may_see(self, client: Identity, name: str) -> bool:
         return self._authorizer.is_off or self._authorizer.may(
@@ -251,9 +261,9 @@ def _keep_first_page(found: Findings, limit: int) -> None:
     """
     found.entries.sort(key=lambda entry: position_of(entry.transaction.transactional_id))
     size_bytes = 0
-    for count, (one, _) in enumerate(found.entries[:-1], 1):
-        size_bytes += len(one.transactional_id) + PARTITION_BYTES * len(one.partitions)
-        position = position_of(one.transactional_id)
+    for count, (transaction, _) in enumerate(found.entries[:-1], 1):
+        size_bytes += len(transaction.transactional_id) + PARTITION_BYTES * len(transaction.partitions)
+        position = position_of(transaction.transactional_id)
         if count == limit or size_bytes >= PAGE_BYTES or position == found.next_after:
             del found.entries[count:]
             found.next_after = position

@@ -65,14 +65,14 @@ def assign_sticky(members: Subscriptions, counts: PartitionCounts) -> Assignment
     order = sorted((len(own), member_id) for member_id, own in wanted.items())
     for partition in partitions:
         if partition not in owners:
-            _, taker = next(one for one in order if partition.topic in members[one[1]].topics)
+            _, taker = next(candidate for candidate in order if partition.topic in members[candidate[1]].topics)
             _change(order, wanted, taker, gives=None, takes=partition)
     while (move := _next_move(members, wanted, order)) is not None:
         giver, taker, partition = move
         _change(order, wanted, giver, gives=partition, takes=None)
         _change(order, wanted, taker, gives=None, takes=partition)
     return {
-        member_id: [one for one in given if owners.get(one, member_id) == member_id]
+        member_id: [partition for partition in given if owners.get(partition, member_id) == member_id]
         for member_id, given in wanted.items()
     }
 
@@ -86,17 +86,17 @@ def _owners(members: Subscriptions, partitions: list[TopicPartition]) -> dict[To
     claims: dict[TopicPartition, tuple[int, str]] = {}
     disputed: set[TopicPartition] = set()
     for member_id, subscription in members.items():
-        for one in subscription.owned:
-            if one not in known or one.topic not in subscription.topics:
+        for partition in subscription.owned:
+            if partition not in known or partition.topic not in subscription.topics:
                 continue
             claim = (subscription.generation_id, member_id)
-            other = claims.get(one, (NO_GENERATION - 1, ""))
+            other = claims.get(partition, (NO_GENERATION - 1, ""))
             if claim[0] > other[0]:
-                claims[one] = claim
-                disputed.discard(one)
+                claims[partition] = claim
+                disputed.discard(partition)
             elif claim[0] == other[0]:
-                disputed.add(one)
-    return {one: member_id for one, (_, member_id) in claims.items() if one not in disputed}
+                disputed.add(partition)
+    return {partition: member_id for partition, (_, member_id) in claims.items() if partition not in disputed}
 
 
 def _change(
@@ -122,7 +122,7 @@ def _next_move(members: Subscriptions, wanted: Assignments, order: Order) -> tup
             if giver_count - taker_count < 2:
                 break
             topics = members[taker].topics
-            partition = next((one for one in reversed(wanted[giver]) if one.topic in topics), None)
+            partition = next((held for held in reversed(wanted[giver]) if held.topic in topics), None)
             if partition is not None:
                 return giver, taker, partition
     return None

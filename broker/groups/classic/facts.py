@@ -49,6 +49,8 @@ class ClassicFacts(Group):
         if self.protocol_type != CONSUMER or self.protocol_name is None:
             return None
         try:
-            return {topic for one in self.members for topic in decode_topics(one.metadata_for(self.protocol_name))}
+            return {
+                topic for member in self.members for topic in decode_topics(member.metadata_for(self.protocol_name))
+            }
         except DecodeError:
             return None

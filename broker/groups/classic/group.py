@@ -271,7 +271,7 @@ class ClassicGroup(ClassicFacts):
         def failed(code: ErrorCode, _: Now) -> None:
             answer(JoinGroupResponse(error_code=code))
 
-        self._store({one.member_id: one.assignment for one in self.members}, committed, failed)
+        self._store({peer.member_id: peer.assignment for peer in self.members}, committed, failed)
 
     # ---- rebalancing
 
@@ -313,7 +313,7 @@ class ClassicGroup(ClassicFacts):
 
     def _complete(self, now: Now) -> None:
         """Start the next generation with the members that have joined and all static members. Remove the others."""
-        for member in [one for one in self.members if one.joining is None and one.instance_id is None]:
+        for member in [member for member in self.members if member.joining is None and member.instance_id is None]:
             self._expire(member, Event.REBALANCE)
         self._clear_deadline(Event.REBALANCE)
         if len(self.members) and not self._elect_leader():
@@ -338,7 +338,7 @@ class ClassicGroup(ClassicFacts):
         """Keep the leader if it has joined, or else elect a member that has. Return False if no member has joined."""
         leader = self.members.get(self.leader_id or NO_MEMBER)
         if leader is None or leader.joining is None:
-            leader = next((one for one in self.members if one.joining is not None), None)
+            leader = next((member for member in self.members if member.joining is not None), None)
         if leader is not None:
             self.leader_id = leader.member_id
         return leader is not None
@@ -358,7 +358,7 @@ class ClassicGroup(ClassicFacts):
             self._rebalance(now, Cause.EXPIRED)
 
     def _rebalance_timeout_ms(self) -> int:
-        return max((one.rebalance_timeout_ms for one in self.members), default=0)
+        return max((member.rebalance_timeout_ms for member in self.members), default=0)
 
     # ---- assignments
 
@@ -378,7 +378,7 @@ class ClassicGroup(ClassicFacts):
         member.syncing = call
         self._clear_deadline(Event.SESSION, member.member_id)
         if member.member_id == self.leader_id and self._storing != self.generation_id:
-            self._store_assignments({one.member_id: one.assignment for one in request.assignments})
+            self._store_assignments({assigned.member_id: assigned.assignment for assigned in request.assignments})
 
     def _sync_error(self, request: SyncGroupRequest) -> ErrorCode:
         if self.state is GroupState.PREPARING_REBALANCE:
@@ -448,10 +448,10 @@ class ClassicGroup(ClassicFacts):
         self.generation_id, self.protocol_name, self.leader_id = value.generation, value.protocol, value.leader
         self.state = GroupState.STABLE if value.members else GroupState.EMPTY
         self.state_since_ms = value.current_state_timestamp
-        for one in value.members:
-            is_twice = one.group_instance_id and self.members.of_instance(one.group_instance_id)
-            if one.member_id not in self.members and not is_twice:  # a bad record must not stop the node
-                self.members.add(stored_member(value, one))
+        for stored in value.members:
+            is_twice = stored.group_instance_id and self.members.of_instance(stored.group_instance_id)
+            if stored.member_id not in self.members and not is_twice:  # a bad record must not stop the node
+                self.members.add(stored_member(value, stored))
 
     def restore_departures(self, member_ids: Iterable[str]) -> None:
         """Remove the restored members that have left since the record was written (G6)."""
@@ -558,7 +558,7 @@ class ClassicGroup(ClassicFacts):
         self._unsynced.pop(member_id, None)
         self._clear_deadline(Event.SESSION, member_id)
         if self.leader_id == member_id:
-            self.leader_id = next((one.member_id for one in self.members), None)
+            self.leader_id = next((remaining.member_id for remaining in self.members), None)
 
     def _renew_session(self, member: ClassicMember, now: Now) -> None:
         """Restart the member's session timeout, unless the member waits for an answer and so can't time out."""
@@ -662,6 +662,6 @@ def sync_response(group: ClassicFacts, member: ClassicMember) -> SyncGroupRespon
 
 def _all_members(group: ClassicFacts) -> list[JoinGroupResponseMember]:
     return [
-        JoinGroupResponseMember(one.member_id, one.instance_id, one.metadata_for(group.protocol_name))
-        for one in group.members
+        JoinGroupResponseMember(peer.member_id, peer.instance_id, peer.metadata_for(group.protocol_name))
+        for peer in group.members
     ]

@@ -15,16 +15,16 @@ def stored_value(group: ClassicFacts, assignments: Mapping[str, bytes]) -> Group
     """Return the value of the group's record: its current state with `assignments`, which are keyed by member id."""
     members = [
         MemberMetadata(
-            one.member_id,
-            one.instance_id,
-            one.client_id,
-            one.client_host,
-            one.rebalance_timeout_ms,
-            one.session_timeout_ms,
-            one.metadata_for(group.protocol_name),
-            assignments.get(one.member_id, NO_BYTES),
+            member.member_id,
+            member.instance_id,
+            member.client_id,
+            member.client_host,
+            member.rebalance_timeout_ms,
+            member.session_timeout_ms,
+            member.metadata_for(group.protocol_name),
+            assignments.get(member.member_id, NO_BYTES),
         )
-        for one in group.members
+        for member in group.members
     ]
     return GroupMetadataValue(
         group.protocol_type or "",
@@ -36,16 +36,16 @@ def stored_value(group: ClassicFacts, assignments: Mapping[str, bytes]) -> Group
     )
 
 
-def stored_member(value: GroupMetadataValue, one: MemberMetadata) -> ClassicMember:
+def stored_member(value: GroupMetadataValue, stored: MemberMetadata) -> ClassicMember:
     """Build a member from the group's record. It supports only the group's protocol, because no other is stored."""
     return ClassicMember(
-        member_id=one.member_id,
-        instance_id=one.group_instance_id,
-        client_id=one.client_id,
-        client_host=one.client_host,
-        session_timeout_ms=one.session_timeout,
-        rebalance_timeout_ms=one.session_timeout if one.rebalance_timeout < 0 else one.rebalance_timeout,
-        protocols=(Protocol(value.protocol or "", one.subscription),),
-        assignment=one.assignment,
-        stored_id=one.member_id,
+        member_id=stored.member_id,
+        instance_id=stored.group_instance_id,
+        client_id=stored.client_id,
+        client_host=stored.client_host,
+        session_timeout_ms=stored.session_timeout,
+        rebalance_timeout_ms=stored.session_timeout if stored.rebalance_timeout < 0 else stored.rebalance_timeout,
+        protocols=(Protocol(value.protocol or "", stored.subscription),),
+        assignment=stored.assignment,
+        stored_id=stored.member_id,
     )

@@ -39,11 +39,11 @@ class ClassicMember(GroupMember):
     """The id under which the group's record has this member, if it does. A static member may have a newer id."""
 
     def metadata_for(self, protocol: str | None) -> bytes:
-        return next((one.metadata for one in self.protocols if one.name == protocol), NO_BYTES)
+        return next((offered.metadata for offered in self.protocols if offered.name == protocol), NO_BYTES)
 
     @property
     def metadata_bytes(self) -> int:
-        return sum(len(one.metadata) for one in self.protocols)
+        return sum(len(protocol.metadata) for protocol in self.protocols)
 
 
 class Joining(NamedTuple):
@@ -60,7 +60,7 @@ class Joining(NamedTuple):
 
     @property
     def protocols(self) -> tuple[Protocol, ...]:
-        return tuple(Protocol(one.name, one.metadata) for one in self.request.protocols)
+        return tuple(Protocol(protocol.name, protocol.metadata) for protocol in self.request.protocols)
 
     def as_member(self, member_id: str, *, knows_its_id: bool) -> ClassicMember:
         request = self.request
@@ -154,23 +154,23 @@ class ClassicMembers:
         return self._speakers[name] == len(self._by_id)
 
     def all_support_one_of(self, protocols: Sequence[Protocol]) -> bool:
-        return any(self._speakers[one.name] == len(self._by_id) for one in protocols)
+        return any(self._speakers[protocol.name] == len(self._by_id) for protocol in protocols)
 
     def bytes_with(self, member: ClassicMember | None, protocols: Sequence[Protocol]) -> int:
         """Return the total size of the members' metadata if `member` (None: a new member) had these protocols."""
         before = 0 if member is None else member.metadata_bytes
-        return self.metadata_bytes - before + sum(len(one.metadata) for one in protocols)
+        return self.metadata_bytes - before + sum(len(protocol.metadata) for protocol in protocols)
 
     def voted_protocol(self) -> str:
         """Return the protocol with the most votes. Each member votes for its first protocol that all support."""
         votes: Counter[str] = Counter()
         for member in self:
-            votes[next(one.name for one in member.protocols if self.all_support(one.name))] += 1
+            votes[next(protocol.name for protocol in member.protocols if self.all_support(protocol.name))] += 1
         return votes.most_common(1)[0][0]
 
     def _count(self, member: ClassicMember, by: int) -> None:
         self.metadata_bytes += by * member.metadata_bytes
-        for name in {one.name for one in member.protocols}:
+        for name in {protocol.name for protocol in member.protocols}:
             self._speakers[name] += by
             if not self._speakers[name]:
                 del self._speakers[name]

@@ -78,12 +78,12 @@ def _join_error(group: ConsumerGroup, joining: Joining, old: ConsumerMember | No
         return refusal
     if old is not None and old.member_id == request.member_id and not old.is_classic:
         return ErrorCode.UNKNOWN_MEMBER_ID
-    more_bytes = sum(len(one.metadata) for one in request.protocols)
-    more_bytes -= 0 if old is None else sum(len(one.metadata) for one in old.protocols)
+    more_bytes = sum(len(protocol.metadata) for protocol in request.protocols)
+    more_bytes -= 0 if old is None else sum(len(protocol.metadata) for protocol in old.protocols)
     is_full = old is None and len(members) >= settings.members_max
     if is_full or members.classic_bytes + more_bytes > settings.group_metadata_bytes_max:
         return ErrorCode.GROUP_MAX_SIZE_REACHED
-    if not any(members.protocols[one.name] == members.classic_count for one in request.protocols):
+    if not any(members.protocols[protocol.name] == members.classic_count for protocol in request.protocols):
         # Without a protocol that all classic members share, the group could never become a classic group again.
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     needs_id = not request.member_id and request.group_instance_id is None and joining.requires_member_id
@@ -158,7 +158,7 @@ def _has_step(group: ConsumerGroup, member: ConsumerMember) -> bool:
         return True
     target = group.targets.get(member.member_id, NO_TARGET)
     return current.progress is AssignmentState.WAITING and all(
-        one in current.assigned or one not in holders for one in target
+        partition in current.assigned or partition not in holders for partition in target
     )
 
 

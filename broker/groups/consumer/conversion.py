@@ -38,13 +38,13 @@ def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> Cons
 
     Raises RefusedError(GROUP_ID_NOT_FOUND) if the group can't be converted.
     """
-    members = [one for one in classic.members if one.knows_its_id]
+    members = [member for member in classic.members if member.knows_its_id]
     if members and classic.protocol_type != CONSUMER:
         raise _not_converted(f"its members are of the type {classic.protocol_type!r}")
     group = ConsumerGroup(classic.group_id, context, wall_ms=now.wall_ms)
     group.generation_id = group.assignment_epoch = max(FIRST_EPOCH, classic.generation_id)
     try:
-        if classic.protocol_name not in USUAL_ASSIGNORS and any(has_user_data(one.assignment) for one in members):
+        if classic.protocol_name not in USUAL_ASSIGNORS and any(has_user_data(member.assignment) for member in members):
             raise _not_converted("its assignor puts data of its own into assignments")
         _add_members(group, classic, members)
     except DecodeError as error:
@@ -66,23 +66,27 @@ def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[Clas
     holders = dict[Partition, str]()
 
     def claim(member: ClassicMember, partitions: list[Partition]) -> dict[Partition, int]:
-        free = [one for one in partitions if one not in holders]
+        free = [partition for partition in partitions if partition not in holders]
         holders.update(dict.fromkeys(free, member.member_id))
         return dict.fromkeys(free, 0)
 
-    assignments = [claim(one, group.by_id(decode_assignment(one.assignment))) for one in members]
-    for one, assigned in zip(members, assignments, strict=True):
-        subscription = decode_subscription(one.metadata_for(classic.protocol_name) or one.protocols[0].metadata)
-        assigned.update(claim(one, group.by_id(subscription.owned)))
+    assignments = [
+        claim(classic_member, group.by_id(decode_assignment(classic_member.assignment))) for classic_member in members
+    ]
+    for classic_member, assigned in zip(members, assignments, strict=True):
+        subscription = decode_subscription(
+            classic_member.metadata_for(classic.protocol_name) or classic_member.protocols[0].metadata
+        )
+        assigned.update(claim(classic_member, group.by_id(subscription.owned)))
         member = ConsumerMember(
-            member_id=one.member_id,
-            instance_id=one.instance_id,
-            client_id=one.client_id,
-            client_host=one.client_host,
-            session_timeout_ms=one.session_timeout_ms,
-            rebalance_timeout_ms=one.rebalance_timeout_ms,
+            member_id=classic_member.member_id,
+            instance_id=classic_member.instance_id,
+            client_id=classic_member.client_id,
+            client_host=classic_member.client_host,
+            session_timeout_ms=classic_member.session_timeout_ms,
+            rebalance_timeout_ms=classic_member.rebalance_timeout_ms,
             interest=Interest(frozenset(subscription.topics)),
-            protocols=one.protocols,
+            protocols=classic_member.protocols,
             current_assignment=CurrentAssignment(epoch, epoch, AssignmentState.SETTLED, assigned),
         )
         group.members.put(member.member_id, member)
@@ -99,7 +103,7 @@ def _not_converted(reason: str) -> RefusedError:
 def can_be_classic(group: ConsumerGroup) -> bool:
     """Whether all members use the classic protocol and have the same epoch, which can become the group's generation."""
     members = group.members
-    return members.classic_count == len(members) and len({one.current_assignment.epoch for one in members}) <= 1
+    return members.classic_count == len(members) and len({member.current_assignment.epoch for member in members}) <= 1
 
 
 def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
@@ -111,23 +115,23 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
     classic = ClassicGroup(group.group_id, context, wall_ms=group.state_since_ms)
     classic.protocol_type = CONSUMER
     classic.stored_count = 1
-    classic.generation_id = next((one.current_assignment.epoch for one in group.members), group.generation_id)
-    for one in group.members:
+    classic.generation_id = next((consumer.current_assignment.epoch for consumer in group.members), group.generation_id)
+    for consumer in group.members:
         member = ClassicMember(
-            member_id=one.member_id,
-            instance_id=one.instance_id,
-            client_id=one.client_id,
-            client_host=one.client_host,
-            session_timeout_ms=one.session_timeout_ms,
-            rebalance_timeout_ms=one.rebalance_timeout_ms,
-            protocols=one.protocols,
-            assignment=encode_assignment(group.assignment_of(one.member_id)),
-            stored_id=one.member_id,
+            member_id=consumer.member_id,
+            instance_id=consumer.instance_id,
+            client_id=consumer.client_id,
+            client_host=consumer.client_host,
+            session_timeout_ms=consumer.session_timeout_ms,
+            rebalance_timeout_ms=consumer.rebalance_timeout_ms,
+            protocols=consumer.protocols,
+            assignment=encode_assignment(group.assignment_of(consumer.member_id)),
+            stored_id=consumer.member_id,
         )
         classic.members.add(member)
     if group.members:
         classic.state, classic.protocol_name = GroupState.STABLE, classic.members.voted_protocol()
-    value = stored_value(classic, {one.member_id: one.assignment for one in classic.members})
+    value = stored_value(classic, {member.member_id: member.assignment for member in classic.members})
     context.install(classic)
     context.journal.write([group_record(group.group_id, value), *group.tombstones()])
     context.journal.when_appended(lambda refusal: None if refusal else classic.start_sessions(now))

@@ -62,11 +62,11 @@ def next_assignment(
     """
     if _may_own(owned, current.revoking):
         return current
-    kept = {one: since for one, since in current.assigned.items() if one in target}
-    lost = {one: since for one, since in current.assigned.items() if one not in target}
+    kept = {partition: since for partition, since in current.assigned.items() if partition in target}
+    lost = {partition: since for partition, since in current.assigned.items() if partition not in target}
     if _may_own(owned, lost):
         return current._replace(progress=AssignmentState.REVOKING, assigned=kept, revoking=lost)
-    assigned = kept | {one: target_epoch for one in target if one not in kept and is_free(one)}
+    assigned = kept | {partition: target_epoch for partition in target if partition not in kept and is_free(partition)}
     progress = AssignmentState.SETTLED if len(assigned) == len(target) else AssignmentState.WAITING
     return CurrentAssignment(target_epoch, current.previous_epoch, progress, assigned)
 

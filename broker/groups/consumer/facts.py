@@ -67,7 +67,7 @@ class ConsumerFacts(Group):
         if current.revoking or not target.issuperset(current.assigned):
             return "REVOKE"
         # A member whose next partitions are still held by another is itself waiting, and delays nothing.
-        if current.epoch != self.generation_id or any(one not in self.members.holders for one in target):
+        if current.epoch != self.generation_id or any(partition not in self.members.holders for partition in target):
             return "JOIN" if member.is_classic else "HEARTBEAT"
         return None
 
@@ -138,8 +138,10 @@ class ConsumerFacts(Group):
         A transaction with such a commit must abort, because the partition's next owner processes the same records (G2).
         """
         topic_ids = self.context.image().topic_ids
-        known = ((one, (topic_ids[one.topic], one.partition)) for one in commit.offsets if one.topic in topic_ids)
-        return any(self._is_of_another(member, one.topic, partition) for one, partition in known)
+        known = (
+            (named, (topic_ids[named.topic], named.partition)) for named in commit.offsets if named.topic in topic_ids
+        )
+        return any(self._is_of_another(member, named.topic, partition) for named, partition in known)
 
     def _is_of_another(self, member: ConsumerMember, topic: str, partition: Partition) -> bool:
         """Whether another member holds the partition, or it is free, subscribed to and not in this member's target."""

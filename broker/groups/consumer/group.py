@@ -87,7 +87,9 @@ class ConsumerGroup(ConsumerFacts):
         The member keeps the partitions that it has of its target. Its other partitions are free at once.
         """
         target = self.targets.get(member.member_id, NO_TARGET)
-        assigned = {one: since for one, since in member.current_assignment.assigned.items() if one in target}
+        assigned = {
+            partition: since for partition, since in member.current_assignment.assigned.items() if partition in target
+        }
         current = member.current_assignment._replace(
             epoch=STATIC_LEAVE_EPOCH, progress=AssignmentState.WAITING, assigned=assigned, revoking={}
         )
@@ -124,16 +126,17 @@ class ConsumerGroup(ConsumerFacts):
         topics = self.context.image().topics
         subscribed = self.members.topics[member_id]
         target = {
-            one
-            for one in self.targets.get(member_id, NO_TARGET)
-            if (topic := topics.get(one[0])) and topic.name in subscribed  # the target may predate the subscription
+            partition
+            for partition in self.targets.get(member_id, NO_TARGET)
+            if (topic := topics.get(partition[0]))
+            and topic.name in subscribed  # the target may predate the subscription
         }
         current = next_assignment(
             member.current_assignment,
             target,
             self.assignment_epoch,
             owned=owned,
-            is_free=lambda one: holders.get(one, member_id) == member_id,
+            is_free=lambda partition: holders.get(partition, member_id) == member_id,
         )
         if current == member.current_assignment:
             return member
@@ -203,7 +206,7 @@ class ConsumerGroup(ConsumerFacts):
             self._raise_epoch(Cause.TOPICS, None, now)
         self._set_targets(changed)
         self._finish_assignment(topics, now)
-        for member in [one for one in self.members if one.current_assignment.epoch == STATIC_LEAVE_EPOCH]:
+        for member in [member for member in self.members if member.current_assignment.epoch == STATIC_LEAVE_EPOCH]:
             self.keep_place(member, now)
 
     def _changed_targets(self, topics: Topics) -> dict[str, frozenset[Partition]]:
@@ -212,15 +215,23 @@ class ConsumerGroup(ConsumerFacts):
         owners = dict(self.members.holders)
         for member_id, target in self.targets.items():
             owners.update(dict.fromkeys(target, member_id))
-        ordered = sorted(self.members, key=lambda one: (one.instance_id is None, one.instance_id or one.member_id))
-        members = {one.member_id: self.members.topics[one.member_id] for one in ordered}
-        targets = {one: frozenset(own) for one, own in ASSIGNORS[self.assignor](members, topics, owners).items()}
-        return {one: target for one, target in targets.items() if target != self.targets.get(one, NO_TARGET)}
+        ordered = sorted(
+            self.members, key=lambda member: (member.instance_id is None, member.instance_id or member.member_id)
+        )
+        members = {member.member_id: self.members.topics[member.member_id] for member in ordered}
+        targets = {
+            member_id: frozenset(own) for member_id, own in ASSIGNORS[self.assignor](members, topics, owners).items()
+        }
+        return {
+            member_id: target
+            for member_id, target in targets.items()
+            if target != self.targets.get(member_id, NO_TARGET)
+        }
 
     def _set_targets(self, targets: Mapping[str, frozenset[Partition]]) -> None:
         before = {member_id: self.targets.get(member_id, NO_TARGET) for member_id in targets}
         self.targets.update(targets)
-        written = [records.target_record(self.group_id, *one) for one in targets.items()]
+        written = [records.target_record(self.group_id, *member_target) for member_target in targets.items()]
         self._write(written, lambda _: self.targets.update(before))
 
     def _raise_epoch(self, cause: Cause, member: ConsumerMember | None, now: Now) -> None:
@@ -323,7 +334,7 @@ class ConsumerGroup(ConsumerFacts):
         group is deleted or converted.
         """
         members = (records.member_tombstones(self.group_id, member.member_id) for member in self.members)
-        return [*(record for one in members for record in one), *records.group_tombstones(self.group_id)]
+        return [*(record for tombstones in members for record in tombstones), *records.group_tombstones(self.group_id)]
 
     def update_state(self, now: Now) -> None:
         if not self.members:

@@ -45,7 +45,9 @@ def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now
         epochs.append(value.assignment_epoch)
         group.state_since_ms = value.assignment_timestamp
     group.assignment_epoch = max(epochs)
-    group.generation_id = max(*epochs, *(one.epoch for one in values[records.ConsumerGroupMetadataKey].values()), 0)
+    group.generation_id = max(
+        *epochs, *(metadata.epoch for metadata in values[records.ConsumerGroupMetadataKey].values()), 0
+    )
     group.update_state(now)
     if left_over := [kind_record(key, None) for key, _ in loaded if not _counts(key, group)]:
         context.journal.repair(left_over)
@@ -86,10 +88,10 @@ def _only_own(member: ConsumerMember, holders: dict[Partition, str]) -> CurrentA
     """Return the member's current assignment without the partitions that `holders` gives to another member."""
 
     def own(grants: Grants) -> Grants:
-        return {one: since for one, since in grants.items() if holders[one] == member.member_id}
+        return {partition: since for partition, since in grants.items() if holders[partition] == member.member_id}
 
     current = member.current_assignment
-    if all(holders[one] == member.member_id for one in current.partitions()):
+    if all(holders[partition] == member.member_id for partition in current.partitions()):
         return current
     assigned = own(current.assigned)
     revoking = own(current.revoking)

@@ -124,8 +124,8 @@ class ConsumerMembers:
             _add(self.settled, member.current_assignment.epoch, by)
         if member.is_classic:
             self.classic_count += by
-            self.classic_bytes += by * sum(len(one.metadata) for one in member.protocols)
-            for name in {one.name for one in member.protocols}:
+            self.classic_bytes += by * sum(len(protocol.metadata) for protocol in member.protocols)
+            for name in {protocol.name for protocol in member.protocols}:
                 _add(self.protocols, name, by)
 
 

@@ -138,7 +138,9 @@ def assignment_record(group_id: str, epoch: int, wall_ms: int) -> LogRecord:
 def member_value(member: ConsumerMember) -> ConsumerGroupMemberMetadataValue:
     classic = None
     if member.is_classic:
-        classic = ClassicMemberMetadata(member.session_timeout_ms, [ClassicProtocol(*one) for one in member.protocols])
+        classic = ClassicMemberMetadata(
+            member.session_timeout_ms, [ClassicProtocol(*protocol) for protocol in member.protocols]
+        )
     return ConsumerGroupMemberMetadataValue(
         instance_id=member.instance_id,
         rack_id=member.rack_id,
@@ -157,7 +159,9 @@ def member_record(group_id: str, member: ConsumerMember) -> LogRecord:
 
 
 def target_record(group_id: str, member_id: str, target: Iterable[Partition]) -> LogRecord:
-    value = ConsumerGroupTargetAssignmentMemberValue([TargetPartitions(*one) for one in by_topic(target).items()])
+    value = ConsumerGroupTargetAssignmentMemberValue(
+        [TargetPartitions(*topic_partitions) for topic_partitions in by_topic(target).items()]
+    )
     return kind_record(ConsumerGroupTargetAssignmentMemberKey(group_id, member_id), value)
 
 
@@ -213,7 +217,7 @@ def read_member(member_id: str, value: ConsumerGroupMemberMetadataValue, matches
         rebalance_timeout_ms=value.rebalance_timeout_ms,
         rack_id=value.rack_id,
         interest=Interest(names, pattern, frozenset(matches), value.server_assignor),
-        protocols=tuple(Protocol(one.name, one.metadata) for one in classic.supported_protocols),
+        protocols=tuple(Protocol(protocol.name, protocol.metadata) for protocol in classic.supported_protocols),
     )
 
 

@@ -111,12 +111,14 @@ def replayed(snapshot: ShareState, updates: Mapping[int, ShareStateUpdate]) -> t
 
 def _joined(state: ShareState, changes: Sequence[ShareState]) -> ShareState:
     """Return one change of `state` that does what `changes` do in their order."""
-    ranges = {one.first_offset: one for change in changes for one in change.ranges}
-    letters = {one.first_number: one for change in changes for one in change.waiting_letters}
-    texts = {offset: one.text for change in changes for one in change.reasons for offset in one.offsets}
+    ranges = {stored_range.first_offset: stored_range for change in changes for stored_range in change.ranges}
+    letters = {letter_range.first_number: letter_range for change in changes for letter_range in change.waiting_letters}
+    texts = {offset: reason.text for change in changes for reason in change.reasons for offset in reason.offsets}
     return structs.replace(
         changes[-1],
-        ranges=[one for first, one in ranges.items() if one.count or _has_range(state, first)],
+        ranges=[
+            stored_range for first, stored_range in ranges.items() if stored_range.count or _has_range(state, first)
+        ],
         waiting_letters=list(letters.values()),
         reasons=grouped_reasons(texts),
     )
@@ -155,8 +157,10 @@ def _replaced_reasons(reasons: list[StoredReason], changed: list[StoredReason]) 
         return reasons
     offsets = {offset for reason in changed for offset in reason.offsets}
     by_text = {
-        one.text: one.offsets if offsets.isdisjoint(one.offsets) else [at for at in one.offsets if at not in offsets]
-        for one in reasons
+        reason.text: reason.offsets
+        if offsets.isdisjoint(reason.offsets)
+        else [at for at in reason.offsets if at not in offsets]
+        for reason in reasons
     }
     for reason in changed:
         by_text[reason.text] = by_text.get(reason.text, []) + reason.offsets

@@ -23,19 +23,19 @@ def troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
     The troubles are dead letters that can't be written, recently expired jobs, and recently dropped jobs.
     """
     waiting = (
-        QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, one.letter_writer.failure[:REASON_SHOWN_MAX])
-        for one in queues
-        if one.letter_writer.failure
+        QueueTrouble(queue.group_id[:NAME_SHOWN_MAX], queue.name, queue.letter_writer.failure[:REASON_SHOWN_MAX])
+        for queue in queues
+        if queue.letter_writer.failure
     )
     lost = (
         QueueTrouble(
-            one.group_id[:NAME_SHOWN_MAX],
-            one.name,
-            expired_count=one.core.expired_count,
-            expired_count_min=one.expired_count_min,
+            queue.group_id[:NAME_SHOWN_MAX],
+            queue.name,
+            expired_count=queue.core.expired_count,
+            expired_count_min=queue.expired_count_min,
         )
-        for one in queues
-        if one.core.expired_count and abs(wall_ms - one.core.expired_at_ms) < EXPIRY_SHOWN_MS
+        for queue in queues
+        if queue.core.expired_count and abs(wall_ms - queue.core.expired_at_ms) < EXPIRY_SHOWN_MS
     )
     dropped = (
         QueueTrouble(queue.group_id[:NAME_SHOWN_MAX], queue.name, dropped_count=queue.core.dropped_count)
