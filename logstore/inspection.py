@@ -363,7 +363,7 @@ class _TransactionCheck:
         index = AbortIndex(storage, path.removesuffix(LOG_SUFFIX), segment_base_offset(path))
         try:
             index.load()
-            indexed = {(one.marker_offset, one.producer_id) for one in index.from_offset(0)}
+            indexed = {(abort.marker_offset, abort.producer_id) for abort in index.from_offset(0)}
         except BrokenIndexError as broken:
             return [Finding(Severity.NOTE, index.path, 0, -1, f"{broken}: the node rebuilds the index before its use")]
         for offset, producer_id, *_ in aborts:

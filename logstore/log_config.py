@@ -181,7 +181,9 @@ def _parser_of(setting: "dataclasses.Field[Any]") -> Callable[[str], Any]:
     return type(setting.default)
 
 
-_PARSERS: Final = {one.name.replace("_", "."): _parser_of(one) for one in dataclasses.fields(LogConfig) if one.init}
+_PARSERS: Final = {
+    setting.name.replace("_", "."): _parser_of(setting) for setting in dataclasses.fields(LogConfig) if setting.init
+}
 
 
 @lru_cache(maxsize=1024)

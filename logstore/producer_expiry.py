@@ -140,7 +140,7 @@ class ProducerExpiry:
             yield from self._evict_oldest(tables, is_stale=True)
             yield from self._evict_oldest(tables, is_stale=False)
             yield from self._limit_loaded(tables)
-        self._disk.producer_bytes_left = YOUNG_BUDGETS * self._budget_bytes - sum(one.young_bytes for one in tables)
+        self._disk.producer_bytes_left = YOUNG_BUDGETS * self._budget_bytes - sum(table.young_bytes for table in tables)
         self._note_evictions(tables)
 
     def _next_count(self) -> int:

@@ -135,7 +135,9 @@ def _lost_patches(storage: Storage, path: str, patches: list[Patch]) -> list[Pat
     handle = storage.open_read_only(path)
     try:
         return [
-            one for one in joined(patches) if one.content != try_read(storage, handle, len(one.content), one.position)
+            patch
+            for patch in joined(patches)
+            if patch.content != try_read(storage, handle, len(patch.content), patch.position)
         ]
     finally:
         storage.close(handle)

@@ -50,8 +50,10 @@ def newest_ms_below(log: PartitionLog, offset: int) -> int:
 
     A gap may hide a segment's greatest timestamp, so the time of its last write counts too (S18).
     """
-    segments = (one for one in log.segments if one.base_offset < offset)
-    return max((max(one.max_timestamp_ms, one.modified_ms if one.gaps else -1) for one in segments), default=-1)
+    segments = (segment for segment in log.segments if segment.base_offset < offset)
+    return max(
+        (max(segment.max_timestamp_ms, segment.modified_ms if segment.gaps else -1) for segment in segments), default=-1
+    )
 
 
 def position_of(log: PartitionLog, offset: int) -> int:

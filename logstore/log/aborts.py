@@ -38,8 +38,10 @@ def find_aborts(log: LogState, offset: int, end_offset: int) -> list[Abort]:
     if not log.producers.guesses:
         return found
     indexed = {(abort.producer_id, abort.first_offset) for abort in found}
-    guesses = (one for one in log.producers.guesses if (one.producer_id, one.first_offset) not in indexed)
-    return sorted([*found, *(one for one in guesses if one.first_offset < end_offset and offset <= one.marker_offset)])
+    guesses = (guess for guess in log.producers.guesses if (guess.producer_id, guess.first_offset) not in indexed)
+    return sorted(
+        [*found, *(guess for guess in guesses if guess.first_offset < end_offset and offset <= guess.marker_offset)]
+    )
 
 
 def _find_indexed(log: LogState, transactions: Transactions, offset: int, end_offset: int) -> list[Abort]:

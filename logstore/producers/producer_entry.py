@@ -90,7 +90,9 @@ class ProducerEntry:
     @property
     def batches(self) -> tuple[ProducedBatch, ...]:
         """The remembered batches, oldest first."""
-        return tuple(ProducedBatch(*one) for one in _BATCH.iter_unpack(self.packed[_HEAD_BYTES : self.batches_end]))
+        return tuple(
+            ProducedBatch(*fields) for fields in _BATCH.iter_unpack(self.packed[_HEAD_BYTES : self.batches_end])
+        )
 
     @property
     def last_batch_offset(self) -> int:
@@ -189,7 +191,9 @@ def append_entries(data: bytearray, entries: Iterator[bytes], *, has_writes: boo
     # No other thread runs during a join, so each join is short.
     while part := list(islice(entries, 2000)):
         if has_writes:
-            part = [one if len(one) > _HEAD_BYTES + one[_COUNT_AT] * _BATCH_BYTES else one + none for one in part]
+            part = [
+                entry if len(entry) > _HEAD_BYTES + entry[_COUNT_AT] * _BATCH_BYTES else entry + none for entry in part
+            ]
         data.extend(b"".join(part))
 
 

@@ -100,7 +100,8 @@ class DeferredSyncs:
         """Return the logs that need a frame before `sequence` and are not being synced, with the oldest need first."""
         holds = self.holds
         return sorted(
-            (one for one in holds if holds[one] < sequence and one not in self._running), key=holds.__getitem__
+            (coverage for coverage in holds if holds[coverage] < sequence and coverage not in self._running),
+            key=holds.__getitem__,
         )
 
     def _begin(self, due: list[Coverage], at_once: int) -> None:

@@ -156,7 +156,9 @@ class RedoLog:
         """Sync the segments that are due, and record which frames are no longer needed. Call it once a second."""
         self._is_wipe_due = False  # the frames of this tick come first, because they free space
         self._syncs.tick(self.space.next_sequence)
-        self._replayed = {key: one for key, one in self._replayed.items() if one.last_sequence >= self.space.tail}
+        self._replayed = {
+            key: coverage for key, coverage in self._replayed.items() if coverage.last_sequence >= self.space.tail
+        }
         self._start()
         is_due = (self._has_stray_frame or self._needs_successor) and self._writing is None
         if is_due and self._disk.failure is None and self.space.largest_frame_bytes(len(self._replayed)):

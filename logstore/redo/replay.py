@@ -150,7 +150,9 @@ def _runs(entries: list[Entry], start_offset: int) -> Iterator[bytes]:
     """Join the entries that follow each other in a segment, and leave out the batches below the log's start."""
     for _, of_segment in groupby(entries, key=lambda entry: entry.base_offset):
         for _, batches in joined([Patch(entry.position, entry.content) for entry in of_segment]):
-            deleted_bytes = sum(one.size_bytes for one in iterate_batches(batches) if one.next_offset <= start_offset)
+            deleted_bytes = sum(
+                batch.size_bytes for batch in iterate_batches(batches) if batch.next_offset <= start_offset
+            )
             if deleted_bytes < len(batches):
                 yield batches[deleted_bytes:]
 

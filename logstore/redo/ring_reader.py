@@ -188,6 +188,6 @@ class _Reader:
         data = self._read(FRAME_HEAD_BYTES, position)
         if not data.startswith(salt):
             # The salt itself may be damaged. Other bytes hardly ever share most of a random salt.
-            return sum(one == other for one, other in zip(data, salt, strict=False)) > SALT_BYTES // 2
+            return sum(byte == other for byte, other in zip(data, salt, strict=False)) > SALT_BYTES // 2
         head = decode_frame_head(data, 0, position)
         return head is None or self._entries_of(head) is None

@@ -67,21 +67,39 @@ def plan_loss(log: PartitionLog, gap: LogGap) -> LostRange:
     if not log.producers.has_transactions or not (markers_max := gap.markers_max(damaged)):
         return LostRange(gap.offset, gap.next_offset)
     state = state_before(log, gap)
-    starts = {} if state.transactions is None else {one: at.offset for one, at in state.transactions.open.items()}
-    aborts = {one.producer_id: one.marker_offset for one in reversed(find_aborts(log, gap.offset, gap.offset + 1))}
-    continued = {one.producer_id for one in log.open_transactions() if one.first_offset < gap.offset}
-    continued |= {one for one, marker_offset in aborts.items() if marker_offset >= gap.next_offset}
+    starts = (
+        {}
+        if state.transactions is None
+        else {producer_id: at.offset for producer_id, at in state.transactions.open.items()}
+    )
+    aborts = {
+        abort.producer_id: abort.marker_offset for abort in reversed(find_aborts(log, gap.offset, gap.offset + 1))
+    }
+    continued = {
+        transaction.producer_id for transaction in log.open_transactions() if transaction.first_offset < gap.offset
+    }
+    continued |= {producer_id for producer_id, marker_offset in aborts.items() if marker_offset >= gap.next_offset}
     # The gap's bytes limit how many markers it can have held, so the likeliest producers come first.
-    ended = sorted(starts.keys() - continued, key=lambda one: (one not in aborts, *_doubts(damaged, one), one))
+    ended = sorted(
+        starts.keys() - continued,
+        key=lambda producer_id: (producer_id not in aborts, *_doubts(damaged, producer_id), producer_id),
+    )
     markers = tuple(
         Marker(
-            one, state.entries[one].epoch, one not in aborts, max(0, state.coordinator_writes(one).coordinator_epoch)
+            producer_id,
+            state.entries[producer_id].epoch,
+            producer_id not in aborts,
+            max(0, state.coordinator_writes(producer_id).coordinator_epoch),
         )
-        for one in ended[:markers_max]
+        for producer_id in ended[:markers_max]
     )
     # The index does not say which of its aborts a replay has guessed, so all are named.
-    guesses = [Guess(one, starts[one], is_aborted=True) for one in ended[:markers_max] if one in aborts]
-    guesses += [Guess(one, starts[one], is_aborted=False) for one in ended[markers_max:]]
+    guesses = [
+        Guess(producer_id, starts[producer_id], is_aborted=True)
+        for producer_id in ended[:markers_max]
+        if producer_id in aborts
+    ]
+    guesses += [Guess(producer_id, starts[producer_id], is_aborted=False) for producer_id in ended[markers_max:]]
     return LostRange(gap.offset, gap.next_offset, markers, tuple(guesses))
 
 
@@ -106,7 +124,9 @@ def placeholders(log: PartitionLog, loss: LostRange, offset: int, next_offset: i
     epochs = log.leader_epochs
     markers = dict(enumerate(loss.markers, loss.next_offset - len(loss.markers)))
     starts = {*markers, *(entry.start_offset for entry in epochs.starts()[1:])}
-    for first, end in pairwise([offset, *sorted(one for one in starts if offset < one < next_offset), next_offset]):
+    for first, end in pairwise(
+        [offset, *sorted(start for start in starts if offset < start < next_offset), next_offset]
+    ):
         if (epoch := epochs.epoch_for(max(first, log.log_start_offset))) is None:
             epoch = min(epochs.starts(), default=(0,))[0]  # the history was rebuilt without this batch
         yield build_placeholder(first, end, epoch, markers.get(first))

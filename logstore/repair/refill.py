@@ -93,7 +93,7 @@ class Refill(SegmentRewrite):
         return self._log.producers.has_transactions and not self._is_same_version
 
     def _kept_aborts(self, aborts: list[Abort]) -> Iterator[Abort]:
-        return (one for one in aborts if one.marker_offset < self._segment.next_offset)
+        return (abort for abort in aborts if abort.marker_offset < self._segment.next_offset)
 
 
 class VersionCheck:
@@ -110,7 +110,9 @@ class VersionCheck:
         self._log = log
         self._gap = gap
         before = state_before(log, gap).transactions if log.producers.has_transactions else None
-        self._unseen = {} if before is None else {one: start.offset for one, start in before.open.items()}
+        self._unseen = (
+            {} if before is None else {producer_id: start.offset for producer_id, start in before.open.items()}
+        )
         self._open_ids = set[int]()
         self._has_failed = False
         self.offset = max(log.log_start_offset, min([gap.offset, *self._unseen.values()]))
@@ -124,7 +126,7 @@ class VersionCheck:
 
     @property
     def has_passed(self) -> bool:
-        running_ids = {one.producer_id for one in self._log.open_transactions()}
+        running_ids = {transaction.producer_id for transaction in self._log.open_transactions()}
         return not (self._has_failed or self._unseen) and self._open_ids <= running_ids
 
     def add(self, batches: list[RecordBatch] | None, next_offset: int) -> None:

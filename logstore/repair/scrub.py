@@ -42,7 +42,7 @@ def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[]
     for gap in log.gaps:
         if gap.offset <= offset < gap.next_offset:
             offset = gap.next_offset
-    segment = next((one for one in log.segments.from_offset(offset) if one.next_offset > offset), None)
+    segment = next((segment for segment in log.segments.from_offset(offset) if segment.next_offset > offset), None)
     if segment is None or offset >= end_offset:
         return None
     start = (0, segment.base_offset)
@@ -84,7 +84,7 @@ class Scan:
         self._epochs: list[EpochStart] = []
         with suppress(RefusedError):  # the CRCs are checked even if the history can't be read
             self._epochs = log.leader_epochs.starts()
-        self._epoch_offsets = [one.start_offset for one in self._epochs]
+        self._epoch_offsets = [epoch_start.start_offset for epoch_start in self._epochs]
         self._odd_epochs: list[tuple[int, int, bytes]] = []
         """The position, size and header of each batch of the last step whose epoch differs from the history."""
 

@@ -61,7 +61,7 @@ class Segments:
         """Return whether the list still contains these very segment objects, one after the other."""
         index = bisect_left(self._segments, run[0].base_offset, key=lambda segment: segment.base_offset)
         found = self._segments[index : index + len(run)]
-        return len(found) == len(run) and all(one is other for one, other in zip(found, run, strict=True))
+        return len(found) == len(run) and all(segment is other for segment, other in zip(found, run, strict=True))
 
     def replace(self, run: Sequence[Segment], segment: Segment) -> None:
         """Replace `run`, consecutive segments of the list, by `segment`, which covers the same offsets."""
