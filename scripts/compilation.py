@@ -137,7 +137,11 @@ def requirements() -> list[str]:
     """What the compilation needs besides Python: also the dependencies of Kraft, for their types."""
     with (PROJECT / "pyproject.toml").open("rb") as file:
         settings = tomllib.load(file)
-    tools = [one for one in settings["dependency-groups"]["dev"] if str(one).startswith(("mypy=", "setuptools>"))]
+    tools = [
+        requirement
+        for requirement in settings["dependency-groups"]["dev"]
+        if str(requirement).startswith(("mypy=", "setuptools>"))
+    ]
     assert len(tools) == 2, tools
     return [*tools, *settings["project"]["dependencies"]]
 

@@ -216,7 +216,7 @@ def _answer_shapes(content: Any) -> tuple[str, ...] | None:
 
 def _shapes(kind: Any) -> list[str]:
     if isinstance(kind, UnionType):
-        return [shape for one in get_args(kind) for shape in _shapes(one)]
+        return [shape for member in get_args(kind) for shape in _shapes(member)]
     if get_origin(kind) is list:
         return [f"[]{shape}" for shape in _shapes(get_args(kind)[0])]
     described = inspect.type_info(kind)
@@ -225,10 +225,12 @@ def _shapes(kind: Any) -> list[str]:
     sends_defaults = not kind.__struct_config__.omit_defaults
     keys = [described.tag_field] if described.tag_field else []
     keys += [
-        one.encode_name for one in described.fields if one.required or (sends_defaults and one.default is not NODEFAULT)
+        field.encode_name
+        for field in described.fields
+        if field.required or (sends_defaults and field.default is not NODEFAULT)
     ]
     keys = [key for key in keys if key not in LATER_FIELDS]
-    return [" ".join(keys[:SHAPE_KEYS])] if keys else ["", *(one.encode_name for one in described.fields)]
+    return [" ".join(keys[:SHAPE_KEYS])] if keys else ["", *(field.encode_name for field in described.fields)]
 
 
 def _fields(kind: Any) -> tuple[inspect.Field, ...]:

@@ -47,8 +47,8 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
     acls = current()
     found = list[list[Acl]]()
     matches_left = len(acls) + REPEATED_MATCHES_MAX
-    for one in filters:
-        found.append(await select_acls(one, acls))
+    for acl_filter in filters:
+        found.append(await select_acls(acl_filter, acls))
         matches_left -= len(found[-1])
         if matches_left < 0:
             message = "the filters match the same ACLs again and again: send filters that overlap less"

@@ -139,7 +139,7 @@ class Audit:
             self._log.warning("refusals left out of the log", count=self._left_out)
             self._left_out = 0
         now_s = self._now_s()
-        due = [one for one, repeats in self._repeats.items() if now_s - repeats.logged_s >= REPEATED_AFTER_S]
+        due = [entry for entry, repeats in self._repeats.items() if now_s - repeats.logged_s >= REPEATED_AFTER_S]
         for entry in due:
             if not self._repeats[entry].count:
                 del self._repeats[entry]

@@ -182,7 +182,11 @@ class Authorizer:
         While ACLs are enforced, these are the real refusals. Otherwise they are the refusals that were only reported.
         """
         is_enforced = self.control is AccessControl.ON
-        return [one for one in self._audit.refusals() if one.is_enforced is is_enforced and self._is_missing(one)]
+        return [
+            refusal
+            for refusal in self._audit.refusals()
+            if refusal.is_enforced is is_enforced and self._is_missing(refusal)
+        ]
 
     def _is_missing(self, refusal: Refusal) -> bool:
         operation = Operation[refusal.operation]

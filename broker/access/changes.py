@@ -171,7 +171,7 @@ def acl_text(acl: Acl) -> str:
 
 
 def _partitions(change: str, partitions: Collection[PartitionName | PartitionReassignment]) -> Fields:
-    names = (f"{one.name or one.topic_id}-{one.partition}" for one in partitions)
+    names = (f"{partition.name or partition.topic_id}-{partition.partition}" for partition in partitions)
     return {"change": change, "count": len(partitions), "partitions": _first(names)}
 
 

@@ -76,9 +76,9 @@ def _checked_mechanism(credentials: Credentials) -> ScramMechanism:
 def _most_frequent(users: Users, mechanism: ScramMechanism | None) -> _Form:
     forms: Counter[_Form] = Counter()
     for credentials in islice(users.values(), USERS_COMPARED_MAX):
-        one = _checked_mechanism(credentials) if mechanism is None else mechanism
-        if (credential := credentials.get(one)) is not None:
-            forms[_Form(one, len(credential.salt), credential.iterations)] += 1
+        checked_mechanism = _checked_mechanism(credentials) if mechanism is None else mechanism
+        if (credential := credentials.get(checked_mechanism)) is not None:
+            forms[_Form(checked_mechanism, len(credential.salt), credential.iterations)] += 1
     return max(forms, key=lambda form: (forms[form], form), default=_Form(mechanism or ScramMechanism.SHA_256))
 
 

@@ -117,7 +117,7 @@ class Tokens:
         audiences = audience if isinstance(audience, list) else [audience]
         if not expected and audience is not None:
             self._check_unexpected_audience(str(audience)[:200])
-        elif expected and ANY_AUDIENCE not in expected and not any(one in audiences for one in expected):
+        elif expected and ANY_AUDIENCE not in expected and not any(name in audiences for name in expected):
             raise TokenError(f"the token is for another audience than {AUDIENCE_KEY}")
 
     def _check_unexpected_audience(self, audience: str) -> None:

@@ -50,7 +50,10 @@ class CallConnection(asyncio.BufferedProtocol, Generic[Received]):
             frames = self._frames.received(nbytes)
             # A decoded message refers to the bytes of its frame. So a small frame is copied, because it would otherwise
             # keep everything that arrived with it in memory.
-            messages = [self._decoder.decode(one if len(one) >= KEPT_BYTES_MIN else bytes(one)) for one in frames]
+            messages = [
+                self._decoder.decode(payload if len(payload) >= KEPT_BYTES_MIN else bytes(payload))
+                for payload in frames
+            ]
         except (FrameLengthError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
             logger().warning("message of another broker invalid", reason=str(error))
             self.close()

@@ -83,7 +83,9 @@ def _read_settings(
     """
     folder = Path() if file is None else file.absolute().parent
     in_file = {setting.key: setting for setting in ([] if file is None else read_config_file(file))}
-    others = {one.key: one for one in (*_from_environment(environ, warnings), *map(_from_override, overrides))}
+    others = {
+        setting.key: setting for setting in (*_from_environment(environ, warnings), *map(_from_override, overrides))
+    }
     providers = ConfigProviders(in_file | others, environ, folder)
     found = []
     for key, stated in (in_file | others).items():

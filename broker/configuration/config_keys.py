@@ -180,7 +180,7 @@ def _topic_value(config: TopicConfig, text: str) -> str:
     return value
 
 
-_WITH_DEFAULTS: Final = [one for one in TOPIC_CONFIGS.values() if one.has_effect and one.has_broker_default]
+_WITH_DEFAULTS: Final = [config for config in TOPIC_CONFIGS.values() if config.has_effect and config.has_broker_default]
 
 
 def _keeping_key(name: str, default_text: str = "") -> Key:

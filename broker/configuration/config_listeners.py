@@ -66,8 +66,12 @@ def kafka_listeners(
     listeners = tuple(listener.renamed(listener.name.upper()) for listener in given)
     _check_each_once("listeners", listeners, settings)
     known = {protocol: protocol for protocol in KAFKA_PROTOCOLS} | values.get("listener_protocols", {})
-    protocols = {one.name: _protocol(one, known, settings) for one in listeners if one.name not in names}
-    clients = tuple(one.with_tls(tls="SSL" in protocols[one.name]) for one in listeners if one.name in protocols)
+    protocols = {
+        listener.name: _protocol(listener, known, settings) for listener in listeners if listener.name not in names
+    }
+    clients = tuple(
+        listener.with_tls(tls="SSL" in protocols[listener.name]) for listener in listeners if listener.name in protocols
+    )
     replication = _replication(values.get("replication_listener"), clients, settings)
     own = {name: ListenerSettings(name, settings) for name in protocols}
     tls = {
@@ -144,7 +148,7 @@ def _mechanisms(settings: ListenerSettings, *, has_tokens: bool) -> tuple[SaslMe
     key = "sasl.enabled.mechanisms"
     names = settings.value(key)
     if names is None:
-        names = [one for one in SaslMechanism if has_tokens or one is not SaslMechanism.OAUTHBEARER]
+        names = [mechanism for mechanism in SaslMechanism if has_tokens or mechanism is not SaslMechanism.OAUTHBEARER]
     if unknown := [name for name in names if name not in set(SaslMechanism)]:
         raise settings.refuse(key, f"{unknown[0]} is not served, only {', '.join(SaslMechanism)}")
     if not names:
@@ -173,7 +177,7 @@ def _advertised(
     if unknown := by_name.keys() - {listener.name for listener in clients}:
         raise refuse(settings["advertised.listeners"], f"listeners has no {min(unknown)}")
     machine_name = cache(_machine_name)
-    advertised = tuple(_with_host(by_name.get(one.name, one), one, machine_name) for one in clients)
+    advertised = tuple(_with_host(by_name.get(listener.name, listener), listener, machine_name) for listener in clients)
     for listener in advertised:
         if listener.host in ALL_ADDRESSES:
             reason = "others need one address that reaches this node, not all of them"

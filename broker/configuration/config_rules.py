@@ -267,7 +267,7 @@ def _with_both_families(config: NodeConfig) -> NodeConfig:
     their usual form.
     """
     peer_host, peer_port = config.peer_listener
-    ports = [peer_port, *(one.port for one in (*config.http_listeners, *config.kafka_listeners))]
+    ports = [peer_port, *(listener.port for listener in (*config.http_listeners, *config.kafka_listeners))]
 
     def host_of(host: str, port: int) -> str:
         return "" if host == "::" and port != 0 and ports.count(port) == 1 else host
@@ -275,8 +275,12 @@ def _with_both_families(config: NodeConfig) -> NodeConfig:
     return replace(
         config,
         peer_listener=(host_of(peer_host, peer_port), peer_port),
-        http_listeners=tuple(replace(one, host=host_of(one.host, one.port)) for one in config.http_listeners),
-        kafka_listeners=tuple(replace(one, host=host_of(one.host, one.port)) for one in config.kafka_listeners),
+        http_listeners=tuple(
+            replace(listener, host=host_of(listener.host, listener.port)) for listener in config.http_listeners
+        ),
+        kafka_listeners=tuple(
+            replace(listener, host=host_of(listener.host, listener.port)) for listener in config.kafka_listeners
+        ),
     )
 
 

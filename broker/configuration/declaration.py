@@ -73,6 +73,6 @@ def dynamic_setting(name: str, *, default_text: str = "") -> Any:
 
 def declared_keys(settings: type, part: str = "") -> Iterator[Key]:
     """The settings that are declared at the fields of a dataclass."""
-    for one in fields(settings):
-        if (key := one.metadata.get(KEY)) is not None:
-            yield Key(key.name, key.parse, key.meaning, key.default, key.default_text, key.kind, part, one.name)
+    for attribute in fields(settings):
+        if (key := attribute.metadata.get(KEY)) is not None:
+            yield Key(key.name, key.parse, key.meaning, key.default, key.default_text, key.kind, part, attribute.name)

@@ -43,7 +43,7 @@ def adapt_kafka_defaults(settings: Mapping[str, Setting], warnings: list[str]) -
     interval = text(key := "broker.heartbeat.interval.ms")
     if interval.isdecimal() and float(interval) > HEARTBEAT_INTERVAL_MS_MAX:
         use_own_default(key, f"a broker sends a heartbeat at least every {HEARTBEAT_INTERVAL_MS_MAX} ms")
-    is_local = all(one in _LOCAL_ADDRESSES for one in split_list(text("advertised.listeners")))
+    is_local = all(address in _LOCAL_ADDRESSES for address in split_list(text("advertised.listeners")))
     if text(key := "listeners") == _ALL_ADDRESSES and is_local and text("insecure.listeners").lower() != "true":
         use_own_default(key, "clients need no login, so only 127.0.0.1 is served; insecure.listeners=true serves all")
     if selector := text(REPLICA_SELECTOR):

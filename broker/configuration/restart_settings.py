@@ -75,4 +75,4 @@ def without_settled(
             value = describe_setting(key, config, broker_configs).value
         return (change.value or "").strip() == (_DEFAULTS.get(key) if value is None else value)
 
-    return structs.replace(request, changes=tuple(one for one in request.changes if not is_settled(one)))
+    return structs.replace(request, changes=tuple(change for change in request.changes if not is_settled(change)))

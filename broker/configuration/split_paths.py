@@ -50,8 +50,12 @@ def directories_in_use(paths: Sequence[str], node_directory: str | None, file: P
 
 def _formatted_parts(path: str, folder: Path) -> list[Path]:
     """Return the parts of `path` that are formatted. `kraft up` runs a node in `folder`, and `kraft node` anywhere."""
-    found = {one.resolve(): one for part in split_list(path) for one in (Path(part).absolute(), folder / part)}
-    return [one for one in found.values() if os.path.lexists(one / META_PROPERTIES)]
+    found = {
+        directory.resolve(): directory
+        for part in split_list(path)
+        for directory in (Path(part).absolute(), folder / part)
+    }
+    return [directory for directory in found.values() if os.path.lexists(directory / META_PROPERTIES)]
 
 
 def _owner(directory: Path) -> tuple[str, int] | None:

@@ -88,7 +88,9 @@ async def create_users(directory: Path, admin: Admin, known: Callable[[], Users 
         return
     await poll_until(lambda: known() is not None, POLL_S)
     if is_forming or not known():
-        requests = [AlterUserRequest(name=name, credentials=one, exists=False) for name, one in planned.items()]
+        requests = [
+            AlterUserRequest(name=name, credentials=credentials, exists=False) for name, credentials in planned.items()
+        ]
         await asyncio.gather(*(create_user(request, admin) for request in requests))
     try:
         drop_users(directory)

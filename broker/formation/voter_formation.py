@@ -91,7 +91,9 @@ class VoterFormation:
         make_folder(directory)
         stored = read_formation(directory)
         if stored is not None and stored.cluster_id == self._cluster_id:
-            known = {voter: one for voter, one in stored.voter_directories.items() if voter in self._voters}
+            known = {
+                voter: directory_id for voter, directory_id in stored.voter_directories.items() if voter in self._voters
+            }
             if self._config.node_id in known:
                 return known
         return self._store({self._config.node_id: uuid4()})

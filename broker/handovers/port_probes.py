@@ -71,7 +71,9 @@ class PortProbes:
         """Return the ports whose last probe has failed, unless a fetch or a restart has outdated that failure."""
         if not self._failures:
             return ()
-        return tuple(one.port for _, one in sorted(self._failures.items()) if self._is_current(one))[:NAMED_MAX]
+        return tuple(failure.port for _, failure in sorted(self._failures.items()) if self._is_current(failure))[
+            :NAMED_MAX
+        ]
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Wake `run` if a port is in doubt. Each answer to a heartbeat calls this, and so sets the pace of probes."""
@@ -121,12 +123,20 @@ class PortProbes:
     def _peers(self, broker_ids: Iterable[int]) -> list[Broker]:
         """Return the other brokers among `broker_ids` that are in service."""
         brokers = map(self._node.image.brokers.get, sorted(broker_ids))
-        return [one for one in brokers if one is not None and one.in_service and one.broker_id != self._node.broker_id]
+        return [
+            broker
+            for broker in brokers
+            if broker is not None and broker.in_service and broker.broker_id != self._node.broker_id
+        ]
 
     def _fenced_suspects(self) -> list[Broker]:
         """Return the other fenced brokers that seem to hang, or whose large packets have vanished at the last probe."""
         suspect_ids = {*self._hanging_ids, *(port.owner_id for port in self.unreached_ports())} - {self._node.broker_id}
-        return [one for one in map(self._node.image.brokers.get, sorted(suspect_ids)) if one is not None and one.fenced]
+        return [
+            broker
+            for broker in map(self._node.image.brokers.get, sorted(suspect_ids))
+            if broker is not None and broker.fenced
+        ]
 
     def _failed_ids(self) -> list[int]:
         """Return the brokers whose last probe has failed, unless a fetch has disproved that since."""
@@ -151,7 +161,9 @@ class PortProbes:
 
     async def _probe_all(self, brokers: list[Broker]) -> dict[int, _Failure]:
         failures = await asyncio.gather(*map(self._probe, brokers))
-        return {one.port.owner_id: one for one in failures if one is not None and self._is_current(one)}
+        return {
+            failure.port.owner_id: failure for failure in failures if failure is not None and self._is_current(failure)
+        }
 
     async def _probe(self, broker: Broker) -> _Failure | None:
         node = self._node

@@ -88,7 +88,11 @@ class UnfitHandover:
         if troubles.unreached_ports:
             fitness = self._fitness(troubles)
             shown = {Impairment.UNREACHED: fitness.unreached_ids, Impairment.BLOCKED_LINKS: fitness.blocked_ids}
-            self._shown_since_ms = {one: before.get(one, now_ms) for one in shown if node.broker_id in shown[one]}
+            self._shown_since_ms = {
+                impairment: before.get(impairment, now_ms)
+                for impairment in shown
+                if node.broker_id in shown[impairment]
+            }
         is_troubled = bool(self._shown_since_ms) or node.clock_check.is_surely_wrong
         if is_troubled and now_ms < self._rests_until_ms:
             self._rests_until_ms = now_ms + REST_MS
@@ -103,7 +107,7 @@ class UnfitHandover:
     async def leave_gap(self, replica: Replica, successor_ids: Collection[int]) -> None:
         """Hand a partition with a gap that can't be repaired in place to the fittest of these replicas (S18)."""
         fitness = self._fitness(self._troubles)
-        if able := [one for one in successor_ids if one not in fitness.gap_ids(*replica.key)]:
+        if able := [broker_id for broker_id in successor_ids if broker_id not in fitness.gap_ids(*replica.key)]:
             moved = await self._handover.transfer({first_with_space(able, fitness.passed_over): [replica]})
             logger().warning("log damaged: leadership handed over", log=replica.name, partitions=moved)
 

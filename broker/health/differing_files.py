@@ -29,7 +29,7 @@ def differing_file_notices(image: Image) -> Iterator[Finding]:
         text = f"the nodes' files differ in {default.key} ({values}), and {result}"
         yield Finding(Condition.SETTINGS_DIFFER, f"{text}: make the files equal, and restart the changed nodes")
     if files and (
-        unknown := sorted(b for b, one in image.brokers.items() if one.fenced and b not in image.file_defaults)
+        unknown := sorted(b for b, broker in image.brokers.items() if broker.fenced and b not in image.file_defaults)
     ):
         text = f"the defaults in the file of {name_nodes(unknown)} are unknown, so they do not count yet"
         yield Finding(Condition.SETTINGS_DIFFER, f"{text}: if they keep more records than the others, start the node")

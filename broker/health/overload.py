@@ -102,8 +102,8 @@ class OverloadWatch:
         if len(self._windows) < JUDGED_WINDOWS or largest.kind.startswith("forwarded "):  # its client is a node
             return text
         load_s_min = max(load_s_min, KIND_SHARE_MIN * loads_s[largest])
-        large = [one for one, load_s in loads_s.items() if one.kind == largest.kind and load_s >= load_s_min]
-        client = max(large, key=lambda one: (sum(map(bool, one)), loads_s[one]))
+        large = [source for source, load_s in loads_s.items() if source.kind == largest.kind and load_s >= load_s_min]
+        client = max(large, key=lambda source: (sum(map(bool, source)), loads_s[source]))
         names = client_text(*client[1:])
         return f"{text}, {loads_s[client] / loads_s[largest]:.0%} of it from {names}" if names else text
 

@@ -38,7 +38,11 @@ def pending_reasons(
 
     `troubles` is the controller's summary, or None if the node has no current one. `own` are this node's own checks.
     """
-    others = {one.broker_id: one for one in image.brokers.values() if one.in_service and one.broker_id != node_id}
+    others = {
+        broker.broker_id: broker
+        for broker in image.brokers.values()
+        if broker.in_service and broker.broker_id != node_id
+    }
     nodes: dict[str, set[int]] = {check: {node_id} for check in own}
     if troubles is None:
         yield f"{NOT_KNOWN_YET}what the controller reports to node {node_id}"

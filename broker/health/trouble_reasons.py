@@ -101,8 +101,8 @@ def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
 
 
 def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
-    for one, other in troubles.cut_links:
-        yield _blocked_link_reason(one, other)
+    for first_id, second_id in troubles.cut_links:
+        yield _blocked_link_reason(first_id, second_id)
     yield from _port_reasons(troubles)
     for node_id in sorted({*troubles.hanging} - _losing_large_packets(troubles)):
         yield Finding(
@@ -190,12 +190,13 @@ def expiry_notices(troubles: ClusterTroubles, image: Image) -> list[Finding]:
     return [
         Finding(
             Condition.JOBS_EXPIRED,
-            f"share group {one.group_id!r} has lost {'' if one.expired_count_min == one.expired_count else 'up to '}"
-            f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: "
-            f"{_expiry_cause(one.partition, troubles, image)}",
+            f"share group {queue.group_id!r} has lost "
+            f"{'' if queue.expired_count_min == queue.expired_count else 'up to '}"
+            f"{queue.expired_count} {'job' if queue.expired_count == 1 else 'jobs'} of {queue.partition}: "
+            f"{_expiry_cause(queue.partition, troubles, image)}",
         )
-        for one in troubles.queues or ()
-        if one.expired_count
+        for queue in troubles.queues or ()
+        if queue.expired_count
     ]
 
 
@@ -205,9 +206,9 @@ def _expiry_cause(name: str, troubles: ClusterTroubles, image: Image) -> str:
     if (topic_id := image.topic_ids.get(topic_name)) is not None and number.isdecimal():
         key = (topic_id, int(number))
         state = image.partition(topic_id, int(number))
-        reports = (one for one in troubles.damage or () if state is not None and one.broker_id == state.leader)
-        given_up = ((one.partitions or {}).get(topic_id, ()) for one in image.losses if one.cause == "damage")
-        if any(key in one.partitions for one in reports) or any(key[1] in indexes for indexes in given_up):
+        reports = (report for report in troubles.damage or () if state is not None and report.broker_id == state.leader)
+        given_up = ((loss.partitions or {}).get(topic_id, ()) for loss in image.losses if loss.cause == "damage")
+        if any(key in report.partitions for report in reports) or any(key[1] in indexes for indexes in given_up):
             return "the queue skips records that are damaged on disk; check the disks, and send those jobs again"
     return "retention, a trim or compaction has removed them unfinished; add workers, or keep records longer"
 
@@ -243,13 +244,14 @@ def moved_group_notices(troubles: ClusterTroubles) -> list[Finding]:
 
 def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
     """One notice for each log directory with records that are set aside (S21)."""
-    others = (one for one in troubles.set_aside if one.broker_id != view.node_id)
+    others = (report for report in troubles.set_aside if report.broker_id != view.node_id)
     return [
         Finding(
             Condition.RECORDS_SET_ASIDE,
-            f"node {one.broker_id} has set aside {_amount_of(one)} in {one.path}: {_set_aside_advice(one.path, view)}",
+            f"node {report.broker_id} has set aside {_amount_of(report)} in {report.path}: "
+            f"{_set_aside_advice(report.path, view)}",
         )
-        for one in sorted((*view.set_aside, *others), key=lambda one: one.broker_id)
+        for report in sorted((*view.set_aside, *others), key=lambda report: report.broker_id)
     ]
 
 
@@ -321,8 +323,8 @@ def known_full_disks(troubles: ClusterTroubles, view: NodeView) -> list[FullDisk
 
 
 def known_store_reports(troubles: ClusterTroubles, view: NodeView) -> list[StoreReport]:
-    others = [one for one in troubles.stores or () if one.broker_id != view.node_id]
-    return sorted([*others, *([view.store] if view.store else [])], key=lambda one: one.broker_id)
+    others = [store for store in troubles.stores or () if store.broker_id != view.node_id]
+    return sorted([*others, *([view.store] if view.store else [])], key=lambda store: store.broker_id)
 
 
 def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Iterator[Finding]:
@@ -473,5 +475,7 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
             )
 
 
-def _blocked_link_reason(one: int, other: int) -> Finding:
-    return Finding(Condition.LINK_CUT, f"nodes {one} and {other} can't reach each other: fix the network between them")
+def _blocked_link_reason(first_id: int, second_id: int) -> Finding:
+    return Finding(
+        Condition.LINK_CUT, f"nodes {first_id} and {second_id} can't reach each other: fix the network between them"
+    )

@@ -30,7 +30,11 @@ def _list_versions(registry: Registry, call: calls.ListSubjectVersions) -> list[
 
 
 def _select(versions: Iterable[StoredVersion], deleted: Deleted) -> Iterable[StoredVersion]:
-    return versions if deleted == "with" else (one for one in versions if one.is_deleted == (deleted == "only"))
+    return (
+        versions
+        if deleted == "with"
+        else (version for version in versions if version.is_deleted == (deleted == "only"))
+    )
 
 
 def _get_version(registry: Registry, call: calls.GetSubjectVersion) -> Registered:

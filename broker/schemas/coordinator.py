@@ -233,7 +233,9 @@ class RegistryCoordinator:
         subject = call.subject
         if registry.mode(subject) is not Mode.IMPORT:
             raise RegistryError(Code.NOT_PERMITTED, f"subject {subject!r} is not in the mode IMPORT: leave out the id")
-        same = (one.version for one in registry.versions_of(subject, fingerprint) if one.schema_id == schema_id)
+        same = (
+            stored.version for stored in registry.versions_of(subject, fingerprint) if stored.schema_id == schema_id
+        )
         number = call.version or next(same, None) or decisions.next_version(registry, subject)
         guid = None if call.guid is None else UUID(call.guid)
         schema = StoredSchema(schema_id=schema_id, guid=guid, fingerprint=fingerprint, source=source)
@@ -290,7 +292,9 @@ class RegistryCoordinator:
 
     async def import_part(self, call: calls.ImportRegistry) -> int:
         part = call.part
-        for subject in [one.subject for one in part.versions] + [one.subject for one in part.settings if one.subject]:
+        for subject in [stored.subject for stored in part.versions] + [
+            setting.subject for setting in part.settings if setting.subject
+        ]:
             if subject_named(subject) != subject:
                 raise RegistryError(Code.INVALID_SUBJECT, f"the subject {subject!r} names a context: leave that out")
         ids = {(version.subject, version.version): version.schema_id for version in part.versions}
@@ -311,7 +315,7 @@ class RegistryCoordinator:
                 )
             entries = import_copy(self._registry, structs.replace(part, schemas=list(analysed.values())))
             versions = (entry for entry in entries if isinstance(entry, StoredVersion))
-            added = sum(self._registry.version_at(one.subject, one.version) is None for one in versions)
+            added = sum(self._registry.version_at(stored.subject, stored.version) is None for stored in versions)
             if not call.validate_only:
                 await self._log.write(entries)
         return added

@@ -103,7 +103,10 @@ def _prefixes_pass(client: SchemaClient, validation: Validation, batch: RecordBa
 
 def _passes(client: SchemaClient, validation: Validation, records: list[Record]) -> bool:
     """Whether every checked key and value names a schema that the cache has for the topic's subject."""
-    return all(_are_known(client, validation, _schemas_in(records, is_key=one), is_key=one) for one in validation.parts)
+    return all(
+        _are_known(client, validation, _schemas_in(records, is_key=is_key), is_key=is_key)
+        for is_key in validation.parts
+    )
 
 
 def _are_known(client: SchemaClient, validation: Validation, keys: set[SchemaKey | None], *, is_key: bool) -> bool:
@@ -123,14 +126,14 @@ def _schemas_in(records: list[Record], *, is_key: bool) -> set[SchemaKey | None]
     contents = keys if is_key else values
     if any(headers):
         frames = [
-            frame_of(one[:PREFIX_BYTES], own, is_key=is_key)
-            for one, own in zip(contents, headers, strict=True)
-            if one is not None
+            frame_of(content[:PREFIX_BYTES], own, is_key=is_key)
+            for content, own in zip(contents, headers, strict=True)
+            if content is not None
         ]
     else:
         frames = [
             frame_of(prefix, (), is_key=is_key)
-            for prefix in {one[:PREFIX_BYTES] for one in contents if one is not None}
+            for prefix in {content[:PREFIX_BYTES] for content in contents if content is not None}
         ]
     return {None if frame is None else frame.schema for frame in frames}
 

@@ -109,7 +109,7 @@ def work_on(job: AnyJob) -> JobAnswer:
             case Compare():
                 result = list(_compare(job))
             case Convert():
-                result = [Mismatch(one) if isinstance(one, str) else one for one in _convert(job)]
+                result = [Mismatch(outcome) if isinstance(outcome, str) else outcome for outcome in _convert(job)]
         return JobAnswer(Raw(msgspec.msgpack.encode(result)))
     except RegistryError as error:
         code = int(error.code)
@@ -131,10 +131,12 @@ def _compare(job: Compare) -> Iterator[list[str]]:
         else:
             old = _schemas()[definition]
             problems = (
-                [f"read by the new one: {one}" for one in new.problems_reading(old)] if job.level.reads_older else []
+                [f"read by the new one: {problem}" for problem in new.problems_reading(old)]
+                if job.level.reads_older
+                else []
             )
             if job.level.is_read_by_older:
-                problems += [f"reading the new one: {one}" for one in old.problems_reading(new)]
+                problems += [f"reading the new one: {problem}" for problem in old.problems_reading(new)]
         yield [_printable(shorten(problem, 600)) for problem in problems[:PROBLEMS_MAX]]
         if time.process_time() > until_s:
             return

@@ -99,7 +99,7 @@ class WorkerProcess:
                 continue
             except RegistryError as error:
                 return [*results, *[error.message] * (len(items) - len(results))]
-            results += [one if isinstance(one, bytes) else one.reason for one in converted]
+            results += [outcome if isinstance(outcome, bytes) else outcome.reason for outcome in converted]
             size_bytes += sum(map(len, results[-len(converted) :]))
         return results
 

@@ -309,8 +309,8 @@ def measure_logins(served: Served, leaders: Leaders, *, rounds: int, seconds: fl
     return [
         {
             "fetches": name,
-            "p50_ms": round(statistics.median([one[len(one) // 2] for one in found]), 2),
-            "p99_ms": round(statistics.median([one[len(one) * 99 // 100] for one in found]), 2),
+            "p50_ms": round(statistics.median([sorted_ms[len(sorted_ms) // 2] for sorted_ms in found]), 2),
+            "p99_ms": round(statistics.median([sorted_ms[len(sorted_ms) * 99 // 100] for sorted_ms in found]), 2),
             "slowest_ms": round(slowest_ms(found), 2),
             "bound": bound(delay_ms, at_most=DELAY_MS_MAX) if found is busy else "",
         }

@@ -190,18 +190,18 @@ def measure_pairs(
             for with_reader in (False, True) if number % 2 == 0 else (True, False):
                 (busy if with_reader else quiet).append(measure(seconds=seconds, with_reader=with_reader))
     return [
-        compared("produce, acks=all", [one.produced for one in quiet], [one.produced for one in busy]),
-        compared("tail read", [one.tailed for one in quiet], [one.tailed for one in busy]),
-        alone("backlog read", [one.backlog for one in busy if one.backlog is not None]),
+        compared("produce, acks=all", [run.produced for run in quiet], [run.produced for run in busy]),
+        compared("tail read", [run.tailed for run in quiet], [run.tailed for run in busy]),
+        alone("backlog read", [run.backlog for run in busy if run.backlog is not None]),
     ]
 
 
 def compared(name: str, quiet: list[Flow], busy: list[Flow]) -> dict[str, object]:
-    slower = 1 - statistics.median([one.MB_per_s / other.MB_per_s for one, other in zip(busy, quiet, strict=True)])
+    slower = 1 - statistics.median([run.MB_per_s / other.MB_per_s for run, other in zip(busy, quiet, strict=True)])
     return {
         "measured": name,
-        "alone_MB_per_s": round(statistics.median([one.MB_per_s for one in quiet]), 1),
-        "beside_MB_per_s": round(statistics.median([one.MB_per_s for one in busy]), 1),
+        "alone_MB_per_s": round(statistics.median([run.MB_per_s for run in quiet]), 1),
+        "beside_MB_per_s": round(statistics.median([run.MB_per_s for run in busy]), 1),
         "slower_percent": round(slower * 100, 1),
         "alone_p50_p99_ms": latency(quiet),
         "beside_p50_p99_ms": latency(busy),
@@ -213,7 +213,7 @@ def alone(name: str, flows: list[Flow]) -> dict[str, object]:
     return {
         "measured": name,
         "alone_MB_per_s": None,
-        "beside_MB_per_s": round(statistics.median([one.MB_per_s for one in flows]), 1),
+        "beside_MB_per_s": round(statistics.median([run.MB_per_s for run in flows]), 1),
         "slower_percent": None,
         "alone_p50_p99_ms": "-",
         "beside_p50_p99_ms": latency(flows),
@@ -222,7 +222,7 @@ def alone(name: str, flows: list[Flow]) -> dict[str, object]:
 
 
 def latency(flows: list[Flow]) -> str:
-    p50, p99 = (statistics.median([getattr(one, name) for one in flows]) for name in ("p50_ms", "p99_ms"))
+    p50, p99 = (statistics.median([getattr(run, name) for run in flows]) for name in ("p50_ms", "p99_ms"))
     return f"{p50:.2f} / {p99:.2f}"
 
 

@@ -79,14 +79,16 @@ def _row(name: str, before: float | None, after: float, limit: float) -> dict[st
 
 def planning(name: str, *, old_count: int, racks: str, hottest: float = 1) -> dict[str, object]:
     rng = Random(0)  # noqa: S311 - as above
-    locations = {one: Location(racks[one % len(racks)], str(one)) for one in range(30)}
+    locations = {broker_id: Location(racks[broker_id % len(racks)], str(broker_id)) for broker_id in range(30)}
     placed = spread(range(old_count), partitions=10_000, replication_factor=3, start=0, shift=0, locations=locations)
     partitions = []
     for at, replicas in enumerate(placed):
         rate = 1e4 * rng.paretovariate(1.5) * (1 if at else hottest)
         partitions.append(PartitionLoad("t", at, replicas, int(1e8 * rng.paretovariate(1.5)), rate, rate * (at % 4)))
     began_s = time.process_time()
-    plan = plan_balance(partitions, {one: BrokerSpace(location, one, 10**15) for one, location in locations.items()})
+    plan = plan_balance(
+        partitions, {broker_id: BrokerSpace(location, broker_id, 10**15) for broker_id, location in locations.items()}
+    )
     seconds = time.process_time() - began_s
     row = {"cluster": name, "moves": len(plan.moves), "balanced": plan.is_balanced, "s": seconds}
     return row | {"bound": bound(seconds, at_most=PLAN_S_MAX)}

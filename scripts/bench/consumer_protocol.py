@@ -122,8 +122,8 @@ async def until_shared(members: Sequence[Member], partitions: int, *, after_epoc
     """Wait until all members have the same epoch, and each partition has one of them."""
 
     def is_shared() -> bool:
-        epochs = {one.epoch for one in members}
-        counts = [len(one.partitions) for one in members]
+        epochs = {member.epoch for member in members}
+        counts = [len(member.partitions) for member in members]
         is_even = max(counts) - min(counts) <= 1 and sum(counts) == partitions
         return is_even and len(epochs) == 1 and min(epochs) > after_epoch
 
@@ -138,20 +138,20 @@ async def rebalances(server: Server, *, members: int, partitions: int, rounds: i
     waits_s = []
     totals_s = []
     for number in range(members, members + rounds):
-        before = sum(one.given_up for one in group[1:])
+        before = sum(member.given_up for member in group[1:])
         epoch = group[0].epoch
         await group.pop(0).leave()
         await until_shared(group, partitions, after_epoch=epoch)
-        given_up += sum(one.given_up for one in group) - before
+        given_up += sum(member.given_up for member in group) - before
         counts, began_s, new = (
-            [one.given_up for one in group],
+            [member.given_up for member in group],
             time.perf_counter(),
             Member(server.port, "moving", number),
         )
         await until(lambda: len(new.partitions) >= partitions // members, 0.005)  # noqa: B023 - it is called here
         ended_s = time.perf_counter()
-        givers = [one for one, n in zip(group, counts, strict=True) if one.given_up > n]
-        waits_s.append(ended_s - max(next(at_s for at_s in one.beats_s if at_s > began_s) for one in givers))
+        givers = [member for member, n in zip(group, counts, strict=True) if member.given_up > n]
+        waits_s.append(ended_s - max(next(at_s for at_s in member.beats_s if at_s > began_s) for member in givers))
         totals_s.append(ended_s - began_s)
         group.append(new)
         await until_shared(group, partitions)

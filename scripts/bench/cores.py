@@ -53,7 +53,7 @@ def measure(made: Cluster, producers: ProcessPoolExecutor, seconds: float) -> Ro
     bootstrap = "127.0.0.1", kafka_port(made.nodes[0].directory)
     before_s = sum(node.cpu_seconds() for node in made.nodes)
     running = [producers.submit(produce, bootstrap, leader, seconds) for leader in range(len(made.nodes))]
-    rates, cpu_s = zip(*(one.result() for one in running), strict=True)
+    rates, cpu_s = zip(*(future.result() for future in running), strict=True)
     nodes_s = sum(node.cpu_seconds() for node in made.nodes) - before_s
     return Round(sum(rates) / 1e6, nodes_s / seconds, sum(cpu_s) / seconds)
 
@@ -87,8 +87,8 @@ def main() -> None:
                     found[size].append(taken)
     rows = []
     for size, rounds in found.items():
-        rate = statistics.median(one.rate for one in rounds)
-        ratios = sorted(one.rate / alone.rate for one, alone in zip(rounds, found[1], strict=True))
+        rate = statistics.median(taken.rate for taken in rounds)
+        ratios = sorted(taken.rate / alone.rate for taken, alone in zip(rounds, found[1], strict=True))
         rows.append(
             {
                 "nodes": size,
@@ -96,8 +96,8 @@ def main() -> None:
                 "to one node": round(rate / statistics.median(alone.rate for alone in found[1]), 2),
                 "lowest": round(ratios[0], 2),
                 "highest": round(ratios[-1], 2),
-                "cores of the nodes": round(statistics.median(one.nodes_cores for one in rounds), 2),
-                "cores of the producers": round(statistics.median(one.producers_cores for one in rounds), 2),
+                "cores of the nodes": round(statistics.median(taken.nodes_cores for taken in rounds), 2),
+                "cores of the producers": round(statistics.median(taken.producers_cores for taken in rounds), 2),
             }
         )
     show(f"Produce, 16 KiB batches, on {usable_cores()} cores", rows, as_json=chosen.json)

@@ -133,7 +133,7 @@ class Member:
                 continue
             if joined.error_code:
                 raise SystemExit(f"bench: a join was refused: {ErrorCode(joined.error_code).name}")
-            shares = [SyncGroupRequestAssignment(one.member_id, ASSIGNED) for one in joined.members]
+            shares = [SyncGroupRequestAssignment(member.member_id, ASSIGNED) for member in joined.members]
             synced = await self.ask(
                 ApiKey.SYNC_GROUP,
                 SyncGroupRequest(

@@ -66,7 +66,7 @@ def cost_rows(node: Node, rounds: int) -> Iterator[Row]:
         plain = keyed(kind, server, key_orders["in rotation"], "none")
         for how, keys in key_orders.items():
             ordered = keyed(kind, server, keys, "key")
-            pairs = [[jobs_a_cpu_second(node, one, 1) for one in (plain, ordered)] for _ in range(rounds + 1)][1:]
+            pairs = [[jobs_a_cpu_second(node, queue, 1) for queue in (plain, ordered)] for _ in range(rounds + 1)][1:]
             ratio = statistics.median(second / first for first, second in pairs)
             what = f"{workers} workers, {KEYS:,} keys {how}"
             yield f"{what}: jobs a CPU second", statistics.median(second for _, second in pairs), None

@@ -26,8 +26,8 @@ def jobs_a_cpu_second(node: Node, queue: JobQueue, seconds: float) -> float:
 
 def backlog_ratio(node: Node, short: JobQueue, long: JobQueue, rounds: int) -> tuple[float, float]:
     """The rate with the short backlog, and that with the long one divided by it."""
-    pairs = [[jobs_a_cpu_second(node, one, 1) for one in (short, long)] for _ in range(rounds + 1)][1:]
-    return statistics.median(one[0] for one in pairs), statistics.median(one[1] / one[0] for one in pairs)
+    pairs = [[jobs_a_cpu_second(node, queue, 1) for queue in (short, long)] for _ in range(rounds + 1)][1:]
+    return statistics.median(pair[0] for pair in pairs), statistics.median(pair[1] / pair[0] for pair in pairs)
 
 
 def state_mib(node: Node, queue: JobQueue) -> float:
@@ -61,7 +61,7 @@ async def idle_percent(node: Node, queue: HttpQueue) -> float:
     await asyncio.sleep(10)
     before_s = node.cpu_seconds()
     await asyncio.sleep(IDLE_S)
-    assert not any(one.done() for one in workers)
+    assert not any(worker.done() for worker in workers)
     return 100 * (node.cpu_seconds() - before_s) / IDLE_S
 
 
@@ -86,7 +86,11 @@ def main() -> None:
         (f"MiB of state after {FINISHED:,} jobs", size_mib, bound(size_mib, at_most=STATE_MIB_MAX)),
         (f"% of a core with {WAITING_WORKERS} waiting workers", percent, bound(percent, at_most=2)),
     )
-    show("a queue", [dict(zip(("what", "figure", "bound"), one, strict=True)) for one in figures], as_json=chosen.json)
+    show(
+        "a queue",
+        [dict(zip(("what", "figure", "bound"), figure, strict=True)) for figure in figures],
+        as_json=chosen.json,
+    )
 
 
 if __name__ == "__main__":

@@ -73,7 +73,7 @@ def throughput(made: Cluster, *, rounds: int, seconds: float, in_flight: int, as
             time.sleep(0.5)  # let followers and syncs finish
             found[name].append(rate / 1e6)
             cpu[name].append((sum(node.cpu_seconds() for node in made.nodes) - before_s) / (rate * seconds / 1e9))
-    ratios = [three / one for one, three in zip(*found.values(), strict=True)]
+    ratios = [replicated / single for single, replicated in zip(*found.values(), strict=True)]
     ratio = statistics.median(ratios)
     rows = [
         {

@@ -184,7 +184,9 @@ def main() -> None:
                 kraft.create_topic(TOPIC, partitions=PARTITIONS)
             figures += measure(made, max(1, round(size * chosen.scale)))
     show(
-        "schedules", [dict(zip(("what", "figure", "bound"), one, strict=True)) for one in figures], as_json=chosen.json
+        "schedules",
+        [dict(zip(("what", "figure", "bound"), figure, strict=True)) for figure in figures],
+        as_json=chosen.json,
     )
 
 

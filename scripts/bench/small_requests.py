@@ -148,7 +148,11 @@ def measure(
         server = stack.enter_context(bare_server(checkouts[0].one[0].directory.parent))
         bare = wrk.Load({server: [_write("bare", 0)]}, RECEIPT, [server])
         return [
-            _line(ROWS[name], rounds, *_alternate([bare, *[one.load(name, ROWS[name]) for one in checkouts]], rounds))
+            _line(
+                ROWS[name],
+                rounds,
+                *_alternate([bare, *[checkout.load(name, ROWS[name]) for checkout in checkouts]], rounds),
+            )
             for name in names
         ]
 

@@ -187,7 +187,9 @@ def main() -> None:
     options.add_argument("--records", type=int, default=SEARCH_RECORDS)
     options.add_argument("--seconds", type=float, default=2.0)
     options.add_argument("--rounds", type=int, default=5)
-    options.add_argument("--compression", choices=[one.name.lower() for one in Compression], default="none")
+    options.add_argument(
+        "--compression", choices=[compression.name.lower() for compression in Compression], default="none"
+    )
     chosen = options.parse_args()
     with cluster(directory=chosen.directory) as made:
         node = made.nodes[0]

@@ -130,7 +130,7 @@ def measure_writes(node: Node, batch: bytes, *, rounds: int, seconds: float) -> 
     pairs = [(write(f"local-{at}", "false"), write(f"stored-{at}", "true")) for at in range(rounds)]
     share = statistics.median(tiered[0] / local[0] for local, tiered in pairs)
     rows = [
-        row(what, statistics.median(one[0] for one in side), "MB/s", None, statistics.median(one[1] for one in side))
+        row(what, statistics.median(run[0] for run in side), "MB/s", None, statistics.median(run[1] for run in side))
         for what, side in zip(("writes", "writes beside uploads"), zip(*pairs, strict=True), strict=True)
     ]
     return [*rows, row("  their share", share, "", bound(share, at_least=WRITES_SHARE_MIN))]

@@ -130,7 +130,7 @@ class Load:
         cluster = self._plain.list_topics(timeout=TIMEOUT_S)
         shards = cluster.topics[TRANSACTIONS_TOPIC].partitions
         settings = {
-            "bootstrap.servers": ",".join(f"{one.host}:{one.port}" for one in cluster.brokers.values()),
+            "bootstrap.servers": ",".join(f"{broker.host}:{broker.port}" for broker in cluster.brokers.values()),
             "reconnect.backoff.max.ms": 200,
             "retry.backoff.max.ms": 200,
             "log_level": 0,
@@ -146,7 +146,7 @@ class Load:
             began_s = time.perf_counter()
             os.kill(self._server.pids[shards[key_hash(topic) % len(shards)].leader - 1], signal.SIGKILL)
             producer.commit_transaction(TIMEOUT_S)
-            if sum(not one.error() for one in reader.consume(PARTITIONS, TIMEOUT_S)) < PARTITIONS:
+            if sum(not message.error() for message in reader.consume(PARTITIONS, TIMEOUT_S)) < PARTITIONS:
                 fail(f"{self._server.name} did not show the transaction after the loss of a node")
             return time.perf_counter() - began_s
 

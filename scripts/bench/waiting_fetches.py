@@ -73,7 +73,9 @@ def raw_consumers(
     epochs = itertools.count(1)
     if with_session:
         opening = writer.fetch_at_ends(named, 0, 0, wait_ms=0)
-        session_ids = [_checked(one.ask(ApiKey.FETCH, version, opening)).session_id for one in connections]
+        session_ids = [
+            _checked(connection.ask(ApiKey.FETCH, version, opening)).session_id for connection in connections
+        ]
         assert all(session_ids), session_ids
 
     def deliver_record() -> None:
@@ -86,7 +88,9 @@ def raw_consumers(
             while not (answers := connection.receive()):
                 pass
             (topic,) = _checked(answers[0]).responses
-            assert [written] == [one.partition_index for one in topic.partitions if one.records], topic
+            assert [written] == [partition.partition_index for partition in topic.partitions if partition.records], (
+                topic
+            )
         named[:] = [written] if with_session else [*named[1:], named[0]]
 
     return deliver_record

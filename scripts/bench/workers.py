@@ -182,7 +182,7 @@ def compared(what: str, pairs: list[tuple[float, float]], at_least: float) -> di
 def task_rows(workers: Workers, name: str, slots: int, rounds: range) -> list[dict[str, object]]:
     """Compare the tasks of one queue with the function of that name, which logs no deliveries."""
     options = ("--call", f"jobs:{name}"), ("--tasks", f"tasks:{name}", "--quiet"), ("--tasks", f"tasks:{name}")
-    kinds = [Kind(name, one, {1: 250, 32: 5000}) for one in options]
+    kinds = [Kind(name, arguments, {1: 250, 32: 5000}) for arguments in options]
     rates = [[workers.rate(Path(sys.executable).parent, kind, slots) for kind in kinds] for _ in rounds]
     return [
         compared(f"{name} tasks with --quiet, to --call", [(quiet, call) for call, quiet, _ in rates], TASKS_MIN),
@@ -215,11 +215,11 @@ def main() -> None:
         workers = Workers(f"127.0.0.1:{made.nodes[0].port}", folder)
         rows = []
         if chosen.processes:
-            two, one = (
+            two_processes, one_process = (
                 Kind("computing", ("--processes", count, "--call", "jobs:computing"), {1: COMPUTING_JOBS})
                 for count in "21"
             )
-            pairs = [(workers.rate(ours, two, 1), workers.rate(ours, one, 1)) for _ in rounds]
+            pairs = [(workers.rate(ours, two_processes, 1), workers.rate(ours, one_process, 1)) for _ in rounds]
             rows.append(compared("jobs that compute: two processes, to one", pairs, TWO_PROCESSES_MIN))
         if chosen.tasks:
             rows += [row for name in ("blocking", "awaited") for row in task_rows(workers, name, chosen.slots, rounds)]

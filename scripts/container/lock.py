@@ -34,7 +34,11 @@ def supported_pythons() -> list[str]:
 def build_tools() -> list[str]:
     """Return what the build of the wheel needs besides Kraft's dependencies. Its setuptools builds pysyncobj too."""
     settings = tomllib.loads((PROJECT / "pyproject.toml").read_text())
-    compilers = [one for one in compilation.requirements() if one not in settings["project"]["dependencies"]]
+    compilers = [
+        requirement
+        for requirement in compilation.requirements()
+        if requirement not in settings["project"]["dependencies"]
+    ]
     return [*settings["build-system"]["requires"], *compilers]
 
 

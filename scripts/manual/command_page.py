@@ -29,17 +29,17 @@ def text() -> str:
         table(("option", "meaning"), shared),
     ]
     listed: dict[str, Options] = {}
-    for one in _commands_below(context):
-        options = [row for row in _options(one) if row not in shared]
-        sibling, repeated = _repeated_options(one.command_path, options, listed)
-        listed[one.command_path] = own = [row for row in options if row not in repeated]
+    for subcontext in _commands_below(context):
+        options = [row for row in _options(subcontext) if row not in shared]
+        sibling, repeated = _repeated_options(subcontext.command_path, options, listed)
+        listed[subcontext.command_path] = own = [row for row in options if row not in repeated]
         blocks += [
-            f"{'#' * len(one.command_path.split())} `{one.command_path}`",
-            _usage(one),
-            *_paragraphs(one.command.help),
+            f"{'#' * len(subcontext.command_path.split())} `{subcontext.command_path}`",
+            _usage(subcontext),
+            *_paragraphs(subcontext.command.help),
             table(("option", "meaning"), own),
             _link_to_options(sibling, repeated) if repeated else "",
-            *_paragraphs(one.command.epilog),
+            *_paragraphs(subcontext.command.epilog),
         ]
     return page("Commands and options", "the commands in cli/", blocks)
 
@@ -76,7 +76,11 @@ def _commands_below(parent: click.Context) -> Iterator[click.Context]:
 
 
 def _options(context: click.Context) -> Options:
-    records = [one.get_help_record(context) for one in context.command.params if isinstance(one, click.Option)]
+    records = [
+        parameter.get_help_record(context)
+        for parameter in context.command.params
+        if isinstance(parameter, click.Option)
+    ]
     return [(f"`{names}`", prose(meaning)) for names, meaning in filter(None, records)]
 
 

@@ -32,14 +32,21 @@ ABOUT_OPTIONS: Final = """`kraft.api` has a method for each [route](routes.md).
 def classes() -> str:
     exported = [getattr(module, name) for module in (kraft_log, tasks, testing) for name in module.__all__]
     public: list[Any] = sorted(
-        filter(callable, exported), key=lambda one: (MODULES.index(one.__module__.split(".")[1]), _node(one).lineno)
+        filter(callable, exported),
+        key=lambda definition: (MODULES.index(definition.__module__.split(".")[1]), _node(definition).lineno),
     )
     blocks = [ABOUT_CLASSES]
-    for one in public:
-        prefix = "" if one.__name__ in kraft_log.__all__ else one.__module__.removeprefix("kraft_log.") + "."
-        blocks.append(f"## `{prefix}{one.__name__}`")
-        node = _node(one)
-        blocks += _class(one, public) if isinstance(node, ast.ClassDef) else _function(node, one, one.__name__)
+    for definition in public:
+        prefix = (
+            "" if definition.__name__ in kraft_log.__all__ else definition.__module__.removeprefix("kraft_log.") + "."
+        )
+        blocks.append(f"## `{prefix}{definition.__name__}`")
+        node = _node(definition)
+        blocks += (
+            _class(definition, public)
+            if isinstance(node, ast.ClassDef)
+            else _function(node, definition, definition.__name__)
+        )
     options = _attribute_table("option", _node(GivenOptions).body + _node(CommonOptions).body)
     blocks += ["## Options of `kraft.api`", ABOUT_OPTIONS, options]
     return page("Python classes", "the docstrings in kraft_log/", blocks)
@@ -50,19 +57,19 @@ def _tree(module: ModuleType) -> ast.Module:
     return ast.parse(inspect.getsource(module))
 
 
-def _node(one: Any) -> ast.ClassDef | Function:
+def _node(definition: Any) -> ast.ClassDef | Function:
     """Return the definition of a class or a function."""
-    body = _tree(sys.modules[one.__module__]).body
-    return next(node for node in body if isinstance(node, ast.ClassDef | Function) and node.name == one.__name__)
+    body = _tree(sys.modules[definition.__module__]).body
+    return next(node for node in body if isinstance(node, ast.ClassDef | Function) and node.name == definition.__name__)
 
 
-def _class(one: type, public: list[Any]) -> Iterator[str]:
+def _class(cls: type, public: list[Any]) -> Iterator[str]:
     """Describe a class. An async class links to its blocking twin for what is the same in both."""
-    yield from _docstring(_node(one))
-    yield from (f"It is a {_link(base.__name__)}." for base in one.__mro__[1:] if base in public)
-    body = _body(one, public)
+    yield from _docstring(_node(cls))
+    yield from (f"It is a {_link(base.__name__)}." for base in cls.__mro__[1:] if base in public)
+    body = _body(cls, public)
     methods = _methods(body)
-    twin = next((other for other in public if one.__name__ == f"Async{other.__name__}"), None)
+    twin = next((other for other in public if cls.__name__ == f"Async{other.__name__}"), None)
     twin_name, twin_methods = (twin.__name__, _methods(_body(twin, public))) if twin else ("", {})
     if constructor := methods.get("__init__"):
         body += constructor.body
@@ -70,34 +77,34 @@ def _class(one: type, public: list[Any]) -> Iterator[str]:
             if _has_same_arguments(constructor, twin_methods.get("__init__")):
                 yield f"It takes the arguments of {_link(twin_name)}."
             else:
-                yield from _function(constructor, one, one.__name__)
+                yield from _function(constructor, cls, cls.__name__)
     yield _attribute_table("attribute", body)
     for name, method in methods.items():
         if name.startswith("_") or _is_property(method):
             continue
-        yield f"### `{one.__name__}.{name}`"
+        yield f"### `{cls.__name__}.{name}`"
         twin_method = f"{twin_name}.{name}"
         if method is twin_methods.get(name):
             yield f"This is the same method as {_link(twin_method)}."
             continue
         is_explained = f"`{twin_method}`" in (ast.get_docstring(method) or "")
         omits_arguments = is_explained and _has_same_arguments(method, twin_methods.get(name))
-        yield fenced("python", _signature(method, one, name, omits_arguments=omits_arguments))
+        yield fenced("python", _signature(method, cls, name, omits_arguments=omits_arguments))
         yield from (block.replace(f"`{twin_method}`", _link(twin_method)) for block in _docstring(method))
 
 
-def _body(one: type, public: list[Any]) -> list[ast.stmt]:
+def _body(cls: type, public: list[Any]) -> list[ast.stmt]:
     """Return the statements of a class, after all that it inherits from classes that have no section of their own."""
-    bases = [base for base in one.__mro__[1:] if base.__module__.startswith("kraft_log.") and base not in public]
-    return [node for owner in (*bases, one) for node in _node(owner).body]
+    bases = [base for base in cls.__mro__[1:] if base.__module__.startswith("kraft_log.") and base not in public]
+    return [node for owner in (*bases, cls) for node in _node(owner).body]
 
 
 def _methods(body: list[ast.stmt]) -> dict[str, Function]:
     return {node.name: node for node in body if isinstance(node, Function)}  # the last of several overloads counts
 
 
-def _has_same_arguments(one: Function, other: Function | None) -> bool:
-    return other is not None and ast.dump(one.args) == ast.dump(other.args)
+def _has_same_arguments(function: Function, other: Function | None) -> bool:
+    return other is not None and ast.dump(function.args) == ast.dump(other.args)
 
 
 def _link(name: str) -> str:
@@ -131,7 +138,12 @@ def _signature(node: Function, owner: object, name: str, *, omits_arguments: boo
     end = f") -> {ast.unparse(node.returns)}" if node.returns and node.name != "__init__" else ")"
     if len(text := start + ", ".join(parts) + end) > WIDTH:
         text = "\n".join([start, *(f"    {part}," for part in parts), end])
-    return "".join(f"@{one}\n" for one in map(ast.unparse, node.decorator_list) if "contextmanager" in one) + text
+    return (
+        "".join(
+            f"@{decorator}\n" for decorator in map(ast.unparse, node.decorator_list) if "contextmanager" in decorator
+        )
+        + text
+    )
 
 
 def _docstring(node: ast.ClassDef | Function) -> Iterator[str]:

@@ -122,7 +122,9 @@ def build(folder: Path) -> Path:
     problems = []
     for source, text in pages.items():
         built = site / _address_of(source) / "index.html"
-        problems += [f"{source} has {one}" for one in dialect.differences(text, built.read_text(encoding="utf-8"))]
+        problems += [
+            f"{source} has {difference}" for difference in dialect.differences(text, built.read_text(encoding="utf-8"))
+        ]
     if problems:
         raise SiteError("\n".join(["check the blank lines and the indentation of these pages:", *problems]))
     listings = {f"{_address_of(source)}/" for source in pages if source.is_file() and source.suffix in LISTED_SUFFIXES}

@@ -52,7 +52,7 @@ class ConfigProviders:
                 return self._from_environment(name, path, key)
             case "FileConfigProvider":
                 file = self._allowed_path(name, path)
-                found = {one.key: one.value for one in properties_settings(read_text(file), file)}
+                found = {setting.key: setting.value for setting in properties_settings(read_text(file), file)}
                 if key not in found:
                     raise ConfigError(f"{file} has no {key}")
                 return found[key]
@@ -82,8 +82,9 @@ class ConfigProviders:
             raise ConfigError(f"expected ${{{name}:PATH:KEY}}")
         limit = f"{PROVIDERS}.{name}.param.allowed.paths"
         path, *allowed = (
-            Path(os.path.normpath(self._folder / one)) for one in (text, *split_list(self._settings.get(limit, "")))
+            Path(os.path.normpath(self._folder / written))
+            for written in (text, *split_list(self._settings.get(limit, "")))
         )
-        if allowed and not any(path.is_relative_to(one) for one in allowed):
+        if allowed and not any(path.is_relative_to(allowed_path) for allowed_path in allowed):
             raise ConfigError(f"{limit} does not allow it")
         return path

@@ -92,7 +92,7 @@ class ContainerSettings:
     def announcement(self) -> str:
         """The log line that names the ports which other containers can reach, or "" if there are none."""
         own = (*self.listeners("listeners"), *self.listeners("http.listeners", "http", "https"))
-        ports = ", ".join(f"{one.port} ({one.name})" for one in own if one.host in _ALL_ADDRESSES)
+        ports = ", ".join(f"{listener.port} ({listener.name})" for listener in own if listener.host in _ALL_ADDRESSES)
         trust = "; they need no login, so publish them only to networks that you trust" * self.has_open_listener
         return f"listening on all addresses of this container at port {ports}{trust}" if ports else ""
 
@@ -103,7 +103,7 @@ class ContainerSettings:
             protocols = listener_protocols(self["listener.security.protocol.map"])
         except ValueError:
             protocols = {}
-        own = {one.name.upper() for one in self.listeners("listeners") if not one.is_loopback}
+        own = {listener.name.upper() for listener in self.listeners("listeners") if not listener.is_loopback}
         return self["insecure.listeners"].lower() == "true" and any(
             protocols.get(name, name) == "PLAINTEXT" for name in own - self.controller_names
         )
@@ -164,14 +164,14 @@ def _set_listeners(settings: ContainerSettings, host_name: str) -> None:
         settings["advertised.listeners"] = f"NETWORK://{host_name}:19092,HOST://localhost:9092"
     public = settings.listeners("advertised.listeners")
     if not settings["listeners"] and public:
-        settings["listeners"] = ",".join(f"{one.name}://{_EVERYWHERE}:{one.port}" for one in public)
+        settings["listeners"] = ",".join(f"{listener.name}://{_EVERYWHERE}:{listener.port}" for listener in public)
     settings.default("listener.security.protocol.map", "NETWORK:PLAINTEXT,HOST:PLAINTEXT")
-    named = {one.name.upper() for one in public} | settings.controller_names
+    named = {listener.name.upper() for listener in public} | settings.controller_names
     own = settings.listeners("listeners")
     added = [
-        f"{one.name}://{host_name}:{one.port}"
-        for one in own
-        if one.host in _ALL_ADDRESSES and one.name.upper() not in named
+        f"{listener.name}://{host_name}:{listener.port}"
+        for listener in own
+        if listener.host in _ALL_ADDRESSES and listener.name.upper() not in named
     ]
     if added:
         settings["advertised.listeners"] = ",".join([*map(str, public), *added])
@@ -180,10 +180,10 @@ def _set_listeners(settings: ContainerSettings, host_name: str) -> None:
 def _set_peer_listener(settings: ContainerSettings, host_name: str) -> None:
     """Choose a free port for the peer link, unless a setting, the voter list or a controller listener names one."""
     own = settings.listeners("listeners")
-    has_listener = bool(settings.controller_names & {one.name.upper() for one in own})
+    has_listener = bool(settings.controller_names & {listener.name.upper() for listener in own})
     if settings["peer.listeners"] or has_listener or settings.node_id in map(str, settings.voter_ids):
         return
-    port = min(set(_PEER_PORTS) - {one.port for one in own})
+    port = min(set(_PEER_PORTS) - {listener.port for listener in own})
     if settings.voter_ids:
         settings["peer.listeners"] = f"{_EVERYWHERE}:{port}"
         settings.default("advertised.peer.listeners", f"{host_name}:{port}")

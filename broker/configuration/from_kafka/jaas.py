@@ -32,7 +32,7 @@ def jaas_users(settings: Iterable[Setting], environ: Mapping[str, str]) -> dict[
 
     Raise ConfigError if a text is not valid JAAS, or if a user has two different passwords.
     """
-    texts = [(f"{one.key} ({one.source})", one.value) for one in settings]
+    texts = [(f"{setting.key} ({setting.source})", setting.value) for setting in settings]
     if named := _FILE_OPTION.search(environ.get("KAFKA_OPTS", "")):
         texts.append((f"{named[1]} (KAFKA_OPTS)", read_text(Path(named[1]))))
     users: dict[str, str] = {}

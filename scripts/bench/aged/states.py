@@ -107,7 +107,10 @@ def short_lived_producers(old: OldNode, scale: int) -> Steps:
     def run_producers(runs: int) -> None:
         ids = [old.client.api.create_producer()["producer_id"] for _ in range(runs)]
         record = [(None, b"order", (), now_ms())]
-        old.write("orders", [build_batch(record, producer_id=one, producer_epoch=0, base_sequence=0) for one in ids])
+        old.write(
+            "orders",
+            [build_batch(record, producer_id=producer_id, producer_epoch=0, base_sequence=0) for producer_id in ids],
+        )
 
     run_producers(count)
     yield None
@@ -229,12 +232,12 @@ def administration(old: OldNode, _scale: int) -> Steps:
     yield None
     lists = ["health", "topics/-/summaries", "partitions", "brokers/1/log-directories", "consumer-lags"]
     lists += ["share-groups", "schedules", "schedule-owners"]
-    topics = {one["topic_name"] for one in old.client.api.list_topics()["data"]}
+    topics = {topic["topic_name"] for topic in old.client.api.list_topics()["data"]}
     lists += ["share-groups/jobs", "share-groups/jobs/jobs"] if "jobs" in topics else []
     lists += ["topics/later/schedules"] if "later" in topics else []
     paths = ["/metrics", *(f"{CLUSTER}/{path}" for path in lists)]
     with old.node.connect() as connection:
-        yield Work("status, lists and a scrape", WHOLE, lambda: [expect(connection.get(one), 200) for one in paths])
+        yield Work("status, lists and a scrape", WHOLE, lambda: [expect(connection.get(path), 200) for path in paths])
 
 
 def refused_schedules(old: OldNode, scale: int) -> Steps:

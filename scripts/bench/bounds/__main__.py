@@ -148,11 +148,12 @@ def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
     offsets = [{"topic_name": WIDE, "partition_id": number, "offset": 0} for number in range(partitions)]
     target.call("POST", f"{C}/consumer-groups/{WIDE}/offsets:commit", {"offsets": offsets})
     commit = API[ApiKey.OFFSET_COMMIT].request
-    one = build(commit, 8, ("topics", "partitions"), 1).topics
+    committed_topics = build(commit, 8, ("topics", "partitions"), 1).topics
     for start in range(0, groups, 500):
         client, names = ClientConnection("bench"), (f"n{number}" for number in range(start, min(start + 500, groups)))
         target.kafka(
-            client, b"".join(frame(client, ApiKey.OFFSET_COMMIT, 8, commit(name, topics=one)) for name in names)
+            client,
+            b"".join(frame(client, ApiKey.OFFSET_COMMIT, 8, commit(name, topics=committed_topics)) for name in names),
         )
     acl = {"pattern_type": "LITERAL", "principal": "User:*", "host": "*", "operation": "ALL", "permission": "ALLOW"}
     resources = {"TOPIC": "*", "GROUP": "*", "TRANSACTIONAL_ID": "*", "CLUSTER": "kafka-cluster"}

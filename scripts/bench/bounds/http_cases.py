@@ -50,7 +50,7 @@ class HttpCase(NamedTuple):
 def lists_of(content: Content | None) -> dict[tuple[str, ...], inspect.ListType]:
     """Return the lists of a body or an answer, by the names that lead to them."""
     kinds = by_media_type(content).values()
-    members = [one for kind in kinds for one in (get_args(kind) if isinstance(kind, UnionType) else [kind])]
+    members = [member for kind in kinds for member in (get_args(kind) if isinstance(kind, UnionType) else [kind])]
     return {path: found for member in members for path, found in _lists(inspect.type_info(member), ())}
 
 
@@ -111,8 +111,8 @@ def _item(kind: inspect.Type, name: str, number: int) -> Any:
         case inspect.UnionType():
             return _item(kind.types[0], name, number)
         case inspect.StructType():
-            named = [one for one in kind.fields if one.required or one.name.startswith(("partition", "user"))]
-            return {one.encode_name: _any_item(one.type, one.encode_name, number) for one in named}
+            named = [field for field in kind.fields if field.required or field.name.startswith(("partition", "user"))]
+            return {field.encode_name: _any_item(field.type, field.encode_name, number) for field in named}
         case inspect.StrType():
             return f"n{number}"
     return number

@@ -101,7 +101,7 @@ def build(message: type[Message], version: int, path: tuple[str, ...], count: in
         elif path and field.name == path[0]:
             element = field.kind.element
             if not isinstance(element, Nested):
-                values[field.name] = [_value(field, element, one) for one in range(count)]
+                values[field.name] = [_value(field, element, index) for index in range(count)]
             elif path[1:]:
                 values[field.name] = [build(element.message, version, path[1:], count)]
             else:
@@ -111,7 +111,9 @@ def build(message: type[Message], version: int, path: tuple[str, ...], count: in
 
 def _entries(message: type[Message], version: int, count: int) -> list[Message]:
     first, second = (build(message, version, (), 0, number) for number in range(2))
-    varying = [one for one in fields_in(message, version) if getattr(first, one.name) != getattr(second, one.name)]
+    varying = [
+        field for field in fields_in(message, version) if getattr(first, field.name) != getattr(second, field.name)
+    ]
     return [
         structs.replace(first, **{field.name: _value(field, field.kind, number) for field in varying})
         for number in range(count)

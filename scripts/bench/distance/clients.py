@@ -161,9 +161,9 @@ def measure_wide(options: argparse.Namespace) -> Tables:
     with client_site(options, 1) as site:
         site.prepare(f"kraft topic create wide-1 $(seq -f topic-%g {WIDE}); kraft topic create wide-{WIDE} -p {WIDE}")
         for name, line in lines.items():
-            one, many = (site.measure(line.format(count=count), link) for count in (1, WIDE))
-            more = (many.seconds - one.seconds) * 1000 / link.round_trip_ms
-            verdict = one.error or many.error or bound(more, at_most=25)
+            single, many = (site.measure(line.format(count=count), link) for count in (1, WIDE))
+            more = (many.seconds - single.seconds) * 1000 / link.round_trip_ms
+            verdict = single.error or many.error or bound(more, at_most=25)
             rows.append({"operation": name, "more round trips": round(more), "bound": verdict})
     yield f"{WIDE} partitions or topics instead of one, with 200 records", rows
 

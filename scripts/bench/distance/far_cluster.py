@@ -79,8 +79,8 @@ class FarCluster:
         self.processes.pop(node_id).wait()
 
     def separate(self, round_trip_ms: float) -> None:
-        for one, other in combinations(NODE_IDS, 2):
-            self.network.link(str(one), str(other), Link(round_trip_ms=round_trip_ms))
+        for first_id, second_id in combinations(NODE_IDS, 2):
+            self.network.link(str(first_id), str(second_id), Link(round_trip_ms=round_trip_ms))
 
     def ask(self, path: str, body: object = None, *, node_id: int = 1, method: str | None = None) -> Any:
         """Send one request to exactly this node, without a retry. Raise OSError unless it succeeds."""
@@ -118,7 +118,7 @@ class FarCluster:
     def wait_well(self) -> None:
         deadline_s = time.monotonic() + WAIT_S_MAX
         while not self.is_well():
-            if time.monotonic() > deadline_s or any(one.poll() is not None for one in self.processes.values()):
+            if time.monotonic() > deadline_s or any(process.poll() is not None for process in self.processes.values()):
                 sys.exit(f"bench: the cluster is not healthy:\n{(self._folder / '1.log').read_text()[-2000:]}")
             time.sleep(0.2)
 

@@ -93,7 +93,7 @@ def wait_in_sync(made: Cluster) -> float:
     began_s = time.perf_counter()
     while time.perf_counter() - began_s < REFILL_TIMEOUT_S:
         found = [replicas(made.nodes[0], partition) for partition in range(PARTITIONS)]
-        if all(len(some) == 3 and all(one["is_in_sync"] for one in some) for some in found):
+        if all(len(some) == 3 and all(replica["is_in_sync"] for replica in some) for some in found):
             return time.perf_counter() - began_s
         time.sleep(0.02)
     raise SystemExit(f"bench: not in sync within {REFILL_TIMEOUT_S} s")

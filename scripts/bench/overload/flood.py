@@ -178,7 +178,10 @@ def count_lost_records(client: Client, acknowledged: Sequence[int]) -> int:
     if not acknowledged:
         return 0
     deadline_s = time.monotonic() + 2 * LONG_TIMEOUT_S
-    while any(one["high_watermark"] != one["log_end_offset"] for one in client.api.list_partitions(TOPIC)["data"]):
+    while any(
+        partition["high_watermark"] != partition["log_end_offset"]
+        for partition in client.api.list_partitions(TOPIC)["data"]
+    ):
         if time.monotonic() > deadline_s:
             raise TimeoutError(f"the followers of {TOPIC} do not catch up, although the flood is over")
         time.sleep(BACKOFF_S)

@@ -141,10 +141,10 @@ class AtomicBatches(Flood):
                 entries = [
                     {
                         "topic_name": TOPIC,
-                        "partition_id": one % PARTITIONS,
-                        "value": {"type": "STRING", "data": (VALUE % one).decode()},
+                        "partition_id": record_number % PARTITIONS,
+                        "value": {"type": "STRING", "data": (VALUE % record_number).decode()},
                     }
-                    for one in numbers
+                    for record_number in numbers
                 ]
                 body = {"atomic": True, "writer": f"writer-{number}", "sequence": numbers[-1], "entries": entries}
                 request = self.target.request(AGENT, "POST", f"{CLUSTER}/records:batch", json.dumps(body).encode())

@@ -210,7 +210,7 @@ async def _count_events(made: Cluster, client: Client, network: Network) -> Even
     return Events(
         fences=made.count_log_lines("command committed", '"FenceBroker"'),
         quorum_elections=client.api.get_quorum()["term"],
-        partition_elections=sum(one["leader_epoch"] for one in client.api.list_all_partitions()["data"]),
+        partition_elections=sum(partition["leader_epoch"] for partition in client.api.list_all_partitions()["data"]),
         shrinks=shrinks,
         transaction_timeouts=made.count_log_lines("transaction timed out"),
     )

@@ -70,17 +70,17 @@ def lines(name: str, runs: list[list[Figures]], bounds: Sequence[Bound]) -> list
         medians = {key: round(statistics.median(values), 3) if values else None for key, values in columns.items()}
         if columns.get("moved"):
             medians["moved"] = int(sum(columns["moved"]))  # a median would hide a single run in which leaders moved
-        verdicts = [_verdict(one, columns[one.figure]) for one in judged]
+        verdicts = [_verdict(limit, columns[limit.figure]) for limit in judged]
         return {"row": name, "checkout": side, **medians, "bound": "; ".join(verdicts) or None}
 
-    own = line("this", runs[0], [one for one in bounds if one.is_own])
+    own = line("this", runs[0], [limit for limit in bounds if limit.is_own])
     if len(runs) == 1:
         return [own]
     ratios = [
         {key: this[key] / other[key] for key in this if key != "moved" and other[key]}
         for this, other in zip(*runs, strict=True)
     ]
-    return [own, line("other", runs[1], ()), line("ratio", ratios, [one for one in bounds if not one.is_own])]
+    return [own, line("other", runs[1], ()), line("ratio", ratios, [limit for limit in bounds if not limit.is_own])]
 
 
 def _verdict(limit: Bound, values: Sequence[float]) -> str:

@@ -119,7 +119,9 @@ def stage_times(events: Sequence[Event]) -> Iterator[list[float]]:
             ways[key].append(event)
     producers = {(way[0].node, way[0].channel) for way in ways.values() if way[0].kind == RECEIVED}
     for channel in producers:
-        for key, created_ms, answered_ms in _writes([one for one in events if (one.node, one.channel) == channel]):
+        for key, created_ms, answered_ms in _writes(
+            [event for event in events if (event.node, event.channel) == channel]
+        ):
             if moments := _moments(ways[key]):
                 yield [after - before for before, after in pairwise([created_ms, *moments, answered_ms])]
 
@@ -128,8 +130,8 @@ def _writes(connection: Sequence[Event]) -> Iterator[tuple[bytes, float, float]]
     """Yield the key, the time of `send` and the time of the answer for each record of a producer's connection."""
     requests = Frames(TRACE_BYTES)
     answers = Frames(TRACE_BYTES)
-    frames = [frame for one in connection if one.kind == RECEIVED for frame in requests.receive(one.data)]
-    answered_ms = [one.time_ms for one in connection if one.kind == SENT for _ in answers.receive(one.data)]
+    frames = [frame for event in connection if event.kind == RECEIVED for frame in requests.receive(event.data)]
+    answered_ms = [event.time_ms for event in connection if event.kind == SENT for _ in answers.receive(event.data)]
     for frame, time_ms in zip(frames, answered_ms, strict=False):
         if isinstance(request := read_request(frame).request(), ProduceRequest):
             for data in request.topic_data[0].partition_data:
@@ -139,15 +141,17 @@ def _writes(connection: Sequence[Event]) -> Iterator[tuple[bytes, float, float]]
 
 def _moments(way: Sequence[Event]) -> list[float]:
     """Return the borders between a record's stages, from the events that have its key. Empty if any is lacking."""
-    sent, received = ([one for one in way if one.kind == kind] for kind in (SENT, RECEIVED))
+    sent, received = ([event for event in way if event.kind == kind] for kind in (SENT, RECEIVED))
     if (len(sent), len(received)) != (2, 3):
         return []
-    last = max(sent, key=lambda one: one.reply_ms)
+    last = max(sent, key=lambda event: event.reply_ms)
     # An answer begins with its length and its correlation id, which tell the answers to the two followers apart.
-    copies = [one for one in received[1:] if one.data[:8] == last.data[:8]]
+    copies = [event for event in received[1:] if event.data[:8] == last.data[:8]]
     if len(copies) != 1 or not last.reply_ms:
         return []
-    leader, follower = ({one.kind: one for one in way if one.node == node} for node in (last.node, copies[0].node))
+    leader, follower = (
+        {event.kind: event for event in way if event.node == node} for node in (last.node, copies[0].node)
+    )
     if SUBMITTED not in follower:
         return []
     copy = follower[RECEIVED]
@@ -179,7 +183,11 @@ def main() -> None:
     with java_client() as java, traced_side(KRAFT, chosen.directory) as (side, trace):
         topic = side.topic(chosen.partitions)
         java.write(side.port, topic, per_s=PER_S, seconds=WARM_UP_S)
-        times = [one for _ in range(chosen.runs) for one in stage_times(trace_run(side, trace, java, topic))]
+        times = [
+            record_times
+            for _ in range(chosen.runs)
+            for record_times in stage_times(trace_run(side, trace, java, topic))
+        ]
     if len(times) < PER_S:
         raise SystemExit("bench: too few records were traced: the disk or the system has no direct, asynchronous I/O")
     show(f"the stages of {len(times)} of {chosen.runs * RUN_S * PER_S} records", lines(times), as_json=chosen.json)

@@ -88,7 +88,7 @@ def compare(row: Row, *, rounds: int, seconds: float, warm_up_s: float = WARM_UP
 def _warm_up(side: Side, seconds: float, limit_s: float) -> None:
     deadline_s = time.monotonic() + limit_s
     taken = [_take(side, seconds, settle_s=0)]
-    while time.monotonic() < deadline_s and not all(_is_warm([one]) for one in taken[-WARM_LOADS:]):
+    while time.monotonic() < deadline_s and not all(_is_warm([sample]) for sample in taken[-WARM_LOADS:]):
         taken.append(_take(side, seconds, settle_s=0))
     side.finish()
 
@@ -98,7 +98,7 @@ def _is_warm(taken: Sequence[_Taken]) -> bool:
 
 
 def _jit_share(taken: Sequence[_Taken]) -> float:
-    return statistics.median(one.jit_s / one.cpu_s if one.cpu_s else 0 for one in taken)
+    return statistics.median(sample.jit_s / sample.cpu_s if sample.cpu_s else 0 for sample in taken)
 
 
 def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:

@@ -68,16 +68,16 @@ def kraft_with_tls(folder: Path, *, checkout: Path | None = None) -> Iterator[Se
 @contextmanager
 def kafka_with_tls(folder: Path) -> Iterator[Server]:
     """Start one node of Kafka that has a second listener, with TLS."""
-    (authority, chain), (one,), (tls_port,) = _write_certificates(folder), _formatted(folder, 1), free_ports(1)
-    file = one / "server.properties"
+    (authority, chain), (node_folder,), (tls_port,) = _write_certificates(folder), _formatted(folder, 1), free_ports(1)
+    file = node_folder / "server.properties"
     text = file.read_text(encoding="utf-8")
     text = re.sub(r"(?m)^(advertised\.)?listeners=.*", rf"\g<0>,SSL://127.0.0.1:{tls_port}", text)
     text += "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL\n"
     file.write_text(f"{text}ssl.keystore.type=PEM\nssl.keystore.location={chain}\n", encoding="utf-8")
-    with running(_java("kafka.Kafka", "server.properties"), one) as process:
-        wait_for_port(tls_port, process, one)
+    with running(_java("kafka.Kafka", "server.properties"), node_folder) as process:
+        wait_for_port(tls_port, process, node_folder)
         pids = [process.pid]
-        port = _port(one)
+        port = _port(node_folder)
         yield Server(name="Kafka", version=version(), pids=pids, port=port, tls_port=tls_port, authority=authority)
 
 
@@ -153,14 +153,17 @@ def kafka(
 ) -> Iterator[Server]:
     """Kafka's nodes, each broker and controller, with Kafka's defaults but for `settings`."""
     folders = _formatted(folder, nodes, format_options)
-    for one in folders:
-        with (one / "server.properties").open("a", encoding="utf-8") as file:
+    for node_folder in folders:
+        with (node_folder / "server.properties").open("a", encoding="utf-8") as file:
             file.writelines(f"{key}={value}\n" for key, value in (settings or {}).items())
     with ExitStack() as stack:
-        processes = [stack.enter_context(running(_java("kafka.Kafka", "server.properties"), one)) for one in folders]
-        ports = [_port(one) for one in folders]
-        for process, port, one in zip(processes, ports, folders, strict=True):
-            wait_for_port(port, process, one)
+        processes = [
+            stack.enter_context(running(_java("kafka.Kafka", "server.properties"), node_folder))
+            for node_folder in folders
+        ]
+        ports = [_port(node_folder) for node_folder in folders]
+        for process, port, node_folder in zip(processes, ports, folders, strict=True):
+            wait_for_port(port, process, node_folder)
         pids = [process.pid for process in processes]
         yield Server(name="Kafka", version=version(), pids=pids, port=ports[0])
 
@@ -173,10 +176,10 @@ def prepared_kafka(folder: Path, *, nodes: int) -> tuple[list[Path], list[int], 
 
 def kafka_start_s(folder: Path) -> float:
     """The seconds from the start of a formatted node until it listens for clients."""
-    (one,) = _formatted(folder, 1)
+    (node_folder,) = _formatted(folder, 1)
     began_s = time.perf_counter()
-    with running(_java("kafka.Kafka", "server.properties"), one) as process:
-        wait_for_port(_port(one), process, one)
+    with running(_java("kafka.Kafka", "server.properties"), node_folder) as process:
+        wait_for_port(_port(node_folder), process, node_folder)
         return time.perf_counter() - began_s
 
 
@@ -187,12 +190,12 @@ def _formatted(folder: Path, nodes: int, options: Sequence[str] = ()) -> list[Pa
     cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
     folders = []
     for index in range(nodes):
-        one = folder / f"kafka-{uuid.uuid4().hex[:8]}"
-        one.mkdir()
-        folders.append(one)
-        _write_settings(one, index + 1, ports=ports[2 * index : 2 * index + 2], voters=voters, nodes=nodes)
+        node_folder = folder / f"kafka-{uuid.uuid4().hex[:8]}"
+        node_folder.mkdir()
+        folders.append(node_folder)
+        _write_settings(node_folder, index + 1, ports=ports[2 * index : 2 * index + 2], voters=voters, nodes=nodes)
         command = _java("kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", "server.properties", *options)
-        subprocess.run(command, cwd=one, check=True, capture_output=True, timeout=120)
+        subprocess.run(command, cwd=node_folder, check=True, capture_output=True, timeout=120)
     return folders
 
 

@@ -87,7 +87,7 @@ def side_by_side(load: Callable[..., Work], count: int, *, seconds: float) -> Wo
     """Run the load `count` times at once, each in a thread, and return the work of all."""
     with ThreadPoolExecutor(count) as threads:
         done = list(threads.map(lambda _: load(seconds=seconds), range(count)))
-    return Work(sum(one.amount for one in done), max(one.seconds for one in done))
+    return Work(sum(work.amount for work in done), max(work.seconds for work in done))
 
 
 class EqualFrames:

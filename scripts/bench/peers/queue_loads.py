@@ -137,12 +137,12 @@ class ShareQueue(JobQueue):
             writer.writelines(wire.send(ApiKey.SHARE_FETCH, 2, request)[1])
             size = await reader.readexactly(4)
             answer: Any = next(iter(wire.receive(size + await reader.readexactly(int.from_bytes(size)))))[1]
-            parts = [one for topic in answer.responses for one in topic.partitions]
-            if answer.error_code or any(one.error_code or one.acknowledge_error_code for one in parts):
+            parts = [part for topic in answer.responses for part in topic.partitions]
+            if answer.error_code or any(part.error_code or part.acknowledge_error_code for part in parts):
                 fail(f"{self.server.name} answered {answer}")
-            self._left -= sum(one.last_offset - one.first_offset + 1 for one in held)
-            spans = (span for one in parts for span in one.acquired_records)
-            held = [AcknowledgementBatch(one.first_offset, one.last_offset, [ACCEPT]) for one in spans]
+            self._left -= sum(batch.last_offset - batch.first_offset + 1 for batch in held)
+            spans = (span for part in parts for span in part.acquired_records)
+            held = [AcknowledgementBatch(span.first_offset, span.last_offset, [ACCEPT]) for span in spans]
             epoch += epoch >= 0
 
 
@@ -167,7 +167,7 @@ class HttpQueue(ShareQueue):
     async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while self._goes_on():
             wanted = {"topics": [self.name], "max_records": HELD, "timeout": 100}
-            receipts = [one["receipt"] for one in (await self.post((reader, writer), "acquire", wanted))["records"]]
+            receipts = [job["receipt"] for job in (await self.post((reader, writer), "acquire", wanted))["records"]]
             await self.post((reader, writer), "acknowledge", {"accept": receipts})
             self._left -= len(receipts)
 

@@ -287,7 +287,7 @@ def _queue_side(queue: queue_loads.JobQueue) -> Side:
 
 
 def jobs(servers: Servers) -> Row:
-    queues: list[queue_loads.JobQueue] = [queue_loads.ShareQueue(one, "jobs") for one in servers.kafka_protocol()]
+    queues: list[queue_loads.JobQueue] = [queue_loads.ShareQueue(server, "jobs") for server in servers.kafka_protocol()]
     queues += map(queue_loads.RabbitQueue, servers.others("RabbitMQ"))
     queues += map(queue_loads.NatsQueue, servers.others("NATS"))
     return Row(title="jobs of 100 bytes, 20 workers that hold 50 each", unit="/s", sides=[*map(_queue_side, queues)])

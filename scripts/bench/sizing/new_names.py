@@ -61,7 +61,9 @@ def kafka_rounds(made: Cluster, api_key: ApiKey, version: int, request_for: Call
     """Send the request for each new name to the name's coordinator."""
     key_type = TRANSACTION if api_key is ApiKey.INIT_PRODUCER_ID else GROUP
     with ExitStack() as stack:
-        links = {one.node_id: stack.enter_context(KafkaConnection("127.0.0.1", kafka_port(one))) for one in made.nodes}
+        links = {
+            node.node_id: stack.enter_context(KafkaConnection("127.0.0.1", kafka_port(node))) for node in made.nodes
+        }
         deadline_s = time.monotonic() + START_S_MAX
         while time.monotonic() < deadline_s:
             lookup = FindCoordinatorRequest("", key_type, [f"web-{uuid4()}" for _ in range(AT_ONCE)])

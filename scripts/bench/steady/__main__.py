@@ -129,7 +129,7 @@ def _tools_row(chosen: argparse.Namespace) -> list[Line]:
             rotation.reverse()
     lines = []
     for index, load in enumerate(kafka_tools.LOADS):
-        rates = {side: [one[index] for one in own] for side, own in rounds.items()}
+        rates = {side: [round_rates[index] for round_rates in own] for side, own in rounds.items()}
         medians = {side: statistics.median(own) for side, own in rates.items()}
         lines.append({"load": load, **{side: f"{median:,.0f} MB/s" for side, median in medians.items()}})
         for side in list(rates)[1:]:

@@ -17,15 +17,15 @@ COLORS: Final = ("#2563eb", "#c2410c", "#596579", "#15803d")
 
 def plot(title: str, series: Mapping[str, Sequence[float]]) -> str:
     """Return a panel for each series, which has milliseconds for each second. All share one logarithmic scale."""
-    values = [value for one in series.values() for value in one]
+    values = [value for times_ms in series.values() for value in times_ms]
     powers = range(math.floor(math.log10(min(values))), math.floor(math.log10(max(values))) + 2)
     seconds = max(map(len, series.values()))
     bottom = TOP
     parts = list[str]()
-    for (name, one), color in zip(series.items(), cycle(COLORS)):
+    for (name, times_ms), color in zip(series.items(), cycle(COLORS)):
         bottom += PANEL_GAP + PANEL_HEIGHT
         parts.append(f'<text x="{LEFT}" y="{bottom - PANEL_HEIGHT - 8}" fill="{color}">{escape(name)}</text>')
-        parts += _panel(one, color, bottom=bottom, powers=powers, seconds=seconds)
+        parts += _panel(times_ms, color, bottom=bottom, powers=powers, seconds=seconds)
     parts += (
         f'<text x="{_x(second, seconds)}" y="{bottom + 22}" font-size="12" text-anchor="middle">{second} s</text>'
         for second in range(0, seconds + 1, max(1, seconds // 6))
