@@ -116,7 +116,7 @@ class TrafficHistory:
             self._marks.append(await self._read_topics())
             if number % (MARK_SPANS * MINUTE_MARKS) == 0:
                 minute = _between(self._marks[0], self._marks[-1], ended_ms)
-                busiest = nlargest(BUSIEST, minute.topics.items(), key=lambda one: sum(one[1][1:]))
+                busiest = nlargest(BUSIEST, minute.topics.items(), key=lambda topic_counts: sum(topic_counts[1][1:]))
                 self.minutes.append(minute._replace(topics=dict(busiest), has_all=len(minute.topics) <= BUSIEST))
 
     def recent_spans(self, seconds: int) -> list[Span]:

@@ -48,12 +48,12 @@ def check_writable(host: AppendHost, partitions: Collection[TransactionPartition
     image = host.image
     defaults = host.topic_defaults
     _by_leader(host, partitions)
-    for one in partitions:
-        topic = image.topics[one.topic_id]
-        state = topic.partitions[one.partition]
+    for partition in partitions:
+        topic = image.topics[partition.topic_id]
+        state = topic.partitions[partition.partition]
         wanted = min_in_sync_replicas(topic.configs, defaults)
         if len(state.in_sync_replicas) < state.in_sync_replicas_needed(wanted):
-            reason = f"{one.topic}-{one.partition} has fewer in-sync replicas than min.insync.replicas"
+            reason = f"{partition.topic}-{partition.partition} has fewer in-sync replicas than min.insync.replicas"
             raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
 
 
@@ -79,16 +79,18 @@ async def append_all(
     handover_deadline_ms = host.clock.monotonic_ms() + HANDOVER_WAIT_S * 1000
 
     async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
-        stamped = [(one, in_transaction(batches[one], producer)) for one in share]
+        stamped = [(partition, in_transaction(batches[partition], producer)) for partition in share]
         call = AppendInTransaction(name, producer, host.clock.wall_ms(), stamped, adds=adding is not None)
         outcomes = await host.calls.call(leader_id, call)
-        placed.update({one: at for one, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)})
-        for one, outcome in zip(share, outcomes, strict=True):
+        placed.update(
+            {partition: at for partition, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)}
+        )
+        for partition, outcome in zip(share, outcomes, strict=True):
             if isinstance(outcome, AppendFailure):
                 awaits_handover = (
                     outcome.code == ErrorCode.KAFKA_STORAGE_ERROR
                     and host.clock.monotonic_ms() < handover_deadline_ms
-                    and has_successor(host, one.topic_id, one.partition, refuser_id=leader_id)
+                    and has_successor(host, partition.topic_id, partition.partition, refuser_id=leader_id)
                 )
                 code = ErrorCode.LEADER_NOT_AVAILABLE if awaits_handover else ErrorCode(outcome.code)
                 raise RefusedError(code, outcome.message)
@@ -96,11 +98,11 @@ async def append_all(
     async def append_rest() -> None:
         if next(attempts) and adding is not None:
             await adding
-        shares = _by_leader(host, [one for one in batches if one not in placed])
+        shares = _by_leader(host, [partition for partition in batches if partition not in placed])
         await _gather(append_at(leader_id, share) for leader_id, share in shares.items())
 
     await retries.run(append_rest, LEADER_RETRIABLE)
-    return [placed[one] for one in batches]
+    return [placed[partition] for partition in batches]
 
 
 async def wait_until_stable(host: AppendHost, offsets: Mapping[TransactionPartition, int], retries: Retries) -> bool:
@@ -108,7 +110,7 @@ async def wait_until_stable(host: AppendHost, offsets: Mapping[TransactionPartit
 
     async def ask() -> list[bool]:
         return await _gather(
-            host.calls.call(leader_id, AwaitStable([(one, offsets[one]) for one in share]))
+            host.calls.call(leader_id, AwaitStable([(partition, offsets[partition]) for partition in share]))
             for leader_id, share in _by_leader(host, offsets).items()
         )
 
@@ -118,14 +120,14 @@ async def wait_until_stable(host: AppendHost, offsets: Mapping[TransactionPartit
 def _by_leader(host: AppendHost, partitions: Iterable[TransactionPartition]) -> dict[int, list[TransactionPartition]]:
     image = host.image
     shares: dict[int, list[TransactionPartition]] = {}
-    for one in partitions:
-        if image.partition(one.topic_id, one.partition) is None:
-            reason = f"topic {one.topic!r} does not exist: create it, or check its name"
+    for partition in partitions:
+        if image.partition(partition.topic_id, partition.partition) is None:
+            reason = f"topic {partition.topic!r} does not exist: create it, or check its name"
             raise RefusedError(ErrorCode.INCONSISTENT_TOPIC_ID, reason)  # not in `LEADER_RETRIABLE`: it was deleted
-        leader = host.presumed_leader(image, image.topics[one.topic_id], one.partition)
+        leader = host.presumed_leader(image, image.topics[partition.topic_id], partition.partition)
         if leader is None:
-            raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{one.topic}-{one.partition} has no leader")
-        shares.setdefault(leader.broker_id, []).append(one)
+            raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition.topic}-{partition.partition} has no leader")
+        shares.setdefault(leader.broker_id, []).append(partition)
     return shares
 
 

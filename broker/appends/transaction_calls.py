@@ -74,7 +74,7 @@ class AwaitStable(BrokerCall[bool], frozen=True):
 async def append_in_transaction(
     host: AppendHost, held: HeldBytes, asked: AppendInTransaction
 ) -> list[Placement | AppendFailure]:
-    batches = {host.replica(one.topic_id, one.partition): data for one, data in asked.batches}
+    batches = {host.replica(partition.topic_id, partition.partition): data for partition, data in asked.batches}
     deadline_s = asyncio.get_running_loop().time() + REPLICAS_WAIT_MS / 1000
     held.change(size_bytes := sum(map(len, batches.values())))
     try:
@@ -110,8 +110,8 @@ async def _append(
 
 async def await_stable(host: AppendHost, asked: AwaitStable) -> bool:
     deadline_s = asyncio.get_running_loop().time() + STABLE_WAIT_MS / 1000
-    for one, offset in asked.offsets:
-        replica = host.replica(one.topic_id, one.partition)
+    for partition, offset in asked.offsets:
+        replica = host.replica(partition.topic_id, partition.partition)
         while replica.last_stable_offset <= offset:
             open_ms = max((older.open_ms for older in replica.log.open_transactions()), default=0)
             wait_ms = min(_left_ms(deadline_s), STABLE_WAIT_MS - open_ms)

@@ -96,7 +96,12 @@ class Proofs:
         return any(proof.verdict is DirectoryTrust.STALE for proof in self._proofs.values())
 
     def stale_logs(self) -> list[Key]:
-        return [key for one, proof in self._proofs.items() if proof.verdict is DirectoryTrust.STALE for key in one.logs]
+        return [
+            key
+            for directory, proof in self._proofs.items()
+            if proof.verdict is DirectoryTrust.STALE
+            for key in directory.logs
+        ]
 
     def on_registered(self, broker_epoch: int, image: Image) -> None:
         """Store this process's registration in each directory's proof. `image` must contain that registration.
@@ -129,7 +134,8 @@ class Proofs:
     def verdict_on(self, key: Key) -> DirectoryTrust:
         """Return the verdict on this log's directory, or FITS if `settle` has been called for the log."""
         return next(
-            (self._proofs[one].verdict for one, keys in self._doubted.items() if key in keys), DirectoryTrust.FITS
+            (self._proofs[directory].verdict for directory, keys in self._doubted.items() if key in keys),
+            DirectoryTrust.FITS,
         )
 
     def settle(self, key: Key) -> None:
@@ -137,7 +143,7 @@ class Proofs:
 
         When no log of a directory is in doubt any more, the directory's verdict becomes FITS.
         """
-        for directory in [one for one, keys in self._doubted.items() if key in keys]:
+        for directory in [doubted for doubted, keys in self._doubted.items() if key in keys]:
             self._doubted[directory].remove(key)
             if not self._doubted[directory]:
                 del self._doubted[directory]

@@ -38,7 +38,7 @@ class UnplacedRecords:
 
         `homes` has the directory in which each partition lies. Raises OSError or RefusedError.
         """
-        lacking = {key for one in directories if one.redo.replayed.damage for key in one.missing_logs}
+        lacking = {key for directory in directories if directory.redo.replayed.damage for key in directory.missing_logs}
         for directory in directories:
             for run in list_runs(directory.storage, directory.path):
                 if run.key in homes and is_in_log(directory.storage, run, log := homes[run.key].logs[run.key]):

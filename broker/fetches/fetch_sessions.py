@@ -218,7 +218,7 @@ class FetchSessions:
         consumers = [session for session in self._sessions.values() if session.follower is None]
         if fetched.follower is None:
             size = len(fetched)
-            consumers = [one for one in consumers if one.size < size and one.created_s <= stale_s]
+            consumers = [session for session in consumers if session.size < size and session.created_s <= stale_s]
         if not consumers:
             return False
         self._forget(min(consumers, key=lambda session: session.size))

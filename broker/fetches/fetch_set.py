@@ -252,7 +252,7 @@ class FetchSet:
     def drop_all_but_unread(self) -> None:
         """Remove the partitions that are not marked as unread."""
         if len(self.unread) != self._count:
-            for partition in [one for one in self if one not in self.unread]:
+            for partition in [candidate for candidate in self if candidate not in self.unread]:
                 self.drop(partition.topic, [partition.index])
 
     def look_up_again(self, topic: TopicKey) -> None:

@@ -139,7 +139,7 @@ class PartitionFetches:
 
         A topic that a consumer may no longer read is refused at the next read, which a waiting fetch does at once.
         """
-        waiting = [one.fetched for one in self._waiting]
+        waiting = [fetch.fetched for fetch in self._waiting]
         for fetched in dict.fromkeys([*sessions, *waiting]):
             if (identity := fetched.identity) is None or not self._rights.may_have_lost(identity):
                 continue
@@ -341,7 +341,9 @@ class _Reading:
     @property
     def _is_loading(self) -> bool:
         """Whether a partition has given no records because a thread is loading them, or because they need a turn."""
-        return any(one.fetched is not None and one.fetched.loading is not None for one in self.answers.values())
+        return any(
+            answer.fetched is not None and answer.fetched.loading is not None for answer in self.answers.values()
+        )
 
     @property
     def has_new_offsets(self) -> bool:

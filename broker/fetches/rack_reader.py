@@ -96,7 +96,11 @@ class RackReader:
         if has_come_back or not replica.earliest_offset <= offset <= replica.high_watermark:
             return None
         brokers = node.image.brokers
-        near = [one for one in replica.readable_followers(offset) if one in brokers and brokers[one].rack == self.rack]
+        near = [
+            broker_id
+            for broker_id in replica.readable_followers(offset)
+            if broker_id in brokers and brokers[broker_id].rack == self.rack
+        ]
         return _naming(near[replica.partition % len(near)], replica, offset) if near else None
 
     def refuse(
@@ -146,7 +150,7 @@ class RackReader:
         """Note that the consumer was sent to a follower now, and forget the times that no longer matter."""
         times_ms = self._sent_away_ms
         now_ms = self._node.clock.monotonic_ms()
-        for expired in list(takewhile(lambda one: now_ms - times_ms[one] >= RETURN_MS, times_ms)):
+        for expired in list(takewhile(lambda sent_key: now_ms - times_ms[sent_key] >= RETURN_MS, times_ms)):
             del times_ms[expired]
         times_ms[key] = now_ms
 

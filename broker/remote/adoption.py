@@ -213,7 +213,9 @@ async def _uploaded_aborts(files: PartitionFiles, manifest: Manifest, offset: in
         if (entry := await _object_before(files, manifest, min(offset + 1, manifest.end_offset))) is not None:
             aborts = (await files.read_head(entry)).aborts
             return {
-                one.first_offset: one.producer_id for one in aborts if one.first_offset < offset <= one.marker_offset
+                abort.first_offset: abort.producer_id
+                for abort in aborts
+                if abort.first_offset < offset <= abort.marker_offset
             }
     return None
 

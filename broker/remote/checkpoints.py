@@ -420,7 +420,10 @@ def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:
             )
         )
     is_copied = topic.configs.get(COPY_DISABLE) != "true"
-    gaps = (tails.gap_of((topic.topic_id, index), one, is_copied=is_copied) for index, one in enumerate(partitions))
+    gaps = (
+        tails.gap_of((topic.topic_id, index), partition_copy, is_copied=is_copied)
+        for index, partition_copy in enumerate(partitions)
+    )
     return with_gaps(replace(copy, partitions=tuple(partitions)), filter(None, gaps))
 
 

@@ -54,7 +54,9 @@ class Chunk:
         self.following, self.following_costs = array("q", offsets), array("q", costs)
         """The offsets at which the following chunks begin, also in later objects, and the memory that each needs."""
         self.aborts = tuple(
-            one for one in head.aborts if one.marker_offset >= self.base_offset and one.first_offset < self.end_offset
+            abort
+            for abort in head.aborts
+            if abort.marker_offset >= self.base_offset and abort.first_offset < self.end_offset
         )
         self.ahead = ahead
         """How many chunks to download in advance when a reader reaches the end of this chunk."""

@@ -372,7 +372,9 @@ class Leaders:
         if self._freeing_failure is not None:
             found.append(self._freeing_failure)
         brokers = self._context.image.brokers
-        if down := sorted(one for one in self._blind_brokers if one in brokers and brokers[one].fenced):
+        if down := sorted(
+            broker_id for broker_id in self._blind_brokers if broker_id in brokers and brokers[broker_id].fenced
+        ):
             found.append(
                 f"no disk is freed for the replicas of brokers {down} until they have reached remote storage once"
             )

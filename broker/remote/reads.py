@@ -135,9 +135,9 @@ class TieredReads:
                 return TieredSlice(LogSlice(b"", wanted.offset, wanted.offset, len(data)))
             parts.append(data)
             left_bytes -= len(data)
-            for one in chunk.aborts:
-                if one.marker_offset >= start_offset and one.first_offset < offset:
-                    aborts[one.producer_id, one.first_offset] = None
+            for abort in chunk.aborts:
+                if abort.marker_offset >= start_offset and abort.first_offset < offset:
+                    aborts[abort.producer_id, abort.first_offset] = None
             self.cache.on_read(chunk, is_finished=offset == chunk.end_offset)
             if offset < chunk.end_offset:
                 break

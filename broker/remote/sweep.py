@@ -195,7 +195,7 @@ class Sweep:
 
         now_s = self._context.now_s
         due_times = await Pace().collect((due_s(key), key) for key in keys - self._listed)
-        due = sorted(one for one in due_times if lists_all or one[0] <= now_s)
+        due = sorted(due_time for due_time in due_times if lists_all or due_time[0] <= now_s)
         for some in runs(due, PARTITIONS_AT_ONCE):
             await gather(self._sweep_partition(key) for _, key in some)
             latest = self._context.image.remote.checkpoint
@@ -215,7 +215,7 @@ class Sweep:
         number = self._image.remote.partition(*key).number
         own_id = self._image.quorum_id
         files = await _parsed(partition, await dropped_names(partition, kept, retired - kept))
-        dropped = await keep(lambda one: one.writer_id != own_id or one.number <= number, files)
+        dropped = await keep(lambda file: file.writer_id != own_id or file.number <= number, files)
         await self._delete(partition, dropped)
         if (listing := self._listings.get(key)) is not None:
             # The count is an estimate, which must fall if a partition shrinks. Each checkpoint has added two files.
@@ -257,13 +257,13 @@ class Sweep:
         unnamed = await _parsed(partition, unnamed_names)
         own_id = self._image.quorum_id
         # A file with a higher number than the committed manifest may belong to an upload that is still under way.
-        garbage = await keep(lambda one: one.writer_id == own_id and (is_gone or one.number <= number), unnamed)
-        foreign = await keep(lambda one: one.writer_id != own_id, unnamed)
+        garbage = await keep(lambda file: file.writer_id == own_id and (is_gone or file.number <= number), unnamed)
+        foreign = await keep(lambda file: file.writer_id != own_id, unnamed)
         dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
         await self._delete(partition, [*garbage, *dropped])
         lacks_files = len(names) - len(unnamed_names) < len(named)
         for some in runs(chain(garbage, dropped), DELETED_AT_ONCE):
-            names.difference_update(one.name for one in some)
+            names.difference_update(file.name for file in some)
             await Pace().pause_if_due()
         return Listing(
             len(names),
@@ -305,7 +305,7 @@ class Sweep:
             if (manifest := parse_key(partition.prefix + name)) is not None:
                 numbers[manifest.writer_id] = max(manifest.number, numbers.get(manifest.writer_id, 0))
         once_named = await names_in(partition, frozenset((name, 0) for name, _ in kept | retired), is_needed=False)
-        return [one for one in foreign if one.name in once_named or one.number <= numbers.get(one.writer_id, 0)]
+        return [file for file in foreign if file.name in once_named or file.number <= numbers.get(file.writer_id, 0)]
 
     async def _delete(self, partition: PartitionFiles, files: list[PartitionKey]) -> None:
         """Delete these files: first objects, then pages, then manifests.
@@ -314,7 +314,7 @@ class Sweep:
         finish.
         """
         for kind in (FileKind.OBJECT, FileKind.PAGE, FileKind.MANIFEST):
-            for keys in runs((partition.prefix + one.name for one in files if one.kind is kind), DELETED_AT_ONCE):
+            for keys in runs((partition.prefix + file.name for file in files if file.kind is kind), DELETED_AT_ONCE):
                 await self._store.delete(keys)
                 self._deleted_count += len(keys)
 

@@ -563,7 +563,7 @@ class LeaderFetcher:
             if has_consumers:
                 self._version = HIGH_WATERMARK_VERSION
             max_bytes = bite_bytes if key in throttled else settings.bounds.partition_max_bytes
-            one = FetchPartition(
+            fetch_partition = FetchPartition(
                 partition=partition,
                 current_leader_epoch=position.leader_epoch,
                 fetch_offset=position.fetch_offset,
@@ -573,7 +573,7 @@ class LeaderFetcher:
                 partition_max_bytes=max_bytes if followed.takes_records else 0,
                 high_watermark=followed.core.leader_high_watermark if has_consumers else UNKNOWN_HIGH_WATERMARK,
             )
-            topics[topic_id].append(one)
+            topics[topic_id].append(fetch_partition)
         forgotten: defaultdict[int, list[int]] = defaultdict(list)
         for topic_id, partition in asked.forgotten:
             forgotten[topic_id].append(partition)

@@ -25,7 +25,7 @@ async def wait_for_leader_syncs(
 
     A partition that this broker no longer leads is not waited for.
     """
-    due = [(one, end) for one in replicas if (end := one.end_once_synced) > one.high_watermark]
+    due = [(replica, end) for replica in replicas if (end := replica.end_once_synced) > replica.high_watermark]
     until_s = asyncio.get_running_loop().time() + timeout_s
     for replica, end_offset in due:
         left_ms = (until_s - asyncio.get_running_loop().time()) * 1000

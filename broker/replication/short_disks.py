@@ -25,9 +25,9 @@ class ShortDisks:
             return
         self._reports = troubles.short_spaces or ()
         self.full_ids = {disk.broker_id for disk in full_disks_of(troubles)}
-        self.filling_ids = {one.broker_id for one in self._reports if one.is_filling}
-        self.short_ids = {one.broker_id for one in self._reports} | self.full_ids
-        self.outgrown_topic_ids = {topic_id for one in self._reports for topic_id in one.outgrown}
+        self.filling_ids = {report.broker_id for report in self._reports if report.is_filling}
+        self.short_ids = {report.broker_id for report in self._reports} | self.full_ids
+        self.outgrown_topic_ids = {topic_id for report in self._reports for topic_id in report.outgrown}
 
     def refusing_ids(
         self, topic_id: UUID, in_sync: Collection[int], replicas_count: int, *, is_for_workers: bool = False
@@ -38,8 +38,8 @@ class ShortDisks:
         topic: its broker hands its partitions over when it is full (S19).
         """
         short = [
-            one.broker_id
-            for one in self._reports
-            if one.broker_id in in_sync and topic_id in (one.exhausted if is_for_workers else one.outgrown)
+            report.broker_id
+            for report in self._reports
+            if report.broker_id in in_sync and topic_id in (report.exhausted if is_for_workers else report.outgrown)
         ]
         return short if 2 * (len(in_sync) - len(short)) < replicas_count else []
