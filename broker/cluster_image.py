@@ -106,7 +106,8 @@ class ClusterImage:
         self.image = image
         try:
             self.on_advance(image)
-            for observer in () if delta.is_empty else self._observers:
-                observer(image, delta)
+            if not delta.is_empty:
+                for observer in self._observers:
+                    observer(image, delta)
         except Exception as error:  # noqa: BLE001 - whatever the reason, this node no longer follows the metadata
             self._on_bug(error)

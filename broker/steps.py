@@ -61,7 +61,9 @@ class _Step:
         iteration_began_s = loop.iterations.began_s
         task_id = id(asyncio.current_task(loop))
         if task_id != self.task_id or iteration_began_s != self.iteration_began_s:
-            self.task_id, self.iteration_began_s, self.began_s = task_id, iteration_began_s, perf_counter()
+            self.task_id = task_id
+            self.iteration_began_s = iteration_began_s
+            self.began_s = perf_counter()
         is_crowded = self.began_s - iteration_began_s >= 4 * STEP_S
         return self.began_s + (min(step_s, SHORT_STEP_S) if is_crowded else step_s)
 

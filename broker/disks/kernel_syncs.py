@@ -85,7 +85,8 @@ class KernelSyncs:
 
     def close(self) -> None:
         """Release the kernel's context. Call this after the flusher has finished all its syncs."""
-        context, self._context, self._may_set_up = self._context, None, False
+        context, self._context = self._context, None
+        self._may_set_up = False
         if context is not None:
             self._loop.remove_reader(context.signal)
             context.close()

@@ -68,7 +68,8 @@ class SyncTimes:
         `unfinished_ms` is the age of the oldest sync that has not returned. `is_compared` says that another disk is
         slow and is being compared with this disk.
         """
-        samples_ms, longest_ms, self._longest_ms = self._samples_ms, self._longest_ms, -1.0
+        samples_ms = self._samples_ms
+        longest_ms, self._longest_ms = self._longest_ms, -1.0
         seconds = 1 if self._ticked_ms is None else round((now_ms - self._ticked_ms) / 1000)
         self._ticked_ms = now_ms
         if longest_ms < 0 and unfinished_ms is None and not (is_compared or self._is_in_doubt()):

@@ -66,7 +66,8 @@ class CatchUp:
         self._bytes_in[partition] = bytes_in
         new_bytes = min(max(bytes_in - self._earlier_bytes_in.get(partition, bytes_in), 0), max_bytes)
         others_bytes = self._backlog_bytes - self._taken.get(partition, 0)
-        self._taken[partition], self._backlog_bytes = -new_bytes, others_bytes - new_bytes
+        self._taken[partition] = -new_bytes
+        self._backlog_bytes = others_bytes - new_bytes
         return min(new_bytes + max(self._budget_bytes - others_bytes, 0), max_bytes)
 
     def on_read(self, partition: object, size_bytes: int, *, is_limited: bool) -> None:

@@ -303,7 +303,8 @@ class FetchSet:
         The exception is a partition of which a follower already has everything. Its fetch is counted without a read,
         because most partitions of a large cluster are at rest and reading them would be most of the work.
         """
-        self.read_all_at_s, follower = now_s, self.follower
+        self.read_all_at_s = now_s
+        follower = self.follower
         for partition in self:
             if partition not in self.unread and (follower is None or not partition.count_if_at_rest(follower)):
                 self.unread[partition] = None

@@ -184,7 +184,9 @@ class Turn:
         if self.state is not TurnState.CLOSED:
             self._batches.on_refused()
             self._enter(TurnState.WAITING)
-            self._wait, self.asked_s, self.subject = wait, loop.time(), subject
+            self._wait = wait
+            self.asked_s = loop.time()
+            self.subject = subject
             self._batches.waiting[self] = size_bytes
             self._batches.free(0)
         return wait
@@ -237,7 +239,10 @@ class Turn:
         """Give up the memory, or the position in the queue."""
         if self.state in (TurnState.IDLE, TurnState.CLOSED):
             return
-        size_bytes, self.held_bytes, self.used_bytes, self.subject = self.held_bytes, 0, 0, None
+        size_bytes = self.held_bytes
+        self.held_bytes = 0
+        self.used_bytes = 0
+        self.subject = None
         was_slow = self.state is TurnState.SLOW
         self._enter(TurnState.IDLE)
         self._batches.waiting.pop(self, None)

@@ -309,7 +309,8 @@ class _Reading:
             self._hold(0)
 
     def _hold(self, size_bytes: int) -> None:
-        count, self._held_bytes = size_bytes - self._held_bytes, size_bytes
+        count = size_bytes - self._held_bytes
+        self._held_bytes = size_bytes
         self._fetches.memory.change(count, is_follower=self.fetched.follower is not None)
 
     def wait_for_refills_s(self, full_windows: int, now_s: float) -> float:
@@ -592,7 +593,8 @@ class _WaitingFetch(FetchWait):
     def _set_deadline(self, deadline_s: float, callback: Callable[[object], None]) -> None:
         purgatory = self.fetched.purgatory
         purgatory.cancel(self._deadline)
-        self._deadline_s, self._deadline = deadline_s, purgatory.wait_until(deadline_s, callback)
+        self._deadline = purgatory.wait_until(deadline_s, callback)
+        self._deadline_s = deadline_s
 
     def _on_late(self, _: object) -> None:
         self.finish()

@@ -63,7 +63,8 @@ class Refills:
         `results` and `size_bytes` are what the fetch has read so far. `full_windows` is a counter that grows whenever a
         producer fills its window.
         """
-        was_window_full, self._full_windows = full_windows != self._full_windows, full_windows
+        was_window_full = full_windows != self._full_windows
+        self._full_windows = full_windows
         if (
             was_window_full
             and self.expected_count > 0

@@ -354,7 +354,8 @@ class Checkpoints:
                 return await calls.call(broker_id, StoreTails(), timeout_s=TAILS_TIMEOUT_S + CALL_GRACE_S)
             return []
 
-        calls, brokers = self._context.coordinators.calls, self._context.image.brokers.values()
+        calls = self._context.coordinators.calls
+        brokers = self._context.image.brokers.values()
         answers = await asyncio.gather(*(ask(broker.broker_id) for broker in brokers if not broker.fenced))
         return {key for keys in answers for key in keys}
 

@@ -51,8 +51,10 @@ class Chunk:
         self.end_offset = blocks[index].end_offset if index < len(blocks) else head.end_offset
         self.object_end_offset = head.end_offset
         offsets, costs = zip(*_chunks_after(head, index, later), strict=True)
-        self.following, self.following_costs = array("q", offsets), array("q", costs)
-        """The offsets at which the following chunks begin, also in later objects, and the memory that each needs."""
+        self.following = array("q", offsets)
+        """The offsets at which the following chunks begin, also in later objects."""
+        self.following_costs = array("q", costs)
+        """The memory that each of the following chunks needs."""
         self.aborts = tuple(
             abort
             for abort in head.aborts
@@ -61,8 +63,10 @@ class Chunk:
         self.ahead = ahead
         """How many chunks to download in advance when a reader reaches the end of this chunk."""
         self.size_bytes = cost_of(head, index)
-        self.positions, self.ends = array("I", [0]), array("q")
-        """For each batch, the position at which it begins in `data`, and in `ends` the offset after its last record."""
+        self.positions = array("I", [0])
+        """For each batch, the position at which it begins in `data`."""
+        self.ends = array("q")
+        """For each batch, the offset after its last record."""
         self.data = self._index(data)
 
     def _index(self, data: Buffer) -> bytes:

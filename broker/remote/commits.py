@@ -37,7 +37,7 @@ class Commits:
     async def run(self) -> None:
         while True:
             await wait_for_event(self._has_work, None)
-            while waiting := [queued for queued in self._waiting if not queued[1].done()]:
+            while waiting := [(change, answered) for change, answered in self._waiting if not answered.done()]:
                 self._waiting = waiting
                 await self._send(waiting[:MAX_CHANGES_PER_COMMAND])
                 await asyncio.sleep(URGENT_PAUSE_S)

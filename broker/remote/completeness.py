@@ -104,7 +104,8 @@ async def collect_ends(context: RemoteContext, wait_s: float) -> dict[Key, Parti
             return await calls.call(broker_id, AwaitStableOffsets(wait_s), timeout_s=wait_s + CALL_GRACE_S)
         return []
 
-    calls, brokers = context.coordinators.calls, context.image.brokers.values()
+    calls = context.coordinators.calls
+    brokers = context.image.brokers.values()
     answers = await asyncio.gather(*(ask(broker.broker_id) for broker in brokers if not broker.fenced))
     return {(end.topic_id, end.partition): end for ends in answers for end in ends}
 

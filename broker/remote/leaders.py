@@ -153,7 +153,8 @@ class Leaders:
             return
         finally:
             led.upload = None
-            self._uploads_count, self._progress_s = self._uploads_count - 1, self._context.now_s
+            self._uploads_count -= 1
+            self._progress_s = self._context.now_s
         if has_gap(led, led.uploaded) and led.uploaded.has_records:
             # The records in the gap are certainly lost only at this point, because this cluster owns the store and the
             # upload has just searched it for them. So this is the place to advise a trim.
@@ -169,7 +170,8 @@ class Leaders:
         if not led.is_current:
             return
         self.failures += 1
-        led.failure, led.failures_count = reason, led.failures_count + 1
+        led.failure = reason
+        led.failures_count += 1
         pause_s = pause_after_s(led.failures_count, RETRY_FIRST_S, RETRY_MAX_S)
         led.retry_at_s = self._context.now_s + pause_s
         if led.failures_count == FAILURES_REPORTED:
@@ -270,14 +272,14 @@ class Leaders:
         pace = Pace()
         unchecked, self._unchecked = self._unchecked, {}
         is_full = bool(context.space.full_disks())
-        with_same_store = {*context.image.remote.brokers_with_same_store}
+        with_same_store = set(context.image.remote.brokers_with_same_store)
         blind: set[int] = set()
         committing = []
         for led in list(self.partitions.values()):
             await pace.pause_if_due()
             if not led.is_current or (state := context.image.partition(*led.replica.key)) is None:
                 continue
-            unseen = {*state.replicas} - with_same_store
+            unseen = set(state.replicas) - with_same_store
             if led.uploaded.has_records and led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL:
                 blind |= unseen
             with suppress(RefusedError, OSError):  # the disk reports its own failures
@@ -327,7 +329,8 @@ class Leaders:
                 except StoreError as error:
                     return 0, f"the disk of {led.log.name} is not freed: {error}"
 
-        slots, pace = asyncio.Semaphore(UPLOADS_AT_ONCE), Pace()
+        slots = asyncio.Semaphore(UPLOADS_AT_ONCE)
+        pace = Pace()
         checked = await gather(map(check, due))
         failure = next((failure for _, failure in checked if failure is not None), None)
         self._freeing_failures_count = self._freeing_failures_count + 1 if failure else 0

@@ -56,7 +56,8 @@ class Losses:
                 return  # the next checkpoint asks again
             self._unmended.difference_update(whole)
 
-        calls, image = self._context.coordinators.calls, self._context.image
+        calls = self._context.coordinators.calls
+        image = self._context.image
         self._unmended = {key for key in self._unmended if image.remote.partition(*key).has_records}
         by_leader: defaultdict[int, list[Key]] = defaultdict(list)
         for key in sorted(self._unmended):

@@ -75,7 +75,8 @@ class ScheduleCopy:
                     self._count(file.size_bytes)
             if len(changed) > changed_count:
                 changed.append(("", await self._read(shard, log.end_offset, MAX_INT64)))
-        for some in runs((change for change in changed if change[1]), UPLOADS_AT_ONCE):
+        with_pages = ((version, pages) for version, pages in changed if pages)
+        for some in runs(with_pages, UPLOADS_AT_ONCE):
             files += await gather(self._upload(version, pages) for version, pages in some)
         return schedule_sections([], files)
 
