@@ -244,7 +244,9 @@ def _argument(field: inspect.Field) -> str:
 def _part_type(declared: Route, part: str) -> str:
     if declared.path_values.get(part) == "-":
         return 'int | Literal["-"]'
-    return "int | str" if part == "version" else "str" if PATH_PARTS[part].is_text else "int"
+    if part == "version":
+        return "int | str"
+    return "str" if PATH_PARTS[part].is_text else "int"
 
 
 def _wait(declared: Route, query_names: set[str]) -> list[str]:
@@ -271,7 +273,7 @@ def _error_codes() -> str:
 def generated() -> dict[Path, str]:
     """The files as they should be."""
     named = sorted(filter(has_method, routes()), key=method_name)
-    assert len({*map(method_name, named)}) == len(named), "two routes would have one method"
+    assert len(set(map(method_name, named))) == len(named), "two routes would have one method"
     bodies = [kind for declared in named if declared.body and (kind := _content(declared.body)[1]) is not bytes]
     types = Types(set(structs_in(bodies)))
     types.annotation(inspect.type_info(Error))

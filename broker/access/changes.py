@@ -138,7 +138,9 @@ def _old_settings(request: AdminRequest, image: Image) -> Fields:
         case _:
             return {}
     named = (
-        [*own] if isinstance(request, DeleteTopicRequest) else [*_configs(request), *(own if request.replaces else ())]
+        list(own)
+        if isinstance(request, DeleteTopicRequest)
+        else [*_configs(request), *(own if request.replaces else ())]
     )
     old = {name: _shown(declared[name], own.get(name)) for name in named if name in declared}
     return old_fields(old.items(), len(old))

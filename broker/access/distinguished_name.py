@@ -96,7 +96,8 @@ def _oid(encoded: bytes) -> str:
 
 
 def _escape(text: str) -> str:
-    escaped = "".join("\\" + char if char in ESCAPED else "\\00" if char == "\0" else char for char in text)
+    escaped = "".join("\\" + char if char in ESCAPED else char for char in text)
+    escaped = escaped.replace("\0", "\\00")
     inner = escaped.strip(" \r")
     start = len(escaped) - len(escaped.lstrip(" \r"))
     leading = escaped[:start]

@@ -49,7 +49,11 @@ class Rule(NamedTuple):
         if self.pattern.fullmatch(name) is None:
             return None
         mapped = self.pattern.sub(self._expand, name)  # like Java's replaceAll: every match, not only the whole
-        return mapped.lower() if self.case == "L" else mapped.upper() if self.case == "U" else mapped
+        if self.case == "L":
+            return mapped.lower()
+        if self.case == "U":
+            return mapped.upper()
+        return mapped
 
     def _expand(self, match: re.Match[str]) -> str:
         return "".join(piece if isinstance(piece, str) else match[piece] or "" for piece in self.replacement)

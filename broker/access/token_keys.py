@@ -145,9 +145,11 @@ class TokenKeys:
             self._keys = parse_key_set(await loop.run_in_executor(self._executor, self._read, settings.keys_url))
         except Exception as error:  # noqa: BLE001 - whatever the provider sends, the next read must come
             _log.warning("token keys not loaded", url=settings.keys_url, reason=str(error)[:300])
-            self.are_current, wait_s = False, self._backoff.take_s()
+            self.are_current = False
+            wait_s = self._backoff.take_s()
         else:
-            self.are_current, wait_s = True, settings.refresh_ms / 1000
+            self.are_current = True
+            wait_s = settings.refresh_ms / 1000
             self._backoff.reset()
         self._reading = None
         self._next_read = loop.call_later(wait_s, self._start_read)

@@ -82,7 +82,8 @@ def _read_settings(
     Variables and placeholders in the values are replaced, and paths from the file are made absolute.
     """
     folder = Path() if file is None else file.absolute().parent
-    in_file = {setting.key: setting for setting in ([] if file is None else read_config_file(file))}
+    file_settings = [] if file is None else read_config_file(file)
+    in_file = {setting.key: setting for setting in file_settings}
     others = {
         setting.key: setting for setting in (*_from_environment(environ, warnings), *map(_from_override, overrides))
     }
@@ -115,11 +116,12 @@ def _with_paths_from(folder: Path, setting: Setting) -> Setting:
     """
     paths = split_list(setting.value)
     if "\\" in setting.written:
-        paths = [
-            path
-            for written in split_list(setting.written)
-            for path in ([written] if os.path.lexists(folder / written) else split_list(unescaped(written)))
-        ]
+        paths = []
+        for written in split_list(setting.written):
+            if os.path.lexists(folder / written):
+                paths.append(written)
+            else:
+                paths.extend(split_list(unescaped(written)))
     absolute = tuple(os.path.normpath(folder / path) for path in paths)
     joined = ",".join(absolute)
     if setting.key in KEYS and KEYS[setting.key].kind == "paths":

@@ -69,7 +69,12 @@ def escaped(text: str) -> str:
 def with_lines(text: str, lines: list[str]) -> str:
     """The text of a properties file with more lines at its end."""
     before = text.removesuffix("\n")
-    ends = "\n\n" if properties.is_continued(before) else "\n" if before else ""
+    if properties.is_continued(before):
+        ends = "\n\n"
+    elif before:
+        ends = "\n"
+    else:
+        ends = ""
     return before + ends + "\n".join([*lines, ""])
 
 

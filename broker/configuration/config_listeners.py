@@ -214,7 +214,9 @@ def _replication(name: str | None, clients: tuple[Listener, ...], settings: Sett
     """Return the name of the replication listener: `name` if set, else PLAINTEXT as in Kafka, else the first."""
     names = [listener.name for listener in clients]
     if name is None:
-        return "PLAINTEXT" if "PLAINTEXT" in names else names[0] if names else None
+        if "PLAINTEXT" in names:
+            return "PLAINTEXT"
+        return names[0] if names else None
     if name.upper() not in names:
         raise refuse(settings["inter.broker.listener.name"], f"listeners has no such name, only {', '.join(names)}")
     return name.upper()

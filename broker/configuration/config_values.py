@@ -146,7 +146,9 @@ def listeners(*schemes: str) -> Callable[[str], tuple[Listener, ...]]:
         found: list[Listener] = []
         for item in split_list(text):
             match = _LISTENER.fullmatch(item)
-            name = match["name"].lower() if match and schemes else match["name"] if match else ""
+            name = match["name"] if match else ""
+            if schemes:
+                name = name.lower()
             if match is None or int(match["port"]) > 65535 or (schemes and name not in schemes):
                 raise ValueError(f"{' or '.join(f'{s}://host:port' for s in schemes or ('NAME',))}, such as {example}")
             found.append(Listener(name, match["host"].strip("[]"), int(match["port"]), tls=name == "https"))

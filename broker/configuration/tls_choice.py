@@ -50,7 +50,8 @@ def choose_tls(protocols: Collection[str], suites: Collection[str]) -> TlsChoice
     ciphers = tuple(_SUITES_1_2[name] for name in suites if name in _SUITES_1_2 and has_1_2)
     newer = _SUITES_1_3.intersection(suites if has_1_3 else ())
     if ciphers or newer:
-        has_1_2, has_1_3 = bool(ciphers), bool(newer)
+        has_1_2 = bool(ciphers)
+        has_1_3 = bool(newer)
     elif suites:
         unmet.append((SUITES, "a node has none of these for its protocols, and offers its own; name TLS_ECDHE_ suites"))
     if newer and newer != _SUITES_1_3:

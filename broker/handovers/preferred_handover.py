@@ -38,7 +38,7 @@ class PreferredHandover:
     def on_image_change(self, image: Image, delta: Delta) -> None:
         for topic_id, indexes in delta.changed_partitions.items():
             self._moving.update(
-                (topic_id, index) for index in indexes & {*(image.topics[topic_id].automatic_moves or ())}
+                (topic_id, index) for index in indexes & set(image.topics[topic_id].automatic_moves or ())
             )
         if ended := {key for key in self._moving if not _is_moving(image, *key)}:
             self._moving -= ended
@@ -62,7 +62,8 @@ class PreferredHandover:
 
         Partitions that need no further attempt are forgotten.
         """
-        image, due, self._attempts_left = self._node.image, self._attempts_left, {}
+        image = self._node.image
+        due, self._attempts_left = self._attempts_left, {}
         successors: dict[int | None, list[Replica]] = {}
         for key, attempts_left in sorted(due.items()):
             replica = self._reconciler.replicas.get(key)

@@ -18,7 +18,9 @@ def shared_address_reasons(image: Image) -> Iterator[Finding]:
     """
     node_ids: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
     for broker in image.brokers.values():
-        for endpoint in () if broker.fenced else broker.listeners.values():
+        if broker.fenced:
+            continue
+        for endpoint in broker.listeners.values():
             node_ids[location_of(None, endpoint.host).host, endpoint.port].add(broker.broker_id)
     for (host, port), sharing in sorted(node_ids.items()):
         if len(sharing) > 1:

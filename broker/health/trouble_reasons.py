@@ -104,7 +104,7 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     for first_id, second_id in troubles.cut_links:
         yield _blocked_link_reason(first_id, second_id)
     yield from _port_reasons(troubles)
-    for node_id in sorted({*troubles.hanging} - _losing_large_packets(troubles)):
+    for node_id in sorted(set(troubles.hanging) - _losing_large_packets(troubles)):
         yield Finding(
             Condition.NODE_HANGS,
             f"node {node_id} is running but sends no heartbeats: its log shows whether it is still starting; "

@@ -282,7 +282,10 @@ class RegistryCoordinator:
                 del self._exports[next(iter(self._exports))]
         if name not in self._exports or not position.isdecimal() or len(position) > 10:
             raise RefusedError(ErrorCode.RESOURCE_NOT_FOUND, "the export has ended: begin again without a page")
-        entries, end, size_bytes = self._exports[name], (start := int(position)), 0
+        entries = self._exports[name]
+        start = int(position)
+        end = start
+        size_bytes = 0
         while end < min(len(entries), start + ENTRIES_MAX) and size_bytes < PART_BYTES:
             size_bytes += size_of(entries[end])
             end += 1

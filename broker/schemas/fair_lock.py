@@ -167,7 +167,9 @@ class FairLock:
             self._hand_on_timer = None
         while self._holder is None and (user := self._next_user()) is not None:
             if user.waiting and _still_waits(waiter := user.waiting.popleft()):
-                self._holder, self._began_s, self._served_s = user, self._now_s(), user.served_s
+                self._began_s = self._now_s()
+                self._holder = user
+                self._served_s = user.served_s
                 waiter.outcome.set_result(None)
             if not user.waiting:
                 del self._queued[user]

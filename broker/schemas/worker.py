@@ -115,9 +115,11 @@ def work_on(job: AnyJob) -> JobAnswer:
         code = int(error.code)
         message = error.message
     except OSError as error:
-        code, message = -1, f"a schema cannot be compiled on this node: {error}"
+        code = -1
+        message = f"a schema cannot be compiled on this node: {error}"
     except Exception as error:  # noqa: BLE001 - the libraries fail in many ways on a client's input
-        code, message = int(Code.INVALID_SCHEMA), invalid_schema(_reason(error)).message
+        code = int(Code.INVALID_SCHEMA)
+        message = invalid_schema(_reason(error)).message
     return JobAnswer(Raw(msgspec.msgpack.encode(None)), code, _printable(message))
 
 

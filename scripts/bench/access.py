@@ -59,7 +59,12 @@ def acls_of(count: int, shape: str) -> list[Acl]:
     for number in range(count):
         pattern_type = PatternType.PREFIXED if number % 2 else PatternType.LITERAL
         name = "orders" if shape == "one topic" else f"topic-{number}"
-        user = number if shape == "one topic" else 0 if shape == "one user" else number % 1000
+        if shape == "one topic":
+            user = number
+        elif shape == "one user":
+            user = 0
+        else:
+            user = number % 1000
         pattern = ResourcePattern(ResourceType.TOPIC, pattern_type, name)
         found.append(Acl(pattern, AclEntry(f"User:{user}", "*", Operation.READ, Permission.ALLOW)))
     return found

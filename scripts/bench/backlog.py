@@ -187,7 +187,8 @@ def measure_pairs(
         measure = partial(phase, made, pool, bytes_per_s=bytes_per_s, is_warm=is_warm)
         measure(seconds=1, with_reader=True)  # the processes and their imports
         for number in range(pairs):
-            for with_reader in (False, True) if number % 2 == 0 else (True, False):
+            order = (False, True) if number % 2 == 0 else (True, False)
+            for with_reader in order:
                 (busy if with_reader else quiet).append(measure(seconds=seconds, with_reader=with_reader))
     return [
         compared("produce, acks=all", [run.produced for run in quiet], [run.produced for run in busy]),

@@ -83,7 +83,8 @@ def main() -> None:
         url = chosen.url or str(made.directory / "backup")
         batches = chosen.megabytes * 10**6 // (RECORDS * 1024)
         for partitions, count in ((1, batches), (8, batches // 8), (chosen.partitions, 1)):
-            topic, label = f"t{partitions}", f"{partitions:,} partition{'s' * (partitions > 1)}"
+            topic = f"t{partitions}"
+            label = f"{partitions:,} partition{'s' * (partitions > 1)}"
             size_bytes = fill(node, topic, partitions=partitions, batches=count)
             judged = size_bytes if count > 1 else None
             selection = (url, "--topics", topic)

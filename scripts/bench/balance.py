@@ -31,7 +31,8 @@ PLAN_S_MAX: Final = 5
 
 
 def write(server: str, stop: threading.Event) -> Counter[str]:
-    outcomes, rng = Counter[str](), Random(0)  # noqa: S311 - a load that can be repeated
+    outcomes = Counter[str]()
+    rng = Random(0)  # noqa: S311 - a load that can be repeated
     producer = Producer({"bootstrap.servers": server, "enable.idempotence": True, "log_level": 0})
 
     def on_delivery(error: object, _: object) -> None:

@@ -76,7 +76,8 @@ class Member:
                     continue
                 if answer.error_code:
                     raise SystemExit(f"bench: a heartbeat was refused: {answer.error_message}")
-                self.epoch, owned = answer.member_epoch, answer.assignment and answer.assignment.topic_partitions
+                self.epoch = answer.member_epoch
+                owned = answer.assignment and answer.assignment.topic_partitions
                 if owned is None:
                     await asyncio.sleep(answer.heartbeat_interval_ms / 1000)
                     continue
@@ -143,11 +144,9 @@ async def rebalances(server: Server, *, members: int, partitions: int, rounds: i
         await group.pop(0).leave()
         await until_shared(group, partitions, after_epoch=epoch)
         given_up += sum(member.given_up for member in group) - before
-        counts, began_s, new = (
-            [member.given_up for member in group],
-            time.perf_counter(),
-            Member(server.port, "moving", number),
-        )
+        counts = [member.given_up for member in group]
+        began_s = time.perf_counter()
+        new = Member(server.port, "moving", number)
         await until(lambda: len(new.partitions) >= partitions // members, 0.005)  # noqa: B023 - it is called here
         ended_s = time.perf_counter()
         givers = [member for member, n in zip(group, counts, strict=True) if member.given_up > n]

@@ -93,7 +93,8 @@ class BareServer(asyncio.Protocol):
         topic = decode(ProduceRequest, body, header.api_version).topic_data[0]
         records = topic.partition_data[0].records
         assert records is not None
-        self._records_at, self._records_bytes = bytes(frame).index(bytes(records)), len(records)
+        self._records_at = bytes(frame).index(bytes(records))
+        self._records_bytes = len(records)
         answer = ProduceResponse([TopicProduceResponse(topic.name, topic.topic_id, [PartitionProduceResponse(0)])])
         self._answer = bytearray(b"".join(ServerConnection.respond(header, answer)))
 
@@ -238,7 +239,8 @@ def measure_fetch(node: Node, *, seconds: float) -> dict[str, object]:
             assert isinstance(answer, FetchResponse)
             records = answer.responses[0].partitions[0].records
             assert isinstance(records, memoryview)
-            count, read_bytes = count + 1, read_bytes + len(records)
+            count += 1
+            read_bytes += len(records)
             offset = (offset + 10) % 600
         took_s = time.perf_counter() - began_s
         spent_s = cpu_s(node.pid) - before_s

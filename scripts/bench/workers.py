@@ -127,7 +127,7 @@ class Workers:
         environment = os.environ | {"QUEUE": topic}
         with log.open("w") as errors:
             ended = subprocess.run(
-                [*map(str, command)],
+                list(map(str, command)),
                 cwd=self._folder,
                 env=environment,
                 stdout=subprocess.PIPE,
@@ -223,10 +223,13 @@ def main() -> None:
             rows.append(compared("jobs that compute: two processes, to one", pairs, TWO_PROCESSES_MIN))
         if chosen.tasks:
             rows += [row for name in ("blocking", "awaited") for row in task_rows(workers, name, chosen.slots, rounds)]
-        for kind in KINDS if chosen.against else ():
-            theirs = chosen.against.resolve() / ".venv/bin"
-            pairs = [(workers.rate(ours, kind, chosen.slots), workers.rate(theirs, kind, chosen.slots)) for _ in rounds]
-            rows.append(compared(f"{kind.name}, {chosen.slots} at a time", pairs, NOISE))
+        if chosen.against:
+            for kind in KINDS:
+                theirs = chosen.against.resolve() / ".venv/bin"
+                pairs = [
+                    (workers.rate(ours, kind, chosen.slots), workers.rate(theirs, kind, chosen.slots)) for _ in rounds
+                ]
+                rows.append(compared(f"{kind.name}, {chosen.slots} at a time", pairs, NOISE))
     show("workers", rows, as_json=chosen.json)
 
 

@@ -150,7 +150,8 @@ def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
     commit = API[ApiKey.OFFSET_COMMIT].request
     committed_topics = build(commit, 8, ("topics", "partitions"), 1).topics
     for start in range(0, groups, 500):
-        client, names = ClientConnection("bench"), (f"n{number}" for number in range(start, min(start + 500, groups)))
+        client = ClientConnection("bench")
+        names = (f"n{number}" for number in range(start, min(start + 500, groups)))
         target.kafka(
             client,
             b"".join(frame(client, ApiKey.OFFSET_COMMIT, 8, commit(name, topics=committed_topics)) for name in names),

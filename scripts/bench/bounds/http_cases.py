@@ -50,7 +50,9 @@ class HttpCase(NamedTuple):
 def lists_of(content: Content | None) -> dict[tuple[str, ...], inspect.ListType]:
     """Return the lists of a body or an answer, by the names that lead to them."""
     kinds = by_media_type(content).values()
-    members = [member for kind in kinds for member in (get_args(kind) if isinstance(kind, UnionType) else [kind])]
+    members: list[Any] = []
+    for kind in kinds:
+        members += get_args(kind) if isinstance(kind, UnionType) else [kind]
     return {path: found for member in members for path, found in _lists(inspect.type_info(member), ())}
 
 

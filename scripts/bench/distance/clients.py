@@ -117,7 +117,8 @@ def measure_bulk(options: argparse.Namespace, count: int = BULK_RECORDS) -> Tabl
             both = dict.fromkeys([*peers.values(), *peers])
             outcomes = dict(zip(both, threads.map(partial(_run, site, LONG, partitions, count), both), strict=True))
             for transfer, peer in peers.items():
-                own, other = outcomes[transfer], outcomes[peer]
+                own = outcomes[transfer]
+                other = outcomes[peer]
                 ratio = other.seconds / own.seconds
                 row = {"transfer": transfer.name, "partitions": WIDE if peer is KEYED else partitions}
                 row |= {"MB/s": size_mb / own.seconds, "confluent-kafka MB/s": size_mb / other.seconds, "ratio": ratio}

@@ -137,7 +137,9 @@ def _choose_nodes(checkout: Path | None, *, is_compiled: bool) -> str:
 def main() -> None:
     options = parser(__doc__ or "")
     usual = Setup()
-    options.add_argument("--only", nargs="+", choices=FLOODS, default=[*FLOODS], metavar="FLOOD", help="floods to run")
+    options.add_argument(
+        "--only", nargs="+", choices=FLOODS, default=list(FLOODS), metavar="FLOOD", help="floods to run"
+    )
     options.add_argument("--seconds", type=float, default=usual.seconds, help="the length of each flood")
     options.add_argument("--cores", type=float, default=usual.cores, help="the limit of each node")
     options.add_argument("--times", type=float, default=usual.times, help="the demand, relative to the capacity")
@@ -149,7 +151,9 @@ def main() -> None:
     if not (chosen.seconds > 0 and chosen.times > 0 and chosen.cores >= 0.01):
         options.error("--seconds and --times must be above 0, and --cores at least 0.01")
     kraft = _choose_nodes(chosen.checkout, is_compiled=not chosen.uncompiled)
-    setup = Setup(chosen.seconds, usual.capacity_s, chosen.cores, chosen.times, kraft, chosen.directory, (*chosen.set,))
+    setup = Setup(
+        chosen.seconds, usual.capacity_s, chosen.cores, chosen.times, kraft, chosen.directory, tuple(chosen.set)
+    )
     signal.signal(
         signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT)
     )  # so that nodes and cgroups are removed

@@ -193,5 +193,5 @@ def _fill(http_port: int, records: int) -> None:
     now_ms = time.time_ns() // 1_000_000
     batch = bytes(build_batch([(None, b'{"order":%d,"item":"green tea"}' % n, (), now_ms) for n in range(100)]))
     with Connection(HOST, http_port) as connection:
-        for partition in [*range(PARTITIONS)] * (records // 10_000):
+        for partition in list(range(PARTITIONS)) * (records // 10_000):
             expect(connection.ask(produce_batches(TOPIC, partition, batch * 100, acks="all")), 200)

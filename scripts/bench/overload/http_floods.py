@@ -181,7 +181,9 @@ class Workers(Flood):
         with self._http_link(number) as link:
             while True:
                 response = await self._attempt(link, acquire, timeout_s=10)
-                for job in json.loads(response.body)["records"] if response else ():
+                if not response:
+                    continue
+                for job in json.loads(response.body)["records"]:
                     self.tally.useful += 1
                     if await self._acknowledge(link, "renew", job["receipt"]):
                         job_s = LONG_JOB_S if self._chance.random() < long_share else 0

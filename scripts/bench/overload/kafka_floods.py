@@ -76,7 +76,8 @@ class Leaders:
         try:
             with suppress(OSError), self._links[0] as link:
                 response = await link.ask(ApiKey.METADATA, self._request, MetadataResponse, timeout_s=5)
-                ports, (topic,) = {broker.node_id: broker.port for broker in response.brokers}, response.topics
+                ports = {broker.node_id: broker.port for broker in response.brokers}
+                (topic,) = response.topics
                 self.topic_id = topic.topic_id
                 self.ports |= {p.partition_index: ports[p.leader_id] for p in topic.partitions if p.leader_id in ports}
         finally:
@@ -197,7 +198,9 @@ class Producers(KafkaFlood):
         while True:
             data += await link.receive()
             count = len(data) // PRODUCE_RESPONSE.size
-            whole, data = data[: count * PRODUCE_RESPONSE.size], data[count * PRODUCE_RESPONSE.size :]
+            whole_bytes = count * PRODUCE_RESPONSE.size
+            whole = data[:whole_bytes]
+            data = data[whole_bytes:]
             for number, error in PRODUCE_RESPONSE.iter_unpack(whole):
                 if error:
                     return ErrorCode(error).name

@@ -207,7 +207,10 @@ class HttpLink(Link):
         length = head.partition(b"\r\ncontent-length:")[2].partition(b"\r")[0]
         left_bytes = int(length or 0) - len(body)
         is_chunked = b"\r\ntransfer-encoding: chunked" in head
-        while not body.endswith(LAST_CHUNK) if is_chunked else left_bytes > 0:
+        while True:
+            is_complete = body.endswith(LAST_CHUNK) if is_chunked else left_bytes <= 0
+            if is_complete:
+                break
             data = await self.receive()
             left_bytes -= len(data)
             body = body + data if keeps_body else body[-KEPT_BYTES:] + data[-KEPT_BYTES:]

@@ -92,9 +92,11 @@ def run_trial(kind: type[Flood], setup: Setup, logs: Path | None = None) -> Resu
             for node in made.nodes:
                 if not node.is_running():
                     print(f"bench: node {node.node_id} has died; --logs keeps its log", file=sys.stderr)
-                for log in node.directory.glob("kraft.log*") if logs else ():
-                    (folder := Path(logs or "", node.directory.name)).mkdir(parents=True, exist_ok=True)
-                    shutil.copy(log, folder)
+                if logs:
+                    for log in node.directory.glob("kraft.log*"):
+                        folder = Path(logs, node.directory.name)
+                        folder.mkdir(parents=True, exist_ok=True)
+                        shutil.copy(log, folder)
 
 
 @contextmanager

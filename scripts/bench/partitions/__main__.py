@@ -116,7 +116,10 @@ def parse() -> argparse.Namespace:
     options.add_argument("--seconds", type=float, default=5, help="of each run (default: 5)")
     chosen = options.parse_args()
     words = chosen.rows.split(",") if chosen.rows else PYTHON_ROWS
-    chosen.names = list(dict.fromkeys(name for word in words for name in (JAVA_ROWS if word == "java" else [word])))
+    names: list[str] = []
+    for word in words:
+        names += JAVA_ROWS if word == "java" else [word]
+    chosen.names = list(dict.fromkeys(names))
     if unknown := [name for name in chosen.names if name not in ROWS]:
         options.error(f"there is no row {unknown[0]!r}: choose from {', '.join(ROWS)}")
     if chosen.against and not (chosen.against / ".venv/bin/kraft").is_file():

@@ -66,7 +66,8 @@ class GatheringClient:
             connection = KafkaConnection(*address)
             self._selector.register(connection.socket, selectors.EVENT_READ, connection)
             self._partitions += [(partition, connection) for partition in partitions]
-            self._waiting[connection], self._sent[connection] = [], deque()
+            self._waiting[connection] = []
+            self._sent[connection] = deque()
 
     def write(self, due_s: float) -> None:
         partition, connection = self._choice(self._partitions)

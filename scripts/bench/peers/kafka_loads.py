@@ -60,7 +60,8 @@ def batch_of(records: int, value_bytes: int) -> bytes:
 
 def compressed_batch_of(records: int, value_bytes: int, compression: Compression) -> bytes:
     """Return a batch of values that compress about as well as JSON documents do."""
-    chance, now_ms = random.Random(0), time.time_ns() // 1_000_000  # noqa: S311 - the same bytes in every run
+    chance = random.Random(0)  # noqa: S311 - the same bytes in every run
+    now_ms = time.time_ns() // 1_000_000
 
     def document() -> bytes:
         fields = (b'"%b":%d,' % (chance.choice(FIELD_NAMES), chance.randrange(10_000)) for _ in range(value_bytes // 8))

@@ -51,7 +51,8 @@ def kraft(folder: Path, *, nodes: int, checkout: Path | None = None) -> Iterator
 def kraft_with_tls(folder: Path, *, checkout: Path | None = None) -> Iterator[Server]:
     """Start one node that has a second Kafka listener, with TLS."""
     settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}"]
-    (authority, chain), (tls_port,) = _write_certificates(folder), free_ports(1)
+    authority, chain = _write_certificates(folder)
+    (tls_port,) = free_ports(1)
     with cluster(directory=str(folder), settings=settings, kraft=_command(checkout)) as made:
         file = made.nodes[0].directory / "server.properties"
         port = kafka_port(made.nodes[0].directory)
@@ -68,7 +69,9 @@ def kraft_with_tls(folder: Path, *, checkout: Path | None = None) -> Iterator[Se
 @contextmanager
 def kafka_with_tls(folder: Path) -> Iterator[Server]:
     """Start one node of Kafka that has a second listener, with TLS."""
-    (authority, chain), (node_folder,), (tls_port,) = _write_certificates(folder), _formatted(folder, 1), free_ports(1)
+    authority, chain = _write_certificates(folder)
+    (node_folder,) = _formatted(folder, 1)
+    (tls_port,) = free_ports(1)
     file = node_folder / "server.properties"
     text = file.read_text(encoding="utf-8")
     text = re.sub(r"(?m)^(advertised\.)?listeners=.*", rf"\g<0>,SSL://127.0.0.1:{tls_port}", text)

@@ -141,9 +141,11 @@ def write_to_waiting_readers(server: Server, topic: str, batch: bytes, *, second
             for reader in readers:
                 reader.sendall(fetch)
             time.sleep(WAITING_S)
-            began_s, end_offset = time.perf_counter(), write()
+            began_s = time.perf_counter()
+            end_offset = write()
             if any(len(_receive_frame(reader, space)) <= len(batch) for reader in readers):
                 fail(f"{server.name} has answered a fetch without the batch")
             took_s.append(time.perf_counter() - began_s)
-        cpu_s, fetches = server.exact_cpu_seconds() - cpu_s, READERS * len(took_s)
+        cpu_s = server.exact_cpu_seconds() - cpu_s
+        fetches = READERS * len(took_s)
     return ManyReaders(1000 * statistics.median(took_s), 1e6 * cpu_s / fetches, fetches)

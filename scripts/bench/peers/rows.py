@@ -93,9 +93,10 @@ def by_default(servers: Servers, *, producers: int) -> Row:
         load = partial(kafka_loads.produce, server, topic, batch, records=1, acks=-1, in_flight=IN_FLIGHT)
         run = _per_s(partial(side_by_side, load, producers), 16 * KIB)
         sides.append(Side(server=server, run=run, syncs=server.name == "Kraft"))
-    for server in servers.others("C loop") if producers == 1 else ():  # it serves one connection
-        load = partial(c_loop.write, server, batch, records=1, in_flight=IN_FLIGHT, syncs=True)
-        sides.append(Side(server=server, run=_per_s(load, 16 * KIB), syncs=True))
+    if producers == 1:  # the C loop serves one connection
+        for server in servers.others("C loop"):
+            load = partial(c_loop.write, server, batch, records=1, in_flight=IN_FLIGHT, syncs=True)
+            sides.append(Side(server=server, run=_per_s(load, 16 * KIB), syncs=True))
     return Row(title=f"write, requests of 16 KiB, {_defaults_text(producers)}", unit="MB/s", sides=sides)
 
 
@@ -290,7 +291,7 @@ def jobs(servers: Servers) -> Row:
     queues: list[queue_loads.JobQueue] = [queue_loads.ShareQueue(server, "jobs") for server in servers.kafka_protocol()]
     queues += map(queue_loads.RabbitQueue, servers.others("RabbitMQ"))
     queues += map(queue_loads.NatsQueue, servers.others("NATS"))
-    return Row(title="jobs of 100 bytes, 20 workers that hold 50 each", unit="/s", sides=[*map(_queue_side, queues)])
+    return Row(title="jobs of 100 bytes, 20 workers that hold 50 each", unit="/s", sides=list(map(_queue_side, queues)))
 
 
 def http_jobs(servers: Servers) -> Row:
@@ -370,14 +371,15 @@ def keyed(servers: Servers, *, partitions: int, by_java: bool, per_s: int | None
     if java is not None:
         servers.of_row.callback(java.close_producers)
     has_line = len(both) > 1 and (java is not None or not by_java)
-    for server, topic in zip(both, servers.keyed_topics(partitions), strict=True) if has_line else ():
-        if java is not None:
-            write = partial(java.write, server.port, topic)
-        else:
-            client = LibraryClient(server.port, topic)
-            servers.of_row.callback(client.close)
-            write = partial(keyed_loads.write_by_library, client)
-        sides.append(Side(server=server, run=partial(measure, write), syncs=server.name == "Kraft"))
+    if has_line:
+        for server, topic in zip(both, servers.keyed_topics(partitions), strict=True):
+            if java is not None:
+                write = partial(java.write, server.port, topic)
+            else:
+                client = LibraryClient(server.port, topic)
+                servers.of_row.callback(client.close)
+                write = partial(keyed_loads.write_by_library, client)
+            sides.append(Side(server=server, run=partial(measure, write), syncs=server.name == "Kraft"))
     figure = f"p50 of {per_s:,} keyed records a second" if per_s else "highest rate of keyed records"
     title = f"three nodes: {figure}, {partitions:,} partitions, {'Java' if by_java else 'librdkafka'}, `acks=all`"
     return Row(title=title, unit="ms" if per_s else "/s", sides=sides, lower_is_better=bool(per_s))

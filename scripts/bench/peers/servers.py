@@ -45,7 +45,7 @@ class Servers:
 
         `wanted` has the names of those `SERVERS` that may be started.
         """
-        self._unwanted = {*SERVERS} - {*wanted}
+        self._unwanted = set(SERVERS) - set(wanted)
         self.against = against
         self.folder = folder
         self.nodes = nodes

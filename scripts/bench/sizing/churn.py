@@ -47,18 +47,22 @@ def churn(made: Cluster) -> Iterator[Figure]:
     with ThreadPoolExecutor(8) as threads, _connect(made) as admin:
         tenants: list[ExitStack] = []
         for period in range(1, PERIODS + 1):
-            peak_bytes, end_s = 0, time.monotonic() + PERIOD_S
+            peak_bytes = 0
+            end_s = time.monotonic() + PERIOD_S
             while (began_s := time.monotonic()) < end_s:
-                leaving, tenants = tenants, list(threads.map(partial(_move_in, made), _names(rounds_count)))
+                leaving = tenants
+                tenants = list(threads.map(partial(_move_in, made), _names(rounds_count)))
                 peak_bytes = max(peak_bytes, made.nodes[0].rss_bytes())
                 list(threads.map(ExitStack.close, leaving))
-                for name in _names(rounds_count - QUEUE_ROUNDS) if rounds_count >= QUEUE_ROUNDS else ():
-                    admin.api.delete_share_group(f"{name}-queue")
-                    admin.api.delete_topic(f"dlq.{name}-queue")
+                if rounds_count >= QUEUE_ROUNDS:
+                    for name in _names(rounds_count - QUEUE_ROUNDS):
+                        admin.api.delete_share_group(f"{name}-queue")
+                        admin.api.delete_topic(f"dlq.{name}-queue")
                 rounds_count += 1
                 time.sleep(max(0, began_s + ROUND_S - time.monotonic()))
             peaks_bytes.append(peak_bytes)
-            tenants_count, minutes = rounds_count * TENANTS, period * PERIOD_S // 60
+            tenants_count = rounds_count * TENANTS
+            minutes = period * PERIOD_S // 60
             yield f"MiB at the peak up to minute {minutes}, after {tenants_count:,} tenants", peak_bytes / MIB
         list(threads.map(ExitStack.close, tenants))
     assert max(peaks_bytes[-2:]) <= GROWTH_MAX * max(peaks_bytes[:-2]), "the memory has not levelled off"

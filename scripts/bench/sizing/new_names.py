@@ -72,7 +72,7 @@ def kafka_rounds(made: Cluster, api_key: ApiKey, version: int, request_for: Call
                 if not coordinator.error_code:
                     links[coordinator.node_id].send(api_key, version, request_for(coordinator.key))
             codes = [code for link in links.values() for code in _codes(link)]
-            assert {*codes} <= {ErrorCode.NONE, ErrorCode.POLICY_VIOLATION, *_RETRIED}, codes
+            assert set(codes) <= {ErrorCode.NONE, ErrorCode.POLICY_VIOLATION, *_RETRIED}, codes
             if codes.count(ErrorCode.POLICY_VIOLATION) == AT_ONCE:
                 return
             if stored_count := codes.count(ErrorCode.NONE):

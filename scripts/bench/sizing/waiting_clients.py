@@ -45,7 +45,7 @@ def slow_downloads(made: LimitedCluster) -> Iterator[Figure]:
         kafka_port(node): b"".join(ClientConnection("far").send(ApiKey.FETCH, 12, _fetch_of("far"))[1]),
     }
     with ExitStack() as stack:
-        downloads = [_download_slowly(stack, port, request) for port, request in [*requests.items()] * count]
+        downloads = [_download_slowly(stack, port, request) for port, request in list(requests.items()) * count]
         with node.connect() as connection:
             assert connection.get(f"{TOPICS}/near/partitions/0/records?offset=0").status == 200
         with KafkaConnection("127.0.0.1", kafka_port(node)) as consumer:
@@ -88,7 +88,8 @@ def _download_slowly(stack: ExitStack, port: int, request: bytes) -> threading.T
 def https_streams(made: LimitedCluster) -> Iterator[Figure]:
     """Let each connection upload and download a snapshot, which fills its buffers, and then wait as a stream."""
     raise_open_files_limit()
-    (port,), pem_file = free_ports(1), made.directory / "https.pem"
+    (port,) = free_ports(1)
+    pem_file = made.directory / "https.pem"
     pem_file.write_bytes(b"".join(Authority.create("bench").certify_node(1, ["127.0.0.1"])))
     listeners = f"http://127.0.0.1:{made.nodes[0].port},https://127.0.0.1:{port}"
     made.restart_with({"http.listeners": listeners, "http.ssl.certificate": pem_file, "http.ssl.key": pem_file})

@@ -57,7 +57,9 @@ def main(step: str, replicas: int) -> str | None:
     if leaving and (reason := drain(leaving)) is not None:
         outcome = "No node was stopped." if step == "drain" else "Repeat the upgrade to unregister them."
         return f"Nodes {leaving} can't leave the cluster: {reason}. {outcome}"
-    for broker_id in leaving if step == "remove" else ():
+    if step != "remove":
+        return None
+    for broker_id in leaving:
         if not kraft("broker", "remove", broker_id, "--timeout", STOP_S):
             return f"Node {broker_id} is drained, but still registered. Repeat the upgrade when its pod is gone."
     return None
