@@ -80,11 +80,11 @@ def best_standing(survivors: Iterable[Standing]) -> Standing:
     wins (Raft 5.4.1). In a tie, a node that may vote is preferred, and then the smallest node id.
     """
     survivors = list(survivors)
-    latest = max(survivors, key=lambda one: (one.commit_index, one.term_ends[0]))
+    latest = max(survivors, key=lambda survivor: (survivor.commit_index, survivor.term_ends[0]))
     index = latest.commit_index
     term = latest.term_at(latest.commit_index)
-    complete = (one for one in survivors if one.commit_index == index or one.term_at(index) == term)
-    return max(complete, key=lambda one: (one.term_ends[-1], one.may_vote, -one.node_id))
+    complete = (survivor for survivor in survivors if survivor.commit_index == index or survivor.term_at(index) == term)
+    return max(complete, key=lambda survivor: (survivor.term_ends[-1], survivor.may_vote, -survivor.node_id))
 
 
 def whole_log_of(core: "Core") -> WholeLog:

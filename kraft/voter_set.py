@@ -92,7 +92,7 @@ class VoterSet(Struct, frozen=True, array_like=True):
 
     def changed(self, node_id: int, record: VoterRecord | None) -> dict[int, VoterRecord]:
         """Return a copy of the members in which `node_id` has this record, or is removed if `record` is None."""
-        others = {one: kept for one, kept in self.members.items() if one != node_id}
+        others = {member_id: kept for member_id, kept in self.members.items() if member_id != node_id}
         return others if record is None else dict(sorted({**others, node_id: record}.items()))
 
     def encode(self) -> bytes:

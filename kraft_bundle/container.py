@@ -48,7 +48,7 @@ def _settings() -> "ContainerSettings":
     from broker.configuration.from_kafka.container_settings import container_settings  # noqa: PLC0415 - as above
 
     in_file = read_config_file(MOUNTED_SETTINGS) if MOUNTED_SETTINGS.exists() else []
-    return container_settings(os.environ, {one.key: one.value for one in in_file}, socket.gethostname())
+    return container_settings(os.environ, {setting.key: setting.value for setting in in_file}, socket.gethostname())
 
 
 def _run(settings: "ContainerSettings") -> NoReturn:

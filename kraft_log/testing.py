@@ -90,7 +90,7 @@ class Cluster:
 
     def __init__(self, process: "subprocess.Popen[str]", description: Mapping[str, Any]) -> None:
         """Do not create a cluster yourself, but call `cluster` or use the fixture `kraft_cluster`."""
-        self.nodes = tuple(Node(one["node_id"], one["kafka"], one["http"]) for one in description["nodes"])
+        self.nodes = tuple(Node(node["node_id"], node["kafka"], node["http"]) for node in description["nodes"])
         self.bootstrap_servers = description["bootstrap_servers"]
         self.http_url = description["http_url"]
         self.http_servers = ",".join(node.http_url.removeprefix("http://") for node in self.nodes)
@@ -330,8 +330,8 @@ _open: Final[list[Cluster]] = []
 
 
 def _release_inputs() -> None:
-    for one in _open:
-        one._release_input()  # noqa: SLF001 - not for tests to call
+    for open_cluster in _open:
+        open_cluster._release_input()  # noqa: SLF001 - not for tests to call
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork
@@ -340,8 +340,8 @@ if hasattr(os, "register_at_fork"):  # Windows has no fork
 
 def mend_all() -> None:
     """Undo the faults of all clusters that this process has started."""
-    for one in _open:
-        one.mend()
+    for open_cluster in _open:
+        open_cluster.mend()
 
 
 def _start(nodes: int, settings: Mapping[str, Setting]) -> Cluster:

@@ -96,7 +96,7 @@ def plan_balance(partitions: Sequence[PartitionLoad], brokers: Mapping[int, Brok
     if not any(old > TOLERANCE and old - new > PROGRESS_MIN for old, new in distances):
         after = before
         moves = []
-    hot = [one for one in partitions if planner.traffic.excess(one.leader_bytes_per_s) > TOLERANCE]
+    hot = [partition for partition in partitions if planner.traffic.excess(partition.leader_bytes_per_s) > TOLERANCE]
     return BalancePlan(moves, before, after, planner.is_balanced(after), hot)
 
 
@@ -166,7 +166,9 @@ class _Draft:
 class _Planner:
     def __init__(self, partitions: Sequence[PartitionLoad], brokers: Mapping[int, BrokerSpace]) -> None:
         self._brokers = brokers
-        self._space = {one.disk: one.space_bytes for one in sorted(brokers.values(), key=lambda one: -one.space_bytes)}
+        self._space = {
+            space.disk: space.space_bytes for space in sorted(brokers.values(), key=lambda space: -space.space_bytes)
+        }
         self._drafts = sorted(map(_Draft.of, partitions), key=lambda draft: -draft.leading)
         self._held: dict[int, dict[_Draft, None]] = {broker: {} for broker in brokers}
         for draft in self._drafts:
@@ -175,16 +177,16 @@ class _Planner:
         self.traffic = _Measure(
             {broker: sum(draft.traffic_at(broker) for draft in held) for broker, held in self._held.items()},
             quiet=QUIET.bytes_per_s,
-            largest=max((draft.traffic_at(one) for draft in self._drafts for one in draft.replicas), default=0),
+            largest=max((draft.traffic_at(broker) for draft in self._drafts for broker in draft.replicas), default=0),
         )
         self.disk = _Measure(
             {broker: sum(draft.load.size_bytes for draft in held) for broker, held in self._held.items()},
             quiet=QUIET.size_bytes,
-            largest=max((one.size_bytes for one in partitions), default=0),
+            largest=max((partition.size_bytes for partition in partitions), default=0),
         )
         self._replica_share = len(brokers) / max(len(brokers), sum(map(len, self._held.values())))
         """The share of an average replica in a broker's load."""
-        locations = {broker: one.location for broker, one in brokers.items()}
+        locations = {broker: space.location for broker, space in brokers.items()}
         self._neighbours = (
             {broker: {b for b in brokers if locations[b].rack == own.rack} for broker, own in locations.items()},
             {broker: {b for b in brokers if locations[b] == own} for broker, own in locations.items()},
@@ -192,7 +194,7 @@ class _Planner:
         """For each broker, the brokers of its rack, and those of its machine."""
 
     def loads(self) -> dict[int, Load]:
-        return {one: Load(max(0, self.traffic.loads[one]), self.disk.loads[one]) for one in self._brokers}
+        return {broker: Load(max(0, self.traffic.loads[broker]), self.disk.loads[broker]) for broker in self._brokers}
 
     def distances(self, loads: Mapping[int, Load]) -> Iterator[float]:
         for load in loads.values():
@@ -203,7 +205,9 @@ class _Planner:
         return max(self.distances(loads)) <= TOLERANCE
 
     def moves(self) -> list[Move]:
-        moves = (Move(one.load.topic, one.load.partition, one.load.replicas, one.replicas) for one in self._drafts)
+        moves = (
+            Move(draft.load.topic, draft.load.partition, draft.load.replicas, draft.replicas) for draft in self._drafts
+        )
         return sorted(move for move in moves if move.copied or move.replicas[0] != move.before[0])
 
     def _gain_min(self, slope: float) -> float:
@@ -221,7 +225,7 @@ class _Planner:
                 slope = traffic.slope(leader, idlest)
                 if slope and traffic.gain(leader, idlest, draft.leading) > self._gain_min(slope):
                     traffic.shift(leader, idlest, draft.leading)
-                    draft.replicas = (idlest, *(one for one in draft.replicas if one != idlest))
+                    draft.replicas = (idlest, *(replica for replica in draft.replicas if replica != idlest))
                     has_moved = True
 
     def move_replicas(self) -> bool:
@@ -285,10 +289,14 @@ class _Planner:
             there = neighbours[receiver] - {donor}
             here = neighbours[donor] - {donor}
             if there and receiver not in here:
-                drafts = [one for one in drafts if there.isdisjoint(one.replicas) or not here.isdisjoint(one.replicas)]
+                drafts = [
+                    draft for draft in drafts if there.isdisjoint(draft.replicas) or not here.isdisjoint(draft.replicas)
+                ]
         traffic = self.traffic.gain_per_byte(donor, receiver)
         disk = self.disk.gain_per_byte(donor, receiver)
-        return [one for one in drafts if one.traffic_at(donor) * traffic + one.load.size_bytes * disk > gain_min]
+        return [
+            draft for draft in drafts if draft.traffic_at(donor) * traffic + draft.load.size_bytes * disk > gain_min
+        ]
 
     def _move(self, draft: _Draft, donor: int, receiver: int) -> None:
         self.traffic.shift(donor, receiver, draft.traffic_at(donor))
@@ -299,4 +307,4 @@ class _Planner:
         self._held[receiver][draft] = self._held[donor].pop(draft)
         if donor in draft.rack_reads:
             draft.rack_reads[receiver] = draft.rack_reads.pop(donor)
-        draft.replicas = tuple(receiver if one == donor else one for one in draft.replicas)
+        draft.replicas = tuple(receiver if replica == donor else replica for replica in draft.replicas)

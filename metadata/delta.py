@@ -123,4 +123,6 @@ def _all_indexes(topic: Topic) -> Indexes:
 def _changed_indexes(old: Topic, new: Topic) -> Indexes:
     appended = range(len(old.partitions), len(new.partitions))
     pairs = enumerate(zip(old.partitions, new.partitions, strict=False))
-    return frozenset(appended).union(index for index, (one, other) in pairs if one is not other and one != other)
+    return frozenset(appended).union(
+        index for index, (before, after) in pairs if before is not after and before != after
+    )

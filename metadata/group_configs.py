@@ -178,7 +178,7 @@ def validate(name: str, text: str) -> str:
     elif name == SHARE_DELAYS and value:
         parts = [part.strip() for part in value.split(",")]
         if len(parts) <= DELAYS_MAX and all(
-            re.fullmatch("[0-9]{1,8}", one) and int(one) <= WAIT_MS_MAX for one in parts
+            re.fullmatch("[0-9]{1,8}", part) and int(part) <= WAIT_MS_MAX for part in parts
         ):
             return ",".join(str(int(part)) for part in parts)
         allowed = f"up to {DELAYS_MAX} whole numbers from 0 to {WAIT_MS_MAX} with commas, or empty"

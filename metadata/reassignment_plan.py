@@ -194,7 +194,7 @@ def _widen(
     widest = Spread(min(len(replicas), there.racks), min(len(replicas), there.machines))
     while spread_of(replicas, locations) < widest:
         # Drop the replica that adds least to the spread, and the last of them if several add equally little.
-        others = [[one for one in replicas if one != replica] for replica in reversed(replicas)]
+        others = [[other for other in replicas if other != replica] for replica in reversed(replicas)]
         rest = max(others, key=lambda kept: spread_of(kept, locations))
         chosen = least_loaded(brokers, rest, held, load, locations, crowded=crowded)
         (dropped,) = {*replicas} - {*rest}

@@ -49,7 +49,7 @@ def _in_words(key: str, value: str) -> str:
         return repr(value)
     if int(value) < 0:
         return "no limit"
-    size, unit = next((one for one in _UNITS[key] if one[0] <= int(value)), _UNITS[key][-1])
+    size, unit = next((sized_unit for sized_unit in _UNITS[key] if sized_unit[0] <= int(value)), _UNITS[key][-1])
     return counted(round(int(value) / size, 1), unit)
 
 

@@ -114,7 +114,7 @@ def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> Regis
     for version_key in versions:
         if is_wanted(version_key[0]):
             _take(version_key, versions, schemas, taken)
-    settings = [one for one in copy.settings if one.subject and is_wanted(one.subject)]
+    settings = [setting for setting in copy.settings if setting.subject and is_wanted(setting.subject)]
     selected = RegistryCopy(settings=settings, highest_id=copy.highest_id)
     selected.add(taken.values())
     return selected
@@ -159,11 +159,13 @@ def in_order_of_use(copy: RegistryCopy) -> list[StoredSchema]:
     if len(schemas) < len(copy.schemas) or len(ids) < len(copy.versions):
         raise invalid_schema("the import has an id or a version twice")
     uses = {
-        schema_id: [ids[at] for one in schema.source.references if (at := (one.subject, one.version)) in ids]
+        schema_id: [
+            ids[at] for reference in schema.source.references if (at := (reference.subject, reference.version)) in ids
+        ]
         for schema_id, schema in schemas.items()
     }
     try:
-        return [schemas[one] for one in TopologicalSorter(uses).static_order() if one in schemas]
+        return [schemas[schema_id] for schema_id in TopologicalSorter(uses).static_order() if schema_id in schemas]
     except CycleError as cycle:
         raise invalid_schema(f"the schemas {cycle.args[1][:10]} refer to each other in a circle") from None
 

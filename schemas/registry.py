@@ -219,7 +219,10 @@ class Registry:
     def schema(self, key: SchemaKey) -> StoredSchema | None:
         """Return the schema with this id or GUID. Return None if it is unknown, or if no version has it."""
         ids: Iterable[int] = (key,) if isinstance(key, int) else sorted(self._ids_by_guid.get(key, ()))
-        return next((self.schemas[one] for one in ids if one in self._uses and one in self.schemas), None)
+        return next(
+            (self.schemas[schema_id] for schema_id in ids if schema_id in self._uses and schema_id in self.schemas),
+            None,
+        )
 
     def schema_of(self, version: StoredVersion) -> StoredSchema:
         """Return the schema of a version. Raise SCHEMA_NOT_FOUND if the schema was lost through damage to the log."""
@@ -250,7 +253,9 @@ class Registry:
         while waiting:
             for subject, numbers in self._uses.get(waiting.pop(), {}).items():
                 subjects.add(subject)
-                referrers = {one for number in numbers for one in self._referrers.get((subject, number), ())} - seen
+                referrers = {
+                    referrer for number in numbers for referrer in self._referrers.get((subject, number), ())
+                } - seen
                 seen |= referrers
                 waiting += referrers
         return subjects
@@ -293,11 +298,11 @@ def definition_of(source: SchemaSource, find: Callable[[SchemaReference], Schema
             waiting += other.references
     files: list[SchemaFile] = []
 
-    def add(name: str, one: SchemaSource) -> None:
-        for reference in one.references:
+    def add(name: str, file_source: SchemaSource) -> None:
+        for reference in file_source.references:
             if (used := chosen.pop(reference.name, None)) is not None:
                 add(reference.name, used)
-        files.append(file_of(name, one))
+        files.append(file_of(name, file_source))
 
     add("", source)
     definition = Definition(source.schema_type, tuple(files))

@@ -35,9 +35,9 @@ def _write(source: Source, message: type[Message], expression: str) -> None:
         value = f"{expression}.{field.name}"
         match field.kind:
             case Array(Nested(inner)) if _has_code(inner):
-                one = source.local("one")
-                with source.block(f"for {one} in {value} or ()"):
-                    _write(source, inner, one)
+                element = source.local("one")
+                with source.block(f"for {element} in {value} or ()"):
+                    _write(source, inner, element)
             case Nested(inner) if _has_code(inner):
                 with source.block(f"if {value} is not None"):
                     _write(source, inner, value)

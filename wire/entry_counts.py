@@ -39,9 +39,9 @@ def _write(source: Source, message: type[Message], expression: str) -> None:
             with source.block("if left < 0"):
                 source.line("return True")
             if isinstance(kind.element, Nested) and _lists_of(kind.element.message):
-                one = source.local("one")
-                with source.block(f"for {one} in {entries}"):
-                    _write(source, kind.element.message, one)
+                entry = source.local("one")
+                with source.block(f"for {entry} in {entries}"):
+                    _write(source, kind.element.message, entry)
 
 
 def _lists_of(message: type[Message]) -> list[tuple[str, Array]]:

@@ -75,7 +75,10 @@ def _run_of_markers() -> re.Pattern[bytes]:
     """Return a pattern for any number of markers. It passes them ten times as fast as a loop in Python."""
     before = ATTRIBUTES_AT + 1 - LENGTH_END  # the bytes between the length and the attributes' low byte
     control = re.escape(bytes(low for low in range(256) if low & CONTROL_BIT))
-    forms = (re.escape(one.to_bytes(4)) + b".{%d}[%b].{%d}" % (before, control, one - before - 1) for one in _LENGTHS)
+    forms = (
+        re.escape(length.to_bytes(4)) + b".{%d}[%b].{%d}" % (before, control, length - before - 1)
+        for length in _LENGTHS
+    )
     return re.compile(b"(?:.{%d}(?:%b))*" % (LENGTH_AT, b"|".join(forms)), re.DOTALL)
 
 

@@ -219,7 +219,7 @@ def _field(info: structs.FieldInfo, hint: object) -> Field:
     present = _word(words, Present) or Present(0, EVER)
     nullable_from = EVER + 1
     if get_origin(base) in {Union, UnionType} and NoneType in get_args(base) and not _has_kind(words):
-        rest = [one for one in get_args(base) if one is not NoneType]
+        rest = [member for member in get_args(base) if member is not NoneType]
         narrowed = _word(words, NullableFrom)
         nullable_from = narrowed.version if narrowed else 0
         base, more = _unwrap(Union[tuple(rest)])  # noqa: UP007 - the members are known only here

@@ -169,7 +169,7 @@ def lineage_conflict(hello: Hello, *, own: Hello) -> str | None:
     if own.lineage is None or hello.lineage is None or not own.lineage.conflicts_with(hello.lineage):
         return None
     (older, older_id), (newer, newer_id) = sorted(
-        (one.lineage.generation, one.node_id) for one in (own, hello) if one.lineage
+        (side.lineage.generation, side.node_id) for side in (own, hello) if side.lineage
     )
     if older == newer:
         return f"nodes {older_id} and {newer_id} are of two quorums that were formed or recovered apart"

@@ -56,7 +56,9 @@ def is_certificate_at(certificate: Mapping[str, Any] | None, node_id: int, host:
         address = ipaddress.ip_address(host)
     except ValueError:
         name, (_, _, domain) = host.lower(), host.lower().partition(".")
-        return any(one.lower() in (name, f"*.{domain}" if domain else name) for one in names_of(certificate))
+        return any(
+            certified.lower() in (name, f"*.{domain}" if domain else name) for certified in names_of(certificate)
+        )
     found = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "IP Address"]
     return address in map(ipaddress.ip_address, found)
 

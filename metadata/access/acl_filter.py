@@ -147,7 +147,7 @@ def _code(kind: type[_Code], what: str, code: int) -> _Code:
     try:
         return kind(code)
     except ValueError:
-        names = ", ".join(f"{one.name} ({one.value})" for one in kind)
+        names = ", ".join(f"{member.name} ({member.value})" for member in kind)
         raise _invalid(f"{code} is no {what} for this: use one of {names}") from None
 
 

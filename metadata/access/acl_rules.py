@@ -22,7 +22,9 @@ _ALSO_ALLOWED_BY: Final = {
     Operation.DESCRIBE: {Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER},
     Operation.DESCRIBE_CONFIGS: {Operation.ALTER_CONFIGS},
 }
-ALLOWED_BY: Final = {one: {one, Operation.ALL} | _ALSO_ALLOWED_BY.get(one, set()) for one in Operation}
+ALLOWED_BY: Final = {
+    operation: {operation, Operation.ALL} | _ALSO_ALLOWED_BY.get(operation, set()) for operation in Operation
+}
 """For each operation, the operations in an allowing ACL that permit it."""
 
 

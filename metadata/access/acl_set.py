@@ -62,7 +62,7 @@ class AclSet:
         if patterns is None:
             return []
         literals, prefixes, prefix_lengths = patterns
-        found = [literals[one] for one in (name, ANY_NAME) if one in literals]
+        found = [literals[literal] for literal in (name, ANY_NAME) if literal in literals]
         for length in prefix_lengths:
             if length > len(name):
                 break

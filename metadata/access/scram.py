@@ -238,5 +238,5 @@ def _decoded(text: bytes) -> bytes:
         raise ScramError("invalid SCRAM message: not Base64") from None
 
 
-def _xor(one: bytes, other: bytes) -> bytes:
-    return bytes(a ^ b for a, b in zip(one, other, strict=True))
+def _xor(left: bytes, right: bytes) -> bytes:
+    return bytes(a ^ b for a, b in zip(left, right, strict=True))

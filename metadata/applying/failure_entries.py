@@ -54,4 +54,8 @@ def without_past_crashes(image: Image) -> Image:
 
 
 def _has_eligible_replica(image: Image, broker_id: int) -> bool:
-    return any(broker_id in one.eligible_leader_replicas for topic in image.topics.values() for one in topic.partitions)
+    return any(
+        broker_id in partition.eligible_leader_replicas
+        for topic in image.topics.values()
+        for partition in topic.partitions
+    )

@@ -59,9 +59,9 @@ def recover(image: Image, index: int, command: Recover) -> ApplyResult:
         for broker_id, broker in brokers.items()
     }
     topics = {
-        one.topic_id: _recovered_topic(image, one, command.epoch_step)
-        for one in command.topics
-        if one.topic_id in image.topics
+        topic.topic_id: _recovered_topic(image, topic, command.epoch_step)
+        for topic in command.topics
+        if topic.topic_id in image.topics
     }
     after = structs.replace(
         image,

@@ -34,7 +34,11 @@ def mark_broker(image: Image, index: int, command: MarkBroker) -> ApplyResult:
 
 def end_growth(image: Image, index: int, command: EndGrowth) -> ApplyResult:
     topic = image.topics.get(command.topic_id)
-    if topic is None or not topic.grows or any(one.assigned_count < GROWN_REPLICAS for one in topic.partitions):
+    if (
+        topic is None
+        or not topic.grows
+        or any(partition.assigned_count < GROWN_REPLICAS for partition in topic.partitions)
+    ):
         raise RefusedError(ErrorCode.INVALID_REQUEST, "the topic has changed since it was found to have grown")
     after = structs.replace(image, topics={**image.topics, topic.topic_id: structs.replace(topic, grows=UNSET)})
     if command.minimum is None or MIN_IN_SYNC in topic.configs:
@@ -91,7 +95,7 @@ def _racks_to_regain(image: Image, command: ChangePartitions, old: Partition, ne
         return wanted
 
     def count_racks(broker_ids: Iterable[int]) -> int:
-        return len({image.brokers[one].rack for one in broker_ids if one in image.brokers})
+        return len({image.brokers[broker_id].rack for broker_id in broker_ids if broker_id in image.brokers})
 
     # Each replica that a growing partition gains would have gone to a further rack, if all brokers had been there.
     original = old.original_replicas or old.replicas

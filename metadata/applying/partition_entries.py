@@ -70,7 +70,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     return ApplyResult(
         after,
         Delta(
-            changed_brokers=frozenset(b for b, one in after.brokers.items() if one is not image.brokers[b]),
+            changed_brokers=frozenset(b for b, broker in after.brokers.items() if broker is not image.brokers[b]),
             changed_partitions={t: frozenset(indexes) for t, indexes in changed.items()},
             replication_throttle_changed=throttle != image.replication_throttle_bytes_per_s,
         ),

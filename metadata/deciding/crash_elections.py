@@ -49,8 +49,12 @@ class CrashElections:
         for key, candidates in due.items():
             if not logs.keys() >= {*candidates} and now_ms < self._deadlines_ms.get(key, now_ms + 1):
                 continue
-            found = {one: log for one in candidates if (log := logs.get(one, {}).get(key)) and log.is_intact}
-            leader = best_replica(sorted(candidates, key=lambda one: one in context.passed_over), found)
+            found = {
+                broker_id: log
+                for broker_id in candidates
+                if (log := logs.get(broker_id, {}).get(key)) and log.is_intact
+            }
+            leader = best_replica(sorted(candidates, key=lambda broker_id: broker_id in context.passed_over), found)
             if (change := _elect(context, key, leader)) is not None:
                 changes[len(found) > 1].append(change)
         for is_compared, some in changes.items():
@@ -66,8 +70,8 @@ def best_replica(candidates: list[int], logs: Mapping[int, LogEnd]) -> int:
     """Return the first of the candidates with the best log."""
     # An empty log may know no epoch. But all records before its start were committed, so a shorter log lacks some.
     committed_offset = max((log.end_offset for log in logs.values() if not log.size_bytes), default=0)
-    whole = {one: log for one, log in logs.items() if log.end_offset >= committed_offset}
-    return max(candidates, key=lambda one: log_rank(whole.get(one)))
+    whole = {broker_id: log for broker_id, log in logs.items() if log.end_offset >= committed_offset}
+    return max(candidates, key=lambda broker_id: log_rank(whole.get(broker_id)))
 
 
 def _elect(context: DecisionContext, key: Key, leader: int) -> PartitionChange | None:

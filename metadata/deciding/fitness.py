@@ -78,13 +78,18 @@ class Fitness:
         """The brokers whose replication port some other broker does not reach."""
         self.blocked_ids = _blame(self._links, len(in_service))
         """The brokers with the impairment `BLOCKED_LINKS`. If there are any, all others reach each other."""
-        self._failing_ids = {one.broker_id for one in troubles.damage or () if one.failing_paths}
-        self._gaps = {one.broker_id: frozenset(one.partitions) for one in troubles.damage or ()}
-        self._unlisted_ids = {*unheard_ids, *(one for one, keys in self._gaps.items() if len(keys) >= NAMED_MAX)}
+        self._failing_ids = {damage.broker_id for damage in troubles.damage or () if damage.failing_paths}
+        self._gaps = {damage.broker_id: frozenset(damage.partitions) for damage in troubles.damage or ()}
+        self._unlisted_ids = {
+            *unheard_ids,
+            *(broker_id for broker_id, keys in self._gaps.items() if len(keys) >= NAMED_MAX),
+        }
 
     def gap_ids(self, topic_id: UUID, partition: int) -> set[int]:
         """Return the brokers whose replica of the partition has a gap, or may have one (S18)."""
-        return self._unlisted_ids.union(one for one, keys in self._gaps.items() if (topic_id, partition) in keys)
+        return self._unlisted_ids.union(
+            broker_id for broker_id, keys in self._gaps.items() if (topic_id, partition) in keys
+        )
 
     @property
     def passed_over(self) -> set[int]:
@@ -153,10 +158,16 @@ class Fitness:
             own = max(own, Impairment.FAILING_DISK)
         if full_disk is not None:
             own = Impairment.FULL_DISK
-        impairments = {one: self._impairment(one, partition, needed_count, beside=leader) for one in candidates}
-        impairments |= {one: max(impairments[one], Impairment.FAILING_DISK) for one in candidates if one in gap_ids}
+        impairments = {
+            candidate: self._impairment(candidate, partition, needed_count, beside=leader) for candidate in candidates
+        }
+        impairments |= {
+            candidate: max(impairments[candidate], Impairment.FAILING_DISK)
+            for candidate in candidates
+            if candidate in gap_ids
+        }
         if Impairment.UNREACHED in unconfirmed:
-            candidates = [one for one in candidates if one in partition.in_sync_replicas]
+            candidates = [candidate for candidate in candidates if candidate in partition.in_sync_replicas]
         for successor in sorted(candidates, key=impairments.__getitem__):
             reason = max(own, Impairment.SLOW_DISK) if self._speeds.must_yield(leader, to=successor) else own
             if self._is_better(successor, impairments[successor], reason, needed_count):

@@ -44,7 +44,9 @@ class StaleMetadataHold:
 
     def broker_ids(self, now_ms: int) -> tuple[int, ...]:
         """Return the brokers that keep the cluster on hold. Without any, the cluster may serve."""
-        return tuple(sorted(one for one, asked_ms in self._asked_ms.items() if now_ms - asked_ms <= self._lasts_ms))
+        return tuple(
+            sorted(broker_id for broker_id, asked_ms in self._asked_ms.items() if now_ms - asked_ms <= self._lasts_ms)
+        )
 
     def check(self, now_ms: int) -> None:
         """Raise RefusedError(INCONSISTENT_CLUSTER_ID) while the cluster is held."""

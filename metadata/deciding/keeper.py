@@ -72,10 +72,12 @@ class RedundancyKeeper:
         lost |= {broker.broker_id for broker in image.brokers.values() if broker.mark == "lost"}
         crowded = settings.crowded_brokers(disk_percents)
         # A disk above the limit gets no further copy. Halfway from there to 100 %, its running copies are cancelled.
-        nearly_full = {one for one, used in disk_percents.items() if 2 * used > settings.disk_percent_max + 100}
+        nearly_full = {
+            broker_id for broker_id, used in disk_percents.items() if 2 * used > settings.disk_percent_max + 100
+        }
         self._note_oversized_copies(image, nearly_full | set(context.full_brokers))
         plan = self._replica_plan(context, settings.replica_moves, lost, crowded | set(context.full_brokers))
-        awaited_ms = {one: ms for one, ms in down_ms.items() if one not in lost}
+        awaited_ms = {node_id: ms for node_id, ms in down_ms.items() if node_id not in lost}
         notes = [*plan.notes, *_waiting_notes(context, settings, quorum, awaited_ms, self._replica_outlook)]
         if not settings.wanted_voters:
             return Keeping(None, plan.commands, notes)
@@ -158,11 +160,15 @@ class RedundancyKeeper:
 def _replica_outlook(context: DecisionContext, lost: set[int], crowded: set[int]) -> str | None:
     """Say whether all or only some replicas of the brokers that are down could move, or return None if none could."""
     brokers = context.image.brokers
-    down = {one for one, broker in brokers.items() if broker.fenced} - lost
+    down = {broker_id for broker_id, broker in brokers.items() if broker.fenced} - lost
     if not down or len(down) >= len(context.usable_brokers):  # no repair begins while half of the brokers are offline
         return None
-    receivers = {one for one in context.usable_brokers if brokers[one].mark != "drained"} - crowded
-    placements = {(one.replicas, one.leader) for topic in context.image.topics.values() for one in topic.partitions}
+    receivers = {broker_id for broker_id in context.usable_brokers if brokers[broker_id].mark != "drained"} - crowded
+    placements = {
+        (partition.replicas, partition.leader)
+        for topic in context.image.topics.values()
+        for partition in topic.partitions
+    }
     can_move = [leader != -1 and not receivers.issubset(ids) for ids, leader in placements if not down.isdisjoint(ids)]
     if not any(can_move):
         return None

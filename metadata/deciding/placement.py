@@ -62,9 +62,11 @@ def without_crowded(
     def reach(some: Sequence[int]) -> list[int]:
         return [min(count, replication_factor) for count in (len(some), *spread_of(some, locations))]
 
-    with_space = [one for one in broker_ids if one not in crowded]
-    racks = {locations[one].rack for one in with_space}
-    in_all_racks = [one for one in broker_ids if one not in crowded or locations[one].rack not in racks]
+    with_space = [broker_id for broker_id in broker_ids if broker_id not in crowded]
+    racks = {locations[broker_id].rack for broker_id in with_space}
+    in_all_racks = [
+        broker_id for broker_id in broker_ids if broker_id not in crowded or locations[broker_id].rack not in racks
+    ]
     return next((some for some in (with_space, in_all_racks) if reach(some) == reach(broker_ids)), broker_ids)
 
 

@@ -68,13 +68,13 @@ def log_rank(log: LogEnd | None) -> tuple[bool, int, int, bool]:
 
 def without_unfinished_copies(logs: Mapping[int, LogEnd | None]) -> dict[int, LogEnd]:
     """Leave out the logs that are empty or only the beginning of a damaged log, which has the only other records."""
-    found = {one: log for one, log in logs.items() if log is not None}
+    found = {broker_id: log for broker_id, log in logs.items() if log is not None}
     sources = [log for log in found.values() if log.size_bytes and not log.is_intact]
 
     def is_copy(log: LogEnd, source: LogEnd) -> bool:
         return log.end_offset < source.end_offset and (not log.size_bytes or log.last_epoch <= source.last_epoch)
 
-    return {one: log for one, log in found.items() if not any(is_copy(log, source) for source in sources)}
+    return {broker_id: log for broker_id, log in found.items() if not any(is_copy(log, source) for source in sources)}
 
 
 class NodeLogs(Struct, frozen=True, kw_only=True, tag="node_logs"):
@@ -181,8 +181,8 @@ def next_generation(image: Image, plan: RecoveryPlan, *, index: int, timeline_id
     for at, command in enumerate(plan.commands, start=index):
         image = apply(image, at, Proposal(command=command)).image
     lost = {
-        one: structs.replace(image.brokers[one], mark="lost", metadata_version_max=LATEST_METADATA_VERSION)
-        for one in plan.report.silent_node_ids
+        node_id: structs.replace(image.brokers[node_id], mark="lost", metadata_version_max=LATEST_METADATA_VERSION)
+        for node_id in plan.report.silent_node_ids
     }
     return structs.replace(
         with_writable_offsets(image) if lost else image,
@@ -223,16 +223,16 @@ def _replicas_and_eligible(
     replicas = state.original_replicas or state.replicas
     if not logs:
         complete = {*state.in_sync_replicas, *state.eligible_leader_replicas}
-        return replicas, tuple(one for one in replicas if one in complete and one not in running)
+        return replicas, tuple(replica for replica in replicas if replica in complete and replica not in running)
     ranked = without_unfinished_copies(logs)
 
     def length(broker_id: int) -> tuple[bool, int, int, bool]:
         return log_rank(ranked.get(broker_id))
 
-    longest = max((one for one in (*replicas, *sorted(logs)) if one in logs), key=length)
+    longest = max((replica for replica in (*replicas, *sorted(logs)) if replica in logs), key=length)
     if longest not in replicas:
-        shortest = min(replicas, key=lambda one: (one not in running, length(one)))
-        replicas = tuple(longest if one == shortest else one for one in replicas)
+        shortest = min(replicas, key=lambda replica: (replica not in running, length(replica)))
+        replicas = tuple(longest if replica == shortest else replica for replica in replicas)
     return replicas, (longest,)
 
 

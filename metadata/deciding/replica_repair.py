@@ -92,7 +92,7 @@ def plan_replicas(
     minimum = _plan_usual_minimum(context)
     may_grow = context.growing_factor > 1
     narrow = _narrow_partitions(context)
-    has_marks = any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())
+    has_marks = any(topic.automatic_moves or (may_grow and topic.grows) for topic in image.topics.values())
     if not (lost or has_new or narrow or has_marks):
         return minimum
     moves = _Planner(context, mode, lost, crowded, oversized_copies).plan(narrow)
@@ -159,7 +159,11 @@ class _Planner:
         self._note_moves(moving)
         idle = [partition for partition in self.partitions if not partition.state.is_reassigning]
         short = [partition for partition in (*idle, *moving) if self._has_lost(partition)]
-        small = [one for one in idle if one.topic.grows and len(one.target) < self.context.growing_factor]
+        small = [
+            partition
+            for partition in idle
+            if partition.topic.grows and len(partition.target) < self.context.growing_factor
+        ]
         commands = self._command("cancel", [(partition, None) for partition in moving if self._is_void(partition)])
         if (reason := self._reason_to_wait()) is not None:
             self._note_waiting(short, "a replica on a lost broker", reason)
@@ -167,7 +171,9 @@ class _Planner:
             self._note_waiting(narrow, "too few racks", reason)
         elif not commands:
             commands += self._command("repair", self._repairs(short))
-            commands += self._command("growth", self._growths([one for one in small if not self._has_lost(one)]))
+            commands += self._command(
+                "growth", self._growths([partition for partition in small if not self._has_lost(partition)])
+            )
             if not commands:
                 commands += self._command("spread", self._spreads(narrow))
             if not commands and self.mode == "balance":
@@ -196,11 +202,13 @@ class _Planner:
         """
         brokers = self.context.image.brokers
         state = partition.state
-        if any(one in self.lost or brokers[one].mark == "drained" for one in state.adding_replicas):
+        if any(replica in self.lost or brokers[replica].mark == "drained" for replica in state.adding_replicas):
             return True
-        if not all(self._fits(partition, one) for one in state.adding_replicas):
+        if not all(self._fits(partition, replica) for replica in state.adding_replicas):
             return True
-        is_back = all(brokers[one].in_service and brokers[one].mark != "drained" for one in state.removing_replicas)
+        is_back = all(
+            brokers[replica].in_service and brokers[replica].mark != "drained" for replica in state.removing_replicas
+        )
         return _cause_of(partition) == "repair" and is_back
 
     def _fits(self, partition: _TopicPartition, broker_id: int) -> bool:
@@ -235,10 +243,12 @@ class _Planner:
         for partition in self._placeable(small, "too few replicas for the cluster's size"):
             if added := self._add(partition, partition.target, factor - len(partition.target)):
                 topic_id, replicas = partition.topic.topic_id, (*partition.target, *added)
-                *_, leader = min((in_topic[topic_id, one], leads[one], at, one) for at, one in enumerate(replicas))
+                *_, leader = min(
+                    (in_topic[topic_id, replica], leads[replica], at, replica) for at, replica in enumerate(replicas)
+                )
                 in_topic[topic_id, leader] += 1
                 leads[leader] += 1
-                yield partition, (leader, *(one for one in replicas if one != leader))
+                yield partition, (leader, *(replica for replica in replicas if replica != leader))
 
     def _spreads(self, narrow: Sequence[_TopicPartition]) -> Iterator[tuple[_TopicPartition, tuple[int, ...]]]:
         """Yield targets that each have one more rack.
@@ -252,15 +262,19 @@ class _Planner:
         homeless = list[_TopicPartition]()
         placeable = list[_TopicPartition]()
         for partition in narrow:
-            racks = [locations[one].rack for one in partition.target]
+            racks = [locations[replica].rack for replica in partition.target]
             if partition.state.is_under_replicated or partition.state.leader == -1:
                 behind.append(partition)
-            elif not any(locations[one].rack not in racks and self._fits(partition, one) for one in receivers):
+            elif not any(
+                locations[receiver].rack not in racks and self._fits(partition, receiver) for receiver in receivers
+            ):
                 homeless.append(partition)
             elif len(placeable) < CONSIDERED_MAX and (added := self._add(partition, partition.target, 1)):
-                leaving = next(one for one in reversed(partition.target) if racks.count(locations[one].rack) > 1)
+                leaving = next(
+                    replica for replica in reversed(partition.target) if racks.count(locations[replica].rack) > 1
+                )
                 self.load[leaving] -= 1
-                yield partition, (*(one for one in partition.target if one != leaving), *added)
+                yield partition, (*(replica for replica in partition.target if replica != leaving), *added)
             else:
                 placeable.append(partition)
         self._note_waiting(behind, "too few racks", "a replica is not in sync")
@@ -279,7 +293,7 @@ class _Planner:
         placeable = list[_TopicPartition]()
         for partition in partitions:
             is_led = image.leader_of(partition.topic, partition.number) is not None
-            has_home = any(self._fits(partition, one) for one in receivers.difference(partition.target))
+            has_home = any(self._fits(partition, receiver) for receiver in receivers.difference(partition.target))
             (leaderless if not is_led else placeable if has_home else homeless).append(partition)
         self._note_waiting(leaderless, trouble, "no leader to copy from")
         crowded = sorted(set(self.crowded).intersection(self.context.usable_brokers))
@@ -298,10 +312,10 @@ class _Planner:
         """
         added: list[int] = []
         locations = self.context.locations
-        receivers = [one for one in self._receivers if self._fits(partition, one)]
-        while len(added) < count and any(one not in (*replicas, *added) for one in receivers):
+        receivers = [receiver for receiver in self._receivers if self._fits(partition, receiver)]
+        while len(added) < count and any(receiver not in (*replicas, *added) for receiver in receivers):
             added.append(least_loaded(receivers, [*replicas, *added], self.load, self.load, locations))
-        if any(self.copies[one] >= COPIES_MAX for one in added):
+        if any(self.copies[receiver] >= COPIES_MAX for receiver in added):
             return []
         self.load.update(added)
         self.copies.update(added)
@@ -312,7 +326,7 @@ class _Planner:
 
         So each broker is filled only once. Nothing moves while a replica of an `idle` partition is out of sync.
         """
-        new = [one for one in self._receivers if self.context.image.brokers[one].mark == "new"]
+        new = [broker_id for broker_id in self._receivers if self.context.image.brokers[broker_id].mark == "new"]
         if new and any(partition.state.is_under_replicated for partition in idle):
             self.notes.append(f"the new brokers {new} get their share of replicas when all others are in sync")
             return []
@@ -320,7 +334,11 @@ class _Planner:
         moves = [move for broker_id in new for move in self._fill(broker_id, left)]
         if moves or is_moving:
             return self._command("balance", moves)
-        return [MarkBroker(broker_id=one, mark=None, expected="new") for one in new if not self.copies[one]]
+        return [
+            MarkBroker(broker_id=broker_id, mark=None, expected="new")
+            for broker_id in new
+            if not self.copies[broker_id]
+        ]
 
     def _fill(self, new: int, left: list[_TopicPartition]) -> Iterator[tuple[_TopicPartition, tuple[int, ...]]]:
         """Yield moves that each give the broker `new` one replica, and remove the moved partitions from `left`.
@@ -328,7 +346,9 @@ class _Planner:
         Each move takes a replica from the fullest broker. It chooses the topic in which that broker is furthest ahead
         of the new broker, so that each topic is spread too.
         """
-        held = Counter((partition.topic.topic_id, one) for partition in self.partitions for one in partition.target)
+        held = Counter(
+            (partition.topic.topic_id, replica) for partition in self.partitions for replica in partition.target
+        )
         leads = Counter(partition.target[0] for partition in self.partitions)
         while self.copies[new] < COPIES_MAX and (found := self._donor(new, left)) is not None:
             donor, partitions = found
@@ -349,7 +369,7 @@ class _Planner:
             if partition.target[0] == donor:
                 leads.update({donor: -1, new: 1})
             self.copies[new] += 1
-            yield partition, tuple(new if one == donor else one for one in partition.target)
+            yield partition, tuple(new if replica == donor else replica for replica in partition.target)
 
     def _donor(self, new: int, left: Sequence[_TopicPartition]) -> tuple[int, list[_TopicPartition]] | None:
         """Return the fullest broker that can give a replica to the broker `new`, and the partitions that it can give.
@@ -361,9 +381,14 @@ class _Planner:
         for donor, count in self.load.most_common():
             if count - self.load[new] < 2:
                 break
-            held = [one for one in left if donor in one.target and new not in one.target and self._fits(one, new)]
+            held = [
+                partition
+                for partition in left
+                if donor in partition.target and new not in partition.target and self._fits(partition, new)
+            ]
             fits = {
-                one: not spreads_less(one, donor, new, locations) for one in {partition.target for partition in held}
+                target: not spreads_less(target, donor, new, locations)
+                for target in {partition.target for partition in held}
             }
             if held := [partition for partition in held if fits[partition.target]]:
                 return donor, held
@@ -395,7 +420,7 @@ class _Planner:
     def _note_moves(self, moving: Sequence[_TopicPartition]) -> None:
         for cause, reason in CAUSES.items():
             if partitions := [partition for partition in moving if _cause_of(partition) == cause]:
-                receivers = sorted({one for partition in partitions for one in partition.state.adding_replicas})
+                receivers = sorted({replica for partition in partitions for replica in partition.state.adding_replicas})
                 self.notes.append(f"{_counted(partitions, 'is', 'are')} being copied to brokers {receivers}: {reason}")
 
     def _note_waiting(self, partitions: Sequence[_TopicPartition], trouble: str, reason: str) -> None:

@@ -38,8 +38,12 @@ def check_new_configs(topic: Topic, configs: Mapping[str, str], context: Decisio
     remote = context.image.remote
     if remote.is_freed(topic.topic_id):
         raise compaction_refusal(topic.name)
-    tiered = (one for at, one in enumerate(topic.partitions) if remote.partition(topic.topic_id, at).has_records)
-    if blind := sorted({broker_id for one in tiered for broker_id in one.replicas} - {*remote.brokers_with_same_store}):
+    tiered = (
+        partition for at, partition in enumerate(topic.partitions) if remote.partition(topic.topic_id, at).has_records
+    )
+    if blind := sorted(
+        {broker_id for partition in tiered for broker_id in partition.replicas} - {*remote.brokers_with_same_store}
+    ):
         raise RefusedError(
             ErrorCode.INVALID_CONFIG,
             f"topic {topic.name!r} can't become compacted until brokers {blind} have reached remote storage: only then "

@@ -102,7 +102,7 @@ def _fill(chosen: list[Candidate], group: Sequence[Candidate], goal: int, leader
     """Append the best nodes of `group` to `chosen`, one after another, until `chosen` has `goal` nodes."""
 
     def merit(node: Candidate) -> tuple[bool, bool, bool, bool, bool, int]:
-        locations = {one.location for one in chosen}
+        locations = {voter.location for voter in chosen}
         return (
             node.fitness is not Fitness.ABSENT,
             node.location.rack not in {location.rack for location in locations},

@@ -72,7 +72,7 @@ class Iterations(selectors.DefaultSelector):
 
     def _longest_unread(self, ready: Ready) -> Ready:
         read_s = self._read_s
-        ready.sort(key=lambda one: read_s.get(one[0].fd, 0.0))
+        ready.sort(key=lambda event: read_s.get(event[0].fd, 0.0))
         del ready[max(SOCKETS_AT_ONCE, len(ready) // ITERATIONS_MAX) :]
         read_s.update((key.fd, self.began_s) for key, _ in ready)
         return ready

@@ -142,7 +142,7 @@ class Acceptor:
         """Let an accepted socket wait. If there is no room for it, the largest group loses its oldest socket."""
         self._put(group, _Waiting(sock, address, self.queue.now_s()))
         if self._waiting_count > max(self._room(), WAITING_MIN):
-            largest = max(self._waiting, key=lambda one: len(self._waiting[one]))
+            largest = max(self._waiting, key=lambda candidate: len(self._waiting[candidate]))
             self.queue.count_refusal(largest.flow)
             largest.port.refuse(self._take(largest, newest=False))
 
@@ -152,13 +152,13 @@ class Acceptor:
             while waiting:
                 group.port.refuse(self._take(group, newest=False))
 
-    def _put(self, group: _Group, one: _Waiting) -> None:
+    def _put(self, group: _Group, waiting: _Waiting) -> None:
         if group not in self._waiting:
             self._waiting[group] = deque()
-            self._queue_next(group, one.since_s)
-        self._waiting[group].append(one)
+            self._queue_next(group, waiting.since_s)
+        self._waiting[group].append(waiting)
         self._waiting_count += 1
-        self._by_address[one.address] += 1
+        self._by_address[waiting.address] += 1
 
     def _take(self, group: _Group, *, newest: bool) -> socket.socket:
         sock, address, _ = self._waiting[group].pop() if newest else self._waiting[group].popleft()

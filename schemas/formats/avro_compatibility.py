@@ -134,7 +134,9 @@ class _Comparison:
             for branch in writer.schemas:
                 yield from self.explain(reader, branch, path)
         elif reader.type == "union":
-            if (same := next((one for one in reader.schemas if _label(one) == _label(writer)), None)) is None:
+            if (
+                same := next((candidate for candidate in reader.schemas if _label(candidate) == _label(writer)), None)
+            ) is None:
                 yield f"{path}: the reader's union has no branch for the writer's {_label(writer)}: add one"
             else:
                 yield from self.explain(same, writer, path)

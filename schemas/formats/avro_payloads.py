@@ -70,7 +70,7 @@ class AvroPayloads:
         """Return the simplified schema of a type, as the module's docstring describes it."""
         if kind.kind == "union":
             name = self._new_name(kind)
-            branches = ("null" if one.kind == "null" else self._plain(one) for one in kind.parts)
+            branches = ("null" if part.kind == "null" else self._plain(part) for part in kind.parts)
             return [_record(f"{name}_{at}", {str(at): branch}) for at, branch in enumerate(branches)]
         if kind.parts:
             return {"type": kind.kind, "items" if kind.kind == "array" else "values": self._plain(kind.parts[0])}

@@ -131,18 +131,18 @@ class AvroParser:
         return defined, canonical
 
     def _fields(self, record: AvroType, fields: Any, namespace: str, path: str) -> list[Any]:
-        if not isinstance(fields, list) or not all(isinstance(one, dict) for one in fields):
+        if not isinstance(fields, list) or not all(isinstance(declaration, dict) for declaration in fields):
             _refuse(path, 'a record needs "fields", a list of objects')
         canonical: dict[str, Any] = {}
-        for one in fields:
-            name = self._name_in(one, path)
+        for declaration in fields:
+            name = self._name_in(declaration, path)
             inner_path = f"{path}.{name}"
-            if name in canonical or "type" not in one:
+            if name in canonical or "type" not in declaration:
                 _refuse(inner_path, "the field is there twice" if name in canonical else 'the field lacks "type"')
-            _aliases_in(one, inner_path)
-            inner, inner_canonical = self._parse(one["type"], namespace, inner_path)
-            record.fields.append(AvroField(name, inner, one))
-            canonical[name] = {**one, "type": inner_canonical}
+            _aliases_in(declaration, inner_path)
+            inner, inner_canonical = self._parse(declaration["type"], namespace, inner_path)
+            record.fields.append(AvroField(name, inner, declaration))
+            canonical[name] = {**declaration, "type": inner_canonical}
             if "." in name:
                 self.odd_names.append(name)
         return list(canonical.values())
@@ -176,7 +176,7 @@ def _aliases_in(document: dict[str, Any], path: str) -> list[str]:
 
 
 def _are_texts(value: Any) -> bool:
-    return isinstance(value, list) and all(isinstance(one, str) for one in value)
+    return isinstance(value, list) and all(isinstance(element, str) for element in value)
 
 
 def _refuse(path: str, reason: str) -> NoReturn:

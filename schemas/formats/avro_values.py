@@ -140,9 +140,9 @@ class JsonConverter:
             case "enum", str() if value in kind.attributes["symbols"]:
                 return kind.attributes["symbols"].index(value)
             case "array", list():
-                return [self._inner(kind.parts[0], one, index) for index, one in enumerate(value)]
+                return [self._inner(kind.parts[0], element, index) for index, element in enumerate(value)]
             case "map", dict():
-                return {key: self._inner(kind.parts[0], one, key) for key, one in value.items()}
+                return {key: self._inner(kind.parts[0], member, key) for key, member in value.items()}
             case "record", dict():
                 return self._record(kind, value)
             case "union", _:
@@ -284,7 +284,7 @@ class _DefaultConverter(JsonConverter):
 
 def _wanted(kind: AvroType) -> str:
     if kind.kind == "union":
-        return " or ".join(one.label for one in kind.parts[:10]) or "nothing"
+        return " or ".join(branch.label for branch in kind.parts[:10]) or "nothing"
     if kind.kind == "enum":
         return f"one of {quote(kind.attributes['symbols'])}"
     return _WANTED.get(kind.kind, "a string" if kind.kind in ("bytes", "fixed") else "an object")

@@ -81,7 +81,9 @@ class _Comparison:
                 yield from self._objects(reader, writer)
             elif reader.kind == "array":
                 yield from self._arrays(reader, writer)
-            elif reader.kind == "not" and self.compare(*(one.inner(one.keywords["not"]) for one in (writer, reader))):
+            elif reader.kind == "not" and self.compare(
+                *(shape.inner(shape.keywords["not"]) for shape in (writer, reader))
+            ):
                 yield Problem("/not", "the reader excludes more than the writer")
 
     # ---- combinations
@@ -91,12 +93,12 @@ class _Comparison:
         writers = writer.parts()
         if writer.kind not in COMBINATIONS:
             if len(readers) == 1 or reader.kind != "allOf":
-                yield from self._any_of([(one, writer) for one in readers], reader, writer)
+                yield from self._any_of([(part, writer) for part in readers], reader, writer)
             else:
                 yield _other_kind(reader, writer)
         elif reader.kind not in COMBINATIONS:
             if len(writers) == 1 or writer.kind == "allOf":
-                yield from self._any_of([(reader, one) for one in writers], reader, writer)
+                yield from self._any_of([(reader, part) for part in writers], reader, writer)
             else:
                 yield _other_kind(reader, writer)
         elif not _may_replace(reader, writer):
@@ -137,10 +139,10 @@ class _Comparison:
                         return True
             return False
 
-        left = [one for index, one in enumerate(writers) if not assign(index, set())]
+        left = [part for index, part in enumerate(writers) if not assign(index, set())]
         if len(partners) < min(len(readers), len(writers)):
-            free = [one for index, one in enumerate(readers) if index not in partners]
-            alike = ((one, other) for other in left for one in free if _family(one) == _family(other))
+            free = [part for index, part in enumerate(readers) if index not in partners]
+            alike = ((free_part, other) for other in left for free_part in free if _family(free_part) == _family(other))
             if (pair := next(alike, None)) is None:
                 yield Problem("", f"no member of the reader's {reader.kind} accepts the writer's {left[0].kind}")
             else:
@@ -181,7 +183,7 @@ class _Comparison:
                     yield Problem(f"/{keyword}/{name}", "only the reader has this dependency")
                 elif not isinstance(demand, list):
                     yield from self._below(f"{keyword}/{name}", reader.inner(demand), writer.inner(former))
-                elif added := [one for one in demand if one not in former]:
+                elif added := [required for required in demand if required not in former]:
                     yield Problem(f"/{keyword}/{name}", f"only the reader requires {quote(added)} with it")
 
     def _rest(self, reader: Shape, writer: Shape, keyword: str) -> Problems:
@@ -226,7 +228,7 @@ def _other_kind(reader: Shape, writer: Shape) -> Problem:
 
 def _name(shape: Shape) -> str:
     if shape.kind in COMBINATIONS:
-        return f"{shape.kind} ({', '.join(one.kind for one in shape.parts()[:5])})"
+        return f"{shape.kind} ({', '.join(part.kind for part in shape.parts()[:5])})"
     return {ANYTHING: "schema without restrictions", NOTHING: "schema false"}.get(shape.kind, shape.kind)
 
 
@@ -260,7 +262,7 @@ def _values(reader: Shape, writer: Shape) -> Problems:
         yield Problem("/const", f"the reader has {quote(read['const'])}, the writer {quote(written['const'])}")
     elif reader.kind == "enum":
         allowed = set(map(_value, _list(reader, "enum")))
-        if missing := [one for one in _list(writer, "enum") if _value(one) not in allowed]:
+        if missing := [value for value in _list(writer, "enum") if _value(value) not in allowed]:
             yield Problem("/enum", f"the reader lacks {quote(missing)}")
     elif _family(reader) == "number":
         if (reader.kind, writer.kind) == ("integer", "number"):

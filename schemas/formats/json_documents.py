@@ -48,8 +48,8 @@ class JsonDocuments:
     def _index(self, schema: Any, base: str) -> None:
         """Record the base address of `schema` and of all schemas in it, and the addresses of their ids and anchors."""
         if isinstance(schema, list):
-            for one in schema:
-                self._index(one, base)
+            for element in schema:
+                self._index(element, base)
         if not isinstance(schema, dict):
             return
         if isinstance(own := schema.get("$id", schema.get("id") if self.draft == 4 else None), str):

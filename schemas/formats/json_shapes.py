@@ -91,7 +91,7 @@ class Shapes:
         shapes = [Shape(kind, schema, self) for kind in ("enum", "const", "not", "if") if kind in schema]
         for kind in COMBINATIONS:
             if isinstance(members := schema.get(kind), list):
-                distinct = {canonical_json(one): one for one in members}
+                distinct = {canonical_json(member): member for member in members}
                 shapes.append(Shape(kind, schema, self, list(distinct.values())))
         match schema.get("type"):
             case str(kind):

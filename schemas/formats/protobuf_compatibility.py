@@ -30,8 +30,8 @@ class Types:
         self.messages: dict[str, Any] = {}
         self.local_names: dict[str, str] = {}
         """For the full name of each message type, the name without the package."""
-        for one in (*imports.values(), file):
-            self._add(one.message_type, f".{one.package}." if one.package else ".", "")
+        for descriptor in (*imports.values(), file):
+            self._add(descriptor.message_type, f".{descriptor.package}." if descriptor.package else ".", "")
 
     def _add(self, messages: Any, package: str, outer: str) -> None:
         for message in messages:

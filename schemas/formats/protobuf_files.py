@@ -101,13 +101,13 @@ def canonical_form(compiled: File) -> bytes:
     for name in ("name", "source_code_info", "public_dependency", "weak_dependency"):
         file.ClearField(name)
     file.public_dependency.extend(index for index, name in enumerate(file.dependency) if name in public)
-    file.enum_type.sort(key=lambda one: one.name)
+    file.enum_type.sort(key=lambda enum: enum.name)
     for message in messages_in(file):
         names = [oneof.name for oneof in message.oneof_decl]
-        message.oneof_decl.sort(key=lambda one: one.name)
+        message.oneof_decl.sort(key=lambda oneof: oneof.name)
         indexes = {oneof.name: index for index, oneof in enumerate(message.oneof_decl)}
-        message.enum_type.sort(key=lambda one: one.name)
-        message.field.sort(key=lambda one: one.number)
+        message.enum_type.sort(key=lambda enum: enum.name)
+        message.field.sort(key=lambda field: field.number)
         for field in message.field:
             if field.HasField("oneof_index"):
                 field.oneof_index = indexes[names[field.oneof_index]]

@@ -46,10 +46,10 @@ class _Printer:
         for block in (
             imports,
             list(self._option_lines(file)),
-            *(list(self._message(one, scope)) for one in file.message_type),
-            *(list(self._enum(one)) for one in file.enum_type),
+            *(list(self._message(message, scope)) for message in file.message_type),
+            *(list(self._enum(enum)) for enum in file.enum_type),
             list(self._extensions(file.extension)),
-            *(list(self._service(one)) for one in file.service),
+            *(list(self._service(service)) for service in file.service),
         ):
             yield from ["", *block] if block else ()
 
@@ -62,8 +62,8 @@ class _Printer:
         A map or group field implicitly declares a nested message where the field stands. So the nested messages that
         come before that message are printed before the field, which keeps their order.
         """
-        nested = {f"{scope}.{one.name}": one for one in message.nested_type}
-        implied = {one.type_name: nested[one.type_name] for one in message.field if self._implies(one, nested)}
+        nested = {f"{scope}.{nested_type.name}": nested_type for nested_type in message.nested_type}
+        implied = {field.type_name: nested[field.type_name] for field in message.field if self._implies(field, nested)}
         waiting = list(nested)
 
         def nested_before(fields: Sequence[Any]) -> Lines:
@@ -79,7 +79,7 @@ class _Printer:
             oneofs.setdefault(field.oneof_index if is_member else object(), []).append(field)
         for key, fields in oneofs.items():
             yield from nested_before(fields)
-            lines = [line for one in fields for line in self._field(one, implied.get(one.type_name))]
+            lines = [line for member in fields for line in self._field(member, implied.get(member.type_name))]
             if isinstance(key, int):
                 oneof = message.oneof_decl[key]
                 yield from _block(f"oneof {oneof.name}", [*self._option_lines(oneof), *lines])
@@ -91,7 +91,7 @@ class _Printer:
             yield from self._enum(enum)
         for numbers in message.extension_range:
             yield f"extensions {_range(numbers.start, numbers.end - 1)}{self._brackets(numbers)};"
-        yield from self._reserved(message, [_range(one.start, one.end - 1) for one in message.reserved_range])
+        yield from self._reserved(message, [_range(span.start, span.end - 1) for span in message.reserved_range])
         yield from self._extensions(message.extension)
 
     def _implies(self, field: Any, nested: dict[str, Any]) -> bool:
@@ -125,7 +125,7 @@ class _Printer:
 
     def _enum(self, enum: Any) -> Lines:
         values = [f"{value.name} = {value.number}{self._brackets(value)};" for value in enum.value]
-        reserved = self._reserved(enum, [_range(one.start, one.end, 2**31 - 1) for one in enum.reserved_range])
+        reserved = self._reserved(enum, [_range(span.start, span.end, 2**31 - 1) for span in enum.reserved_range])
         return _block(f"enum {enum.name}", [*self._option_lines(enum), *values, *reserved])
 
     def _reserved(self, parent: Any, ranges: list[str]) -> Lines:
@@ -154,8 +154,8 @@ class _Printer:
     def _options(self, parent: Any) -> Lines:
         for field, value in self._read_options(parent.options).ListFields() if parent.HasField("options") else ():
             name = f"({field.full_name})" if field.is_extension else field.name
-            for one in value if field.is_repeated else (value,):
-                yield f"{name} = {_option_value(field, one)}"
+            for element in value if field.is_repeated else (value,):
+                yield f"{name} = {_option_value(field, element)}"
 
 
 def _block(head: str, lines: Iterable[str]) -> Lines:

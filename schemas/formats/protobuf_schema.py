@@ -132,7 +132,7 @@ class ProtobufSchema(ParsedSchema):
         messages = self._file.message_type
         for index in indexes:
             if 0 <= index < len(messages) and messages[index].options.map_entry:  # Java does not count these
-                messages = [one for one in messages if not one.options.map_entry]
+                messages = [message for message in messages if not message.options.map_entry]
             if not 0 <= index < len(messages):
                 raise MismatchError(f"the schema has no message with the indexes {indexes}")
             name, messages = f"{name}.{messages[index].name}", messages[index].nested_type

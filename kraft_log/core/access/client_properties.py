@@ -111,8 +111,8 @@ def read_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> dict
                 raise ValueError(f"{path}: {match[1]}: expected one text in double quotes") from None
     for other_syntax in (_OF_LIBRDKAFKA, _OF_PYTHON, _BRACKETS):
         text = other_syntax.sub("", text)
-    for one in parse_properties(text, path, on_flaw):
-        written[one.key], lines[one.key] = one.value, one.line
+    for setting in parse_properties(text, path, on_flaw):
+        written[setting.key], lines[setting.key] = setting.value, setting.line
     found = {_SYNONYMS.get(key, key): value for key, value in written.items()}
 
     def on_flaw_at(key: str, problem: str) -> None:

@@ -68,7 +68,7 @@ def own_certificate(node_folder: Path) -> Path | None:
     """Return the certificate of an open cluster's node if the operator has given it HTTPS, or else None."""
     path = node_folder / "server.properties"
     try:
-        found = {one.key: one.value for one in parse_properties(read_text(path), path)}
+        found = {setting.key: setting.value for setting in parse_properties(read_text(path), path)}
     except ValueError:  # the node itself reports that when it starts
         return None
     is_encrypted = found.get("http.listeners", "").lower().startswith("https://") and "http.ssl.certificate" in found

@@ -41,7 +41,7 @@ def named_servers(http_servers: str | None, kafka_servers: str | None, *, is_enc
     # the text would show a part of that password.
     if "@" in text:
         parse_server(text)
-    found = [parse_server(one, "https" if is_encrypted else "http") for one in text.replace(",", " ").split()]
+    found = [parse_server(address, "https" if is_encrypted else "http") for address in text.replace(",", " ").split()]
     if http_servers is None:
         local = readable_listeners()
         found = [_beside(server, local) for server in found]
@@ -54,7 +54,9 @@ def _beside(kafka: Server, local: Iterable[LocalListener]) -> Server:
     For a node of the local cluster the HTTP port is known. For any other node it is guessed from the default ports, so
     9092 becomes 8082. A port that is not a default port stays unchanged.
     """
-    ports = (one.http_port for one in local if one.kafka_port == kafka.port and one.has_host(kafka.host))
+    ports = (
+        listener.http_port for listener in local if listener.kafka_port == kafka.port and listener.has_host(kafka.host)
+    )
     return kafka._replace(port=next(ports, None) or usual_http_port(kafka.port) or kafka.port)
 
 
@@ -68,7 +70,14 @@ def usual_http_port(port: int) -> int | None:
 
 def encrypted_listener(host: str, port: int, local: Iterable[LocalListener]) -> LocalListener | None:
     """Return the local HTTPS listener at this address. Only such an address may get the local cluster's login."""
-    return next((one for one in local if one.trusted_file and one.http_port == port and one.has_host(host)), None)
+    return next(
+        (
+            listener
+            for listener in local
+            if listener.trusted_file and listener.http_port == port and listener.has_host(host)
+        ),
+        None,
+    )
 
 
 # ---- the login

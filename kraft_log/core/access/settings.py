@@ -287,13 +287,13 @@ def _find_servers(
     if servers is None:
         scheme = "https" if is_encrypted else "http"
         local = read_listeners(default_folder())
-        servers = [Server("https" if one.trusted_file else scheme, HOST, one.http_port) for one in local]
+        servers = [Server("https" if listener.trusted_file else scheme, HOST, listener.http_port) for listener in local]
         return servers or [Server(scheme, HOST, FIRST_HTTP_PORT)], local
     if not servers:
         raise ValueError("the list of servers is empty: name an HTTP listener, such as 127.0.0.1:8082")
     # The `kraft` command may have set the variable. A client has one login, so all its servers must be local.
     listeners = readable_listeners() if given is None and variable else []
-    local = [one for server in servers if (one := encrypted_listener(server.host, server.port, listeners))]
+    local = [listener for server in servers if (listener := encrypted_listener(server.host, server.port, listeners))]
     if len(local) < len(servers):
         return servers, []
     return [server._replace(scheme="https") for server in servers], local
@@ -349,7 +349,9 @@ def _find_authorities(
     if not ca_file and file.authority_problem is not None:
         raise ValueError(file.authority_problem)
     own = ca_file or file.authority_file
-    return [own] if own else sorted({one.trusted_file for one in local if one.trusted_file}), file.authority
+    return [own] if own else sorted(
+        {listener.trusted_file for listener in local if listener.trusted_file}
+    ), file.authority
 
 
 def tls_context(

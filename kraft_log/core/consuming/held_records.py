@@ -123,7 +123,9 @@ class HeldRecords:
         """Return the offset after the last polled record, for each partition that has uncommitted records."""
         with self._mutex:
             ends = {partition: end for partition, (_, end) in self.finished.items()}
-            return ends | {(one.topic, one.partition): one.offset + 1 for one in (*self.in_hand, *self.polled)}
+            return ends | {
+                (record.topic, record.partition): record.offset + 1 for record in (*self.in_hand, *self.polled)
+            }
 
     def ranges_due(self) -> Ranges:
         """Return the finished records that the member may commit by itself."""

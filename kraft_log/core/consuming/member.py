@@ -473,11 +473,11 @@ class ClientMember:
             self._notices.warn_of_damage(damage)
 
     async def _skip_deleted(self, resets: Sequence[PositionReset]) -> None:
-        if await self._seek({(one["topic"], one["partition"]): one["next_offset"] for one in resets}):
-            for one in resets:
-                if one["offset"] < one["next_offset"]:
-                    self._held.add_gap((one["topic"], one["partition"]), one["offset"])
-                self._notices.warn_of_reset(one, self._instance.start)
+        if await self._seek({(reset["topic"], reset["partition"]): reset["next_offset"] for reset in resets}):
+            for reset in resets:
+                if reset["offset"] < reset["next_offset"]:
+                    self._held.add_gap((reset["topic"], reset["partition"]), reset["offset"])
+                self._notices.warn_of_reset(reset, self._instance.start)
 
     async def _seek(self, positions: dict[Partition, int]) -> bool:
         """Move past records that can't be read. Return False if that is now up to a partition's new owner."""

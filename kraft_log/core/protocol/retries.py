@@ -260,7 +260,11 @@ class Attempts:
             message = f"no response from {silence.server} to a request that it may have carried out: {silence.reason}"
         else:
             message = f"no response from {silence.server}: {silence.reason}"
-        if strays := [one for one in self._silences if isinstance(one, NotANodeError) and one.reason != silence.reason]:
+        if strays := [
+            earlier
+            for earlier in self._silences
+            if isinstance(earlier, NotANodeError) and earlier.reason != silence.reason
+        ]:
             message += f"; {strays[0].server} was skipped, because {strays[0].reason}"
         error = (OutcomeUnknown if self.is_in_doubt else Refused if silence.is_final else Unavailable)(message)
         error.__cause__ = silence

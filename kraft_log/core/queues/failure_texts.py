@@ -32,7 +32,9 @@ def stored_traceback(text: str | None, secrets: Iterable[str], bytes_max: int) -
     if len(encoded) > bytes_max and len(parts := _FRAME.split(encoded)) > 1:
         texts = parts[::3]
         frames = [*parts[1::3], b""]
-        encoded = b"".join(_ends(one, bytes_max // 8) + frame for one, frame in zip(texts, frames, strict=True))
+        encoded = b"".join(
+            _ends(exception_text, bytes_max // 8) + frame for exception_text, frame in zip(texts, frames, strict=True)
+        )
     return encoded[-bytes_max:].decode(errors="ignore")
 
 

@@ -179,7 +179,9 @@ def deciding_error(error: BaseException) -> BaseException:
         return error
     return min(
         map(deciding_error, error.exceptions),
-        key=lambda one: (True, not one.uses_delivery) if isinstance(one, Retry) else (False, isinstance(one, Reject)),
+        key=lambda inner: (
+            (True, not inner.uses_delivery) if isinstance(inner, Retry) else (False, isinstance(inner, Reject))
+        ),
     )
 
 
@@ -226,7 +228,9 @@ def enable_log() -> None:
 
 def escaped(text: str) -> str:
     r"""Return text that may come from a record, with escapes such as `\x1b` for its unprintable characters."""
-    return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
+    return "".join(
+        character if character.isprintable() else character.encode("unicode_escape").decode() for character in text
+    )
 
 
 def escape_traceback(entry: logging.LogRecord) -> bool:

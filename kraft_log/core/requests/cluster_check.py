@@ -241,9 +241,9 @@ def is_misdirected(answer: Answer) -> bool:
 
 def are_of_different_clusters(first: Answer, second: Answer) -> bool:
     """Whether both answers name their clusters, and these differ."""
-    one = first.headers.get("kraft-cluster")
-    other = second.headers.get("kraft-cluster")
-    return one is not None and other is not None and _differ(one, other)
+    first_identity = first.headers.get("kraft-cluster")
+    second_identity = second.headers.get("kraft-cluster")
+    return first_identity is not None and second_identity is not None and _differ(first_identity, second_identity)
 
 
 def _identity_in(answer: Answer) -> str | None:
@@ -267,7 +267,9 @@ def _proves(answer: Answer, identity: str) -> bool:
 
 def _differ(first: str, second: str) -> bool:
     """Whether two identities are of different clusters. The formations count only if both are known."""
-    return any(one != other for one, other in zip(first.split("/"), second.split("/"), strict=False))
+    return any(
+        first_part != second_part for first_part, second_part in zip(first.split("/"), second.split("/"), strict=False)
+    )
 
 
 def _cluster_id(identity: str) -> str:

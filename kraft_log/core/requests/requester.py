@@ -203,9 +203,9 @@ class Requester(Generic[S]):
         ):
             return []
         return [
-            one
-            for one in self.servers
-            if one != first and self.cluster.is_given(one) and not self.was_silent_lately(one)
+            server
+            for server in self.servers
+            if server != first and self.cluster.is_given(server) and not self.was_silent_lately(server)
         ]
 
     async def _race(
@@ -226,9 +226,9 @@ class Requester(Generic[S]):
         race = Race(self.runtime, send, self.warn)
         cluster = self.cluster
         winner, answer = await race.run(
-            servers, lambda one: self._attempt(one, call, options, attempts, cluster.identity)
+            servers, lambda server: self._attempt(server, call, options, attempts, cluster.identity)
         )
-        for overtaken in takewhile(lambda one: one != winner, map(cluster.with_known_port, servers)):
+        for overtaken in takewhile(lambda server: server != winner, map(cluster.with_known_port, servers)):
             self.put_last(overtaken)
         cluster.note_answer(winner, answer)
         # Another thread's race may have chosen another cluster meanwhile.

@@ -33,12 +33,14 @@ class Parameters:
         self._task_name = task_name
         self._function = function
         self.signature = signature_of(function)
-        self.required_names = {name for name, one in self.signature.parameters.items() if one.default is one.empty}
-        for one in self.signature.parameters.values():
-            if one.kind not in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
+        self.required_names = {
+            name for name, parameter in self.signature.parameters.items() if parameter.default is parameter.empty
+        }
+        for parameter in self.signature.parameters.values():
+            if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
                 raise TypeError(
-                    f"the task {task_name} can't have the {one.kind.description} parameter {one.name}, because "
-                    "arguments are stored by name: use ordinary parameters, and functools.wraps in a decorator"
+                    f"the task {task_name} can't have the {parameter.kind.description} parameter {parameter.name}, "
+                    "because arguments are stored by name: use ordinary parameters, and functools.wraps in a decorator"
                 )
         try:
             with contextlib.suppress(ValueError):  # a wrapper that is written in C has no signature
@@ -65,9 +67,11 @@ class Parameters:
         """
         decoders: dict[str, Callable[[Any], Any]] = {}
         namespace = getattr(inspect.unwrap(self._function), "__globals__", {})
-        for name, one in signature_of(self._function).parameters.items():
+        for name, parameter in signature_of(self._function).parameters.items():
             # Each annotation is evaluated alone, so that the return type may be known only to type checkers.
-            holder = SimpleNamespace(__annotations__={name: Any if one.annotation is one.empty else one.annotation})
+            holder = SimpleNamespace(
+                __annotations__={name: Any if parameter.annotation is parameter.empty else parameter.annotation}
+            )
             try:
                 hint = get_type_hints(holder, namespace, include_extras=True)[name]
                 decoders[name] = msgspec.json.Decoder(hint, dec_hook=_to_model).decode
@@ -137,7 +141,9 @@ def _to_model(kind: type, value: object) -> object:
         if not hasattr(error, "errors"):
             raise
         # Pydantic's own text quotes the values, which would then be in the worker's log.
-        problems = (f"{'.'.join(map(str, (kind.__name__, *one['loc'])))}: {one['msg']}" for one in error.errors())
+        problems = (
+            f"{'.'.join(map(str, (kind.__name__, *problem['loc'])))}: {problem['msg']}" for problem in error.errors()
+        )
         raise ValueError("; ".join(problems)) from None
 
 
