@@ -43,14 +43,16 @@ class CertificateRenewal:
     def _check(self, *, is_forced: bool) -> None:
         for context in self._contexts:
             context.renew(is_forced=is_forced)
-        failures = {_first_file(one): one.failure for one in self._contexts if one.failure is not None}
+        failures = {_first_file(context): context.failure for context in self._contexts if context.failure is not None}
         for file, reason in failures.items():
             if reason not in self._failures:
                 logger().warning("certificate not renewed", file=file, reason=reason)
         self._failures = set(failures.values())
         versions = self._versions()
-        changed = (one for one, old, new in zip(self._contexts, self._logged, versions, strict=True) if old != new)
-        for file in sorted({_first_file(one) for one in changed} - failures.keys()):
+        changed = (
+            context for context, old, new in zip(self._contexts, self._logged, versions, strict=True) if old != new
+        )
+        for file in sorted({_first_file(context) for context in changed} - failures.keys()):
             logger().info("certificate renewed", file=file)
         self._logged = versions
 

@@ -133,7 +133,7 @@ class ConnectionCount:
         address = self._limited_address
         put = f"PUT /v3/clusters/-/brokers/{node_id}/configs"  # a value for all brokers would not replace this node's
         if len(self._clients) >= self.connections_max or self._full_s > since_s:
-            most = ", ".join(f"{one} has {count}" for one, count in self._by_address.most_common(ADDRESSES_NAMED))
+            most = ", ".join(f"{host} has {count}" for host, count in self._by_address.most_common(ADDRESSES_NAMED))
             condition = Condition.CONNECTIONS_FULL
             what = f"of clients at max.connections={self.connections_max}{f' ({most})' if most else ''}"
             raising = (

@@ -136,8 +136,8 @@ class FailingRequests:
                 structs.replace(
                     topic,
                     partitions=[
-                        structs.replace(one, error_code=error.code, high_watermark=-1, records=b"")
-                        for one in topic.partitions
+                        structs.replace(partition, error_code=error.code, high_watermark=-1, records=b"")
+                        for partition in topic.partitions
                     ],
                 )
                 for topic in response.responses

@@ -109,7 +109,7 @@ class ParentProcess:
     def _is_settled(self, brokers: list[int]) -> bool:
         node = self._node
         return (
-            all((one := node.image.brokers.get(broker_id)) and one.in_service for broker_id in brokers)
+            all((broker := node.image.brokers.get(broker_id)) and broker.in_service for broker_id in brokers)
             and not node.readiness()
             and node.reporter.view().has_controller_session
         )

@@ -68,7 +68,7 @@ class KafkaListener:
         return len(self._connections)
 
     def _has_clients(self) -> bool:
-        return any(isinstance(one, KafkaConnection) and one.is_client for one in self._connections)
+        return any(isinstance(connection, KafkaConnection) and connection.is_client for connection in self._connections)
 
     async def start(self) -> None:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""

@@ -72,7 +72,7 @@ def _needs(rights: Rights, version: int, request: MetadataRequest) -> Remainder:
         refusals = []
     else:
         allowed, refused = divide(request.topics, lambda topic: _refusal(rights, version, request, topic))
-        refusals = [_without_description(version, *one) for one in refused]
+        refusals = [_without_description(version, *refusal) for refusal in refused]
 
     async def complete(answer: MetadataResponse) -> MetadataResponse:
         topics = answer.topics if allowed else []  # in version 0, the handler takes an empty list for all topics

@@ -126,7 +126,11 @@ class Rights:
         """Return all operations that the client may do on this resource, whatever the route needs (KIP-430)."""
         may = self._authorizer.may
         identity = self.identity
-        return [one for one in OPERATIONS[resource_type] if may(identity, one, resource_type, name, logs_refusal=False)]
+        return [
+            operation
+            for operation in OPERATIONS[resource_type]
+            if may(identity, operation, resource_type, name, logs_refusal=False)
+        ]
 
     def may_use(self, owner: str) -> bool:
         """Return whether the client may use something that the principal `owner` has created, such as an instance.
@@ -152,8 +156,10 @@ class Rights:
         An empty list would mislead the client, which has most likely forgotten to log in.
         """
         for need in self._needs:
-            enough = [need._replace(operation=one, named_in=NamedIn.ANY) for one in ALLOWED_BY[need.operation]]
-            if self._login.challenge and not any(self._has(one, "", logs_refusal=False) for one in enough):
+            enough = [
+                need._replace(operation=operation, named_in=NamedIn.ANY) for operation in ALLOWED_BY[need.operation]
+            ]
+            if self._login.challenge and not any(self._has(candidate, "", logs_refusal=False) for candidate in enough):
                 raise self._refusal(need, "")
 
     def require(self, need: Need, name: str, *, is_named: bool = True) -> None:

@@ -125,9 +125,9 @@ class AtomicWrite:
 
     async def _check_consumed_partitions(self) -> None:
         ranges = [] if self._batch.offsets is None else self._batch.offsets.partitions
-        topics = await find_topics(self._context, (one.topic_name for one in ranges))
-        for one in ranges:
-            check_partition(topics[one.topic_name], one.partition_id)
+        topics = await find_topics(self._context, (consumed.topic_name for consumed in ranges))
+        for consumed in ranges:
+            check_partition(topics[consumed.topic_name], consumed.partition_id)
 
     async def _attempt(self, own: TransactionalId, plan: Plan, timeout_ms: int) -> Receipt | None:
         """Run one transaction and return its receipt.
@@ -219,7 +219,7 @@ class AtomicWrite:
         The leaders are faster, unless an older transaction hides the records. A stable offset above the records proves
         that their marker is committed (T1), and the coordinator holds the id's next transaction until it knows that.
         """
-        offsets = {one: at.base_offset for one, at in zip(plan.batches, receipt.placements, strict=True)}
+        offsets = {partition: at.base_offset for partition, at in zip(plan.batches, receipt.placements, strict=True)}
         with (
             _running(own.look_up(self._retries)) as ending,
             _running(wait_until_stable(self._node, offsets, self._retries)) as showing,

@@ -129,12 +129,12 @@ async def parse_batch(body: bytes, *, entries_max: int) -> AtomicBatch:
 
 def _check_ranges(ranges: list[ConsumedRange]) -> None:
     named = set()
-    for index, one in enumerate(ranges):
-        if one.end <= one.start:  # the committed offset would not show whether the batch was written
+    for index, consumed in enumerate(ranges):
+        if consumed.end <= consumed.start:  # the committed offset would not show whether the batch was written
             raise bad_request(
-                f"offsets.partitions[{index}] is from {one.start} to {one.end}: to must be higher, the offset after"
-                " the last record; leave out a partition of which nothing was read"
+                f"offsets.partitions[{index}] is from {consumed.start} to {consumed.end}: to must be higher,"
+                " the offset after the last record; leave out a partition of which nothing was read"
             )
-        if (one.topic_name, one.partition_id) in named:
+        if (consumed.topic_name, consumed.partition_id) in named:
             raise bad_request(f"offsets.partitions[{index}] names its partition a second time: name it once")
-        named.add((one.topic_name, one.partition_id))
+        named.add((consumed.topic_name, consumed.partition_id))

@@ -79,7 +79,9 @@ async def commit_consumed(context: Context, instances: Instances, asked: CommitC
 
 
 def _ranges_of(asked: CommitConsumed) -> dict[TopicPartition, ConsumedRange]:
-    return {TopicPartition(one.topic_name, one.partition_id): one for one in asked.offsets.partitions}
+    return {
+        TopicPartition(consumed.topic_name, consumed.partition_id): consumed for consumed in asked.offsets.partitions
+    }
 
 
 async def _compare_and_set(
@@ -101,9 +103,9 @@ async def _compare_and_set(
     committed = _stable_offsets(context.node, group_id, ranges)
     # Compare the offsets before checking the instance, so that a repeated request learns that its records are consumed
     # even if the instance is gone.
-    for one, offset in committed.items():
-        if offset is not None and offset > ranges[one].start:
-            raise _moved_error(ranges[one], f"the group has committed offset {offset}", committed)
+    for partition, offset in committed.items():
+        if offset is not None and offset > ranges[partition].start:
+            raise _moved_error(ranges[partition], f"the group has committed offset {offset}", committed)
     if instance is None:
         raise instance_not_found(group_id, asked.offsets.instance_id)
     with instances.keep(instance):
@@ -117,7 +119,7 @@ def _stable_offsets(node: Node, group_id: str, partitions: Collection[TopicParti
     stable = node.groups.stable_offsets(group_id, partitions)
     if len(stable) < len(partitions):
         raise _unstable_error(group_id)
-    return {one: None if found is None else found.offset for one, found in stable.items()}
+    return {partition: None if found is None else found.offset for partition, found in stable.items()}
 
 
 async def _check_owner(node: Node, instance: ConsumerInstance, ranges: Collection[TopicPartition]) -> None:
@@ -133,19 +135,19 @@ async def _check_owner(node: Node, instance: ConsumerInstance, ranges: Collectio
 
 async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, committed: _Committed) -> None:
     """Write the offsets as pending in the transaction, provided that the group's offsets still equal `committed`."""
-    ends = {one: consumed.end for one, consumed in _ranges_of(asked).items()}
+    ends = {partition: consumed.end for partition, consumed in _ranges_of(asked).items()}
 
     # The earlier checks were followed by awaits, so this repeats them in the same loop iteration as the write.
     def precondition() -> None:
         instance.check()
         if _stable_offsets(node, instance.group_id, ends) != committed or not instance.assignment >= ends.keys():
             raise _unstable_error(instance.group_id)
-        for one in ends:
-            if node.image.topic(one.topic) is None:  # a new topic of its name would inherit the offset (S17)
-                raise topic_not_found(one.topic)
+        for partition in ends:
+            if node.image.topic(partition.topic) is None:  # a new topic of its name would inherit the offset (S17)
+                raise topic_not_found(partition.topic)
         instance.on_pending_commit(ends)
 
-    commit = instance.commit_of({one: CommittedOffset(end) for one, end in ends.items()})
+    commit = instance.commit_of({partition: CommittedOffset(end) for partition, end in ends.items()})
     codes = await node.participant.commit_offsets(
         asked.transactional_id, asked.producer, commit, adds=True, precondition=precondition
     )
@@ -159,8 +161,12 @@ async def _check_nothing_skipped(
     context: Context, instance: ConsumerInstance, ranges: Mapping[TopicPartition, ConsumedRange], committed: _Committed
 ) -> None:
     """Raise 409 if a record lies between a partition's committed offset and the start of its consumed range."""
-    starts = {one: instance.first_positions.get(one) if at is None else at for one, at in committed.items()}
-    gaps = [(ranges[one], at) for one, at in starts.items() if at is not None and at < ranges[one].start]
+    starts = {
+        partition: instance.first_positions.get(partition) if at is None else at for partition, at in committed.items()
+    }
+    gaps = [
+        (ranges[partition], at) for partition, at in starts.items() if at is not None and at < ranges[partition].start
+    ]
     for first in range(0, len(gaps), AT_ONCE):
         some = gaps[first : first + AT_ONCE]
         found = await asyncio.gather(*(_find_skipped(context, instance, *gap) for gap in some))
@@ -208,5 +214,8 @@ def _moved_error(consumed: ConsumedRange, reason: str, committed: _Committed) ->
         f"from is {consumed.start} for partition {consumed.partition_id} of topic {consumed.topic_name!r}, but"
         f" {reason}: drop this batch and poll again; the instance resumes at the committed offsets"
     )
-    offsets = [{"topic_name": one.topic, "partition_id": one.partition, "offset": at} for one, at in committed.items()]
+    offsets = [
+        {"topic_name": partition.topic, "partition_id": partition.partition, "offset": at}
+        for partition, at in committed.items()
+    ]
     return ApiError(409, OFFSET_MOVED, message, details={"offsets": offsets})

@@ -153,13 +153,14 @@ class TransactionalIds:
 
     async def _reclaim(self, number: int) -> None:
         """Abort the open transaction of a pool id, wait for its markers, and return the id to the pool."""
-        one = self._pool[number]
+        pooled_id = self._pool[number]
         retries = self._retries()
-        producer, one.producer = one.producer, None  # the next request initializes the id, which fences late calls
+        # The next request initializes the id, which fences late calls.
+        producer, pooled_id.producer = pooled_id.producer, None
         with suppress(TimeoutError, RefusedError, OutcomeUnknownError):
             if producer is not None:
-                await one.abort(producer, retries)
-            await one.look_up(retries)
+                await pooled_id.abort(producer, retries)
+            await pooled_id.look_up(retries)
         heapq.heappush(self._free, number)
 
     async def _recover(self) -> None:
@@ -169,13 +170,13 @@ class TransactionalIds:
             await asyncio.gather(*map(self._abort_leftover, range(POOL_SIZE)))
 
     async def _abort_leftover(self, number: int) -> None:
-        one = self._pool[number]
+        pooled_id = self._pool[number]
         retries = self._retries()
         with suppress(TimeoutError, RefusedError, OutcomeUnknownError):
-            found = await one.look_up(retries)
+            found = await pooled_id.look_up(retries)
             # If a request has used the id since the start, the open transaction may be that request's.
             if found is not None and found.state is State.ONGOING and number >= self._used_count:
-                await one.abort(found.producer, retries)
+                await pooled_id.abort(found.producer, retries)
 
     def _retries(self) -> Retries:
         return Retries(lambda: self._context.is_draining, self._context.node.leader_changes)

@@ -250,7 +250,7 @@ def _of_name(kind: type[Kind], field: str, text: str) -> Kind:
     try:
         return kind[text.upper()]
     except KeyError:
-        names = ", ".join(one.name for one in kind)
+        names = ", ".join(member.name for member in kind)
         raise bad_request(f"{field} is {text[:SHOWN_MAX]!r}: it must be one of {names}") from None
 
 

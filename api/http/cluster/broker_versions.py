@@ -44,7 +44,7 @@ _decoder: Final = msgspec.json.Decoder(_Answered)
 async def list_versions(request: web.Request, context: Context) -> BrokerVersionList:
     """Show which release each broker runs."""
     answers = await ask_others(request, PATH, _decoder)
-    versions = {one.broker_id: one.version for answer in answers for one in answer.data if one.version}
+    versions = {broker.broker_id: broker.version for answer in answers for broker in answer.data if broker.version}
     versions[context.node.broker_id] = VERSION
     data = [
         BrokerVersion(broker_id=key, version=versions.get(key), metadata_version_max=broker.metadata_version_max)

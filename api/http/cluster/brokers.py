@@ -237,15 +237,15 @@ def _local_lags(context: Context) -> Lags:
     return lags
 
 
-def _merge(one: Lag | None, other: Lag) -> Lag:
-    if one is None or one.lag_offsets_max is None or one.lag_offsets_total is None:
+def _merge(known: Lag | None, other: Lag) -> Lag:
+    if known is None or known.lag_offsets_max is None or known.lag_offsets_total is None:
         return other
     if other.lag_offsets_max is None or other.lag_offsets_total is None:
-        return one
+        return known
     return Lag(
-        one.broker_id,
-        max(one.lag_offsets_max, other.lag_offsets_max),
-        one.lag_offsets_total + other.lag_offsets_total,
+        known.broker_id,
+        max(known.lag_offsets_max, other.lag_offsets_max),
+        known.lag_offsets_total + other.lag_offsets_total,
     )
 
 

@@ -91,7 +91,7 @@ async def post_elect_leaders(context: Context, body: Election) -> ElectionOutcom
     _check(body)
     if body.partitions is None:
         return await _elect_all_preferred(context)
-    keys = [(one.topic_name, one.partition_id) for one in body.partitions]
+    keys = [(partition.topic_name, partition.partition_id) for partition in body.partitions]
     check_no_duplicates(keys)
 
     names = [PartitionName(name=name, partition=index) for name, index in keys]
@@ -182,4 +182,4 @@ def _result(
 
 def _log_ends(choice: Choice) -> list[ReplicaLogEnd]:
     broker_ids = sorted((*choice.logs, *choice.silent_ids, *choice.absent_ids))
-    return [ReplicaLogEnd(broker_id=one, end_offset=choice.end_offset_of(one)) for one in broker_ids]
+    return [ReplicaLogEnd(broker_id=broker_id, end_offset=choice.end_offset_of(broker_id)) for broker_id in broker_ids]

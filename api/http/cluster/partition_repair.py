@@ -148,7 +148,9 @@ def _loss_of(survey: Survey) -> LostBatches | None:
         ignored_replica_ids=list(survey.ignored_ids),
         further_damage=[DamagedOffsets(offset=first, next_offset=end) for first, end in survey.later_gaps],
         replica_ends=[
-            ReplicaEnd(broker_id=one.broker_id, intact_end_offset=one.intact_end_offset, end_offset=one.end_offset)
-            for one in survey.extents
+            ReplicaEnd(
+                broker_id=extent.broker_id, intact_end_offset=extent.intact_end_offset, end_offset=extent.end_offset
+            )
+            for extent in survey.extents
         ],
     )

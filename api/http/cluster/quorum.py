@@ -135,14 +135,21 @@ async def get_quorum(request: web.Request, context: Context) -> QuorumData | msg
 def _quorum(node: Node, status: QuorumStatus) -> QuorumData:
     voters = [
         VoterData(
-            *(one.node_id, one.host, one.port, one.match_index, one.lag, one.silent_ms, one.directory_ok),
-            directory_id=None if one.directory_id is None else id_to_text(one.directory_id),
+            *(voter.node_id, voter.host, voter.port, voter.match_index, voter.lag, voter.silent_ms, voter.directory_ok),
+            directory_id=None if voter.directory_id is None else id_to_text(voter.directory_id),
         )
-        for one in status.voters
+        for voter in status.voters
     ]
     observers = [
-        ObserverData(one.node_id, one.match_index, one.lag, one.silent_ms, id_to_text(one.directory_id), one.may_vote)
-        for one in status.observers
+        ObserverData(
+            observer.node_id,
+            observer.match_index,
+            observer.lag,
+            observer.silent_ms,
+            id_to_text(observer.directory_id),
+            observer.may_vote,
+        )
+        for observer in status.observers
     ]
     return QuorumData(
         cluster_id=node.cluster_id,

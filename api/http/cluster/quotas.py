@@ -96,13 +96,13 @@ async def alter_quotas(context: Context, body: AlteredQuotas) -> None:
     if (count := len(body.data)) > MAX_ACLS_PER_COMMAND:
         raise bad_request(f"data has {count} entities, at most {MAX_ACLS_PER_COMMAND} are allowed: send fewer")
     changes: dict[QuotaEntity, QuotaChanges] = {}
-    for one in body.data:
+    for quota in body.data:
         entity = checked_entity(
-            (kind, name) for kind, field in FIELDS.items() if (name := getattr(one.entity, field)) is not UNSET
+            (kind, name) for kind, field in FIELDS.items() if (name := getattr(quota.entity, field)) is not UNSET
         )
         if entity in changes:
-            raise bad_request(f"data has {msgspec.to_builtins(one.entity)} twice: name it once")
-        changes[entity] = checked_changes(entity, one.limits)
+            raise bad_request(f"data has {msgspec.to_builtins(quota.entity)} twice: name it once")
+        changes[entity] = checked_changes(entity, quota.limits)
     if changes and not body.validate_only:
         await context.admin(AlterClientQuotasRequest(quotas=tuple(changes.items())))
 

@@ -148,7 +148,7 @@ async def _list(request: web.Request, context: Context, topic: Topic | None, que
     name = EVERY if topic is None else topic.name
     page = page_of(query)
     everything = partitions_of(context.node.image, page, topic)
-    found, after = await take_page(everything, page, lambda one, index: one.partitions[index].is_reassigning)
+    found, after = await take_page(everything, page, lambda listed, index: listed.partitions[index].is_reassigning)
     path = f"/topics/{name}/partitions/-/reassignment"
     state_query = StateQuery(path, dict(request.query))
     # Another node builds the answer, and asks only for the states of the partitions that this node leads.
@@ -258,15 +258,15 @@ async def _reassign_one(
 )
 async def post_reassign(context: Context, body: Reassignments) -> ReassignmentOutcomes:
     """Reassign many partitions, or cancel their reassignments."""
-    keys = [(one.topic_name, one.partition_id) for one in body.reassignments]
+    keys = [(reassignment.topic_name, reassignment.partition_id) for reassignment in body.reassignments]
     check_no_duplicates(keys)
     assignments = [
         PartitionReassignment(
-            name=one.topic_name,
-            partition=one.partition_id,
-            replicas=None if one.replicas is None else tuple(one.replicas),
+            name=reassignment.topic_name,
+            partition=reassignment.partition_id,
+            replicas=None if reassignment.replicas is None else tuple(reassignment.replicas),
         )
-        for one in body.reassignments
+        for reassignment in body.reassignments
     ]
 
     async def reassign(some: tuple[PartitionReassignment, ...]) -> AdminAnswer:

@@ -93,8 +93,8 @@ async def recover(context: Context, body: RecoveryRequest) -> RecoveryData:
         unknown_topics_count=report.unknown_topics_count,
         unknown_topics=[
             UnknownTopicData(
-                topic_name=one.topic_name, partitions_count=one.partitions_count, size_bytes=one.size_bytes
+                topic_name=topic.topic_name, partitions_count=topic.partitions_count, size_bytes=topic.size_bytes
             )
-            for one in report.unknown_topics
+            for topic in report.unknown_topics
         ],
     )

@@ -133,7 +133,7 @@ async def post_user(request: web.Request, context: Context, body: NewUser) -> Re
 async def post_restored_user(request: web.Request, context: Context, body: RestoredUser) -> UserData:
     """Create a user from the password verifiers in a backup."""
     check_user_name(body.user_name, for_http=False)
-    credentials = {mechanism: ScramCredential(*astuple(one)) for mechanism, one in body.verifiers.items()}
+    credentials = {mechanism: ScramCredential(*astuple(verifier)) for mechanism, verifier in body.verifiers.items()}
     await context.admin(AlterUserRequest(name=body.user_name, credentials=credentials, exists=False))
     return _user(Links(request), body.user_name, credentials)
 

@@ -188,7 +188,7 @@ class ConsumerInstance:
     def _note_topic_ids(self, partitions: Iterable[TopicPartition]) -> None:
         """Tie these partitions to their topics' present ids. Call it before their offsets are looked up."""
         ids = self._context.node.image.topic_ids
-        for name in {one.topic for one in partitions}:
+        for name in {partition.topic for partition in partitions}:
             self._topic_ids.setdefault(name, ids.get(name))
 
     @property
@@ -204,11 +204,11 @@ class ConsumerInstance:
         """
         if self.settings.auto_offset_reset != "latest":
             return
-        named = {self._topic_id_and_partition(one): one for one in partitions}
+        named = {self._topic_id_and_partition(partition): partition for partition in partitions}
         missing = {named[key]: key for key in named.keys() - self._end_offsets.keys() if key is not None}
         bounds = await self._bounds_of(missing)
-        for one, key in missing.items():
-            found = bounds[one]
+        for partition, key in missing.items():
+            found = bounds[partition]
             self._end_offsets[key] = None if isinstance(found, ApiError) else found.latest
 
     def subscribe(self, topics: Iterable[str]) -> None:
@@ -308,7 +308,9 @@ class ConsumerInstance:
             generation_id, kept = self._revoked
             # If no generation lay in between, no other member can have read these partitions.
             if membership.generation_id == generation_id + 1:
-                self.positions = {one: at for one, at in kept.items() if one in membership.assignment} | self.positions
+                self.positions = {
+                    partition: at for partition, at in kept.items() if partition in membership.assignment
+                } | self.positions
             else:
                 self.first_positions.clear()
             self._forget_positions(membership.assignment)
@@ -327,8 +329,8 @@ class ConsumerInstance:
     def _forget_positions(self, but: frozenset[TopicPartition]) -> None:
         """Forget the positions and offsets of all partitions except those in `but`."""
         for known in (self.positions, self.first_positions, self._consumed, self._committed):
-            for one in known.keys() - but:
-                del known[one]
+            for partition in known.keys() - but:
+                del known[partition]
         self.wake()
 
     async def wait_until_assigned(self, timeout_s: float) -> bool:
@@ -394,9 +396,9 @@ class ConsumerInstance:
 
         A partition without a committed offset starts again at its entry in `first_positions`.
         """
-        for one in partitions:
+        for partition in partitions:
             for known in (self.positions, self._consumed, self._revoked[1]):
-                known.pop(one, None)
+                known.pop(partition, None)
         self.wake()
 
     def on_pending_commit(self, offsets: Mapping[TopicPartition, int]) -> None:
@@ -406,9 +408,11 @@ class ConsumerInstance:
         ended, and continues at the committed offset.
         """
         self.has_client_committed = True
-        for one in offsets:
-            self._committed.pop(one, None)
-        if behind := [one for one, offset in offsets.items() if self.positions.get(one, offset) < offset]:
+        for partition in offsets:
+            self._committed.pop(partition, None)
+        if behind := [
+            partition for partition, offset in offsets.items() if self.positions.get(partition, offset) < offset
+        ]:
             self.rewind(behind)
 
     @property
@@ -420,20 +424,20 @@ class ConsumerInstance:
         self.check_owned(partitions)
         self._note_topic_ids(partitions)
         offsets = {}
-        for one, bounds in (await self._bounds_of(partitions)).items():
+        for partition, bounds in (await self._bounds_of(partitions)).items():
             if isinstance(bounds, ApiError):
                 raise bounds
-            offsets[one] = bounds.earliest if where == "earliest" else bounds.latest
+            offsets[partition] = bounds.earliest if where == "earliest" else bounds.latest
         self.seek(offsets)
 
     def check_owned(self, partitions: Iterable[TopicPartition]) -> None:
         own = self.assignment
-        for one in partitions:
-            if one not in own:
+        for partition in partitions:
+            if partition not in own:
                 by_hand = self._membership is None
                 how = "assign it first" if by_hand else "its group has assigned it to another member, or is about to"
-                message = f"partition {one.partition} of topic {one.topic!r} is not this instance's: {how}"
-                details = {"topic": one.topic, "partition": one.partition}
+                message = f"partition {partition.partition} of topic {partition.topic!r} is not this instance's: {how}"
+                details = {"topic": partition.topic, "partition": partition.partition}
                 raise ApiError(409, NOT_ASSIGNED, message, details=details)
 
     async def find_positions(self) -> dict[TopicPartition, ApiError]:
@@ -443,7 +447,7 @@ class ConsumerInstance:
         can't confirm that it is still the coordinator. The other partitions can be read. A partition with an offset
         that is pending in a transaction gets no position either, but that is no error.
         """
-        fresh = [one for one in self.assignment if one not in self.positions]
+        fresh = [partition for partition in self.assignment if partition not in self.positions]
         if not fresh:
             return {}
         self._note_topic_ids(fresh)
@@ -454,22 +458,24 @@ class ConsumerInstance:
         generation = self._generation
         stable = self._stable_offsets(fresh)
         if commits_starts:
-            stable = {one: committed for one, committed in stable.items() if committed is not None}
-        found |= {one: self.first_positions[one] for one in stable if one in self.first_positions}
-        found |= {one: committed.offset for one, committed in stable.items() if committed is not None}
-        found |= await self._find_start([one for one in stable if one not in found])
+            stable = {partition: committed for partition, committed in stable.items() if committed is not None}
+        found |= {
+            partition: self.first_positions[partition] for partition in stable if partition in self.first_positions
+        }
+        found |= {partition: committed.offset for partition, committed in stable.items() if committed is not None}
+        found |= await self._find_start([partition for partition in stable if partition not in found])
         if any(isinstance(offset, int) for offset in found.values()) and (doubt := await self._confirm_offsets()):
             return dict.fromkeys(found, doubt)
         if self._generation != generation:
             return {}  # the partitions may have moved to other members and back meanwhile
         # Leave out the partitions whose committed offset has changed or become pending during the awaits above.
         unchanged = self._stable_offsets(self.assignment & found.keys()).items() & stable.items()
-        for one, _ in unchanged:
-            if not isinstance(offset := found[one], ApiError):
-                self.positions.setdefault(one, offset)
-                self.first_positions.setdefault(one, offset)
-                self._consumed.setdefault(one, offset)
-        return {one: error for one, error in found.items() if isinstance(error, ApiError)}
+        for partition, _ in unchanged:
+            if not isinstance(offset := found[partition], ApiError):
+                self.positions.setdefault(partition, offset)
+                self.first_positions.setdefault(partition, offset)
+                self._consumed.setdefault(partition, offset)
+        return {partition: error for partition, error in found.items() if isinstance(error, ApiError)}
 
     async def _commit_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, ApiError]:
         """Commit the start of each of these partitions that has no committed offset. Return the errors.
@@ -478,19 +484,23 @@ class ConsumerInstance:
         """
 
         def without_commit(among: Iterable[TopicPartition]) -> list[TopicPartition]:
-            return [one for one, committed in self._stable_offsets(among).items() if committed is None]
+            return [partition for partition, committed in self._stable_offsets(among).items() if committed is None]
 
         generation = self._generation
         new = without_commit(partitions)
         starts: dict[TopicPartition, int | ApiError] = {}
-        starts |= {one: self.first_positions[one] for one in new if one in self.first_positions}
-        starts |= await self._find_start([one for one in new if one not in starts])
-        errors = {one: error for one, error in starts.items() if isinstance(error, ApiError)}
-        prepared = await self._prepare({one: CommittedOffset(at) for one, at in starts.items() if isinstance(at, int)})
+        starts |= {partition: self.first_positions[partition] for partition in new if partition in self.first_positions}
+        starts |= await self._find_start([partition for partition in new if partition not in starts])
+        errors = {partition: error for partition, error in starts.items() if isinstance(error, ApiError)}
+        prepared = await self._prepare(
+            {partition: CommittedOffset(at) for partition, at in starts.items() if isinstance(at, int)}
+        )
         # Check again, because the partitions may have moved or got a commit while their leaders were asked.
         still_new = without_commit(self.assignment & starts.keys()) if self._generation == generation else []
         offsets = {
-            one: CommittedOffset(at) for one in still_new if isinstance(at := starts[one], int) and self._exists(one)
+            partition: CommittedOffset(at)
+            for partition in still_new
+            if isinstance(at := starts[partition], int) and self._exists(partition)
         }
         if offsets and (code := first_error(await self._commit_at_coordinator(offsets, prepared))):
             message = f"group {self.group_id!r} could not commit its starting offsets ({code.name}): retry"
@@ -519,36 +529,36 @@ class ConsumerInstance:
         """
         where = self.settings.auto_offset_reset
         if where == "none" and partitions:
-            one = min(partitions)
+            partition = min(partitions)
             raise bad_request(
-                f"the group has not committed partition {one.partition} of topic {one.topic!r}, and auto.offset.reset"
-                " is none: seek (POST positions), or reset the group's offsets"
+                f"the group has not committed partition {partition.partition} of topic {partition.topic!r}, and"
+                " auto.offset.reset is none: seek (POST positions), or reset the group's offsets"
             )
         found: dict[TopicPartition, int | ApiError] = {}
         all_bounds = await self._bounds_of(partitions)
         pace = Pace()
-        for one, bounds in all_bounds.items():
+        for partition, bounds in all_bounds.items():
             await pace.pause_if_due()
             if isinstance(bounds, ApiError):
-                found[one] = bounds
+                found[partition] = bounds
             else:
-                found[one] = bounds.earliest if where == "earliest" else self._latest(one, bounds)
+                found[partition] = bounds.earliest if where == "earliest" else self._latest(partition, bounds)
         return found
 
-    def _latest(self, one: TopicPartition, now: Bounds) -> int:
+    def _latest(self, partition: TopicPartition, now: Bounds) -> int:
         """Return the start for `latest`: the end offset when the client subscribed, kept within the log's bounds.
 
         A partition that was created since then is read from its start. If the leader did not answer at that time, the
         current end is used.
         """
-        key = self._topic_id_and_partition(one)
+        key = self._topic_id_and_partition(partition)
         end = now.earliest if key is None else self._end_offsets.get(key, now.earliest)
         return now.latest if end is None else max(now.earliest, min(end, now.latest))
 
-    def _topic_id_and_partition(self, one: TopicPartition) -> tuple[UUID, int] | None:
+    def _topic_id_and_partition(self, partition: TopicPartition) -> tuple[UUID, int] | None:
         """Return the topic's id and the partition's number (S17), or None if the topic was deleted."""
-        topic = self._context.node.image.topic(one.topic)
-        return None if topic is None else (topic.topic_id, one.partition)
+        topic = self._context.node.image.topic(partition.topic)
+        return None if topic is None else (topic.topic_id, partition.partition)
 
     async def _bounds_of(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Bounds | ApiError]:
         """Ask the leaders for the earliest and latest offset of each partition.
@@ -559,16 +569,16 @@ class ConsumerInstance:
         slots = asyncio.Semaphore(AT_ONCE)
         ask_until_s = loop.time() + REBALANCE_WAIT_S
 
-        async def ask(one: TopicPartition) -> Bounds | ApiError:
+        async def ask(partition: TopicPartition) -> Bounds | ApiError:
             async with slots:
-                topic = self._context.node.image.topic(one.topic)
+                topic = self._context.node.image.topic(partition.topic)
                 if topic is None:
-                    return topic_not_found(one.topic)
+                    return topic_not_found(partition.topic)
                 if loop.time() > ask_until_s:
-                    return ApiError(503, RETRIABLE, f"the leaders of topic {one.topic!r} do not respond: retry")
+                    return ApiError(503, RETRIABLE, f"the leaders of topic {partition.topic!r} do not respond: retry")
                 try:
                     found, _ = await offsets_at_leader(
-                        self._context, topic, one.partition, isolation=self.settings.isolation
+                        self._context, topic, partition.partition, isolation=self.settings.isolation
                     )
                 except ApiError as error:
                     return error
@@ -577,15 +587,17 @@ class ConsumerInstance:
         wanted = list(partitions)
         return dict(zip(wanted, await gather(map(ask, wanted)), strict=True))
 
-    def reset_position(self, one: TopicPartition, error: ApiError) -> None:
+    def reset_position(self, partition: TopicPartition, error: ApiError) -> None:
         """Move a position that is out of range to its `reset_offset`."""
-        self.positions[one] = self.first_positions[one] = self._consumed[one] = self.reset_offset(one, error)
+        self.positions[partition] = self.first_positions[partition] = self._consumed[partition] = self.reset_offset(
+            partition, error
+        )
 
-    def reset_offset(self, one: TopicPartition, error: ApiError) -> int:
+    def reset_offset(self, partition: TopicPartition, error: ApiError) -> int:
         """Return where `auto.offset.reset` moves a position that is out of range. Raise `error` if it is `none`."""
         where = self.settings.auto_offset_reset
         if where == "none" or f"{where}_offset" not in error.details:
-            error.details |= {"topic": one.topic, "partition": one.partition}
+            error.details |= {"topic": partition.topic, "partition": partition.partition}
             raise error
         return int(error.details[f"{where}_offset"])
 
@@ -608,18 +620,20 @@ class ConsumerInstance:
             fresh = self._uncommitted(self._consumed)  # a seek or a rebalance may have come between the steps
         if fresh and not self.is_lost:
             codes = await self._commit_at_coordinator(fresh, prepared)
-            self._committed |= {one: fresh[one].offset for one in fresh if codes.get(one) is ErrorCode.NONE}
+            self._committed |= {
+                partition: fresh[partition].offset for partition in fresh if codes.get(partition) is ErrorCode.NONE
+            }
 
     def _uncommitted(self, positions: Mapping[TopicPartition, int]) -> dict[TopicPartition, CommittedOffset]:
         """Return those of the `positions` that differ from this instance's last commit, as offsets to commit.
 
         Deleted topics are left out, because a new topic of the same name would inherit the offset (S17).
         """
-        fresh = {one: at for one, at in positions.items() if self._committed.get(one) != at}
-        return {one: CommittedOffset(at) for one, at in fresh.items() if self._exists(one)}
+        fresh = {partition: at for partition, at in positions.items() if self._committed.get(partition) != at}
+        return {partition: CommittedOffset(at) for partition, at in fresh.items() if self._exists(partition)}
 
-    def _exists(self, one: TopicPartition) -> bool:
-        return self._context.node.image.topic(one.topic) is not None
+    def _exists(self, partition: TopicPartition) -> bool:
+        return self._context.node.image.topic(partition.topic) is not None
 
     async def commit(self, offsets: Mapping[TopicPartition, CommittedOffset] | None) -> None:
         """Commit all of these offsets or none, after waiting for a rebalance to end. Raise ApiError on failure.
@@ -634,7 +648,7 @@ class ConsumerInstance:
             raise ApiError(503, RETRIABLE, message)
         if offsets is None:
             offsets = self._uncommitted(self.positions)
-        elif (gone := next((one for one in offsets if not self._exists(one)), None)) is not None:
+        elif (gone := next((partition for partition in offsets if not self._exists(partition)), None)) is not None:
             raise topic_not_found(gone.topic)
         if self._membership is not None:
             self.check_owned(offsets)
@@ -648,7 +662,7 @@ class ConsumerInstance:
             raise ApiError(503, RETRIABLE, message)
         if refused is not ErrorCode.NONE:
             raise coordinator_error(refused, self.group_id)
-        offsets_committed = {one: committed_offsets.offset for one, committed_offsets in offsets.items()}
+        offsets_committed = {partition: committed_offsets.offset for partition, committed_offsets in offsets.items()}
         self._committed |= offsets_committed
         self._consumed |= offsets_committed  # otherwise the next automatic commit would undo this one
 
@@ -674,7 +688,7 @@ class ConsumerInstance:
         """Return the group's committed offsets for those of the partitions that have a committed offset."""
         self.check()
         offsets = self._shard.offsets.committed(self.group_id)
-        committed = {one: found for one in partitions if (found := offsets.get(one)) is not None}
+        committed = {partition: found for partition in partitions if (found := offsets.get(partition)) is not None}
         if (doubt := await self._confirm_offsets()) is not None:
             raise doubt
         return committed

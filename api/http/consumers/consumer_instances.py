@@ -264,7 +264,7 @@ async def _resume(received: GroupRequest) -> web.Response:
     settings = _checked_settings(context, structs.replace(wanted.settings, name=claim.name))
     if not settings.is_numbered:
         raise consumer_config_error("only an instance with numbered.requests can be resumed: create a new instance")
-    positions = {TopicPartition(one.topic, one.partition): one.offset for one in wanted.offsets}
+    positions = {TopicPartition(position.topic, position.partition): position.offset for position in wanted.offsets}
     try:
         group = context.node.groups.group(group_id)
     except RefusedError as refused:
@@ -281,7 +281,7 @@ async def _resume(received: GroupRequest) -> web.Response:
     instance = instances.make(group_id, settings, client_host(), origin=claim.origin)
     instance.resume(stored, wanted.topics, positions)
     assert instance.order is not None
-    unread = [one for one in _partitions_of(context, wanted.topics) if group.offsets.get(one) is None]
+    unread = [partition for partition in _partitions_of(context, wanted.topics) if group.offsets.get(partition) is None]
     with instances.keep(instance):
         await instance.order.run(sequence, last_received, partial(instance.record_end_offsets, unread))
     return json_reply(ResumedInstance(incarnation=instance.order.incarnation))
@@ -470,7 +470,7 @@ async def post_positions(received: GroupRequest, instance: ConsumerInstance, bod
     """Seek to the given offsets."""
     wanted = body.offsets
     partitions = await _find_partitions(received.context, wanted)
-    instance.seek({partition: one.offset for partition, one in zip(partitions, wanted, strict=True)})
+    instance.seek({partition: position.offset for partition, position in zip(partitions, wanted, strict=True)})
 
 
 @route(
@@ -597,4 +597,4 @@ async def _partitions(context: Context, wanted: InstancePartitions) -> list[Topi
 async def _find_partitions(
     context: Context, wanted: Iterable[InstancePartition | InstanceOffset]
 ) -> list[TopicPartition]:
-    return await collect(find_topic_partition(context, one.topic, one.partition) for one in wanted)
+    return await collect(find_topic_partition(context, named.topic, named.partition) for named in wanted)

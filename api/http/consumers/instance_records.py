@@ -203,7 +203,7 @@ async def _next_records(
             if instance.is_overtaken or not await instance.wait_until_assigned(until_s - loop.time()):
                 return []
             instance.check_not_rebalancing()
-            client_rights().check(ResourceType.TOPIC, {one.topic for one in instance.assignment})
+            client_rights().check(ResourceType.TOPIC, {partition.topic for partition in instance.assignment})
             changed = instance.changed
             away = await instance.find_positions()
             is_incomplete = bool(away) or instance.lacks_positions
@@ -232,7 +232,7 @@ async def _next_records(
                 _raise_blocked(instance, blocked)
                 _raise_if_all_failed({**pulled, **away})
                 return []
-            if is_incomplete or not pulled or any(isinstance(one, ApiError) for one in pulled.values()):
+            if is_incomplete or not pulled or any(isinstance(result, ApiError) for result in pulled.values()):
                 pause_s = PAUSE_S if is_incomplete or pulled else until_s - loop.time()
                 await wait_for_event(changed, max(0.0, min(pause_s, until_s - loop.time())), clears=False)
     finally:
@@ -314,31 +314,31 @@ async def _sort_out(
 def _check_in_range(instance: ConsumerInstance, pulled: PullResult, positions: dict[TopicPartition, int]) -> None:
     """Raise 416 if positions are out of range. The error lists them all, so that the client needs only one seek."""
     resets = [
-        {**one._asdict(), "offset": positions[one], "next_offset": instance.reset_offset(one, error)}
-        for one, error in pulled.items()
+        {**partition._asdict(), "offset": positions[partition], "next_offset": instance.reset_offset(partition, error)}
+        for partition, error in pulled.items()
         if isinstance(error, ApiError)
         and error.status == OUT_OF_RANGE
-        and instance.positions.get(one) == positions[one]
+        and instance.positions.get(partition) == positions[partition]
     ]
     if resets:
         message = "the instance is at offsets that its partitions do not have: POST positions for those in `resets`"
         raise ApiError(OUT_OF_RANGE, OFFSET_OUT_OF_RANGE, message, details={"resets": resets})
 
 
-def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiError, found: PollResult) -> None:
+def _note_failure(instance: ConsumerInstance, partition: TopicPartition, error: ApiError, found: PollResult) -> None:
     """Reset a position that is out of range, and mark a damaged partition as blocked.
 
     Other errors are retried later.
     """
     if error.status == OUT_OF_RANGE:
-        instance.reset_position(one, error)
+        instance.reset_position(partition, error)
     elif error.error_code == DAMAGED:
-        found.blocked[one] = error
+        found.blocked[partition] = error
 
 
-def _record_shape(shape: AnswerFormat, one: TopicPartition, dialect: Dialect) -> Shape:
+def _record_shape(shape: AnswerFormat, topic_partition: TopicPartition, dialect: Dialect) -> Shape:
     """Return the shape of this partition's records in the requested format."""
-    topic, partition = one
+    topic, partition = topic_partition
     if shape.form is not None:
         return JsonShape(topic, partition, FORMATS[shape.form])
     if shape.media_type == MSGPACK:
@@ -355,19 +355,19 @@ def _record_shape(shape: AnswerFormat, one: TopicPartition, dialect: Dialect) ->
 
 def _raise_blocked(instance: ConsumerInstance, blocked: dict[TopicPartition, ApiError]) -> None:
     """Raise the error of the first blocked partition, if any. The next poll then first tries the other partitions."""
-    for one, error in blocked.items():
+    for partition, error in blocked.items():
         instance.names_blocked = False
-        raise _with_partition(one, error)
+        raise _with_partition(partition, error)
 
 
-def _with_partition(one: TopicPartition, error: ApiError) -> ApiError:
-    error.details |= {"topic": one.topic, "partition": one.partition}
+def _with_partition(partition: TopicPartition, error: ApiError) -> ApiError:
+    error.details |= {"topic": partition.topic, "partition": partition.partition}
     return error
 
 
 def _raise_if_all_failed(pulled: PullResult) -> None:
     """Raise the first partition's error if all partitions have failed, because an empty answer would hide that."""
-    errors = {one: error for one, error in pulled.items() if isinstance(error, ApiError)}
+    errors = {partition: error for partition, error in pulled.items() if isinstance(error, ApiError)}
     if errors and len(errors) == len(pulled):
         raise _with_partition(*next(iter(errors.items())))
 

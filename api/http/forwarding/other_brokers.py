@@ -87,5 +87,7 @@ async def read_each(
         except ApiError:
             return None
 
-    brokers = [one for _, one in sorted(context.node.image.brokers.items()) if with_this_one or one.broker_id != here]
+    brokers = [
+        broker for _, broker in sorted(context.node.image.brokers.items()) if with_this_one or broker.broker_id != here
+    ]
     return list(zip(brokers, await asyncio.gather(*map(read_or_none, brokers)), strict=True))

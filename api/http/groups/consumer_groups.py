@@ -98,7 +98,7 @@ async def list_assignments(received: GroupRequest) -> ListReply[ConsumerAssignme
     links = Links(received.request)
     group = find_group(received)
     member = _find_member(received, group)
-    data = (_assignment(links, group, member, one) for one in sorted(group.assignment_of(member.member_id)))
+    data = (_assignment(links, group, member, assigned) for assigned in sorted(group.assignment_of(member.member_id)))
     path = f"{consumer_path(group.group_id, member.member_id)}/assignments"
     return await links.reply(ConsumerAssignmentDataList, path, data)
 
@@ -116,23 +116,23 @@ async def get_assignment(received: GroupRequest) -> ConsumerAssignmentData:
     names = received.request.match_info
     member = _find_member(received, group)
     partition = parse_integer(names["partition"])
-    for one in group.assignment_of(member.member_id):
-        if (names["topic"], partition) == one:
-            return _assignment(Links(received.request), group, member, one)
+    for assigned in group.assignment_of(member.member_id):
+        if (names["topic"], partition) == assigned:
+            return _assignment(Links(received.request), group, member, assigned)
     where = f"partition {names['partition'][:SHOWN_MAX]} of topic {names['topic'][:SHOWN_MAX]!r}"
     path = f"{consumer_path(group.group_id, member.member_id)}/assignments"
     raise ApiError(404, PARTITION_NOT_FOUND, f"{where} is not assigned to this member now: see {path}")
 
 
-def _assignment(links: Links, group: Group, member: GroupMember, one: TopicPartition) -> ConsumerAssignmentData:
-    where = f"{one.topic}/partitions/{one.partition}"
+def _assignment(links: Links, group: Group, member: GroupMember, assigned: TopicPartition) -> ConsumerAssignmentData:
+    where = f"{assigned.topic}/partitions/{assigned.partition}"
     return ConsumerAssignmentData(
         metadata=links.metadata(f"{consumer_path(group.group_id, member.member_id)}/assignments/{where}"),
         cluster_id=links.cluster_id,
         consumer_group_id=group.group_id,
         consumer_id=member.member_id,
-        topic_name=one.topic,
-        partition_id=one.partition,
+        topic_name=assigned.topic,
+        partition_id=assigned.partition,
         partition=links.relationship(f"/topics/{where}"),
         lag=links.relationship(f"{group_path(group.group_id)}/lags/{where}"),
     )

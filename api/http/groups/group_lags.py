@@ -108,9 +108,9 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
     if group.type is GroupType.SHARE:
         views = await visible_views(context, group.group_id)
         return [
-            Lag(one.named, None, CommittedOffset(one.start_offset), None, one.end_offset, one)
-            for one in views
-            if one.is_started and only in (None, one.named)
+            Lag(view.named, None, CommittedOffset(view.start_offset), None, view.end_offset, view)
+            for view in views
+            if view.is_started and only in (None, view.named)
         ]
     readers: dict[TopicPartition, GroupMember] = {}
     pace = Pace()
@@ -121,20 +121,20 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
     image = context.node.image
     rights = client_rights()
 
-    def is_listed(one: TopicPartition) -> bool:
-        topic = image.topic(one.topic)
-        exists = topic is not None and 0 <= one.partition < len(topic.partitions)
-        return exists and rights.may_see(ResourceType.TOPIC, one.topic)
+    def is_listed(partition: TopicPartition) -> bool:
+        topic = image.topic(partition.topic)
+        exists = topic is not None and 0 <= partition.partition < len(topic.partitions)
+        return exists and rights.may_see(ResourceType.TOPIC, partition.topic)
 
     known = {*committed, *readers}
     partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
     states = await states_of(context, partitions)
     found = []
-    for one in partitions:
+    for partition in partitions:
         await pace.pause_if_due()
-        state = states.get((one.topic, one.partition))
+        state = states.get((partition.topic, partition.partition))
         start, end = (None, None) if state is None else (state.log_start_offset, state.high_watermark)
-        found.append(Lag(one, readers.get(one), committed.get(one), start, end))
+        found.append(Lag(partition, readers.get(partition), committed.get(partition), start, end))
     return found
 
 
@@ -161,8 +161,8 @@ async def states_of(context: Context, partitions: Iterable[TopicPartition], *, a
     return states
 
 
-def _resource(links: Links, group_id: str, one: Lag) -> ConsumerLagData:
-    (topic, partition), member, committed = one.partition, one.member, one.committed
+def _resource(links: Links, group_id: str, lag: Lag) -> ConsumerLagData:
+    (topic, partition), member, committed = lag.partition, lag.member, lag.committed
     return ConsumerLagData(
         metadata=links.metadata(f"{group_path(group_id)}/lags/{topic}/partitions/{partition}"),
         cluster_id=links.cluster_id,
@@ -175,9 +175,9 @@ def _resource(links: Links, group_id: str, one: Lag) -> ConsumerLagData:
         host=None if member is None else member.client_host,
         current_offset=None if committed is None else committed.offset,
         metadata_text=None if committed is None else committed.metadata,
-        log_start_offset=one.log_start_offset,
-        log_end_offset=one.high_watermark,
-        lag=one.lag,
+        log_start_offset=lag.log_start_offset,
+        log_end_offset=lag.high_watermark,
+        lag=lag.lag,
     )
 
 
@@ -189,7 +189,7 @@ async def list_lags(received: GroupRequest) -> ListReply[ConsumerLagDataList]:
     """
     links = Links(received.request)
     group = find_group(received)
-    data = (_resource(links, group.group_id, one) for one in await lags_of(received.context, group))
+    data = (_resource(links, group.group_id, lag) for lag in await lags_of(received.context, group))
     return await links.reply(ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data)
 
 
@@ -206,8 +206,8 @@ async def get_lag(received: GroupRequest) -> ConsumerLagData:
     names = received.request.match_info
     partition = parse_integer(names["partition"])
     only = TopicPartition(names["topic"], -1 if partition is None else partition)
-    for one in await lags_of(received.context, group, only=only):
-        return _resource(Links(received.request), group.group_id, one)
+    for lag in await lags_of(received.context, group, only=only):
+        return _resource(Links(received.request), group.group_id, lag)
     where = f"partition {names['partition'][:SHOWN_MAX]} of topic {only.topic[:SHOWN_MAX]!r}"
     message = f"the group neither reads nor has committed {where}: see {group_path(group.group_id)}/lags"
     raise ApiError(404, PARTITION_NOT_FOUND, message)
@@ -220,8 +220,8 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
     group = find_group(received)
     path = group_path(group.group_id)
     found = await lags_of(received.context, group)
-    known = [one for one in found if one.lag is not None]
-    worst = max(known, key=lambda one: one.lag or 0, default=None)
+    known = [lag for lag in found if lag.lag is not None]
+    worst = max(known, key=lambda lag: lag.lag or 0, default=None)
     member = None if worst is None else worst.member
     summary = ConsumerGroupLagSummaryData(
         metadata=links.metadata(f"{path}/lag-summary"),
@@ -239,10 +239,10 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
         max_lag_partition=None
         if worst is None
         else links.relationship("/topics/{}/partitions/{}".format(*worst.partition)),
-        total_lag=sum(one.lag or 0 for one in known),
+        total_lag=sum(lag.lag or 0 for lag in known),
         partitions_count=len(found),
         unknown_count=len(found) - len(known),
     )
     if group.type is GroupType.SHARE:
-        summary.queue = counts_of([one.view for one in found if one.view], received.context.node.clock.wall_ms())
+        summary.queue = counts_of([lag.view for lag in found if lag.view], received.context.node.clock.wall_ms())
     return summary

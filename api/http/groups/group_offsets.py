@@ -169,14 +169,14 @@ async def list_offsets(received: GroupRequest) -> ListReply[CommittedOffsetDataL
             CommittedOffsetData,
             links,
             group.group_id,
-            one,
+            partition,
             offset=committed.offset,
             metadata_text=committed.metadata,
             leader_epoch=committed.leader_epoch if committed.leader_epoch >= 0 else None,
             commit_timestamp=committed.commit_timestamp_ms,
         )
-        for one, committed in offsets
-        if rights.may_see(ResourceType.TOPIC, one.topic)
+        for partition, committed in offsets
+        if rights.may_see(ResourceType.TOPIC, partition.topic)
     )
     return await links.reply(CommittedOffsetDataList, _path(group.group_id), data)
 
@@ -250,7 +250,11 @@ async def commit_forward(
         raise coordinator_unavailable(refused.message) from None
     if len(present) < len(offsets):
         raise coordinator_unavailable("another commit of these offsets is under way: retry")
-    ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or replaces(one, old)}
+    ahead = {
+        partition: new
+        for partition, new in offsets.items()
+        if (old := present[partition]) is None or replaces(partition, old)
+    }
     if ahead:
         await _commit_now(received, _to_commit(received, ahead, is_copy=True), prepared)
     else:
@@ -320,8 +324,8 @@ def _members_count(received: GroupRequest) -> int:
 async def post_delete(received: GroupRequest, body: GroupOffsetDeletion) -> ListReply[ConsumerGroupOffsetDataList]:
     """Delete committed offsets of a group."""
     wanted = body.partitions
-    partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
-    client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
+    partitions = [TopicPartition(entry.topic_name, entry.partition_id) for entry in wanted]
+    client_rights().check(ResourceType.TOPIC, [partition.topic for partition in partitions])
     # Let other requests run first, because the coordinator handles all partitions without a pause.
     await pause()
     groups = received.context.node.groups
@@ -379,10 +383,12 @@ async def reset_offsets(
         await _set_offsets(received, moves, is_share=is_share)
     links = Links(received.request)
 
-    def resource(one: TopicPartition, new: int) -> ResetOffsetData:
-        old = committed[one].offset if one in committed else None
+    def resource(partition: TopicPartition, new: int) -> ResetOffsetData:
+        old = committed[partition].offset if partition in committed else None
         now = old if wanted.dry_run else new
-        return _resource(ResetOffsetData, links, received.group_id, one, offset=now, old_offset=old, new_offset=new)
+        return _resource(
+            ResetOffsetData, links, received.group_id, partition, offset=now, old_offset=old, new_offset=new
+        )
 
     answer = links.list_of(ResetOffsetDataList, _path(received.group_id), ())
     answer.dry_run = wanted.dry_run
@@ -394,7 +400,7 @@ async def _set_offsets(received: GroupRequest, moves: Mapping[TopicPartition, in
         if is_share:
             await _reset_share_group(received, moves)
         else:
-            await commit(received, {one: CommittedOffset(offset) for one, offset in moves.items()})
+            await commit(received, {partition: CommittedOffset(offset) for partition, offset in moves.items()})
     except StaleRouteError as error:
         # The next coordinator may find this write in its log, so the reset must not be computed again there (P4).
         raise ApiError(503, RETRIABLE, error.message, outcome=Outcome.UNKNOWN) from None
@@ -404,15 +410,17 @@ async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, Committ
     """Return the first unfinished offset of each partition in which the share group has started."""
     with share_errors(received.group_id, creates=True):
         views = await received.context.node.shares.coordinator.inspect(received.group_id)
-    return dict(await collect((one.named, CommittedOffset(one.start_offset)) for one in views if one.is_started))
+    return dict(await collect((view.named, CommittedOffset(view.start_offset)) for view in views if view.is_started))
 
 
 async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartition, int]) -> None:
     context = received.context
     check_groups(context.node.image, "a share group")
-    topic_ids = {name: topic_by_name(context, name).topic_id for name in {one.topic for one in moves}}
+    topic_ids = {name: topic_by_name(context, name).topic_id for name in {partition.topic for partition in moves}}
     offsets = dict(
-        await collect((SharedPartition(topic_ids[one.topic], one.partition), at) for one, at in moves.items())
+        await collect(
+            (SharedPartition(topic_ids[partition.topic], partition.partition), at) for partition, at in moves.items()
+        )
     )
     with share_errors(received.group_id, creates=True):
         await context.node.shares.coordinator.reset(received.group_id, offsets, REQUESTER.get())
@@ -439,11 +447,11 @@ async def _targets(
     """Return the partitions to reset, sorted: those that the body names, or else all with a committed offset."""
     context = received.context
     if wanted.offsets is not None:
-        rows = ((one.topic_name, one.partition_id, CommittedOffset(one.offset)) for one in wanted.offsets)
+        rows = ((entry.topic_name, entry.partition_id, CommittedOffset(entry.offset)) for entry in wanted.offsets)
         found = list(await check_offsets(received, rows))
     elif wanted.partitions is not None:
         found = await collect(
-            find_topic_partition(context, one.topic_name, one.partition_id) for one in wanted.partitions
+            find_topic_partition(context, entry.topic_name, entry.partition_id) for entry in wanted.partitions
         )
     elif wanted.topics is not None:
         topics = await collect(topic_by_name(context, name) for name in dict.fromkeys(wanted.topics))
@@ -452,8 +460,8 @@ async def _targets(
     else:
         find_group(received)
         image = context.node.image
-        found = [one for one in committed if image.topic(one.topic) is not None]
-        client_rights().check(ResourceType.TOPIC, [one.topic for one in found], are_named=False)
+        found = [partition for partition in committed if image.topic(partition.topic) is not None]
+        client_rights().check(ResourceType.TOPIC, [partition.topic for partition in found], are_named=False)
     _check_reset_count(len(found))
     return await sort(set(found))
 
@@ -472,12 +480,12 @@ async def _moves(
     """Return the new offset of each partition, within its log. A shift skips partitions without a committed offset."""
     moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
     slots = asyncio.Semaphore(AT_ONCE)
-    given = {(one.topic_name, one.partition_id): one.offset for one in wanted.offsets or ()}
+    given = {(entry.topic_name, entry.partition_id): entry.offset for entry in wanted.offsets or ()}
 
-    async def move(one: TopicPartition) -> int:
+    async def move(partition: TopicPartition) -> int:
         async with slots:
-            topic = topic_by_name(context, one.topic)
-            bounds, _ = await offsets_at_leader(context, topic, one.partition, moment)
+            topic = topic_by_name(context, partition.topic)
+            bounds, _ = await offsets_at_leader(context, topic, partition.partition, moment)
         earliest = bounds["earliest_offset"]
         latest = bounds["latest_offset"]
         if wanted.to is not None:
@@ -485,12 +493,12 @@ async def _moves(
         if moment is not None:
             return int(bounds["offset"])
         if wanted.shift is not None:
-            offset = committed[one].offset + wanted.shift
+            offset = committed[partition].offset + wanted.shift
         else:
-            offset = given[one] if wanted.offset is None else wanted.offset
+            offset = given[partition] if wanted.offset is None else wanted.offset
         return int(max(earliest, min(latest, offset)))
 
-    moving = [one for one in targets if wanted.shift is None or one in committed]
+    moving = [partition for partition in targets if wanted.shift is None or partition in committed]
     return dict(zip(moving, await gather(map(move, moving)), strict=True))
 
 
@@ -498,13 +506,13 @@ def _path(group_id: str) -> str:
     return f"{group_path(group_id)}/offsets"
 
 
-def _resource(kind: type[D], links: Links, group_id: str, one: TopicPartition, **fields: Any) -> D:
+def _resource(kind: type[D], links: Links, group_id: str, partition: TopicPartition, **fields: Any) -> D:
     return kind(
-        metadata=links.metadata(f"{_path(group_id)}/{one.topic}/partitions/{one.partition}"),
+        metadata=links.metadata(f"{_path(group_id)}/{partition.topic}/partitions/{partition.partition}"),
         cluster_id=links.cluster_id,
         consumer_group_id=group_id,
-        topic_name=one.topic,
-        partition_id=one.partition,
+        topic_name=partition.topic,
+        partition_id=partition.partition,
         **fields,
     )
 
@@ -514,5 +522,8 @@ async def _offsets_reply(
 ) -> ListReply[ConsumerGroupOffsetDataList]:
     links = Links(received.request)
     group_id = received.group_id
-    data = (_resource(ConsumerGroupOffsetData, links, group_id, one, offset=offset) for one, offset in offsets.items())
+    data = (
+        _resource(ConsumerGroupOffsetData, links, group_id, partition, offset=offset)
+        for partition, offset in offsets.items()
+    )
     return await links.reply(ConsumerGroupOffsetDataList, _path(group_id), data)

@@ -137,7 +137,7 @@ async def progress_of(
         for name, member_ids in readers.items():
             if (topic := image.topic(name)) is not None and is_wanted(name):
                 committed = group.offsets.by_topic.get(name, {})
-                offsets = {index: one.offset for index, one in committed.items() if index < len(topic.partitions)}
+                offsets = {index: commit.offset for index, commit in committed.items() if index < len(topic.partitions)}
                 of_queue = (_queue_lag(queues[name]), rates_of(queues[name])) if name in queues else (None, None)
                 found[GroupTopic(group.group_id, name)] = GroupProgress(group, offsets, member_ids, *of_queue)
             await pace.pause_if_due()
@@ -157,15 +157,17 @@ async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgres
     """
     by_topic = dict[str, set[int]]()
     pace = Pace()
-    for key, one in progress.items():
-        by_topic.setdefault(key.topic, set()).update(one.offsets)
+    for key, group_progress in progress.items():
+        by_topic.setdefault(key.topic, set()).update(group_progress.offsets)
         await pace.pause_if_due()
     states: States = {}
     for topics in runs(by_topic, TOPICS_AT_ONCE):
         partitions = [TopicPartition(topic, index) for topic in topics for index in by_topic[topic]]
         states |= await states_of(context, partitions, as_node=True)
         await pace.pause_if_due()
-    return dict(await pace.collect((key, _lag(key.topic, one, states)) for key, one in progress.items()))
+    return dict(
+        await pace.collect((key, _lag(key.topic, group_progress, states)) for key, group_progress in progress.items())
+    )
 
 
 def _lag(topic: str, progress: GroupProgress, states: States) -> int | None:

@@ -68,7 +68,7 @@ async def visible_views(context: Context, group_id: str) -> list[PartitionView]:
     """
     with share_errors(group_id):
         views = await context.node.shares.coordinator.inspect(group_id)
-    return [one for one in views if client_rights().may_see(ResourceType.TOPIC, one.state.topic_name)]
+    return [view for view in views if client_rights().may_see(ResourceType.TOPIC, view.state.topic_name)]
 
 
 def rates_of(views: Sequence[PartitionView]) -> JobRates | None:
@@ -85,21 +85,26 @@ def rates_of(views: Sequence[PartitionView]) -> JobRates | None:
 
 def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
     """Add up the job counts of these partitions. A partition in which the group has not started has no jobs."""
-    known = [one.progress for one in views if one.progress is not None]
-    is_whole = all(one.progress is not None or not one.is_started for one in views)
+    known = [view.progress for view in views if view.progress is not None]
+    is_whole = all(view.progress is not None or not view.is_started for view in views)
     # The counts of ended jobs are also in the coordinator's stored state, so they are known without the leader.
-    ended = [one.progress or one.state for one in views]
-    lag = sum(one.lag for one in known)
-    acquired = sum(one.acquired_count for one in known)
-    delayed = sum(one.delayed_count for one in known)
-    dying = sum(one.dying_count for one in known)
-    oldest_ms = min((one.oldest_ms for one in known if one.oldest_ms is not None and one.oldest_ms >= 0), default=None)
-    longest_run_ms = max((one.longest_run_ms for one in known if one.longest_run_ms is not None), default=None)
+    ended = [view.progress or view.state for view in views]
+    lag = sum(progress.lag for progress in known)
+    acquired = sum(progress.acquired_count for progress in known)
+    delayed = sum(progress.delayed_count for progress in known)
+    dying = sum(progress.dying_count for progress in known)
+    oldest_ms = min(
+        (progress.oldest_ms for progress in known if progress.oldest_ms is not None and progress.oldest_ms >= 0),
+        default=None,
+    )
+    longest_run_ms = max(
+        (progress.longest_run_ms for progress in known if progress.longest_run_ms is not None), default=None
+    )
     finished_per_s, failed_per_s = rates_of(views) or (None, None)
     return QueueCounts(
         lag=lag if is_whole else None,
         waiting_count=lag - acquired - delayed - dying if is_whole else None,
-        blocked_count=sum(one.blocked_count for one in known) if is_whole else None,
+        blocked_count=sum(progress.blocked_count for progress in known) if is_whole else None,
         acquired_count=acquired if is_whole else None,
         delayed_count=delayed if is_whole else None,
         dying_count=dying if is_whole else None,
@@ -108,8 +113,8 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
         longest_run_ms=longest_run_ms if is_whole else None,
         finished_per_s=finished_per_s,
         failed_per_s=failed_per_s,
-        dead_count=sum(one.dead_count for one in ended),
-        dropped_count=sum(one.dropped_count for one in ended),
-        expired_count=sum(one.expired_count for one in ended),
+        dead_count=sum(counts.dead_count for counts in ended),
+        dropped_count=sum(counts.dropped_count for counts in ended),
+        expired_count=sum(counts.expired_count for counts in ended),
         expired_count_min=sum(view.expired_count_min for view in ended),
     )

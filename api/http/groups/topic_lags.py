@@ -107,13 +107,13 @@ async def list_lags(request: web.Request, context: Context, query: LagsQuery) ->
             return await _local_lags(request, query)
         return await ask(context, broker, PATH, _decoder, dict(request.query), timeout_s=COORDINATOR_ANSWER_S)
 
-    found = {broker.broker_id: one for broker, one in await read_each(context, read) if one is not None}
-    data = [lag for one in found.values() for lag in one.data]
-    data.sort(key=lambda one: (-(one.lag or 0), one.consumer_group_id, one.topic_name))
+    found = {broker.broker_id: listing for broker, listing in await read_each(context, read) if listing is not None}
+    data = [lag for listing in found.values() for lag in listing.data]
+    data.sort(key=lambda lag: (-(lag.lag or 0), lag.consumer_group_id, lag.topic_name))
     answer = TopicLagList(
         metadata=ListMetadata(self=Links(request).url(PATH), next=None),
         data=data[: query.limit],
-        total_count=sum(one.total_count for one in found.values()),
+        total_count=sum(listing.total_count for listing in found.values()),
         is_complete=found.keys() == coordinator_ids,
     )
     return json_reply(answer)

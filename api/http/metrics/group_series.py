@@ -144,9 +144,9 @@ class GroupSeries:
             for group_id, group in list(shard.groups.items()):
                 shown = group_id if len(committed) + len(group.offsets) <= SERIES_MAX else ""
                 omitted_count += bool(group.offsets) and shown != group_id
-                for one, at in list(group.offsets):
-                    committed.append(_CommittedOffset(shard, shown, one, at.offset))
-                    by_topic.setdefault(one.topic, set()).add(one)
+                for partition, at in list(group.offsets):
+                    committed.append(_CommittedOffset(shard, shown, partition, at.offset))
+                    by_topic.setdefault(partition.topic, set()).add(partition)
                     await pace.pause_if_due()
                 await pace.pause_if_due()
         self._omitted_count = omitted_count

@@ -49,11 +49,12 @@ async def list_rack_reads(request: web.Request, context: Context, broker: Broker
     path = f"/brokers/{broker.broker_id}/rack-reads"
     rights = client_rights()
     if broker.broker_id == context.node.broker_id:
-        replicas = [one for one in context.node.replicas() if one.rack_bytes_out]
+        replicas = [replica for replica in context.node.replicas() if replica.rack_bytes_out]
         reads = [
-            RackRead(topic_name=one.topic, partition_id=one.partition, bytes_out=one.rack_bytes_out) for one in replicas
+            RackRead(topic_name=replica.topic, partition_id=replica.partition, bytes_out=replica.rack_bytes_out)
+            for replica in replicas
         ]
     else:
         reads = (await ask(context, broker, path, _decoder, timeout_s=ASK_TIMEOUT_S)).data
-    visible = (one for one in reads if rights.may_see(ResourceType.TOPIC, one.topic_name))
+    visible = (read for read in reads if rights.may_see(ResourceType.TOPIC, read.topic_name))
     return await Links(request).reply(RackReadList, path, visible)

@@ -75,7 +75,9 @@ async def _delivery_families(node: Node, pace: Pace) -> list[Family]:
     for (group_id, topic), totals in list(islice(node.shares.context.delivery_totals.items(), SERIES_MAX)):
         await pace.pause_if_due()
         names = {"sharegroup": group_id, "topic": topic}
-        outcomes.add_column([labels_of(**names, outcome=one.name.lower()) for one in Outcome], totals.by_outcome)
+        outcomes.add_column(
+            [labels_of(**names, outcome=outcome.name.lower()) for outcome in Outcome], totals.by_outcome
+        )
         durations.add_buckets(BOUNDS_S, list(accumulate(totals.by_duration)), totals.sum_s, labels_of(**names))
     return [outcomes, durations]
 

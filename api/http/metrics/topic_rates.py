@@ -89,10 +89,12 @@ async def list_rates(request: web.Request, context: Context, query: BusiestTopic
         if rights.may_see(ResourceType.TOPIC, name)
     }
     for answer in await ask_others(request, "/topics/-/rates", _topics_decoder, {"limit": str(TOPICS_MAX)}):
-        for one in answer.data:
-            known = sums.get(one.topic_name)
-            sums[one.topic_name] = one if known is None else _sum(known, one)
-    busiest = nlargest(limit, sums.values(), key=lambda one: (one.bytes_in_per_s + one.bytes_out_per_s, one.topic_name))
+        for rates in answer.data:
+            known = sums.get(rates.topic_name)
+            sums[rates.topic_name] = rates if known is None else _sum(known, rates)
+    busiest = nlargest(
+        limit, sums.values(), key=lambda rates: (rates.bytes_in_per_s + rates.bytes_out_per_s, rates.topic_name)
+    )
     return Links(request).list_of(TopicRatesList, "/topics/-/rates", busiest)
 
 
@@ -101,13 +103,13 @@ async def get_rates(request: web.Request, context: Context, topic: Topic) -> Top
     """Show how busy a topic was in each minute of the last hour."""
     path = f"/topics/{topic.name}/rates"
     links = Links(request)
-    found = [[_minute(one, topic.name) for one in context.node.traffic.minutes]]
+    found = [[_minute(minute, topic.name) for minute in context.node.traffic.minutes]]
     found += [answer.samples for answer in await ask_others(request, path, _minutes_decoder)]
     return TopicRatesData(
         metadata=links.metadata(path),
         cluster_id=links.cluster_id,
         topic_name=topic.name,
-        samples=_sums_by_minute(one for samples in found for one in samples),
+        samples=_sums_by_minute(sample for samples in found for sample in samples),
     )
 
 
@@ -120,12 +122,12 @@ def _topic(name: str, traffic: TopicTraffic, duration_ms: float) -> TopicRates:
     )
 
 
-def _sum(one: TopicRates, other: TopicRates) -> TopicRates:
+def _sum(rates: TopicRates, other: TopicRates) -> TopicRates:
     return TopicRates(
-        topic_name=one.topic_name,
-        records_in_per_s=round(one.records_in_per_s + other.records_in_per_s, 1),
-        bytes_in_per_s=round(one.bytes_in_per_s + other.bytes_in_per_s, 1),
-        bytes_out_per_s=round(one.bytes_out_per_s + other.bytes_out_per_s, 1),
+        topic_name=rates.topic_name,
+        records_in_per_s=round(rates.records_in_per_s + other.records_in_per_s, 1),
+        bytes_in_per_s=round(rates.bytes_in_per_s + other.bytes_in_per_s, 1),
+        bytes_out_per_s=round(rates.bytes_out_per_s + other.bytes_out_per_s, 1),
     )
 
 
@@ -146,20 +148,20 @@ def _minute(minute: TopicsSpan, topic: str) -> TopicMinute:
 
 def _sums_by_minute(samples: Iterable[TopicMinute]) -> list[TopicMinute]:
     sums: dict[int, TopicMinute] = {}
-    for one in samples:
-        known = sums.get(one.timestamp)
-        sums[one.timestamp] = one if known is None else _minute_sum(known, one)
+    for sample in samples:
+        known = sums.get(sample.timestamp)
+        sums[sample.timestamp] = sample if known is None else _minute_sum(known, sample)
     return [sums[timestamp] for timestamp in sorted(sums)]
 
 
-def _minute_sum(one: TopicMinute, other: TopicMinute) -> TopicMinute:
+def _minute_sum(sample: TopicMinute, other: TopicMinute) -> TopicMinute:
     return TopicMinute(
-        timestamp=one.timestamp,
-        records_in_per_s=_sum_if_known(one.records_in_per_s, other.records_in_per_s),
-        bytes_in_per_s=_sum_if_known(one.bytes_in_per_s, other.bytes_in_per_s),
-        bytes_out_per_s=_sum_if_known(one.bytes_out_per_s, other.bytes_out_per_s),
+        timestamp=sample.timestamp,
+        records_in_per_s=_sum_if_known(sample.records_in_per_s, other.records_in_per_s),
+        bytes_in_per_s=_sum_if_known(sample.bytes_in_per_s, other.bytes_in_per_s),
+        bytes_out_per_s=_sum_if_known(sample.bytes_out_per_s, other.bytes_out_per_s),
     )
 
 
-def _sum_if_known(one: float | None, other: float | None) -> float | None:
-    return None if one is None or other is None else round(one + other, 1)
+def _sum_if_known(rate: float | None, other: float | None) -> float | None:
+    return None if rate is None or other is None else round(rate + other, 1)

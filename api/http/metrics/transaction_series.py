@@ -27,7 +27,7 @@ async def transaction_families(node: Node, pace: Pace) -> list[Family]:
         ended.add(counts[outcome], labels_of(outcome=outcome))
     hanging = Family("kraft_transactions_hanging")
     for cause in HangingCause:
-        count = sum(one.count for one in node.coordinators.hanging_watch.summary if one.cause == cause)
+        count = sum(tally.count for tally in node.coordinators.hanging_watch.summary if tally.cause == cause)
         hanging.add(count, labels_of(cause=cause))
     open_count = 0
     for shard in node.coordinators.transaction_search.shards():
@@ -51,7 +51,7 @@ async def _of_partitions(node: Node, pace: Pace) -> list[Family]:
     for replica in node.replicas() if node.transactions.has_topic else ():
         log = replica.log
         if log.producers.has_transactions and replica.is_leader and not replica.is_isolated:
-            late_count += any(one.open_ms > late_ms for one in open_transactions_of(replica))
+            late_count += any(transaction.open_ms > late_ms for transaction in open_transactions_of(replica))
             if replica.topic in named:
                 labels = labels_of(topic=replica.topic, partition=str(replica.partition))
                 lags.add(log.high_watermark - log.last_stable_offset, labels)

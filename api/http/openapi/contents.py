@@ -38,7 +38,7 @@ def alternatives_of(kind: Any) -> tuple[Any, ...]:
 def _schema_of(kind: Any, schemas: Schemas) -> Schema:
     if kind is bytes:
         return OCTETS
-    alternatives = [schemas[one] for one in alternatives_of(kind)]
+    alternatives = [schemas[alternative] for alternative in alternatives_of(kind)]
     return alternatives[0] if len(alternatives) == 1 else {"anyOf": alternatives}
 
 

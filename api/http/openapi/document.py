@@ -85,7 +85,10 @@ def make_document(routes: Iterable[Route], logins: Logins) -> dict[str, Any]:
     described = [route for route in routes if route.name]
     schemas = Schemas(
         bodies=(kind for route in described for kind in _types_in(route.body)),
-        answers=[Error, *(kind for route in described for one in route.answers.values() for kind in _types_in(one))],
+        answers=[
+            Error,
+            *(kind for route in described for answer in route.answers.values() for kind in _types_in(answer)),
+        ],
     )
     paths: dict[str, dict[str, Any]] = {}
     for route in described:
@@ -110,7 +113,7 @@ def make_document(routes: Iterable[Route], logins: Logins) -> dict[str, Any]:
 
 def _types_in(content: Content | None) -> list[Any]:
     kinds = [kind for kind in by_media_type(content).values() if kind is not bytes]
-    return [one for kind in kinds for one in alternatives_of(kind)]
+    return [alternative for kind in kinds for alternative in alternatives_of(kind)]
 
 
 def _operation(route: Route, schemas: Schemas) -> dict[str, Any]:

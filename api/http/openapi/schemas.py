@@ -91,14 +91,16 @@ def _allow_growth(schema: Schema, kind: type[msgspec.Struct], components: dict[s
 
     def opened(part: Any, values: list[str]) -> Any:
         if isinstance(part, list):
-            return [opened(one, values) for one in part]
+            return [opened(child, values) for child in part]
         if not isinstance(part, dict):
             return part
         named = components[part["$ref"].rpartition("/")[2]] if "$ref" in part else part
         if named.get("type") == "string" and {"enum", "const"} & named.keys():
             values += named.get("enum") or [named["const"]]
-            return {key: one for key, one in part.items() if key not in ("$ref", "enum", "const")} | {"type": "string"}
-        return {key: opened(one, values) for key, one in part.items()}
+            return {key: child for key, child in part.items() if key not in ("$ref", "enum", "const")} | {
+                "type": "string"
+            }
+        return {key: opened(child, values) for key, child in part.items()}
 
     schema["additionalProperties"] = True  # openapi-generator refuses unknown fields unless this is stated
     properties = schema["properties"]
@@ -117,7 +119,7 @@ def _is_object_or_null(field: Schema) -> bool:
     object is never null.
     """
     alternatives = field.get("anyOf", ())
-    return {"type": "null"} in alternatives and any("$ref" in one for one in alternatives)
+    return {"type": "null"} in alternatives and any("$ref" in alternative for alternative in alternatives)
 
 
 def _fields_always_sent(kind: type[msgspec.Struct]) -> Iterator[str]:
@@ -126,7 +128,9 @@ def _fields_always_sent(kind: type[msgspec.Struct]) -> Iterator[str]:
     assert isinstance(declared, inspect.StructType)
     if not kind.__struct_config__.omit_defaults:
         absent = (msgspec.UNSET, msgspec.NODEFAULT)
-        yield from (field.encode_name for field in declared.fields if not any(field.default is one for one in absent))
+        yield from (
+            field.encode_name for field in declared.fields if not any(field.default is marker for marker in absent)
+        )
 
 
 def _refined(schema: Any) -> Any:
@@ -136,7 +140,7 @@ def _refined(schema: Any) -> Any:
     become plain arrays of a fixed length.
     """
     if isinstance(schema, list):
-        return [_refined(one) for one in schema]
+        return [_refined(child) for child in schema]
     if not isinstance(schema, dict):
         return schema
     refined = {key: value if key in ("default", "enum") else _refined(value) for key, value in schema.items()}
@@ -168,5 +172,9 @@ def _without_spare_maps(alternatives: list[Schema]) -> list[Schema]:
 
     Such a map repeats another form of the field, and the Java that openapi-generator makes for both does not compile.
     """
-    others = [one for one in alternatives if "properties" in one or "additionalProperties" not in one]
-    return others if any(one != {"type": "null"} for one in others) else alternatives
+    others = [
+        alternative
+        for alternative in alternatives
+        if "properties" in alternative or "additionalProperties" not in alternative
+    ]
+    return others if any(alternative != {"type": "null"} for alternative in others) else alternatives

@@ -79,7 +79,8 @@ async def preview_defaults(request: web.Request, context: Context, query: Retent
     old = retention_of({}, node.topic_defaults)
     new = old | _new_values(query, retention_of({}, cautious_topic_defaults(node.config.topic_defaults, node.image)))
     changed = (
-        (one, retention_of(one.configs, old), retention_of(one.configs, new)) for one in node.image.topics.values()
+        (topic, retention_of(topic.configs, old), retention_of(topic.configs, new))
+        for topic in node.image.topics.values()
     )
     return await _preview(request, changed, changes_text(old, new, None))
 

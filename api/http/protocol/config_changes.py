@@ -82,4 +82,4 @@ def alteration_to(name: str, wanted: ConfigValue) -> Alteration:
 
 def synonyms_of(synonyms: Iterable[ConfigSynonym]) -> list[ConfigSynonymData]:
     """Convert the values that a setting has from each source to the type for answers, and keep their order."""
-    return [ConfigSynonymData(name=one.name, value=one.value, source=one.source) for one in synonyms]
+    return [ConfigSynonymData(name=synonym.name, value=synonym.value, source=synonym.source) for synonym in synonyms]

@@ -85,4 +85,4 @@ async def repeated_field(body: bytes, stored: Collection[str]) -> str | None:
 
 
 def _path(levels: list[_Level]) -> str:
-    return "".join(f"[{one.index}]" if one.name is None else f".{one.name}" for one in levels).removeprefix(".")
+    return "".join(f"[{level.index}]" if level.name is None else f".{level.name}" for level in levels).removeprefix(".")

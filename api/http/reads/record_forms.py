@@ -56,7 +56,9 @@ def _state(transaction: Transaction) -> dict[str, Any]:
         "producer_id": transaction.producer.producer_id,
         "producer_epoch": transaction.producer.epoch,
         "timeout_ms": transaction.timeout_ms,
-        "partitions": [{"topic": one.topic, "partition": one.partition} for one in sorted(transaction.partitions)],
+        "partitions": [
+            {"topic": partition.topic, "partition": partition.partition} for partition in sorted(transaction.partitions)
+        ],
         "start_timestamp_ms": None if transaction.start_ms == NO_TIME else transaction.start_ms,
         "update_timestamp_ms": transaction.update_ms,
     }

@@ -126,11 +126,11 @@ async def decode_fetched(client: SchemaClient, fetched: Sequence[FetchedRecord])
         Record(
             index,
             0,
-            one.key.data if one.key else None,
-            one.value.data if one.value else None,
-            tuple((header.name, header.value) for header in one.headers),
+            record.key.data if record.key else None,
+            record.value.data if record.value else None,
+            tuple((header.name, header.value) for header in record.headers),
         )
-        for index, one in enumerate(fetched)
+        for index, record in enumerate(fetched)
     ]
     held = request_bytes().separate()
     try:
@@ -138,7 +138,7 @@ async def decode_fetched(client: SchemaClient, fetched: Sequence[FetchedRecord])
             for index, _, key, value, _ in decoded:
                 fetched[index].key = None if key is None else as_schema(key, index)
                 fetched[index].value = None if value is None else as_schema(value, index)
-            held.reserve_answer(sum(len(one.key or b"") + len(one.value or b"") for one in decoded))
+            held.reserve_answer(sum(len(record.key or b"") + len(record.value or b"") for record in decoded))
     finally:
         held.release()
 

@@ -245,5 +245,7 @@ async def restore_schedules(request: web.Request, context: Context, topic: Topic
         check_partition(topic, schedule.partition or 0)
     # A schedule writes with its owner's rights, so only an administrator may name another owner.
     if not rights.may(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME):
-        schedules = [replace(one, owner=(rights.identity.principal, rights.identity.host)) for one in schedules]
+        schedules = [
+            replace(schedule, owner=(rights.identity.principal, rights.identity.host)) for schedule in schedules
+        ]
     return RestoredSchedules(restored_count=await client_of(request).restore(topic, schedules))

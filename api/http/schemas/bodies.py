@@ -82,7 +82,8 @@ class RegisterSchemaRequest(Struct, rename="camel", kw_only=True):
         if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"schemaType must be one of {', '.join(SCHEMA_TYPES)}, not {shorten(kind)!r}")
         references = tuple(
-            SchemaReference(one.name, subject_named(one.subject), one.version) for one in self.references or ()
+            SchemaReference(reference.name, subject_named(reference.subject), reference.version)
+            for reference in self.references or ()
         )
         metadata = in_one_spelling(self.metadata)
         return SchemaSource(schema_type=kind, text=self.schema, references=references, metadata=metadata)

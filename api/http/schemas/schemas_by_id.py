@@ -121,8 +121,10 @@ async def get_schema_text(request: web.Request, query: IdQuery) -> web.Response:
 
 async def _versions_with(request: web.Request, query: DeletedQuery) -> list[StoredVersion]:
     versions = await ask(request, calls.ListSchemaVersions((await _find(request)).schema.schema_id))
-    visible = set(await visible_subjects([one.subject for one in versions if query.deleted or not one.is_deleted]))
-    return [one for one in versions if one.subject in visible and (query.deleted or not one.is_deleted)]
+    visible = set(
+        await visible_subjects([version.subject for version in versions if query.deleted or not version.is_deleted])
+    )
+    return [version for version in versions if version.subject in visible and (query.deleted or not version.is_deleted)]
 
 
 @registry_route(
@@ -134,7 +136,7 @@ async def _versions_with(request: web.Request, query: DeletedQuery) -> list[Stor
 )
 async def list_subjects_with(request: web.Request, query: DeletedQuery) -> ListReply[list[str]]:
     """List the subjects that contain this schema."""
-    subjects = dict.fromkeys(one.subject for one in await _versions_with(request, query))
+    subjects = dict.fromkeys(version.subject for version in await _versions_with(request, query))
     return await array_reply(request, query.page_of(list(subjects)))
 
 
@@ -148,7 +150,9 @@ async def list_subjects_with(request: web.Request, query: DeletedQuery) -> ListR
 async def list_versions_with(request: web.Request, query: DeletedQuery) -> ListReply[list[SubjectVersion]]:
     """List the versions that contain this schema."""
     versions = query.page_of(await _versions_with(request, query))
-    return await array_reply(request, (SubjectVersion(subject=one.subject, version=one.version) for one in versions))
+    return await array_reply(
+        request, (SubjectVersion(subject=version.subject, version=version.version) for version in versions)
+    )
 
 
 @registry_route(
@@ -169,11 +173,15 @@ async def list_schemas(request: web.Request, query: SchemasQuery) -> ListReply[l
             versions += await ask(request, calls.ListSubjectVersions(some, query.selection, query.latest_only))
     versions = versions[query.offset : end]
     schemas: dict[SchemaKey, StoredSchema] = {}
-    for ids in runs(list[SchemaKey]({one.schema_id for one in versions}), SCHEMAS_AT_ONCE):
+    for ids in runs(list[SchemaKey]({version.schema_id for version in versions}), SCHEMAS_AT_ONCE):
         found = {key: known.schema for key, known in (await registry_of(request).load_own(ids)).items() if known}
         request_bytes().reserve_answer(sum(map(size_of, found.values())))
         schemas |= found
-    listed = (registered_schema(one, schemas[one.schema_id], "") for one in versions if one.schema_id in schemas)
+    listed = (
+        registered_schema(version, schemas[version.schema_id], "")
+        for version in versions
+        if version.schema_id in schemas
+    )
     return await array_reply(request, listed)
 
 

@@ -107,7 +107,7 @@ async def list_versions(request: web.Request, query: VersionsQuery) -> list[int]
     subject = subject_in(request)
     if not (versions := await ask(request, calls.ListSubjectVersions([subject], query.selection))):
         raise subject_not_found(subject)
-    return [one.version for one in query.page_of(versions)]
+    return [version.version for version in query.page_of(versions)]
 
 
 async def _find_version(request: web.Request, query: VersionQuery) -> Registered:
@@ -156,8 +156,8 @@ async def get_version_with_metadata(request: web.Request, query: MetadataQuery) 
 async def list_referring_ids(request: web.Request, query: PageQuery) -> list[int]:
     """List the ids of the schemas that refer to a version."""
     versions = await ask(request, calls.ListReferringSchemas(subject_in(request), version_in(request)))
-    visible = set(await visible_subjects([one.subject for one in versions]))
-    return query.page_of(sorted({one.schema_id for one in versions if one.subject in visible}))
+    visible = set(await visible_subjects([version.subject for version in versions]))
+    return query.page_of(sorted({version.schema_id for version in versions if version.subject in visible}))
 
 
 async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSource:

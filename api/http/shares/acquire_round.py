@@ -107,7 +107,7 @@ class Round:
     def on_urgent_probed(self, ready_counts: Mapping[int, int], silent: Collection[int]) -> Leaders:
         """Like `on_probed`, for the question about urgent jobs. Only urgent partitions are returned."""
         for broker_id, partitions in self.on_probed(ready_counts, silent).items():
-            if urgent := [one for one in partitions if one.topic_id in self._urgent_ids]:
+            if urgent := [partition for partition in partitions if partition.topic_id in self._urgent_ids]:
                 self._urgent[broker_id] = urgent
         return self._urgent
 

@@ -150,7 +150,9 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
     listings = await _ask_leaders(received, ListJobs(received.group_id, [*topics], query.state, query.limit))
     jobs = await sort((job for listing in listings for job in listing.jobs), key=position_in_list)
     answer.total_count = sum(listing.total_count for listing in listings)
-    answer.unanswered = sorted(f"{topics[one]}-{one.partition}" for listing in listings for one in listing.unanswered)
+    answer.unanswered = sorted(
+        f"{topics[partition]}-{partition.partition}" for listing in listings for partition in listing.unanswered
+    )
     return await list_reply(received.request, answer, map(data_of, jobs[: query.limit]), field="jobs")
 
 

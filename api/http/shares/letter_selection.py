@@ -123,10 +123,10 @@ def count_failure(kinds: dict[str, FailureKind], reason: str, content: LetterCon
         )
     if task not in (tasks := kinds[kind].tasks):
         tasks[task] = TaskFailures(count=0, first_timestamp=None, last_timestamp=None, example=reason)
-    for one in (kinds[kind], tasks[task]):
-        one.count += 1
+    for tally in (kinds[kind], tasks[task]):
+        tally.count += 1
         if time_ms is not None:
-            one.first_timestamp = min(one.first_timestamp or time_ms, time_ms)
-            if time_ms >= (one.last_timestamp or 0):
-                one.last_timestamp = time_ms
-                one.example = reason
+            tally.first_timestamp = min(tally.first_timestamp or time_ms, time_ms)
+            if time_ms >= (tally.last_timestamp or 0):
+                tally.last_timestamp = time_ms
+                tally.example = reason

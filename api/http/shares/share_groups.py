@@ -140,7 +140,7 @@ async def list_share_groups(request: web.Request, query: GroupQuery) -> ListRepl
     page, following = await list_facts(request, query, PATH, GroupType.SHARE)
     links = Links(request)
     image = context_of(request).node.image
-    return await links.reply(ShareGroupList, PATH, (_entry(links, image, one) for one in page), following=following)
+    return await links.reply(ShareGroupList, PATH, (_entry(links, image, group) for group in page), following=following)
 
 
 @route(

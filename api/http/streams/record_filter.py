@@ -133,7 +133,10 @@ class RecordFilter:
         if query.header is not None:
             readings = parse_expression(query.header, parameter="header", example="trace:abc123", may_be_name=True)
             self._headers = [Condition(reading, ignores_case=query.ignore_case) for reading in readings]
-        texts = {one: [text.encode(errors="replace") for text in one.texts] for one in self._fields + self._headers}
+        texts = {
+            condition: [text.encode(errors="replace") for text in condition.texts]
+            for condition in self._fields + self._headers
+        }
         self._spellings = Spellings(
             [query.contains or b"", query.key or b"", *(text for some in texts.values() for text in some)],
             ignores_case=query.ignore_case,
@@ -170,7 +173,7 @@ class RecordFilter:
         if not all(_has(spellings, text) for text in self._texts[condition]):
             return False
         digits = condition.digits.encode()
-        return any(digits in one or digits in one.replace(b".", b"") for one in spellings)
+        return any(digits in spelling or digits in spelling.replace(b".", b"") for spelling in spellings)
 
     def _has_key(self, key: bytes | None, wanted: bytes) -> bool:
         if key is None:

@@ -90,8 +90,8 @@ def partitions_of(image: Image, page: Page, topic: Topic | None = None) -> Itera
     """
     name, last = page.after
     rights = client_rights()
-    topics = [one for one in image.topics.values() if one.name >= name] if topic is None else [topic]
-    for found in sorted(topics, key=lambda one: one.name):
+    topics = [listed for listed in image.topics.values() if listed.name >= name] if topic is None else [topic]
+    for found in sorted(topics, key=lambda listed: listed.name):
         if not rights.may_see(ResourceType.TOPIC, found.name):
             continue
         first = last + 1 if found.name == name else 0
@@ -107,14 +107,14 @@ async def take_page(
     """
     found: TopicPartitions = []
     pace = Pace()
-    for one in partitions:
+    for partition in partitions:
         await pace.pause_if_due()
-        if not matches(*one):
+        if not matches(*partition):
             continue
         if len(found) == page.limit:
             topic, index = found[-1]
             return found, f"{topic.name}/{index}"
-        found.append(one)
+        found.append(partition)
     return found, None
 
 

@@ -132,8 +132,8 @@ async def partition_states(
                 here.append((topic, partition, node.replica(topic.topic_id, partition)))
     await wait_for_leader_syncs([replica for _, _, replica in here], node.purgatory, timeout_s=SYNC_TIMEOUT_S)
     states: States = {
-        (one.topic_name, one.partition_id): one
-        for one in await pace.collect(starmap(partial(_local_state, node), here))
+        (state.topic_name, state.partition_id): state
+        for state in await pace.collect(starmap(partial(_local_state, node), here))
     }
     if elsewhere and may_forward:
         for found in await asyncio.gather(

@@ -85,9 +85,9 @@ async def list_summaries(request: web.Request, context: Context) -> web.Response
     if is_forwarded(request):
         return json_reply(_Answered(list(led.values())))
     for answer in await ask_others(request, PATH, _decoder):
-        for one in answer.data:
-            led[one.topic_name].partitions_count += one.partitions_count
-            led[one.topic_name].size_bytes += one.size_bytes
+        for part in answer.data:
+            led[part.topic_name].partitions_count += part.partitions_count
+            led[part.topic_name].size_bytes += part.size_bytes
     rights = client_rights()
     image = context.node.image
     data = list[TopicSummary]()
@@ -133,7 +133,9 @@ def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
         leaderless_partitions_count=sum(image.leader_of(topic, index) is None for index in range(len(partitions))),
         under_replicated_partitions_count=sum(partition.is_under_replicated for partition in partitions),
         size_bytes=led.size_bytes if led.partitions_count == len(partitions) else None,
-        remote_size_bytes=sum(one.size_bytes for one in remote.values()) if has_remote_storage(topic.configs) else None,
+        remote_size_bytes=sum(remote_log.size_bytes for remote_log in remote.values())
+        if has_remote_storage(topic.configs)
+        else None,
         cleanup_policy=None,
         retention_ms=None,
         retention_bytes=None,

@@ -136,7 +136,9 @@ async def list_topics(request: web.Request, context: Context, query: TopicQuery)
     with_operations = query.include_authorized_operations
     links = Links(request)
     rights = client_rights()
-    topics = await keep(lambda one: rights.may_see(ResourceType.TOPIC, one.name), context.node.image.topics.values())
+    topics = await keep(
+        lambda topic: rights.may_see(ResourceType.TOPIC, topic.name), context.node.image.topics.values()
+    )
     topics.sort(key=lambda topic: topic.name)
     data = (_topic_body(links, topic, with_operations=with_operations) for topic in topics)
     return await links.reply(TopicDataList, "/topics", data)

@@ -81,7 +81,7 @@ async def list_hanging(request: web.Request, context: Context) -> HangingTransac
     Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
     """
     found, unanswered = await context.node.coordinators.hanging_watch.list_all()
-    page = Links(request).list_of(HangingTransactionDataList, PATH, [_resource(one) for one in found.first])
+    page = Links(request).list_of(HangingTransactionDataList, PATH, [_resource(hanging) for hanging in found.first])
     page.total_count = found.total_count
     page.unanswered = unanswered
     return page
@@ -114,15 +114,15 @@ async def abort_orphan(context: Context, body: OrphanToAbort, topic: Topic, part
     )
 
 
-def _resource(one: Hanging) -> HangingTransactionData:
-    name = one.transactional_id
+def _resource(hanging: Hanging) -> HangingTransactionData:
+    name = hanging.transactional_id
     is_shown = name is not None and client_rights().may(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, name)
     return HangingTransactionData(
-        cause=one.cause,
-        advice=hanging_advice(one.cause, f"{one.topic}-{one.partition}", one.producer_id),
-        topic_name=one.topic,
-        partition_id=one.partition,
-        producer_id=one.producer_id,
-        first_offset=one.first_offset,
+        cause=hanging.cause,
+        advice=hanging_advice(hanging.cause, f"{hanging.topic}-{hanging.partition}", hanging.producer_id),
+        topic_name=hanging.topic,
+        partition_id=hanging.partition,
+        producer_id=hanging.producer_id,
+        first_offset=hanging.first_offset,
         transactional_id=name if is_shown else None,
     )

@@ -175,40 +175,42 @@ def _with_partitions(request: web.Request, entry: Entry) -> TransactionData:
     rights = client_rights()
     resource = _resource(Links(request), entry, node.clock.wall_ms())
     resource.partitions = [
-        _partition(node, one)
-        for one in sorted(entry.transaction.partitions)
-        if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, one.topic)
+        _partition(node, partition)
+        for partition in sorted(entry.transaction.partitions)
+        if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, partition.topic)
     ]
     return resource
 
 
 def _resource(links: Links, entry: Entry, now_ms: int) -> TransactionData:
-    one = entry.transaction
+    transaction = entry.transaction
     return TransactionData(
-        metadata=links.metadata(f"{PATH}/{quote(one.transactional_id, safe='')}"),
+        metadata=links.metadata(f"{PATH}/{quote(transaction.transactional_id, safe='')}"),
         cluster_id=links.cluster_id,
-        transactional_id=one.transactional_id,
-        state=one.state.label,
+        transactional_id=transaction.transactional_id,
+        state=transaction.state.label,
         coordinator_id=entry.coordinator_id,
-        producer_id=one.producer.producer_id,
-        producer_epoch=one.producer.epoch,
-        timeout_ms=one.timeout_ms,
-        open_ms=None if one.is_idle or one.start_ms == NO_TIME else max(0, now_ms - one.start_ms),
-        update_timestamp=one.update_ms,
-        partitions_count=len(one.partitions),
+        producer_id=transaction.producer.producer_id,
+        producer_epoch=transaction.producer.epoch,
+        timeout_ms=transaction.timeout_ms,
+        open_ms=None
+        if transaction.is_idle or transaction.start_ms == NO_TIME
+        else max(0, now_ms - transaction.start_ms),
+        update_timestamp=transaction.update_ms,
+        partitions_count=len(transaction.partitions),
     )
 
 
-def _partition(node: Node, one: TransactionPartition) -> TransactionPartitionData:
+def _partition(node: Node, partition: TransactionPartition) -> TransactionPartitionData:
     image = node.image
     leader_id = None
     problem = None
-    if image.partition(one.topic_id, one.partition) is not None:  # a deleted one needs no marker
-        condition = condition_of(image, image.topics[one.topic_id], one.partition, node.topic_defaults)
+    if image.partition(partition.topic_id, partition.partition) is not None:  # a deleted one needs no marker
+        condition = condition_of(image, image.topics[partition.topic_id], partition.partition, node.topic_defaults)
         leader_id = condition.leader_id
         problem = "no leader" if leader_id is None else "below min ISR" if condition.is_under_min_isr else None
     return TransactionPartitionData(
-        topic_name=one.topic, partition_id=one.partition, leader_id=leader_id, problem=problem
+        topic_name=partition.topic, partition_id=partition.partition, leader_id=leader_id, problem=problem
     )
 
 

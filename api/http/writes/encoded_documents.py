@@ -54,7 +54,7 @@ async def post_encode(context: Context, topic: Topic, body: EncodeRequest) -> En
         client, SchemaChoice(topic.name, is_key=False, schema_id=body.schema_id, subject=subject)
     )
     results = [
-        EncodedDocument(error=one) if isinstance(one, str) else EncodedDocument(data=one)
-        for one in await encode_documents(client, known, body.documents)
+        EncodedDocument(error=result) if isinstance(result, str) else EncodedDocument(data=result)
+        for result in await encode_documents(client, known, body.documents)
     ]
     return EncodeResponse(schema_id=known.schema.schema_id, results=results)

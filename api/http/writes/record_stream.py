@@ -108,8 +108,8 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
         errors = await _encode_by_schemas(produce, [record for _, record in good])
         for position, mismatch in errors.items():
             outcomes[good[position][0]] = mismatch.with_outcome(Outcome.NOT_WRITTEN).body()
-        good = [one for position, one in enumerate(good) if position not in errors]
-        named = [one for position, one in enumerate(named) if position not in errors]
+        good = [numbered_record for position, numbered_record in enumerate(good) if position not in errors]
+        named = [partition_id for position, partition_id in enumerate(named) if position not in errors]
     if good:
         await _write_good(produce, good, named, outcomes, body_bytes=sum(map(len, documents)), has_schemas=has_schemas)
     return b"".join(await pace.collect(map(_encode_lines, runs(outcomes, RECORDS_AT_ONCE))))

@@ -148,7 +148,7 @@ def _receipts(
     ]
     if errors:
         is_written = [index not in errors for index in range(count)]
-        columns = [one if isinstance(one, bytes) else list(compress(one, is_written)) for one in columns]
+        columns = [column if isinstance(column, bytes) else list(compress(column, is_written)) for column in columns]
     after = b'],"failures":%b}' % encode(failures)
     return join_rows(columns, count - len(errors), before=b'{"successes":[', after=after)
 

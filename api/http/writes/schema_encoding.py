@@ -138,7 +138,7 @@ async def encode_documents(
             raise from_refusal(refused) from None
         # The results count as bytes in flight, because a schema's defaults can make them far larger than the JSON.
         request_bytes().reserve_body(sum(map(len, some)))
-        results += [one if isinstance(one, str) else prefix + one for one in some]
+        results += [result if isinstance(result, str) else prefix + result for result in some]
     return results
 
 
@@ -183,7 +183,9 @@ async def _encode_some(
         return dict.fromkeys(documents, error)
     schema_id = known.schema.schema_id
     data_type = DATA_TYPES[known.schema.source.schema_type]
-    results = iter(await encode_documents(client, known, [one for one in documents.values() if one != _NULL]))
+    results = iter(
+        await encode_documents(client, known, [document for document in documents.values() if document != _NULL])
+    )
     errors = {}
     pace = Pace()
     for index, document in documents.items():
@@ -199,9 +201,11 @@ async def _encode_some(
 
 def _choice_of(data: SchemaData, topic: str, part: str) -> SchemaChoice | None:
     """Return how a key or value names its schema, or None if its type is BINARY, JSON or STRING and needs none."""
-    names = [None if one is UNSET else one for one in (data.schema_id, data.subject, data.schema_version, data.schema)]
+    names = [
+        None if name is UNSET else name for name in (data.schema_id, data.subject, data.schema_version, data.schema)
+    ]
     if data.type in ("BINARY", "JSON", "STRING"):
-        if any(one is not None for one in names):
+        if any(name is not None for name in names):
             raise bad_request(f"{part}.type {data.type} takes no schema: leave it out, or name the type of the schema")
         return None
     if data.subject_name_strategy not in (UNSET, None, "TOPIC_NAME"):
@@ -228,7 +232,7 @@ async def encode_v2(
 
     Raises ApiError if any of them does not fit. Null stays None, and the id is None if all are null.
     """
-    if not (given := [one for one in documents if one is not None]):
+    if not (given := [document for document in documents if document is not None]):
         return documents, None
     known = (await choose_schema(client, choice)).known
     results = iter(await encode_documents(client, known, given, is_v2=True))

@@ -47,18 +47,18 @@ async def _reassign(caller: Caller, request: AlterPartitionReassignmentsRequest)
 
 def _changes(request: AlterPartitionReassignmentsRequest) -> Iterator[tuple[Name, PartitionReassignment]]:
     for topic in request.topics:
-        for one in topic.partitions:
-            replicas = None if one.replicas is None else tuple(one.replicas)
-            change = PartitionReassignment(name=topic.name, partition=one.partition_index, replicas=replicas)
-            yield Name(topic.name, one.partition_index), change
+        for partition in topic.partitions:
+            replicas = None if partition.replicas is None else tuple(partition.replicas)
+            change = PartitionReassignment(name=topic.name, partition=partition.partition_index, replicas=replicas)
+            yield Name(topic.name, partition.partition_index), change
 
 
 def _responses(request: AlterPartitionReassignmentsRequest, outcomes: Outcomes) -> list[ReassignableTopicResponse]:
     responses = []
     for topic in request.topics:
         partitions = []
-        for one in topic.partitions:
-            code, message = outcomes[Name(topic.name, one.partition_index)] or (0, None)
-            partitions.append(ReassignablePartitionResponse(one.partition_index, code, message))
+        for partition in topic.partitions:
+            code, message = outcomes[Name(topic.name, partition.partition_index)] or (0, None)
+            partitions.append(ReassignablePartitionResponse(partition.partition_index, code, message))
         responses.append(ReassignableTopicResponse(topic.name, partitions))
     return responses

@@ -58,7 +58,7 @@ async def _create_all(
         asked = PartitionsRequest(
             name=topic.name,
             partitions_count=topic.count,
-            replicas_assignments=None if given is None else tuple(tuple(one.broker_ids) for one in given),
+            replicas_assignments=None if given is None else tuple(tuple(assignment.broker_ids) for assignment in given),
             validate_only=request.validate_only,
         )
         added = 0 if known is None or request.validate_only else max(topic.count - len(known.partitions), 0)

@@ -53,7 +53,7 @@ def _needs(rights: Rights, _: int, request: CreateTopicsRequest) -> Remainder:
 
     async def complete(answer: CreateTopicsResponse) -> CreateTopicsResponse:
         return structs.replace(
-            answer, topics=[*await collect(_with_configs(rights, one) for one in answer.topics), *refusals]
+            answer, topics=[*await collect(_with_configs(rights, topic) for topic in answer.topics), *refusals]
         )
 
     return Remainder(structs.replace(request, topics=allowed), complete)

@@ -37,7 +37,9 @@ class _Deletion(NamedTuple):
 
 
 def _not_deleted(topic: DeleteRecordsTopic, refused: RefusedError) -> DeleteRecordsTopicResult:
-    partitions = [DeleteRecordsPartitionResult(one.partition_index, UNKNOWN, refused.code) for one in topic.partitions]
+    partitions = [
+        DeleteRecordsPartitionResult(partition.partition_index, UNKNOWN, refused.code) for partition in topic.partitions
+    ]
     return DeleteRecordsTopicResult(topic.name, partitions)
 
 
@@ -53,9 +55,11 @@ def handle(caller: Caller, _: RequestHeader, request: DeleteRecordsRequest) -> a
 async def _delete_all(caller: Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
     call = AdminCall(caller, timeout_ms=request.timeout_ms)
     wanted = [
-        _Deletion(topic.name, one.partition_index, one.offset) for topic in request.topics for one in topic.partitions
+        _Deletion(topic.name, partition.partition_index, partition.offset)
+        for topic in request.topics
+        for partition in topic.partitions
     ]
-    twice = duplicates((one.topic, one.partition) for one in wanted)
+    twice = duplicates((deletion.topic, deletion.partition) for deletion in wanted)
 
     async def delete(deletion: _Deletion) -> int:
         if (deletion.topic, deletion.partition) in twice:
@@ -76,7 +80,7 @@ async def _delete_all(caller: Caller, request: DeleteRecordsRequest) -> DeleteRe
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(
-                topic.name, [_result(one.partition_index, next(results)) for one in topic.partitions]
+                topic.name, [_result(partition.partition_index, next(results)) for partition in topic.partitions]
             )
             for topic in request.topics
         ]

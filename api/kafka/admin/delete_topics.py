@@ -49,7 +49,7 @@ def _needs(rights: Rights, version: int, request: DeleteTopicsRequest) -> Remain
     allowed, refused = divide(
         request.topics, lambda topic: rights.topic_refusal(Operation.DELETE, topic.name, topic.topic_id)
     )
-    return without(request, "topics", allowed, "responses", [_not_deleted(rights, *one) for one in refused])
+    return without(request, "topics", allowed, "responses", [_not_deleted(rights, *refusal) for refusal in refused])
 
 
 @kafka_api(needs=_needs, changes=topics_by_name_or_id, lists=AtMost(CHANGES_MAX, "topics", "topic_names"))
@@ -69,9 +69,9 @@ async def _delete_all(
     wanted = dict(zip(keys, topics, strict=True))
     twice = duplicates(keys)
 
-    async def delete(one: tuple[str | None, object]) -> None:
-        topic = wanted[one]
-        if one in twice:
+    async def delete(key: tuple[str | None, object]) -> None:
+        topic = wanted[key]
+        if key in twice:
             raise RefusedError(ErrorCode.INVALID_REQUEST, "the topic is named twice: name it once")
         if (topic.name is None) == (topic.topic_id == NO_UUID):
             raise RefusedError(ErrorCode.INVALID_REQUEST, "name a topic by its name or by its id, not by both")

@@ -68,6 +68,8 @@ def _brokers(caller: Caller, reachable: Collection[int], *, with_fenced: bool) -
     for broker_id, broker in sorted(caller.listener.context.node.image.brokers.items()):
         endpoint = caller.listener.endpoint(broker)
         if endpoint is not None and (with_fenced or broker_id in reachable):
-            one = DescribeClusterBroker(broker_id, endpoint.host, endpoint.port, broker.rack, is_fenced=broker.fenced)
-            found.append(one)
+            described = DescribeClusterBroker(
+                broker_id, endpoint.host, endpoint.port, broker.rack, is_fenced=broker.fenced
+            )
+            found.append(described)
     return found

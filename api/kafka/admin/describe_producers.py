@@ -72,10 +72,15 @@ def _partition(node: Node, name: str, partition: int) -> DescribeProducersPartit
         check_name(name)
         replica = node.replica(topic_by_name(node.image, name).topic_id, partition)
         state = replica.log.known_producers()
-        first_offsets = {one.producer_id: one.first_offset for one in replica.log.open_transactions()}
+        first_offsets = {
+            transaction.producer_id: transaction.first_offset for transaction in replica.log.open_transactions()
+        }
     except RefusedError as refused:
         return DescribeProducersPartitionResult(partition, code_by_name(refused.code), refused.message)
-    entries = {one: state.entries[one] for one in sorted({*first_offsets, *state.entries.newest_ids(LISTED_MAX)})}
+    entries = {
+        producer_id: state.entries[producer_id]
+        for producer_id in sorted({*first_offsets, *state.entries.newest_ids(LISTED_MAX)})
+    }
     producers = [
         ActiveProducer(
             producer_id,

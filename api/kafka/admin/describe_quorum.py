@@ -83,9 +83,11 @@ def _answer(caller: Caller, request: DescribeQuorumRequest) -> DescribeQuorumRes
             topic.topic_name,
             [
                 _partition(status, observers, now_ms)
-                if (topic.topic_name, one.partition_index) == (TOPIC, 0)
-                else PartitionData(one.partition_index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"only {TOPIC}-0 is one")
-                for one in topic.partitions
+                if (topic.topic_name, partition.partition_index) == (TOPIC, 0)
+                else PartitionData(
+                    partition.partition_index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"only {TOPIC}-0 is one"
+                )
+                for partition in topic.partitions
             ],
         )
         for topic in request.topics

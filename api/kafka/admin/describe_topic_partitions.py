@@ -61,7 +61,7 @@ def _needs(
 
     async def complete(answer: DescribeTopicPartitionsResponse) -> DescribeTopicPartitionsResponse:
         return structs.replace(
-            answer, topics=[*await collect(_with_operations(rights, one) for one in answer.topics), *refusals]
+            answer, topics=[*await collect(_with_operations(rights, topic) for topic in answer.topics), *refusals]
         )
 
     return Remainder(structs.replace(request, topics=allowed), complete)

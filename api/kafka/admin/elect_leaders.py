@@ -61,7 +61,7 @@ def _refuse_all(request: ElectLeadersRequest, refused: RefusedError) -> ElectLea
 
 def _scope(_: Caller, request: ElectLeadersRequest) -> Scope:
     asked = request.topic_partitions
-    return ALL_TOPICS if asked is None else topic_scope(one.topic for one in asked)
+    return ALL_TOPICS if asked is None else topic_scope(topic.topic for topic in asked)
 
 
 @kafka_api(

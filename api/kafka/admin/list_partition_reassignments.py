@@ -33,7 +33,7 @@ def handle(
     if request.topics is None:
         found = [_topic_reassignment(topic, range(len(topic.partitions))) for topic in image.topics.values()]
     else:
-        named = [(image.topic(one.name), one.partition_indexes) for one in request.topics]
+        named = [(image.topic(requested.name), requested.partition_indexes) for requested in request.topics]
         found = [_topic_reassignment(topic, dict.fromkeys(indexes)) for topic, indexes in named if topic is not None]
     return ListPartitionReassignmentsResponse(error_message=None, topics=[topic for topic in found if topic.partitions])
 

@@ -45,8 +45,10 @@ def _needs(rights: Rights, _: int, request: ConsumerGroupDescribeRequest) -> Rem
     refusals = [DescribedGroup(error.code, error.message, group_id) for group_id, error in refused]
 
     def shown(group: DescribedGroup) -> DescribedGroup:
-        assignments = (one for member in group.members for one in (member.assignment, member.target_assignment))
-        names = {topic.topic_name for one in assignments for topic in one.topic_partitions}
+        assignments = (
+            assignment for member in group.members for assignment in (member.assignment, member.target_assignment)
+        )
+        names = {topic.topic_name for assignment in assignments for topic in assignment.topic_partitions}
         if not all(rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, name) for name in names):
             message = f"{rights.caller.identity.principal} needs DESCRIBE on all topics of the group"
             return DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message, group.group_id)
@@ -97,7 +99,9 @@ async def _describe(caller: Caller, group_id: str, operations: int, pace: Pace) 
         assignment_epoch=group.assignment_epoch,
         assignor_name=group.assignor,
         authorized_operations=operations,
-        members=await pace.collect(_member(one, targets.get(one.member_id, ()), image) for one in list(group.members)),
+        members=await pace.collect(
+            _member(member, targets.get(member.member_id, ()), image) for member in list(group.members)
+        ),
     )
 
 

@@ -47,7 +47,9 @@ def _needs(rights: Rights, _: int, request: DescribeGroupsRequest) -> Remainder 
         return without(request, "groups", allowed, "groups", refusals) if refusals else None
 
     def complete(answer: DescribeGroupsResponse) -> DescribeGroupsResponse:
-        return structs.replace(answer, groups=[*(_with_operations(rights, one) for one in answer.groups), *refusals])
+        return structs.replace(
+            answer, groups=[*(_with_operations(rights, group) for group in answer.groups), *refusals]
+        )
 
     return Remainder(structs.replace(request, groups=allowed), complete)
 
@@ -85,9 +87,13 @@ def _describe(caller: Caller, version: int, group_id: str, operations: int) -> D
 def _description(group: Group, operations: int) -> DescribedGroup:
     members = [
         DescribedGroupMember(
-            one.member_id, one.instance_id, one.client_id, one.client_host, *group.encode_member(one.member_id)
+            member.member_id,
+            member.instance_id,
+            member.client_id,
+            member.client_host,
+            *group.encode_member(member.member_id),
         )
-        for one in group.members
+        for member in group.members
     ]
     return DescribedGroup(
         group_id=group.group_id,

@@ -59,8 +59,10 @@ def _needs(rights: Rights, version: int, request: FindCoordinatorRequest) -> Aut
         return FindCoordinatorResponse(coordinators=refusals)  # the handler would create the offsets topic
     if is_many:
         return without(request, "coordinator_keys", allowed, "coordinators", refusals)
-    (one,) = refusals
-    return FindCoordinatorResponse(0, one.error_code, one.error_message, one.node_id, one.host, one.port)
+    (coordinator,) = refusals
+    return FindCoordinatorResponse(
+        0, coordinator.error_code, coordinator.error_message, coordinator.node_id, coordinator.host, coordinator.port
+    )
 
 
 @kafka_api(needs=_needs, lists=InParts({"coordinator_keys": "coordinators"}))
@@ -93,9 +95,13 @@ def _answer(
     found = [_refusal(key, host) if isinstance(host, RefusedError) else _find(caller, host, key) for key in keys]
     if version >= MANY_SINCE:
         return FindCoordinatorResponse(coordinators=found)
-    (one,) = found
+    (coordinator,) = found
     return FindCoordinatorResponse(
-        error_code=one.error_code, error_message=one.error_message, node_id=one.node_id, host=one.host, port=one.port
+        error_code=coordinator.error_code,
+        error_message=coordinator.error_message,
+        node_id=coordinator.node_id,
+        host=coordinator.host,
+        port=coordinator.port,
     )
 
 

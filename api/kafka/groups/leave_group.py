@@ -23,7 +23,9 @@ MANY_SINCE: Final = 3
 def handle(caller: Caller, header: RequestHeader, request: LeaveGroupRequest) -> NowOrLater[LeaveGroupResponse]:
     is_many = header.api_version >= MANY_SINCE
     leaving = (
-        [(one.member_id, one.group_instance_id) for one in request.members] if is_many else [(request.member_id, None)]
+        [(member.member_id, member.group_instance_id) for member in request.members]
+        if is_many
+        else [(request.member_id, None)]
     )
 
     def response(codes: list[ErrorCode] | ErrorCode) -> LeaveGroupResponse:

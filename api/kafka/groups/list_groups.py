@@ -28,7 +28,7 @@ def _needs(rights: Rights, _: int, request: ListGroupsRequest) -> Remainder | No
 
     async def complete(answer: ListGroupsResponse) -> ListGroupsResponse:
         seen = await keep(
-            lambda one: rights.may_see(Operation.DESCRIBE, ResourceType.GROUP, one.group_id), answer.groups
+            lambda group: rights.may_see(Operation.DESCRIBE, ResourceType.GROUP, group.group_id), answer.groups
         )
         return structs.replace(answer, groups=seen)
 
@@ -49,5 +49,5 @@ async def _list(caller: Caller, request: ListGroupsRequest) -> ListGroupsRespons
         )
     except RefusedError as refused:
         return ListGroupsResponse(error_code=refused.code)
-    listed = (ListedGroup(one.group_id, one.protocol_type or "", one.state, one.type) for one in groups)
+    listed = (ListedGroup(group.group_id, group.protocol_type or "", group.state, group.type) for group in groups)
     return ListGroupsResponse(groups=await collect(listed))

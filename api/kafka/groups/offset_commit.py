@@ -46,7 +46,7 @@ def _needs(rights: Rights, _: int, request: OffsetCommitRequest) -> Authorizatio
     )
     if not refused:
         return None
-    return without(request, "topics", allowed, "topics", [_not_committed(*one) for one in refused])
+    return without(request, "topics", allowed, "topics", [_not_committed(*refusal) for refusal in refused])
 
 
 def _commit(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) -> NowOrLater[OffsetCommitResponse]:
@@ -92,10 +92,10 @@ class _Commit:
         for requested, topic in zip(request.topics, self._topics, strict=True):
             if isinstance(topic, ErrorCode):
                 continue
-            for one in requested.partitions:
-                if 0 <= one.partition_index < len(topic.partitions):
-                    self.offsets[TopicPartition(topic.name, one.partition_index)] = CommittedOffset(
-                        one.committed_offset, one.committed_leader_epoch, one.committed_metadata or ""
+            for partition in requested.partitions:
+                if 0 <= partition.partition_index < len(topic.partitions):
+                    self.offsets[TopicPartition(topic.name, partition.partition_index)] = CommittedOffset(
+                        partition.committed_offset, partition.committed_leader_epoch, partition.committed_metadata or ""
                     )
 
     def _topic(self, image: Image, requested: OffsetCommitRequestTopic) -> Topic | ErrorCode:
@@ -110,8 +110,10 @@ class _Commit:
         topics = []
         for requested, topic in zip(self._request.topics, self._topics, strict=True):
             partitions = [
-                OffsetCommitResponsePartition(one.partition_index, self._code(answer, topic, one.partition_index))
-                for one in requested.partitions
+                OffsetCommitResponsePartition(
+                    partition.partition_index, self._code(answer, topic, partition.partition_index)
+                )
+                for partition in requested.partitions
             ]
             topics.append(OffsetCommitResponseTopic(requested.name, requested.topic_id, partitions))
         return OffsetCommitResponse(topics=topics)
@@ -128,5 +130,7 @@ class _Commit:
 
 
 def _not_committed(topic: OffsetCommitRequestTopic, refused: RefusedError) -> OffsetCommitResponseTopic:
-    partitions = [OffsetCommitResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
+    partitions = [
+        OffsetCommitResponsePartition(partition.partition_index, refused.code) for partition in topic.partitions
+    ]
     return OffsetCommitResponseTopic(topic.name, topic.topic_id, partitions)

@@ -25,7 +25,9 @@ from wire.messages.offset_delete import (
 
 
 def _not_forgotten(topic: OffsetDeleteRequestTopic, refused: RefusedError) -> OffsetDeleteResponseTopic:
-    partitions = [OffsetDeleteResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
+    partitions = [
+        OffsetDeleteResponsePartition(partition.partition_index, refused.code) for partition in topic.partitions
+    ]
     return OffsetDeleteResponseTopic(topic.name, partitions)
 
 
@@ -37,10 +39,10 @@ def _not_forgotten(topic: OffsetDeleteRequestTopic, refused: RefusedError) -> Of
 def handle(caller: Caller, _: RequestHeader, request: OffsetDeleteRequest) -> NowOrLater[OffsetDeleteResponse]:
     node = caller.listener.context.node
     partitions = [
-        TopicPartition(topic.name, one.partition_index)
+        TopicPartition(topic.name, partition.partition_index)
         for topic in request.topics
-        for one in topic.partitions
-        if _exists(node.image, topic.name, one.partition_index)
+        for partition in topic.partitions
+        if _exists(node.image, topic.name, partition.partition_index)
     ]
     answer = node.groups.delete_offsets(request.group_id, partitions, caller.identity)
     return then(answer, lambda codes: _response(request, codes))
@@ -60,7 +62,9 @@ def _response(request: OffsetDeleteRequest, codes: ChangeResult) -> OffsetDelete
         return OffsetDeleteResponsePartition(index, code)
 
     topics = [
-        OffsetDeleteResponseTopic(topic.name, [result(topic.name, one.partition_index) for one in topic.partitions])
+        OffsetDeleteResponseTopic(
+            topic.name, [result(topic.name, partition.partition_index) for partition in topic.partitions]
+        )
         for topic in request.topics
     ]
     return OffsetDeleteResponse(topics=topics)

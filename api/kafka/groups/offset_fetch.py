@@ -118,7 +118,7 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -
 def _only_query(request: OffsetFetchRequest) -> OffsetFetchRequestGroup:
     topics = None
     if request.topics is not None:
-        topics = [OffsetFetchRequestTopics(one.name, NO_UUID, one.partition_indexes) for one in request.topics]
+        topics = [OffsetFetchRequestTopics(topic.name, NO_UUID, topic.partition_indexes) for topic in request.topics]
     return OffsetFetchRequestGroup(request.group_id, topics=topics)
 
 
@@ -147,9 +147,11 @@ def _response(
     found = groups[0]
     topics = queries[0].topics
     if found.error_code and version < ERROR_SINCE:
-        return OffsetFetchResponse(topics=[_refused_topic(one, found.error_code) for one in topics or ()])
+        return OffsetFetchResponse(topics=[_refused_topic(topic, found.error_code) for topic in topics or ()])
     older = [
-        OffsetFetchResponseTopic(topic.name, [OffsetFetchResponsePartition(*astuple(one)) for one in topic.partitions])
+        OffsetFetchResponseTopic(
+            topic.name, [OffsetFetchResponsePartition(*astuple(partition)) for partition in topic.partitions]
+        )
         for topic in found.topics
     ]
     return OffsetFetchResponse(topics=older, error_code=found.error_code)
@@ -193,13 +195,13 @@ def _topic_queries(
             if version < IDS_SINCE or name in image.topic_ids:
                 yield _TopicQuery(name, image.topic_ids.get(name, NO_UUID), sorted(committed))
         return
-    for one in topics:
+    for requested in topics:
         if version < IDS_SINCE:
-            yield _TopicQuery(one.name, NO_UUID, one.partition_indexes)
-        elif (topic := image.topics.get(one.topic_id)) is not None:
-            yield _TopicQuery(topic.name, one.topic_id, one.partition_indexes)
+            yield _TopicQuery(requested.name, NO_UUID, requested.partition_indexes)
+        elif (topic := image.topics.get(requested.topic_id)) is not None:
+            yield _TopicQuery(topic.name, requested.topic_id, requested.partition_indexes)
         else:
-            yield _TopicQuery("", one.topic_id, one.partition_indexes, ErrorCode.UNKNOWN_TOPIC_ID)
+            yield _TopicQuery("", requested.topic_id, requested.partition_indexes, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
 def _partitions(
@@ -210,8 +212,8 @@ def _partitions(
     return [
         OffsetFetchResponsePartitions(index, NO_OFFSET, error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT)
         if (query.name, index) in unstable
-        else OffsetFetchResponsePartitions(index, one.offset, one.leader_epoch, one.metadata, query.error)
-        for index, one in found
+        else OffsetFetchResponsePartitions(index, commit.offset, commit.leader_epoch, commit.metadata, query.error)
+        for index, commit in found
     ]
 
 
@@ -224,7 +226,7 @@ def _check_group(rights: Rights, group: OffsetFetchRequestGroup) -> Remainder | 
     allowed, refusals = divide(
         group.topics, lambda topic: rights.topic_refusal(Operation.DESCRIBE, topic.name, topic.topic_id)
     )
-    return Remainder(structs.replace(group, topics=allowed), _adding([_no_offsets(*one) for one in refusals]))
+    return Remainder(structs.replace(group, topics=allowed), _adding([_no_offsets(*refusal) for refusal in refusals]))
 
 
 def _no_offsets(topic: OffsetFetchRequestTopics, refused: RefusedError) -> OffsetFetchResponseTopics:
@@ -257,7 +259,7 @@ def _leaving_out(rights: Rights) -> Callable[[Any], Any]:
     """Return a function that removes the topics that the client may not describe from an answer, or a group in it."""
 
     def complete(answer: Any) -> Any:
-        seen = [one for one in answer.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, one.name)]
+        seen = [topic for topic in answer.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, topic.name)]
         return structs.replace(answer, topics=seen)
 
     return complete

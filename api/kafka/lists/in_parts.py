@@ -49,7 +49,7 @@ class InParts(ListRule):
         self._waits_together = waits_together
 
     async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
-        asked, answered = next((one for one in self.paths if getattr(request, one[0][0])), self.paths[0])
+        asked, answered = next((path for path in self.paths if getattr(request, path[0][0])), self.paths[0])
         division = _Division(self._part_entries, drops_repeats=self._drops_repeats)
         answers: list[Answer] = []
         pace = Pace()
@@ -99,8 +99,8 @@ class _Division:
         share_weight = 0
         rest = path[1:]
         identity = (parents, values)
-        for one in inner:
-            for part in self.parts(one, rest, identity):
+        for child in inner:
+            for part in self.parts(child, rest, identity):
                 if part is None:
                     yield None
                     continue
@@ -160,11 +160,11 @@ class _JoinedEntry:
         if not rest:
             entries += getattr(share, name)
             return
-        for one in getattr(share, name):
-            identity = _own_values(one, rest[0])
+        for child in getattr(share, name):
+            identity = _own_values(child, rest[0])
             inner = self._inner.get(identity) or self._inner.setdefault(identity, _JoinedEntry(rest))
             is_new = inner.entry is None
-            inner.add(one)
+            inner.add(child)
             if is_new:
                 entries.append(inner.entry)
 
@@ -172,5 +172,5 @@ class _JoinedEntry:
         """Merge the other lists of `share`, which hold the endpoints of leaders, into the answer without repeats."""
         for field, value in structs.asdict(share).items():
             if field != self._path[0] and value and isinstance(value, list):
-                brokers = {one.node_id: one for one in (*getattr(self.entry, field), *value)}
+                brokers = {broker.node_id: broker for broker in (*getattr(self.entry, field), *value)}
                 structs.force_setattr(self.entry, field, list(brokers.values()))

@@ -101,7 +101,7 @@ class RequestOrder:
 
     def answer_long(self, caller: Caller, served: ServedApi, frame: RequestFrame) -> PendingAnswer:
         """Handle a request with too many entries to decode at once, after earlier writes and before later requests."""
-        earlier = [one[0] for one in self._changes] + [one[0] for one in self._appends]
+        earlier = [change[0] for change in self._changes] + [append[0] for append in self._appends]
         later = asyncio.ensure_future(_answer_long_after(earlier, caller, served, frame))
         handled = self.until_handled = asyncio.get_running_loop().create_future()
         self.is_held = True

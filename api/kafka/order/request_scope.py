@@ -66,7 +66,7 @@ ALL_TOPICS: Final = Scope(State.TOPICS, None)
 
 
 def listed_partitions(_: Caller, request: ListOffsetsRequest | DeleteRecordsRequest) -> Scope:
-    names = ((topic.name, one.partition_index) for topic in request.topics for one in topic.partitions)
+    names = ((topic.name, partition.partition_index) for topic in request.topics for partition in topic.partitions)
     return Scope(State.RECORDS, frozenset(names))
 
 

@@ -95,7 +95,10 @@ def _needs(rights: Rights, _: int, request: FetchRequest) -> FetchResponse | Non
         FetchableTopicResponse(
             topic.topic,
             topic.topic_id,
-            [PartitionData(one.partition, refused.code, high_watermark=NO_OFFSET) for one in topic.partitions],
+            [
+                PartitionData(partition.partition, refused.code, high_watermark=NO_OFFSET)
+                for partition in topic.partitions
+            ],
         )
         for topic in request.topics
     ]
@@ -106,8 +109,12 @@ def _scope(caller: Caller, request: FetchRequest) -> Scope:
     """Return the scope of a Fetch: the partitions that it names, and the partitions of its fetch session."""
     context = caller.listener.context
     topics = context.node.image.topics
-    asked = [(topic.topic or topic.topic_id, one.partition) for topic in request.topics for one in topic.partitions]
-    asked += [(one.topic, one.index) for one in context.sessions.partitions(request.session_id)]
+    asked = [
+        (topic.topic or topic.topic_id, partition.partition)
+        for topic in request.topics
+        for partition in topic.partitions
+    ]
+    asked += [(cached.topic, cached.index) for cached in context.sessions.partitions(request.session_id)]
     names = (
         (topic if isinstance(topic, str) else topics[topic].name, index)
         for topic, index in asked
@@ -293,7 +300,7 @@ class _Fetch:
         """Return whether the client's quota forbids sending these records. If it does not, charge them to the quota."""
         if not limits.limits_reads:
             return False
-        size_bytes = sum(len(one.fetched.slice.data) for one in answers.values() if one.fetched is not None)
+        size_bytes = sum(len(answer.fetched.slice.data) for answer in answers.values() if answer.fetched is not None)
         return size_bytes > 0 and not self._caller.throttle.may_fetch(limits.client, size_bytes)
 
     def _answer_without_records(self) -> FetchResponse:

@@ -88,5 +88,5 @@ def _end_offset(
 
 
 def _no_epochs(topic: OffsetForLeaderTopic, refused: RefusedError) -> OffsetForLeaderTopicResult:
-    partitions = [OffsetForLeaderPartitionResult(refused.code, one.partition) for one in topic.partitions]
+    partitions = [OffsetForLeaderPartitionResult(refused.code, partition.partition) for partition in topic.partitions]
     return OffsetForLeaderTopicResult(topic.topic, partitions)

@@ -365,7 +365,7 @@ class _Produce:
         responses = self._responses
         if not self._is_refused:
             return ProduceResponse(responses)
-        leaders = [one.current_leader for topic in responses for one in topic.partition_responses]
+        leaders = [partition.current_leader for topic in responses for partition in topic.partition_responses]
         return ProduceResponse(responses, node_endpoints=node_endpoints(self._caller.listener, leaders))
 
     # -- waiting for followers
@@ -521,7 +521,9 @@ def _produce_asking(rights: Rights, request: ProduceRequest, written: set[TopicK
     written.update(topic.name or topic.topic_id.int for topic in allowed)
     if not refusals:
         return None
-    rest = without(request, "topic_data", allowed, "responses", [_not_written(*one) for one in refusals])
+    rest = without(
+        request, "topic_data", allowed, "responses", [_not_written(*refused_topic) for refused_topic in refusals]
+    )
     return rest if request.acks != ACKS_NONE else Remainder(rest.request, _closing(refusals[0][1]))
 
 
@@ -536,7 +538,7 @@ def _closing(refused: RefusedError) -> Callable[[object], NoReturn]:
 
 def _not_written(topic: TopicProduceData, refused: RefusedError) -> TopicProduceResponse:
     partitions = [
-        PartitionProduceResponse(one.index, refused.code, base_offset=NO_OFFSET, error_message=refused.message)
-        for one in topic.partition_data
+        PartitionProduceResponse(partition.index, refused.code, base_offset=NO_OFFSET, error_message=refused.message)
+        for partition in topic.partition_data
     ]
     return TopicProduceResponse(topic.name, topic.topic_id, partitions)

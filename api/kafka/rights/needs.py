@@ -98,7 +98,7 @@ def for_topics(
         )
         if not refused:
             return None
-        return without(request, "topics", allowed, answers, [refuse(*one) for one in refused])
+        return without(request, "topics", allowed, answers, [refuse(*refusal) for refusal in refused])
 
     return needs
 

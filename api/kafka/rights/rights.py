@@ -90,7 +90,9 @@ class Rights:
 
     def operations(self, resource_type: ResourceType, name: str = CLUSTER_NAME) -> int:
         """Return all operations that the client may do on the resource, as the bit field that answers use."""
-        return bits_of(one for one in OPERATIONS[resource_type] if self.may_see(one, resource_type, name))
+        return bits_of(
+            operation for operation in OPERATIONS[resource_type] if self.may_see(operation, resource_type, name)
+        )
 
     def cluster_operations(self) -> int:
         """Return the operations that the client may do on the cluster, as bits. Return none if it lacks DESCRIBE."""

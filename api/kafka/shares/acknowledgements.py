@@ -59,7 +59,7 @@ def session_of(caller: Caller, request: ShareFetchRequest | ShareAcknowledgeRequ
         return context.share_sessions.resume(group_id, member_id, request.share_session_epoch, caller)
     if isinstance(request, ShareAcknowledgeRequest):
         raise RefusedError(ErrorCode.INVALID_SHARE_SESSION_EPOCH, "only a ShareFetch opens a share session")
-    if any(one.acknowledgement_batches for topic in request.topics for one in topic.partitions):
+    if any(partition.acknowledgement_batches for topic in request.topics for partition in topic.partitions):
         raise RefusedError(ErrorCode.INVALID_REQUEST, "the fetch that opens a share session can't acknowledge")
     return context.share_sessions.open(group_id, member_id, caller)
 
@@ -160,7 +160,9 @@ def unsaved_queue(outcomes: Outcomes) -> "Queue | None":
 
     It is enough to wait for the writer of this one queue, because all queues of a group share a writer.
     """
-    return next((one.queue for one in outcomes.values() if isinstance(one, Stored) and not one.is_saved), None)
+    return next(
+        (outcome.queue for outcome in outcomes.values() if isinstance(outcome, Stored) and not outcome.is_saved), None
+    )
 
 
 def leader_for(caller: Caller, partition: SharedPartition, *errors: RefusedError | None) -> LeaderIdAndEpoch:

@@ -27,7 +27,9 @@ from wire.schema import NO_UUID
 
 
 def _not_altered(topic: RequestTopic, refused: RefusedError) -> ResponseTopic:
-    partitions = [ResponsePartition(one.partition_index, refused.code, refused.message) for one in topic.partitions]
+    partitions = [
+        ResponsePartition(partition.partition_index, refused.code, refused.message) for partition in topic.partitions
+    ]
     return ResponseTopic(topic.topic_name, partitions=partitions)
 
 
@@ -50,14 +52,14 @@ async def _alter(caller: Caller, request: AlterShareGroupOffsetsRequest) -> Alte
     for topic in request.topics:
         topic_id = image.topic_ids.get(topic.topic_name, NO_UUID)
         partitions = []
-        for one in topic.partitions:
-            index = one.partition_index
+        for partition in topic.partitions:
+            index = partition.partition_index
             if image.partition(topic_id, index) is None:
                 partitions.append(ResponsePartition(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "it does not exist"))
-            elif one.start_offset < 0:
+            elif partition.start_offset < 0:
                 partitions.append(ResponsePartition(index, ErrorCode.INVALID_REQUEST, "the offset is negative"))
             else:
-                offsets[SharedPartition(topic_id, index)] = one.start_offset
+                offsets[SharedPartition(topic_id, index)] = partition.start_offset
                 partitions.append(ResponsePartition(index))
         responses.append(ResponseTopic(topic.topic_name, topic_id, partitions))
     try:

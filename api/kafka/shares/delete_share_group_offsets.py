@@ -41,7 +41,7 @@ def handle(
 
 async def _delete(caller: Caller, request: DeleteShareGroupOffsetsRequest) -> DeleteShareGroupOffsetsResponse:
     node = caller.listener.context.node
-    topic_ids = {one.topic_name: node.image.topic_ids.get(one.topic_name, NO_UUID) for one in request.topics}
+    topic_ids = {topic.topic_name: node.image.topic_ids.get(topic.topic_name, NO_UUID) for topic in request.topics}
     try:
         check_groups(node.image, "a share group")
         await node.groups.shard(request.group_id).confirm()  # S23: a successor may have the group, or more topics

@@ -51,13 +51,15 @@ def _needs(rights: Rights, _: int, request: DescribeShareGroupOffsetsRequest) ->
         if (error := rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, topic.topic_name)) is None:
             return topic
         failure = -1, -1, -1, error.code, error.message
-        partitions = [ResponsePartition(one.partition_index, *failure) for one in topic.partitions]
+        partitions = [ResponsePartition(partition.partition_index, *failure) for partition in topic.partitions]
         return ResponseTopic(topic.topic_name, partitions=partitions)
 
     def checked(asked: RequestGroup, group: ResponseGroup) -> ResponseGroup:
         if asked.topics is not None:
-            return structs.replace(group, topics=[named(one) for one in group.topics])
-        seen = [one for one in group.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, one.topic_name)]
+            return structs.replace(group, topics=[named(topic) for topic in group.topics])
+        seen = [
+            topic for topic in group.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, topic.topic_name)
+        ]
         return structs.replace(group, topics=seen)
 
     def complete(answer: DescribeShareGroupOffsetsResponse) -> DescribeShareGroupOffsetsResponse:
@@ -80,7 +82,7 @@ def handle(
 
 
 async def _describe_all(caller: Caller, request: DescribeShareGroupOffsetsRequest) -> DescribeShareGroupOffsetsResponse:
-    return DescribeShareGroupOffsetsResponse(groups=[await _describe(caller, one) for one in request.groups])
+    return DescribeShareGroupOffsetsResponse(groups=[await _describe(caller, group) for group in request.groups])
 
 
 async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
@@ -99,7 +101,9 @@ async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
     topics = asked.topics
     if topics is None:
         topics = [RequestTopic(name, list(found)) for name, found in by_topic.items()]
-    return ResponseGroup(asked.group_id, [_topic(node.image, one, by_topic.get(one.topic_name, {})) for one in topics])
+    return ResponseGroup(
+        asked.group_id, [_topic(node.image, topic, by_topic.get(topic.topic_name, {})) for topic in topics]
+    )
 
 
 def _topic(image: Image, asked: RequestTopic, views: "dict[int, PartitionView]") -> ResponseTopic:

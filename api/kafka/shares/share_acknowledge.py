@@ -68,13 +68,13 @@ def _response(
     leaders = []
     for topic in request.topics:
         found = by_topic.setdefault(topic.topic_id, [])
-        for one in topic.partitions:
-            partition = SharedPartition(topic.topic_id, one.partition_index)
+        for requested in topic.partitions:
+            partition = SharedPartition(topic.topic_id, requested.partition_index)
             if (error := error_of(outcomes.get(partition))) is None:
-                found.append(PartitionData(one.partition_index))
+                found.append(PartitionData(requested.partition_index))
             else:
                 leaders.append(leader := leader_for(caller, partition, error))
-                found.append(PartitionData(one.partition_index, error.code, error.message, leader))
+                found.append(PartitionData(requested.partition_index, error.code, error.message, leader))
     return ShareAcknowledgeResponse(
         acquisition_lock_timeout_ms=lock_ms,
         responses=[ShareAcknowledgeTopicResponse(topic_id, found) for topic_id, found in by_topic.items()],

@@ -79,8 +79,8 @@ def handle(caller: Caller, header: RequestHeader, request: ShareFetchRequest) ->
 
 def _update_partitions(caller: Caller, session: ShareSession, request: ShareFetchRequest) -> None:
     for topic in request.topics:
-        for one in topic.partitions:
-            session.partitions.setdefault(SharedPartition(topic.topic_id, one.partition_index), None)
+        for requested in topic.partitions:
+            session.partitions.setdefault(SharedPartition(topic.topic_id, requested.partition_index), None)
     for forgotten in request.forgotten_topics_data:
         for index in forgotten.partitions:
             session.partitions.pop(SharedPartition(forgotten.topic_id, index), None)
@@ -147,7 +147,7 @@ class _ShareFetch:
         if (
             has_moved
             and not self._acquired
-            and any(isinstance(one, IsolatedLeaderError) for one in self._errors.values())
+            and any(isinstance(error, IsolatedLeaderError) for error in self._errors.values())
         ):
             # The client may have no other node to go to, and would then ask again at once.
             wait_s = min(wait_ms / 1000, ISOLATED_WAIT_S)
@@ -258,7 +258,7 @@ class _ShareFetch:
         for queue in self._queues:
             if queue.replica.is_isolated and queue.partition not in self._acquired:
                 self._errors[queue.partition] = queue.replica.isolated_error()
-        has_moved = any(one.error and one.error.code is not ErrorCode.GROUP_ID_NOT_FOUND for one in self._queues)
+        has_moved = any(queue.error and queue.error.code is not ErrorCode.GROUP_ID_NOT_FOUND for queue in self._queues)
         if self._acquired or has_moved or len(self._errors) > errors_count:
             self.stop_waiting()
         return 0
@@ -276,7 +276,7 @@ class _ShareFetch:
         if self._timer is not None:
             self._timer.cancel()
             self._leave_queues()
-        unsaved = next((one[0] for one in self._acquired.values()), None) or unsaved_queue(self._outcomes)
+        unsaved = next((acquired[0] for acquired in self._acquired.values()), None) or unsaved_queue(self._outcomes)
         if unsaved is None:
             self._answer()
         else:
@@ -299,12 +299,16 @@ class _ShareFetch:
         errors = self._errors
         caller = self._caller
         errors.update((queue.partition, queue.error) for queue in self._queues if queue.error is not None)
-        named = (SharedPartition(t.topic_id, one.partition_index) for t in self._request.topics for one in t.partitions)
+        named = (
+            SharedPartition(t.topic_id, requested.partition_index)
+            for t in self._request.topics
+            for requested in t.partitions
+        )
         by_topic: dict[UUID, list[PartitionData]] = {}
         for partition in dict.fromkeys((*named, *self._acquired, *errors)):
             by_topic.setdefault(partition.topic_id, []).append(self._partition_data(partition))
         leaders = [
-            one.current_leader for found in by_topic.values() for one in found if one.current_leader != NO_LEADER
+            data.current_leader for found in by_topic.values() for data in found if data.current_leader != NO_LEADER
         ]
         self._future.set_result(
             ShareFetchResponse(

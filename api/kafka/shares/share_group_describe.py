@@ -32,7 +32,7 @@ from wire.messages.share_group_describe import (
 def _needs(rights: Rights, _: int, request: ShareGroupDescribeRequest) -> Remainder:
     """Require DESCRIBE on each group, and on every topic that a member of that group subscribes to."""
     allowed, refused = divide(
-        request.group_ids, lambda one: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, one)
+        request.group_ids, lambda group_id: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group_id)
     )
     refusals = [DescribedGroup(error.code, error.message, group_id) for group_id, error in refused]
 
@@ -58,7 +58,9 @@ def _needs(rights: Rights, _: int, request: ShareGroupDescribeRequest) -> Remain
 )
 def handle(caller: Caller, _: RequestHeader, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse:
     operations = ALL_GROUP_OPERATIONS if request.include_authorized_operations else OPERATIONS_NOT_REQUESTED
-    return ShareGroupDescribeResponse(groups=[_describe(caller, one, operations) for one in request.group_ids])
+    return ShareGroupDescribeResponse(
+        groups=[_describe(caller, group_id, operations) for group_id in request.group_ids]
+    )
 
 
 def _describe(caller: Caller, group_id: str, operations: int) -> DescribedGroup:
@@ -74,7 +76,7 @@ def _describe(caller: Caller, group_id: str, operations: int) -> DescribedGroup:
         group_epoch=group.generation_id,
         assignment_epoch=group.generation_id,
         assignor_name=group.assignor,
-        members=[_member(node.image, one) for one in group.members],
+        members=[_member(node.image, member) for member in group.members],
         authorized_operations=operations,
     )
 

@@ -59,7 +59,10 @@ def _needs(rights: Rights, version: int, request: AddPartitionsToTxnRequest) -> 
 
 
 def _scope(_: Caller, request: AddPartitionsToTxnRequest) -> Scope:
-    names = (request.v3_and_below_transactional_id, *(one.transactional_id for one in request.transactions))
+    names = (
+        request.v3_and_below_transactional_id,
+        *(transaction.transactional_id for transaction in request.transactions),
+    )
     return Scope(State.TRANSACTIONS, frozenset(filter(None, names)))
 
 
@@ -90,7 +93,7 @@ async def _answer_client(
     image = caller.listener.context.node.image
     names = (topic.name for topic in request.v3_and_below_topics)
     if internal := [
-        one for one in names if one in INTERNAL_TOPICS or ((topic := image.topic(one)) and is_internal(topic))
+        name for name in names if name in INTERNAL_TOPICS or ((topic := image.topic(name)) and is_internal(topic))
     ]:
         return refuse_topics(image, request, dict.fromkeys(internal, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
     transaction = AddPartitionsToTxnTransaction(
@@ -107,8 +110,8 @@ async def _answer_broker(
 ) -> AddPartitionsToTxnResponse:
     results = []
     pace = Pace()
-    for one in request.transactions:
-        results.append(AddPartitionsToTxnResult(one.transactional_id, await _add(caller, version, one)))
+    for transaction in request.transactions:
+        results.append(AddPartitionsToTxnResult(transaction.transactional_id, await _add(caller, version, transaction)))
         await pace.pause_if_due()
     return AddPartitionsToTxnResponse(results_by_transaction=results)
 
@@ -118,7 +121,7 @@ async def _add(caller: Caller, version: int, transaction: AddPartitionsToTxnTran
     image = node.image
     topics = transaction.topics
     named = dict.fromkeys((topic.name, index) for topic in topics for index in topic.partitions)
-    if any(partition_error(image, *one) for one in named):
+    if any(partition_error(image, *partition) for partition in named):
         return _not_added(image, topics, {})
     call = AddPartitions(
         transaction.transactional_id,
@@ -132,8 +135,10 @@ async def _add(caller: Caller, version: int, transaction: AddPartitionsToTxnTran
     except RefusedError as refused:
         code = known_code(refused, version, fenced_since=FENCED_SINCE)
         return _results(topics, lambda *_: code)
-    missing = {(one.topic, one.partition) for one in membership.missing}
-    return _results(topics, lambda *one: ErrorCode.TRANSACTION_ABORTABLE if one in missing else ErrorCode.NONE)
+    missing = {(partition.topic, partition.partition) for partition in membership.missing}
+    return _results(
+        topics, lambda *partition: ErrorCode.TRANSACTION_ABORTABLE if partition in missing else ErrorCode.NONE
+    )
 
 
 def _not_added(image: Image, topics: list[AddPartitionsToTxnTopic], codes: Mapping[str, ErrorCode]) -> Results:

@@ -32,7 +32,7 @@ def _needs(rights: Rights, _: int, request: DescribeTransactionsRequest) -> Rema
     refusals = [DescribedTransaction(error.code, name) for name, error in refused]
 
     def complete(answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
-        described = [_with_visible_topics(rights, one) for one in answer.transaction_states]
+        described = [_with_visible_topics(rights, transaction) for transaction in answer.transaction_states]
         return structs.replace(answer, transaction_states=described + refusals)
 
     return Remainder(structs.replace(request, transactional_ids=allowed), complete)
@@ -60,8 +60,8 @@ def _describe(node: Node, transactional_id: str) -> DescribedTransaction:
     except RefusedError as refused:
         return DescribedTransaction(refused.code, transactional_id)
     by_topic: dict[str, set[int]] = {}
-    for one in transaction.partitions:
-        by_topic.setdefault(one.topic, set()).add(one.partition)
+    for partition in transaction.partitions:
+        by_topic.setdefault(partition.topic, set()).add(partition.partition)
     return DescribedTransaction(
         transactional_id=transactional_id,
         transaction_state=transaction.state.label,
@@ -74,5 +74,7 @@ def _describe(node: Node, transactional_id: str) -> DescribedTransaction:
 
 
 def _with_visible_topics(rights: Rights, transaction: DescribedTransaction) -> DescribedTransaction:
-    visible = [one for one in transaction.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, one.topic)]
+    visible = [
+        topic for topic in transaction.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, topic.topic)
+    ]
     return structs.replace(transaction, topics=visible)

@@ -35,7 +35,9 @@ def _needs(rights: Rights, _: int, request: ListTransactionsRequest) -> Remainde
 
     async def complete(answer: ListTransactionsResponse) -> ListTransactionsResponse:
         visible = await keep(
-            lambda one: rights.may_see(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, one.transactional_id),
+            lambda transaction: rights.may_see(
+                Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, transaction.transactional_id
+            ),
             answer.transaction_states,
         )
         return structs.replace(answer, transaction_states=visible)
@@ -59,8 +61,10 @@ async def _list(context: KafkaContext, request: ListTransactionsRequest) -> List
     try:
         found = await _select(context.node, request)
         if request.transactional_id_pattern:
-            names = await matching_names(request.transactional_id_pattern, (one.transactional_id for one in found))
-            found = [one for one in found if one.transactional_id in names]
+            names = await matching_names(
+                request.transactional_id_pattern, (transaction.transactional_id for transaction in found)
+            )
+            found = [transaction for transaction in found if transaction.transactional_id in names]
     except RefusedError as refused:
         if refused.code is ErrorCode.INVALID_REGULAR_EXPRESSION:  # the answer has no message
             context.refusals.log_once("pattern refused", reason=refused.message)
@@ -78,14 +82,15 @@ async def _select(node: Node, request: ListTransactionsRequest) -> list[ListedTr
     producer_ids = set(request.producer_id_filters)
     now_ms = node.clock.wall_ms()
 
-    def is_selected(one: Transaction) -> bool:
+    def is_selected(transaction: Transaction) -> bool:
         return (
-            (not states or LABELS[one.state] in states)
-            and (not producer_ids or one.producer.producer_id in producer_ids)
-            and (request.duration_filter < 0 or now_ms - one.start_ms > request.duration_filter)
+            (not states or LABELS[transaction.state] in states)
+            and (not producer_ids or transaction.producer.producer_id in producer_ids)
+            and (request.duration_filter < 0 or now_ms - transaction.start_ms > request.duration_filter)
         )
 
     selected = await keep(is_selected, node.transactions.transactions())
     return await collect(
-        ListedTransaction(one.transactional_id, one.producer.producer_id, LABELS[one.state]) for one in selected
+        ListedTransaction(transaction.transactional_id, transaction.producer.producer_id, LABELS[transaction.state])
+        for transaction in selected
     )

@@ -51,7 +51,7 @@ def _needs(rights: Rights, _: int, request: TxnOffsetCommitRequest) -> Authoriza
     )
     if not refused_topics:
         return None
-    return without(request, "topics", allowed, "topics", [_not_committed(*one) for one in refused_topics])
+    return without(request, "topics", allowed, "topics", [_not_committed(*refusal) for refusal in refused_topics])
 
 
 def _scope(_: Caller, request: TxnOffsetCommitRequest) -> Scope:
@@ -69,12 +69,12 @@ async def _answer(caller: Caller, version: int, request: TxnOffsetCommitRequest)
     image = caller.listener.context.node.image
     names = [_name_of(image, topic, version) for topic in request.topics]
     offsets = {
-        TopicPartition(name, one.partition_index): CommittedOffset(
-            one.committed_offset, one.committed_leader_epoch, one.committed_metadata or ""
+        TopicPartition(name, partition.partition_index): CommittedOffset(
+            partition.committed_offset, partition.committed_leader_epoch, partition.committed_metadata or ""
         )
         for topic, name in zip(request.topics, names, strict=True)
-        for one in topic.partitions
-        if name is not None and has_partition(image, name, one.partition_index)
+        for partition in topic.partitions
+        if name is not None and has_partition(image, name, partition.partition_index)
     }
     codes = await _commit(caller, version, request, offsets) if offsets else {}
 
@@ -87,7 +87,7 @@ async def _answer(caller: Caller, version: int, request: TxnOffsetCommitRequest)
     return TxnOffsetCommitResponse(
         topics=[
             TxnOffsetCommitResponseTopic(
-                topic.name, topic.topic_id, [result(name, one.partition_index) for one in topic.partitions]
+                topic.name, topic.topic_id, [result(name, partition.partition_index) for partition in topic.partitions]
             )
             for topic, name in zip(request.topics, names, strict=True)
         ]
@@ -112,7 +112,7 @@ async def _commit(
         request.group_id, request.member_id, request.group_instance_id, request.generation_id_or_member_epoch, offsets
     )
     node = caller.listener.context.node
-    topic_ids = {one.topic: node.image.topic_ids[one.topic] for one in offsets}
+    topic_ids = {partition.topic: node.image.topic_ids[partition.topic] for partition in offsets}
 
     def check_topics() -> None:
         """Raise RefusedError if a topic was deleted while the transaction was being verified.
@@ -143,5 +143,7 @@ def _known_code(code: ErrorCode, version: int) -> ErrorCode:
 
 
 def _not_committed(topic: TxnOffsetCommitRequestTopic, refused: RefusedError) -> TxnOffsetCommitResponseTopic:
-    partitions = [TxnOffsetCommitResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
+    partitions = [
+        TxnOffsetCommitResponsePartition(partition.partition_index, refused.code) for partition in topic.partitions
+    ]
     return TxnOffsetCommitResponseTopic(topic.name, topic.topic_id, partitions)

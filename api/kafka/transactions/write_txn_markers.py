@@ -75,7 +75,7 @@ async def _answer(caller: Caller, request: WriteTxnMarkersRequest) -> WriteTxnMa
     for marker in request.markers:
         await pace.pause_if_due()
         by_producer.setdefault(marker.producer_id, []).extend(await _results(node, marker))
-    return WriteTxnMarkersResponse([WritableTxnMarkerResult(*one) for one in by_producer.items()])
+    return WriteTxnMarkersResponse([WritableTxnMarkerResult(*result) for result in by_producer.items()])
 
 
 async def _results(node: Node, marker: WritableTxnMarker) -> list[WritableTxnMarkerTopicResult]:
@@ -85,7 +85,7 @@ async def _results(node: Node, marker: WritableTxnMarker) -> list[WritableTxnMar
         for topic in marker.topics
         for index in topic.partition_indexes
     }
-    valid = [one for one, code in codes.items() if not code]
+    valid = [partition for partition, code in codes.items() if not code]
     partitions = tuple(MarkedPartition(image.topic_ids[name], index, NO_EPOCH) for name, index in valid)
     codes.update(zip(valid, await _write(node, marker, partitions), strict=True))
     _audit(marker, codes)

@@ -59,7 +59,7 @@ async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClie
             failures[entity] = Failure(ErrorCode.INVALID_REQUEST, "the entity is given twice: name it once")
         changes[entity] = changed
         entities.append(entity)
-    valid = [one for one in changes.items() if one[0] not in failures]
+    valid = [change for change in changes.items() if change[0] not in failures]
     call = AdminCall(caller)
     for some in () if request.validate_only else slices(valid, MAX_ACLS_PER_COMMAND):
         answer = await attempt(call.ask(requests.AlterClientQuotasRequest(quotas=tuple(some))))
@@ -74,8 +74,8 @@ async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClie
 
 
 def _checked(entry: QuotaAlteration) -> tuple[QuotaEntity, QuotaChanges]:
-    entity = checked_entity((one.entity_type, one.entity_name) for one in entry.entity)
-    changes = {one.key: None if one.remove else one.value for one in entry.ops}
+    entity = checked_entity((component.entity_type, component.entity_name) for component in entry.entity)
+    changes = {operation.key: None if operation.remove else operation.value for operation in entry.ops}
     if len(changes) < len(entry.ops):
         raise RefusedError(ErrorCode.INVALID_REQUEST, "a limit is given twice: name it once")
     return entity, checked_changes(entity, changes)

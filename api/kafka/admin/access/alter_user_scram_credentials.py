@@ -35,7 +35,9 @@ Change = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
 def _refuse_all(request: AlterUserScramCredentialsRequest, refused: RefusedError) -> AlterUserScramCredentialsResponse:
-    names = dict.fromkeys([*(one.name for one in request.deletions), *(one.name for one in request.upsertions)])
+    names = dict.fromkeys(
+        [*(deletion.name for deletion in request.deletions), *(upsertion.name for upsertion in request.upsertions)]
+    )
     return AlterUserScramCredentialsResponse(
         results=[AlterUserScramCredentialsResult(name, refused.code, refused.message) for name in names]
     )

@@ -38,8 +38,10 @@ async def _create(caller: Caller, creations: list[AclCreation]) -> CreateAclsRes
     results = (acl if isinstance(acl, Failure) else outcome for acl in acls)
     return CreateAclsResponse(
         results=[
-            AclCreationResult(error_message=None) if one is None else AclCreationResult(one.code, one.message)
-            for one in results
+            AclCreationResult(error_message=None)
+            if failure is None
+            else AclCreationResult(failure.code, failure.message)
+            for failure in results
         ]
     )
 

@@ -39,28 +39,30 @@ def handle(caller: Caller, _: RequestHeader, request: DeleteAclsRequest) -> asyn
 
 async def _delete(caller: Caller, filters: list[DeleteAclsFilter]) -> DeleteAclsResponse:
     call = AdminCall(caller)
-    wanted = await collect(_filter_or_failure(caller, one) for one in filters)
-    valid = [one for one in wanted if isinstance(one, AclFilter)]
+    wanted = await collect(_filter_or_failure(caller, requested) for requested in filters)
+    valid = [parsed for parsed in wanted if isinstance(parsed, AclFilter)]
     removed = await attempt(remove_acls(call.ask, lambda: call.node.image.access.acls, valid)) if valid else []
     if isinstance(removed, Failure):
-        results = [_refused(one if isinstance(one, Failure) else removed) for one in wanted]
+        results = [_refused(parsed if isinstance(parsed, Failure) else removed) for parsed in wanted]
     else:
         following = iter(removed)
-        results = [_refused(one) if isinstance(one, Failure) else await _removed(next(following)) for one in wanted]
+        results = [
+            _refused(parsed) if isinstance(parsed, Failure) else await _removed(next(following)) for parsed in wanted
+        ]
     return DeleteAclsResponse(filter_results=results)
 
 
-def _filter_or_failure(caller: Caller, one: DeleteAclsFilter) -> AclFilter | Failure:
+def _filter_or_failure(caller: Caller, requested: DeleteAclsFilter) -> AclFilter | Failure:
     try:
         check_enabled(caller)
         return AclFilter.of_codes(
-            one.resource_type_filter,
-            one.pattern_type_filter,
-            one.operation,
-            one.permission_type,
-            name=one.resource_name_filter,
-            principal=one.principal_filter,
-            host=one.host_filter,
+            requested.resource_type_filter,
+            requested.pattern_type_filter,
+            requested.operation,
+            requested.permission_type,
+            name=requested.resource_name_filter,
+            principal=requested.principal_filter,
+            host=requested.host_filter,
         )
     except RefusedError as refused:
         return failure_of(refused)

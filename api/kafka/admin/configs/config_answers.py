@@ -87,4 +87,4 @@ def logger_config(level: str, *, with_synonyms: bool) -> DescribeConfigsResource
 
 
 def _synonyms(synonyms: Iterable[ConfigSynonym]) -> list[DescribeConfigsSynonym]:
-    return [DescribeConfigsSynonym(one.name, one.value, _SOURCES[one.source]) for one in synonyms]
+    return [DescribeConfigsSynonym(synonym.name, synonym.value, _SOURCES[synonym.source]) for synonym in synonyms]

@@ -81,8 +81,8 @@ async def alter_each(
     Return (error code, message, resource type, name) for each distinct resource. With `replaces`, the configs that the
     changes omit return to their defaults.
     """
-    named = {(one.resource_type, one.resource_name): one for one in alterations}
-    twice = duplicates((one.resource_type, one.resource_name) for one in alterations)
+    named = {(alteration.resource_type, alteration.resource_name): alteration for alteration in alterations}
+    twice = duplicates((alteration.resource_type, alteration.resource_name) for alteration in alterations)
 
     async def alter(alteration: AnyAlteration) -> None:
         resource = (alteration.resource_type, alteration.resource_name)
@@ -149,7 +149,10 @@ def for_configs(operation: Operation, answers: str, answer: Callable[[int, str |
         allowed, refused = divide(request.resources, lambda resource: refusal(rights, resource))
         if not refused:
             return None
-        refusals = [answer(error.code, error.message, one.resource_type, one.resource_name) for one, error in refused]
+        refusals = [
+            answer(error.code, error.message, resource.resource_type, resource.resource_name)
+            for resource, error in refused
+        ]
         return without(request, "resources", allowed, answers, refusals)
 
     return needs
@@ -171,6 +174,6 @@ def configured_topics(_: Caller, request: Any) -> Scope:
 
     A resource that is not a topic makes it all topics, because the configs of brokers are the defaults of every topic.
     """
-    if any(one.resource_type != TOPIC for one in request.resources):
+    if any(resource.resource_type != TOPIC for resource in request.resources):
         return ALL_TOPICS
-    return topic_scope(one.resource_name for one in request.resources)
+    return topic_scope(resource.resource_name for resource in request.resources)
