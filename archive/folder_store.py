@@ -132,8 +132,8 @@ class FolderStore:
             for folder in {Path(key).parent for key in keys}:
                 with contextlib.suppress(OSError):  # it is not empty
                     # The slice spares the root and the folder directly beneath it, such as `topics`.
-                    for one in (folder, *folder.parents)[:-2]:
-                        (self._root / one).rmdir()
+                    for emptied in (folder, *folder.parents)[:-2]:
+                        (self._root / emptied).rmdir()
 
         await self._run("delete", "files", delete)
 

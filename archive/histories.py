@@ -21,7 +21,9 @@ def is_of_same_formation(state: Checkpoint, earlier: Checkpoint) -> bool:
     """
     if state.cluster_id != earlier.cluster_id:
         return False
-    formation_id, earlier_id = (one.history and one.history.formation_id for one in (state, earlier))
+    formation_id, earlier_id = (
+        checkpoint.history and checkpoint.history.formation_id for checkpoint in (state, earlier)
+    )
     if formation_id and earlier_id:
         return formation_id == earlier_id
     # A quorum has the formation's id until its first recovery.

@@ -101,8 +101,8 @@ def entries_from(entries: Sequence[Entry], offset: int) -> tuple[Entry, ...]:
 
 
 def page_entry(name: str, objects: Sequence[Entry]) -> Entry:
-    size_bytes = sum(one.size_bytes for one in objects)
-    newest_ms = max(one.newest_ms for one in objects)
+    size_bytes = sum(entry.size_bytes for entry in objects)
+    newest_ms = max(entry.newest_ms for entry in objects)
     return Entry(name, objects[0].base_offset, objects[-1].end_offset, size_bytes, newest_ms)
 
 

@@ -60,7 +60,9 @@ async def replace_object(
             return False
         head = found.head
         batches = found.batches
-        size_bytes = sum(one.size_bytes for one in iterate_batches(batches) if one.next_offset <= entry.end_offset)
+        size_bytes = sum(
+            batch.size_bytes for batch in iterate_batches(batches) if batch.next_offset <= entry.end_offset
+        )
         parts.append(batches[:size_bytes])
         for producer_id, first_offset, marker_offset in map(astuple, head.aborts):
             if first_offset < entry.end_offset:

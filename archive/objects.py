@@ -117,7 +117,7 @@ def build_object(
     first_offset = next_offset = last_leader_epoch = -1
     position = size_bytes = crc = 0
     newest_ms = NO_TIMESTAMP
-    for part in [memoryview(one) for one in parts]:
+    for part in [memoryview(buffer) for buffer in parts]:
         # A block may span several parts. `summed` is the position in this part up to which the CRC is computed.
         at = summed = 0
         while at < len(part):
@@ -183,8 +183,8 @@ def is_part_at(whole: ArchiveObject, position: int, part: ArchiveObject) -> bool
     ends_with_hole = not head.blocks or head.blocks[-1].end_offset < head.end_offset  # `whole` may have a batch there
     if ends_with_hole or not batches.startswith(part.batches):  # `==` is slow for a memoryview
         return False
-    aborts = (one for one in whole.head.aborts if one.marker_offset >= head.base_offset)
-    return head.aborts == tuple(one for one in aborts if one.first_offset < head.end_offset)
+    aborts = (abort for abort in whole.head.aborts if abort.marker_offset >= head.base_offset)
+    return head.aborts == tuple(abort for abort in aborts if abort.first_offset < head.end_offset)
 
 
 def decode_head(data: Buffer, *, label: str) -> ObjectHead:

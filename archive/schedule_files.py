@@ -54,7 +54,12 @@ def schedule_sections(pages: list[SchedulePage], files: list[ScheduleFile]) -> d
 def schedules_count_of(checkpoint: Checkpoint) -> int:
     """Return the number of pending schedules of the checkpoint's topics, without reading a file."""
     topic_ids = {topic.topic_id for topic in checkpoint.topics}
-    counts = (count for file in schedule_files_of(checkpoint) for one, count in file.counts.items() if one in topic_ids)
+    counts = (
+        count
+        for file in schedule_files_of(checkpoint)
+        for topic_id, count in file.counts.items()
+        if topic_id in topic_ids
+    )
     return sum(counts) + sum(page.count for page in schedule_pages_of(checkpoint))
 
 

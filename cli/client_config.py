@@ -155,11 +155,11 @@ def _listener(listeners: Sequence[ListenerData], name: str | None) -> ListenerDa
     if not listeners:
         raise Failure("the cluster has no Kafka listener", ExitCode.NOT_FOUND)
     if name is None:
-        return min(listeners, key=lambda one: bool(one["is_for_replication"]))
-    for one in listeners:
-        if one["name"] == name.upper():
-            return one
-    known = ", ".join(one["name"] for one in listeners)
+        return min(listeners, key=lambda listener: bool(listener["is_for_replication"]))
+    for listener in listeners:
+        if listener["name"] == name.upper():
+            return listener
+    known = ", ".join(listener["name"] for listener in listeners)
     raise Failure(f"--listener {name}: the cluster has {known}", ExitCode.NOT_FOUND)
 
 

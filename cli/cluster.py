@@ -114,7 +114,9 @@ def _warn_of_stored_state(client: HttpClient) -> None:
     """Warn of each node whose stored state is near or above a limit that metadata version 11 enforces."""
     try:
         found = client.api.get_health(limit=1).get("conditions", [])
-        warnings = [one["message"] for one in found if one["name"] == Condition.STATE_NEARLY_FULL.label]
+        warnings = [
+            condition["message"] for condition in found if condition["name"] == Condition.STATE_NEARLY_FULL.label
+        ]
     except Failure as failure:
         warnings = [f"can't check whether the stored state fits into node.memory.bytes: {failure.message}"]
     for warning in warnings:

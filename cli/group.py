@@ -335,7 +335,7 @@ def _print_table(
 
 
 def _workers(name: str, queue: ShareGroupData) -> list[_Worker]:
-    return [{"consumer_group_id": name, **one} for one in queue.get("http_workers", [])]
+    return [{"consumer_group_id": name, **worker} for worker in queue.get("http_workers", [])]
 
 
 def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_MemberRow]:
@@ -505,13 +505,13 @@ def _parse_topics(client: HttpClient, texts: Sequence[str]) -> GroupOffsetReset:
     for text in texts:
         name, colon, numbers = text.partition(":")
         if not colon:
-            topics += [one.strip() for one in text.split(",")]
+            topics += [topic.strip() for topic in text.split(",")]
             continue
-        if not all(one.strip().isdecimal() for one in numbers.split(",")):
+        if not all(number.strip().isdecimal() for number in numbers.split(",")):
             raise click.UsageError(f"-t {text}: expected partition numbers after the colon, such as {name}:0,2.")
-        partitions += [{"topic_name": name, "partition_id": int(one)} for one in numbers.split(",")]
+        partitions += [{"topic_name": name, "partition_id": int(number)} for number in numbers.split(",")]
     if not partitions:
         return {"topics": topics} if topics else {}
     for name, listed in zip(topics, ask_each(client, client.api.list_partitions, topics), strict=True):
-        partitions += [{"topic_name": name, "partition_id": one["partition_id"]} for one in listed["data"]]
+        partitions += [{"topic_name": name, "partition_id": partition["partition_id"]} for partition in listed["data"]]
     return {"partitions": partitions}

@@ -141,7 +141,9 @@ def _repetition(row: Mapping[str, Any]) -> str | None:
         return f"{row['cron']} {row['timezone'] or ''}".rstrip()
     if (seconds := row["every_s"]) is None:
         return None
-    unit, unit_s = next((one for one in (("d", 86_400), ("h", 3_600), ("m", 60)) if not seconds % one[1]), ("s", 1))
+    unit, unit_s = next(
+        (candidate for candidate in (("d", 86_400), ("h", 3_600), ("m", 60)) if not seconds % candidate[1]), ("s", 1)
+    )
     return f"every {seconds / unit_s:.12g}{unit}"
 
 

@@ -162,7 +162,9 @@ def describe(*, name: str) -> None:
 
 
 def _description(found: TransactionData) -> Iterator[str]:
-    yield facts_line([f"{one.heading.strip('#').title().replace('-', '')}: {one.text(found)}" for one in _COLUMNS])
+    yield facts_line(
+        [f"{column.heading.strip('#').title().replace('-', '')}: {column.text(found)}" for column in _COLUMNS]
+    )
     if cells := [[column.text(row) for column in _PARTITION_COLUMNS] for row in found["partitions"]]:
         yield from table_lines([column.heading for column in _PARTITION_COLUMNS], cells)
 

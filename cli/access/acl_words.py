@@ -55,7 +55,10 @@ class Resource(NamedTuple):
 
 
 CLUSTER: Final = Resource("CLUSTER", CLUSTER_NAME)
-EVERYTHING: Final = (CLUSTER, *(Resource(one, "*") for one in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")))
+EVERYTHING: Final = (
+    CLUSTER,
+    *(Resource(resource_type, "*") for resource_type in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")),
+)
 NAMED_MAX: Final = 10
 UNMATCHED_ADVICE: Final = "grant them again, then remove them with kraft acl revoke NAME --unmatched"
 
@@ -88,7 +91,7 @@ def type_warning(user: str) -> str | None:
 
 def unmatched_problem(principals: Iterable[str]) -> str | None:
     """Name those of the ACLs' principals that no client can have, or return None if there are none."""
-    names = sorted({one for one in principals if not is_user(one)})
+    names = sorted({principal for principal in principals if not is_user(principal)})
     more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
     shown = ", ".join(map(repr, names[:NAMED_MAX]))
     return f"ACLs for {shown}{more} match no client, because they lack the type User" if names else None
@@ -105,17 +108,22 @@ def rights(operations: str, resources: Sequence[Resource]) -> list[tuple[str, Re
         return [(ALL, resource) for resource in EVERYTHING]
     if not resources:
         raise click.UsageError("Name a resource: a topic, -g GROUP, --transactional-id ID or --cluster.")
-    wanted = [one.strip().lower().replace("_", "-") for one in operations.split(",")]
+    wanted = [word.strip().lower().replace("_", "-") for word in operations.split(",")]
     known = {name for names in OPERATIONS.values() for name in names} | {ALL}
-    if unknown := [one for one in wanted if one not in known]:
+    if unknown := [operation for operation in wanted if operation not in known]:
         raise click.UsageError(f"{unknown[0]} is not an operation: use {', '.join(sorted(known))}; or admin.")
-    found = [(one, resource) for resource in resources for one in wanted if one in (*OPERATIONS[resource.type], ALL)]
+    found = [
+        (operation, resource)
+        for resource in resources
+        for operation in wanted
+        if operation in (*OPERATIONS[resource.type], ALL)
+    ]
     for resource in resources:
-        if resource not in {one for _, one in found}:
+        if resource not in {matched for _, matched in found}:
             raise _no_such_right(operations, resource)
-    for one in wanted:
-        if one not in {operation for operation, _ in found}:
-            raise _no_such_right(one, resources[0])
+    for wanted_operation in wanted:
+        if wanted_operation not in {operation for operation, _ in found}:
+            raise _no_such_right(wanted_operation, resources[0])
     return found
 
 
@@ -142,16 +150,18 @@ def who(principal: str) -> str:
     return {"*": "every user", "ANONYMOUS": "anonymous clients"}.get(name, name)
 
 
-def sentence(one: NewAcl) -> str:
+def sentence(binding: NewAcl) -> str:
     """Return an ACL as a sentence, such as `alice may write topic orders`."""
-    verb = "may" if one["permission"] == "ALLOW" else "may not"
-    origin = "" if one["host"] == "*" else f" from {one['host']}"
-    return f"{who(one['principal'])} {verb} {right_text(one)}{origin}"
+    verb = "may" if binding["permission"] == "ALLOW" else "may not"
+    origin = "" if binding["host"] == "*" else f" from {binding['host']}"
+    return f"{who(binding['principal'])} {verb} {right_text(binding)}{origin}"
 
 
-def right_text(one: NewAcl) -> str:
+def right_text(binding: NewAcl) -> str:
     """Return an ACL's operation and resource in words, such as `write topic orders-*`."""
-    return wanted_text(one["operation"], Resource(one["resource_type"], one["resource_name"], one["pattern_type"]))
+    return wanted_text(
+        binding["operation"], Resource(binding["resource_type"], binding["resource_name"], binding["pattern_type"])
+    )
 
 
 def wanted_text(operation: str, resource: Resource) -> str:
@@ -160,9 +170,9 @@ def wanted_text(operation: str, resource: Resource) -> str:
     return f"{'do everything with' if operation == ALL else operation} {_resource_text(resource)}"
 
 
-def name_text(one: NewAcl) -> str:
+def name_text(binding: NewAcl) -> str:
     """Return an ACL's resource name as the operator types it, with a `*` at the end if it is a prefix."""
-    return one["resource_name"] + ("*" if one["pattern_type"] == "PREFIXED" else "")
+    return binding["resource_name"] + ("*" if binding["pattern_type"] == "PREFIXED" else "")
 
 
 def _resource_text(resource: Resource) -> str:

@@ -151,7 +151,7 @@ def delete(*, name: str | None, client: str | None, address: str | None, default
     entity = _entity(name, client, address, defaults)
     invocation = current()
     http = HttpClient.of(invocation)
-    found = next((one for one in _read(http) if {**one["entity"]} == entity), None)
+    found = next((entry for entry in _read(http) if {**entry["entity"]} == entity), None)
     if found is None:
         raise Failure(f"there is no quota of {_entity_text(entity)}: kraft quota list", ExitCode.NOT_FOUND)
     _alter(http, entity, dict.fromkeys(found["limits"]))

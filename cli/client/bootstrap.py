@@ -166,7 +166,7 @@ def with_access(found: Sequence[Server], cluster: LocalCluster | None, chosen: S
         found = [server._replace(chooses_plaintext=True) for server in found]
     if cluster is None:
         return [server._replace(access=chosen) for server in found]
-    listeners = [LocalListener(one.host, one.http_port, one.kafka_port, one.trusted_file) for one in cluster.nodes]
+    listeners = [LocalListener(node.host, node.http_port, node.kafka_port, node.trusted_file) for node in cluster.nodes]
     local = {server.port: server for server in local_servers(cluster, chosen=chosen)}
     return [
         local[server.port]._replace(host=server.host, prefix=server.prefix)

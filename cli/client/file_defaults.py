@@ -32,10 +32,10 @@ def stated_files(client: HttpClient) -> Files:
 def static_values(configs: Sequence[BrokerConfigData | TopicConfigData]) -> dict[str, str]:
     """Return the values that the files give to these settings, by setting name. The first such synonym is in force."""
     return {
-        config["name"]: one["value"]
+        config["name"]: synonym["value"]
         for config in configs
-        for one in reversed(config["synonyms"])
-        if one["source"] == "STATIC_BROKER_CONFIG"
+        for synonym in reversed(config["synonyms"])
+        if synonym["source"] == "STATIC_BROKER_CONFIG"
     }
 
 
@@ -74,7 +74,7 @@ def with_defaults_in_force(client: HttpClient, copied: Sequence[str], given: Seq
     except Failure:
         return [*copied, *given]
     own = _by_name(dict(line.partition("=")[::2] for line in copied))
-    in_force = {name: most_cautious(name, files) for name, one in FILE_DEFAULTS.items() if files and one.choose}
+    in_force = {name: most_cautious(name, files) for name, default in FILE_DEFAULTS.items() if files and default.choose}
     changed = {name: value for name, value in in_force.items() if value != value_in(own, name)}
     lines = [line for line in copied if name_of(line.partition("=")[0]) not in changed]
     lines += [f"{FILE_DEFAULTS[name].key}={value}" for name, value in changed.items()]

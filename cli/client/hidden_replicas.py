@@ -15,11 +15,11 @@ def count_hidden_replicas(client: HttpClient, broker_ids: Collection[int] = ()) 
     """Return how many replicas on these brokers, or on all, belong to topics that the user may not describe."""
 
     def count_missing() -> int:
-        counts = {one["broker_id"]: one["replicas_count"] for one in list_brokers(client)}
+        counts = {broker["broker_id"]: broker["replicas_count"] for broker in list_brokers(client)}
         chosen = {*(broker_ids or counts)}.intersection(counts)
         listed = sum(len(chosen.intersection(row["replica_ids"])) for row in list_partitions(client))
-        later = sum(one["replicas_count"] for one in list_brokers(client) if one["broker_id"] in chosen)
-        return max(0, min(later, sum(counts[one] for one in chosen)) - listed)
+        later = sum(broker["replicas_count"] for broker in list_brokers(client) if broker["broker_id"] in chosen)
+        return max(0, min(later, sum(counts[broker_id] for broker_id in chosen)) - listed)
 
     # The counts are read before and after the list, because topics come and go meanwhile. A replica that has left and
     # another that has come can still look like a hidden replica, but hardly twice.

@@ -16,8 +16,10 @@ RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
 
 def confirm_topic_changes(client: HttpClient, topic: str, changes: Sequence[AlteredConfig]) -> None:
     """Ask or warn if these changes would delete stored records. Raise Failure if the operator declines."""
-    wanted = {one["name"]: str(one.get("value", "default")) for one in changes if one["name"] in RETENTION_KEYS}
-    queue = next((one.get("value") for one in changes if one["name"] == RETENTION_QUEUE), None)
+    wanted = {
+        change["name"]: str(change.get("value", "default")) for change in changes if change["name"] in RETENTION_KEYS
+    }
+    queue = next((change.get("value") for change in changes if change["name"] == RETENTION_QUEUE), None)
 
     def find_losses() -> Iterator[str]:
         yield from _retention_losses(client, topic, wanted) if wanted else ()

@@ -47,11 +47,11 @@ def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = VOTER
     Raise Failure after the timeout.
     """
     brokers = list_brokers(client)
-    running = {one["broker_id"] for one in brokers if not one["is_fenced"]}
-    drained = {one["broker_id"] for one in brokers if one.get("is_drained")}
+    running = {broker["broker_id"] for broker in brokers if not broker["is_fenced"]}
+    drained = {broker["broker_id"] for broker in brokers if broker.get("is_drained")}
 
     def is_reached(quorum: QuorumData) -> bool:
-        barred = {one["node_id"] for one in quorum["observers"] if not one["may_vote"]}
+        barred = {observer["node_id"] for observer in quorum["observers"] if not observer["may_vote"]}
         able = min(wanted, len({*voter_ids(quorum), *(running - barred)} - drained)) or 1
         # Round down to an odd number, because the cluster only aims at odd numbers of voters.
         return len(quorum["voters"]) == able - 1 + able % 2

@@ -126,7 +126,7 @@ async def _with_small_objects(
         for page in (*entries_from(manifest.pages, offset), None):
             some: list[Entry] = []
             for entry in entries_from(manifest.objects if page is None else await files.read_page(page), offset):
-                if len(some) == OBJECTS_AT_ONCE or sum(one.size_bytes for one in (*some, entry)) > bytes_max:
+                if len(some) == OBJECTS_AT_ONCE or sum(member.size_bytes for member in (*some, entry)) > bytes_max:
                     yield some
                     some = []
                 some.append(entry)
@@ -146,4 +146,6 @@ def _piece(head: ObjectHead, data: bytes | memoryview, offset: int, end_offset: 
 
 def committed_batches(piece: Fetched, offset: int, end_offset: int) -> Iterator[RecordBatch]:
     """Yield the piece's batches of committed records that end after `offset` and not after `end_offset`."""
-    return (one for one in visible_batches(piece) if one.record_count and offset < one.next_offset <= end_offset)
+    return (
+        batch for batch in visible_batches(piece) if batch.record_count and offset < batch.next_offset <= end_offset
+    )

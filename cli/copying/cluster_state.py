@@ -35,7 +35,7 @@ def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]
     groups = {
         group_id: kept
         for group_id, offsets in checkpoint.groups.items()
-        if (kept := tuple(one for one in offsets if one.topic in topics))
+        if (kept := tuple(committed for committed in offsets if committed.topic in topics))
     }
     return replace(checkpoint, topics=tuple(topics[name] for name in sorted(topics)), groups=groups)
 
@@ -51,5 +51,8 @@ def select_topics(checkpoint: Checkpoint, pattern: re.Pattern[str] | None) -> Ch
     kept = SCHEMAS, SCHEDULES, SCHEDULE_FILES
     sections = {name: section for name, section in checkpoint.sections.items() if name in kept}
     return replace(
-        keep_topics(checkpoint, lambda one: pattern.fullmatch(one.name)), settings={}, access=None, sections=sections
+        keep_topics(checkpoint, lambda topic: pattern.fullmatch(topic.name)),
+        settings={},
+        access=None,
+        sections=sections,
     )

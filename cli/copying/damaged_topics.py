@@ -179,7 +179,7 @@ async def earlier_copy_advice(
             except LOST_FILE:
                 continue
             copies = [topic for topic in earlier.topics if topic.topic_id in wanted]
-            if found := [wanted.pop(one.topic_id) for one in copies if await _is_intact(store, one, is_intact)]:
+            if found := [wanted.pop(copy.topic_id) for copy in copies if await _is_intact(store, copy, is_intact)]:
                 pattern = "|".join(sorted(found)).replace(".", "[.]")
                 words = ["kraft", "restore", store.url, "--topics", pattern, "--checkpoint", str(number)]
                 lines.append(

@@ -26,12 +26,20 @@ def needed_mib(checkpoint: Checkpoint) -> int:
 
 
 def _group_bytes(offsets: Sequence[GroupOffset]) -> int:
-    if queues := [one.queue for one in offsets if one.queue is not None]:
-        ranges_count = sum(len(one.unfinished) + (len(one.letters.waiting) if one.letters else 0) for one in queues)
+    if queues := [committed.queue for committed in offsets if committed.queue is not None]:
+        ranges_count = sum(
+            len(queue.unfinished) + (len(queue.letters.waiting) if queue.letters else 0) for queue in queues
+        )
         size_bytes = state_limits.QUEUE_BYTES + state_limits.QUEUE_PARTITION_BYTES * len(queues)
         return state_limits.GROUP_BYTES + size_bytes + state_limits.QUEUE_RANGE_BYTES * ranges_count
-    size_bytes = sum(state_limits.OFFSETS_TOPIC_BYTES + len(topic) for topic in {one.topic for one in offsets})
-    return state_limits.GROUP_BYTES + size_bytes + sum(state_limits.OFFSET_BYTES + len(one.metadata) for one in offsets)
+    size_bytes = sum(
+        state_limits.OFFSETS_TOPIC_BYTES + len(topic) for topic in {committed.topic for committed in offsets}
+    )
+    return (
+        state_limits.GROUP_BYTES
+        + size_bytes
+        + sum(state_limits.OFFSET_BYTES + len(committed.metadata) for committed in offsets)
+    )
 
 
 def warn_if_groups_do_not_fit(client: HttpClient, checkpoint: Checkpoint) -> None:
@@ -53,8 +61,10 @@ def warn_if_groups_do_not_fit(client: HttpClient, checkpoint: Checkpoint) -> Non
 def _smallest_node(client: HttpClient) -> tuple[int, float]:
     """Return the least memory of a node in MiB, and the part of all groups of which a node has a replica."""
     brokers = list_brokers(client)
-    listed = (client.api.list_broker_configs(one["broker_id"])["data"] for one in brokers if not one["is_fenced"])
+    listed = (
+        client.api.list_broker_configs(broker["broker_id"])["data"] for broker in brokers if not broker["is_fenced"]
+    )
     settings = [{row["name"]: row["value"] or "" for row in rows} for rows in listed]
-    factor = max(int(one["offsets.topic.replication.factor"]) for one in settings)
+    factor = max(int(configs["offsets.topic.replication.factor"]) for configs in settings)
     replicas = 3 if factor == -1 else factor  # with -1, the topic gets up to three
-    return min(int(one["node.memory.bytes"]) for one in settings) >> 20, min(replicas / len(brokers), 1)
+    return min(int(configs["node.memory.bytes"]) for configs in settings) >> 20, min(replicas / len(brokers), 1)

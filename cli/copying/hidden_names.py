@@ -25,7 +25,9 @@ async def check_nothing_is_hidden(client: HttpClient, store: Store, numbers: lis
     if previous is None:
         return
     names = {topic.name for topic in state.topics}
-    hidden = [f"topic {one.name}" for one in previous.topics if one.name not in names and not _is_deleted(client, one)]
+    hidden = [
+        f"topic {topic.name}" for topic in previous.topics if topic.name not in names and not _is_deleted(client, topic)
+    ]
     # A group is in a checkpoint only with its offsets in the checkpoint's topics, so it disappears together with them.
     missing_ids = [
         group_id

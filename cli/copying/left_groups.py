@@ -58,12 +58,12 @@ def groups_behind(checkpoint: Checkpoint, present: Checkpoint) -> Checkpoint:
     ends = partition_ends(checkpoint)
     groups = {}
     for group_id, offsets in checkpoint.groups.items():
-        known = {(one.topic, one.partition): one for one in present.groups.get(group_id, ())}
+        known = {(committed.topic, committed.partition): committed for committed in present.groups.get(group_id, ())}
         behind = tuple(
-            one
-            for one in offsets
-            if one.offset >= 0 and (end := ends.get(key := (one.topic, one.partition))) is not None
-            if key not in known or _progress(known[key], end) < _progress(one, end)
+            committed
+            for committed in offsets
+            if committed.offset >= 0 and (end := ends.get(key := (committed.topic, committed.partition))) is not None
+            if key not in known or _progress(known[key], end) < _progress(committed, end)
         )
         if behind:
             groups[group_id] = behind
@@ -109,8 +109,8 @@ async def left_by_earlier_run(client: HttpClient, store: Store, checkpoint: Chec
     moved = [
         group_text(group_id)
         for group_id, offsets in sorted(left.groups.items())
-        if {(one.topic, one.partition) for one in offsets}
-        & {(one.topic, one.partition) for one in present.groups.get(group_id, ())}
+        if {(committed.topic, committed.partition) for committed in offsets}
+        & {(committed.topic, committed.partition) for committed in present.groups.get(group_id, ())}
     ]
     if moved:
         current().confirm(f"These groups are behind the checkpoint's offsets: {names_text(moved)}. Move them forward?")
@@ -157,9 +157,11 @@ def seek_commands(checkpoint: Checkpoint, groups: Mapping[str, object]) -> Itera
     ends = partition_ends(checkpoint)
     for group_id in sorted(groups):
         partitions: defaultdict[tuple[str, int, bool], list[str]] = defaultdict(list)
-        for one in checkpoint.groups[group_id]:
-            if one.offset >= 0 and (end := ends.get((one.topic, one.partition))) is not None:
-                partitions[one.topic, min(one.offset, end), one.queue is not None].append(str(one.partition))
+        for committed in checkpoint.groups[group_id]:
+            if committed.offset >= 0 and (end := ends.get((committed.topic, committed.partition))) is not None:
+                partitions[committed.topic, min(committed.offset, end), committed.queue is not None].append(
+                    str(committed.partition)
+                )
         for (topic, offset, is_queue), indexes in partitions.items():
             options = f"-t {topic}:{','.join(indexes)} --to {offset}{' --queue' * is_queue}"
             yield printable(f"kraft group seek {shlex.quote(group_id)} {options}")

@@ -23,7 +23,9 @@ async def note_left_out_settings(store: Store, restored: Checkpoint, *, is_selec
         return
     stored = await read_checkpoint(store, restored.number) if is_selection else restored
     if GROUP_SETTINGS not in stored.sections and stored.access is None:
-        queues = sorted(name for name, offsets in restored.groups.items() if any(one.queue for one in offsets))
+        queues = sorted(
+            name for name, offsets in restored.groups.items() if any(committed.queue for committed in offsets)
+        )
         if queues:
             problem = "a backup of some topics has no settings of queues, such as a pause or a rate limit"
             click.echo(

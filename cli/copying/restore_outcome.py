@@ -52,7 +52,7 @@ class RestoreOutcome:
         if not (total := len(self.damaged) + len(self.problems) + len(self.refused_groups)):
             return None
         unfit = {group_id for group_id, message in self.refused_groups.items() if "node.memory.bytes" in message}
-        refused = sorted(self.refused_groups[one] for one in self.refused_groups.keys() - unfit)
+        refused = sorted(self.refused_groups[group_id] for group_id in self.refused_groups.keys() - unfit)
         lines = [*sorted(self.damaged.values()), *self.problems, *refused]
         text = lines_text(f"{count(total, 'item')} {'was' if total == 1 else 'were'} not restored", lines)
         if not self.refused_groups:

@@ -99,6 +99,9 @@ async def restore_schedules(client: HttpClient, checkpoint: Checkpoint, prefix: 
         warn_of_stranded_schedules(client)
     reasons = {name: message for name, _, message in sorted(refused)}
     return [
-        printable(f"{count(sum(one[1] for one in refused if one[0] == name), 'schedule')} of topic {name}: {message}")
+        printable(
+            f"{count(sum(refusal[1] for refusal in refused if refusal[0] == name), 'schedule')} "
+            f"of topic {name}: {message}"
+        )
         for name, message in reasons.items()
     ]

@@ -20,7 +20,7 @@ from schemas.subjects import topic_of
 
 def with_schemas(client: HttpClient, checkpoint: Checkpoint, *, is_whole: bool) -> Checkpoint:
     """Return the checkpoint with the cluster's whole registry, or without `is_whole` only its topics' subjects."""
-    copy = export_registry(client) if is_whole else read_schemas_of(client, {one.name for one in checkpoint.topics})
+    copy = export_registry(client) if is_whole else read_schemas_of(client, {topic.name for topic in checkpoint.topics})
     return _with_copy(checkpoint, copy)
 
 

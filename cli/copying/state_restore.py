@@ -128,7 +128,7 @@ def _create_acls(client: HttpClient, acls: list[Acl]) -> list[str]:
 
 def _create_user(client: HttpClient, name: str, credentials: Credentials) -> None:
     """Create a user with the password verifiers from the checkpoint. It is no error if the user exists already."""
-    verifiers = {mechanism.value: msgspec.structs.asdict(one) for mechanism, one in credentials.items()}
+    verifiers = {mechanism.value: msgspec.structs.asdict(credential) for mechanism, credential in credentials.items()}
     try:
         document = msgspec.to_builtins({"user_name": name, "verifiers": verifiers})
         client.api.using(repeatable=True).restore_user(document)
@@ -226,7 +226,11 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str
 
     def commit(own: HttpClient, group: tuple[str, tuple[GroupOffset, ...]]) -> None:
         group_id, committed = group
-        kept = [(one, end) for one in committed if (end := ends.get((one.topic, one.partition))) is not None]
+        kept = [
+            (position, end)
+            for position in committed
+            if (end := ends.get((position.topic, position.partition))) is not None
+        ]
         problems: list[str] = []
         with _noting_refusal(problems, f"the offsets of group {group_text(group_id)}"):
             for call in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
@@ -242,13 +246,13 @@ def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Cal
     """Yield the calls that commit a consumer group's offsets. `kept` pairs each offset with its partition's end."""
     offsets: list[OffsetToCommit] = [
         {
-            "topic_name": one.topic,
-            "partition_id": one.partition,
-            "offset": min(one.offset, end),
-            "metadata": one.metadata,
+            "topic_name": position.topic,
+            "partition_id": position.partition,
+            "offset": min(position.offset, end),
+            "metadata": position.metadata,
         }
-        for one, end in kept
-        if one.offset >= 0 and one.queue is None
+        for position, end in kept
+        if position.offset >= 0 and position.queue is None
     ]
     for some in runs(offsets, offsets_at_once(group_id)):
         yield commit_call(group_id, {"offsets": some})
@@ -261,12 +265,12 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
     """
     partitions: list[RestoredPartition] = []
     entries_count = 0
-    for index, (one, end) in enumerate(kept):
-        if (queue := one.queue) is None:
+    for index, (position, end) in enumerate(kept):
+        if (queue := position.queue) is None:
             return
         partition = msgspec.structs.asdict(queue) | {
-            "topic_name": one.topic,
-            "partition_id": one.partition,
+            "topic_name": position.topic,
+            "partition_id": position.partition,
             "next_offset": min(queue.next_offset, end),
             "unfinished": [
                 msgspec.structs.asdict(jobs) | {"count": min(jobs.count, end - jobs.first_offset)}

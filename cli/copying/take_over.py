@@ -169,9 +169,9 @@ def _validate(client: HttpClient, adoption: Adoption) -> tuple[bool, list[str]]:
     """
     answer = _adopt(client, adoption | {"validate_only": True})
     trims: defaultdict[str, list[str]] = defaultdict(list)
-    for one in answer.get("unreadable_partitions", ()):  # nodes of release 0.3.0 do not say
-        options = f"-p {one['partition_id']} -o {one['readable_offset']}"
-        trims[one["topic_name"]].append(f"`kraft topic trim {one['topic_name']} {options}`")
+    for partition in answer.get("unreadable_partitions", ()):  # nodes of release 0.3.0 do not say
+        options = f"-p {partition['partition_id']} -o {partition['readable_offset']}"
+        trims[partition["topic_name"]].append(f"`kraft topic trim {partition['topic_name']} {options}`")
     return bool(answer.get("is_owner")), [
         f"topic {name}: the last owner of the remote storage has deleted it or turned off its tiered storage, so its "
         f"records that had left the "
@@ -307,8 +307,8 @@ def _without_present_offsets(checkpoint: Checkpoint, present: Checkpoint) -> Che
     """
     groups = {}
     for group_id, offsets in checkpoint.groups.items():
-        known = {(one.topic, one.partition) for one in present.groups.get(group_id, ())}
-        if lacking := tuple(one for one in offsets if (one.topic, one.partition) not in known):
+        known = {(committed.topic, committed.partition) for committed in present.groups.get(group_id, ())}
+        if lacking := tuple(committed for committed in offsets if (committed.topic, committed.partition) not in known):
             groups[group_id] = lacking
     return replace(checkpoint, groups=groups)
 

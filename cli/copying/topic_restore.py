@@ -168,9 +168,13 @@ class TopicRestore:
         topics but not all of them, and every partition must be complete.
         """
         topics = self._topics
-        if len(others) == len(topics) or others != topics[: len(others)] or any(one.topic_id is None for one in topics):
+        if (
+            len(others) == len(topics)
+            or others != topics[: len(others)]
+            or any(topic.topic_id is None for topic in topics)
+        ):
             return False
-        ends = {(one.name, at): copy.end_offset for one in topics for at, copy in enumerate(one.copy.partitions)}
+        ends = {(topic.name, at): copy.end_offset for topic in topics for at, copy in enumerate(topic.copy.partitions)}
         return all(ask_each(self._client, lambda key: end_of(self._client, *key) >= ends[key], ends))
 
     def _validate(self, client: HttpClient, topic: _Topic) -> None:
@@ -302,7 +306,8 @@ class TopicRestore:
                 needless = [
                     row["name"]
                     for row in self._client.api.list_topic_configs(topic.name)["data"]
-                    if row["name"] in inherited and [one["value"] for one in row["synonyms"][:2]] == [row["value"]] * 2
+                    if row["name"] in inherited
+                    and [synonym["value"] for synonym in row["synonyms"][:2]] == [row["value"]] * 2
                 ]
                 changes = opening_changes(is_protected=is_protected(topic.configs))
                 changes += [{"name": name, "operation": "DELETE"} for name in needless]

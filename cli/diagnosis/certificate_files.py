@@ -74,6 +74,10 @@ def _has_name(certificate: x509.Certificate, name: str) -> bool:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return name in [str(part.value) for part in certificate.subject]
-    known = {str(one.value).lower() for one in names if isinstance(one, x509.DNSName | x509.IPAddress)}
+    known = {
+        str(alternative_name.value).lower()
+        for alternative_name in names
+        if isinstance(alternative_name, x509.DNSName | x509.IPAddress)
+    }
     _, _, domain = name.lower().partition(".")
     return name.lower() in known or (bool(domain) and f"*.{domain}" in known)

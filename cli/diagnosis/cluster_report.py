@@ -53,7 +53,7 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     access_report = _access_report(client, health)
     findings += [Finding.of_text("settings", problem) for problem in access_report.problems]
     cluster = client.api.get_cluster()
-    protocols = {one["name"]: one["security_protocol"] for one in cluster["listeners"]}
+    protocols = {listener["name"]: listener["security_protocol"] for listener in cluster["listeners"]}
     brokers = list_brokers(client)
     access = client.server.access
     scheme = client.server.scheme
@@ -72,7 +72,7 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     }
     for node_id, server in learn(client, brokers, advertised).items():
         findings += _node_findings(node_id, server)
-    notices = [one["message"] for one in health.get("conditions", ()) if one["name"] in OF_SETTINGS]
+    notices = [condition["message"] for condition in health.get("conditions", ()) if condition["name"] in OF_SETTINGS]
     return ClusterReport(findings, addresses, notices, access_report.unchecked)
 
 

@@ -64,7 +64,7 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
         "unchecked": unchecked,
         "notices": notices,
     }
-    print_document(invocation, document, [*_lines(findings, unchecked), *(f"Notice: {one}" for one in notices)])
+    print_document(invocation, document, [*_lines(findings, unchecked), *(f"Notice: {notice}" for notice in notices)])
     if findings:
         raise Failure(findings[0].text if invocation.is_machine_readable else "", ExitCode.UNAVAILABLE)
 
@@ -105,8 +105,10 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
     client = HttpClient(_servers(invocation, configs), timeout_s=invocation.timeout_s or TIMEOUT_S)
     try:
         report = read_cluster_report(client)
-        in_files = {one.subject for one in findings if one.check == "settings"}
-        findings += [one for one in report.findings if one.check != "settings" or one.subject not in in_files]
+        in_files = {finding.subject for finding in findings if finding.check == "settings"}
+        findings += [
+            finding for finding in report.findings if finding.check != "settings" or finding.subject not in in_files
+        ]
         addresses = report.addresses
         notices = report.notices
         unchecked += report.unchecked
@@ -156,6 +158,9 @@ def _voter_addresses(config: "NodeConfig") -> list["Address"]:
 def _lines(findings: Sequence["Finding"], unchecked: Sequence[str]) -> list[str]:
     lines = [f"{count(len(findings), 'problem')}:" if findings else "No problem found."]
     if findings:
-        rows = [[one.check, "-" if one.node_id is None else str(one.node_id), one.text] for one in findings]
+        rows = [
+            [finding.check, "-" if finding.node_id is None else str(finding.node_id), finding.text]
+            for finding in findings
+        ]
         lines += ["", *table_lines(["CHECK", "NODE", "PROBLEM"], rows)]
     return [*lines, *(f"Not checked: {text}" for text in unchecked)]

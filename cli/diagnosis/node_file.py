@@ -84,7 +84,7 @@ def _addresses(config: NodeConfig) -> Iterator[Finding]:
     elsewhere = [host for host, _ in config.voters.values() if not is_loopback(host)]
     if not elsewhere:
         return
-    advertised = {f"advertised.listeners={one}": one.host for one in config.advertised_kafka}
+    advertised = {f"advertised.listeners={listener}": listener.host for listener in config.advertised_kafka}
     advertised[f"advertised.http.listeners={config.advertised_http}"] = config.advertised_http.host
     for setting, host in advertised.items():
         if is_loopback(host):

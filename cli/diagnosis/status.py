@@ -324,7 +324,10 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
 def _add_memory(nodes: list[NodeStatus], client: HttpClient) -> None:
     """Add each node's memory. Older releases do not report it, and the rest of the status is useful without it."""
     with contextlib.suppress(Failure):
-        rates = {one["broker_id"]: one for one in client.api.using(retry=False).list_broker_rates(seconds=1)["data"]}
+        rates = {
+            broker_rates["broker_id"]: broker_rates
+            for broker_rates in client.api.using(retry=False).list_broker_rates(seconds=1)["data"]
+        }
         for row in nodes:
             if (own := rates.get(row["node_id"])) is not None:
                 row["memory_used_bytes"] = own.get("memory_used_bytes")
@@ -430,6 +433,6 @@ def _mark_draining(nodes: list[NodeStatus], troubled: list[PartitionData]) -> No
     `troubled` has only SHOWN_MAX partitions for each problem, so that many leaving replicas count as all.
     """
     for row in nodes:
-        leaving = [one for one in troubled if row["node_id"] in one["removing_replica_ids"]]
+        leaving = [partition for partition in troubled if row["node_id"] in partition["removing_replica_ids"]]
         if row["state"] == "ready" and leaving and (len(leaving) >= min(row["replicas_count"] or 0, SHOWN_MAX)):
             row["state"] = "draining"

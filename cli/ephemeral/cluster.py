@@ -54,7 +54,7 @@ class ReservedPorts:
             # Set the option after `bind`, so that the kernel has chosen a port that no other socket uses. A node can
             # still listen on the port, because its socket has this option too.
             reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self.numbers: list[int] = [one.getsockname()[1] for one in self.sockets] or free_ports(count)
+        self.numbers: list[int] = [bound_socket.getsockname()[1] for bound_socket in self.sockets] or free_ports(count)
 
 
 class Fault(NamedTuple):

@@ -54,8 +54,8 @@ def _end(*_: object) -> NoReturn:
 def _report(invocation: Invocation, cluster: EphemeralCluster, *, seconds: float) -> None:
     local = cluster.local
     nodes = [
-        {"node_id": one.node_id, "http": one.http_url, "kafka": one.kafka, "pid": cluster.pid(one.node_id)}
-        for one in local.nodes
+        {"node_id": node.node_id, "http": node.http_url, "kafka": node.kafka, "pid": cluster.pid(node.node_id)}
+        for node in local.nodes
     ]
     document = {
         "cluster_id": local.cluster_id,

@@ -233,7 +233,9 @@ class _Host:
         try:
             for messages in read_messages(self._link):
                 now_s = monotonic()
-                self._start([_RunningJob(one.number, one.job, now_s) for one in messages if isinstance(one, StartJob)])
+                self._start(
+                    [_RunningJob(start.number, start.job, now_s) for start in messages if isinstance(start, StartJob)]
+                )
                 for message in messages:
                     if isinstance(message, Stopping):
                         self._announce_stop()

@@ -170,7 +170,7 @@ def _wanted(
     if not patterns:
         raise click.UsageError("You must provide at least one resource: --topic, --group, --cluster...")
     if not producer and not consumer:
-        operations = [_operation(one) for one in options["operations"] or (ALL,)]
+        operations = [_operation(word) for word in options["operations"] or (ALL,)]
         found = {pattern: _entries(operations, **options) for pattern in patterns}
     else:
         if options["operations"] or options["denied"] or options["denied_hosts"]:
@@ -183,8 +183,8 @@ def _wanted(
             if operations:
                 found[pattern] = _entries(operations, **options)
     for pattern, entries in found.items():
-        known = {one.upper().replace("-", "_") for one in OPERATIONS.get(pattern.resource_type, ())} | {ALL}
-        if pattern.resource_type in OPERATIONS and not {one.operation for one in entries} <= known:
+        known = {operation.upper().replace("-", "_") for operation in OPERATIONS.get(pattern.resource_type, ())} | {ALL}
+        if pattern.resource_type in OPERATIONS and not {entry.operation for entry in entries} <= known:
             names = ", ".join(sorted(known))
             raise click.UsageError(f"ResourceType {pattern.resource_type} only supports operations {names}")
     return found
@@ -256,7 +256,9 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
 
 def _remove(client: HttpClient, wanted: Wanted, *, force: bool) -> None:
     for pattern, typed in wanted.items():
-        entries = [entry._replace(principal=one) for entry in typed for one in stored_principals(entry.principal)]
+        entries = [
+            entry._replace(principal=principal) for entry in typed for principal in stored_principals(entry.principal)
+        ]
         if entries:
             question = f"remove ACLs: \n {_lines(entries)}\n from resource filter"
         else:
@@ -270,12 +272,12 @@ def _remove(client: HttpClient, wanted: Wanted, *, force: bool) -> None:
 
 
 def _list(client: HttpClient, patterns: Sequence[Pattern], principals: Sequence[str]) -> None:
-    found = sorted({one for pattern in patterns or (None,) for one in _find(client, pattern)})
+    found = sorted({binding for pattern in patterns or (None,) for binding in _find(client, pattern)})
     if not principals:
         _print(found)
     for principal in map(_principal, principals):
         click.echo(f"ACLs for principal `{principal}`")
-        _print([one for one in found if one[1].principal in stored_principals(principal)])
+        _print([binding for binding in found if binding[1].principal in stored_principals(principal)])
 
 
 def _find(client: HttpClient, pattern: Pattern | None) -> Iterator[tuple[Pattern, Entry]]:
@@ -285,7 +287,7 @@ def _find(client: HttpClient, pattern: Pattern | None) -> Iterator[tuple[Pattern
 
 
 def _print(found: Iterable[tuple[Pattern, Entry]]) -> None:
-    for pattern, some in groupby(found, key=lambda one: one[0]):
+    for pattern, some in groupby(found, key=lambda binding: binding[0]):
         click.echo(f"Current ACLs for resource `{pattern}`:\n{_lines(entry for _, entry in some)}\n")
 
 

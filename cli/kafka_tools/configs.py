@@ -85,7 +85,13 @@ def _entities(arguments: Sequence[str]) -> Entities:
 
     They are parsed here because their order says which name belongs to which type, and click does not keep that order.
     """
-    words = iter([word for one in arguments for word in (one.split("=", 1) if one.startswith("--") else [one])])
+    words = iter(
+        [
+            word
+            for argument in arguments
+            for word in (argument.split("=", 1) if argument.startswith("--") else [argument])
+        ]
+    )
     types: list[str] = []
     names: list[str | None] = []
     entities: Entities = {}
@@ -158,10 +164,10 @@ def _describe_own(client: HttpClient, kind: Kind, only: str, *, with_defaults: b
         names = [group["consumer_group_id"] for group in client.api.list_consumer_groups()["data"]]
     for name, found in ask_each(client, lambda name: (name, list_configs(client, kind, name)), sorted(names)):
         click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for {kind} {printable(name)} are:")
-        for one in found:
-            if with_defaults or not one["is_default"]:
-                synonyms = ", ".join(f"{s['source']}:{s['name']}={s['value']}" for s in one.get("synonyms", ()))
-                click.echo(f"  {one['name']}={one['value']} sensitive=false synonyms={{{synonyms}}}")
+        for config in found:
+            if with_defaults or not config["is_default"]:
+                synonyms = ", ".join(f"{s['source']}:{s['name']}={s['value']}" for s in config.get("synonyms", ()))
+                click.echo(f"  {config['name']}={config['value']} sensitive=false synonyms={{{synonyms}}}")
 
 
 # -- users, clients and addresses --------------------------------------------------------------------------------------
@@ -194,13 +200,13 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
         for key, value in changes.items()
         if value is not None
     ]
-    if not all("password" in one.parts for one in added):
+    if not all("password" in credential.parts for credential in added):
         raise click.UsageError("--add-config: a credential needs a password: 'SCRAM-SHA-512=[password=secret]'.")
-    for one in added:
+    for credential in added:
         document: NewPassword = {
-            "password": one.parts["password"],
-            "mechanism": one.mechanism.value,
-            "iterations": one.iterations,
+            "password": credential.parts["password"],
+            "mechanism": credential.mechanism.value,
+            "iterations": credential.iterations,
         }
         client.api.update_user_password(user, document)
     for mechanism in [key for key, value in changes.items() if value is None]:

@@ -63,7 +63,7 @@ def kafka_broker_api_versions(*, bootstrap_server: str | None, zookeeper: str | 
             click.echo(f"{title} -> ERROR: {error}")
             continue
         lines = [
-            f"\t{names.get(one.api_key, '')}({one.api_key}): {one.min_version} to {one.max_version}" for one in apis
+            f"\t{names.get(api.api_key, '')}({api.api_key}): {api.min_version} to {api.max_version}" for api in apis
         ]
         click.echo(f"{title} -> (\n" + ",\n".join(lines) + "\n)")
 
@@ -147,7 +147,9 @@ def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, 
         except (OSError, ValueError) as error:
             reasons.append(f"{host}:{port}: {error}")
         else:
-            return found.cluster_id, [Broker(one.node_id, one.host, one.port, one.rack) for one in found.brokers]
+            return found.cluster_id, [
+                Broker(broker.node_id, broker.host, broker.port, broker.rack) for broker in found.brokers
+            ]
     advice = "is the node up? A listener with authentication or TLS needs --command-config"
     raise Failure(f"no broker responds ({'; '.join(reasons)}): {advice}", ExitCode.UNAVAILABLE)
 
@@ -161,14 +163,17 @@ def _cluster_over_http(
     listener.
     """
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
-        found = [one for one in client.api.list_brokers()["data"] if with_fenced or not one["is_fenced"]]
+        found = [broker for broker in client.api.list_brokers()["data"] if with_fenced or not broker["is_fenced"]]
     if not found:
         raise Failure("no broker is online yet", ExitCode.UNAVAILABLE)
     ports = set(map(int, re.findall(r":([0-9]+)\s*(?=,|$)", bootstrap_server or "")))
-    name = next((name for one in found for name, at in one["listeners"].items() if at["port"] in ports), None)
-    addresses: list[tuple[BrokerData, EndpointData]] = [(one, one["listeners"].get(name or "") or one) for one in found]
+    name = next((name for broker in found for name, at in broker["listeners"].items() if at["port"] in ports), None)
+    addresses: list[tuple[BrokerData, EndpointData]] = [
+        (broker, broker["listeners"].get(name or "") or broker) for broker in found
+    ]
     return found[0]["cluster_id"], [
-        Broker(one["broker_id"], at["host"], at["port"], one["rack"], one["is_fenced"]) for one, at in addresses
+        Broker(broker["broker_id"], at["host"], at["port"], broker["rack"], broker["is_fenced"])
+        for broker, at in addresses
     ]
 
 

@@ -20,12 +20,12 @@ def settings_file(named: Path | None = None) -> Path | None:
 
     Scripts often name a file that only the start script of Kafka's own image would have written.
     """
-    return next((one for one in (named, MOUNTED_SETTINGS) if one is not None and one.exists()), None)
+    return next((path for path in (named, MOUNTED_SETTINGS) if path is not None and path.exists()), None)
 
 
 def node_settings(file: Path | None) -> ContainerSettings:
     """Return the node's settings from the environment and `file`. Raise ConfigError if they are invalid."""
-    in_file = {one.key: one.value for one in ([] if file is None else read_config_file(file))}
+    in_file = {setting.key: setting.value for setting in ([] if file is None else read_config_file(file))}
     return container_settings(os.environ, in_file, socket.gethostname())
 
 
@@ -37,9 +37,9 @@ def own_server(host: str, port: int) -> Server | None:
         settings = node_settings(settings_file())
     except ConfigError:
         return None
-    advertised = {one.host for one in settings.listeners("advertised.listeners")}
+    advertised = {listener.host for listener in settings.listeners("advertised.listeners")}
     if host not in {*LOOPBACK_HOSTS, socket.gethostname(), *advertised}:
         return None
     at = settings.http_listener
     server = Server(at.name, at.host, at.port, chooses_plaintext=at.name == "http")
-    return server if port in {one.port for one in settings.listeners("listeners")} else None
+    return server if port in {listener.port for listener in settings.listeners("listeners")} else None

@@ -216,12 +216,12 @@ def kafka_address(node: LocalNode) -> str | None:
         return node.kafka
     of_controllers = split_list(found.get("controller.listener.names", "").upper())
     of_brokers = found.get("inter.broker.listener.name", "").upper()
-    usable = [one for one in own if one.name.upper() not in of_controllers]
+    usable = [listener for listener in own if listener.name.upper() not in of_controllers]
     if not usable:
         return None
     # Prefer a listener that is not the one for traffic between brokers.
-    chosen = min(usable, key=lambda one: one.name.upper() == of_brokers)
-    chosen = next((one for one in public if one.name.upper() == chosen.name.upper()), chosen)
+    chosen = min(usable, key=lambda listener: listener.name.upper() == of_brokers)
+    chosen = next((listener for listener in public if listener.name.upper() == chosen.name.upper()), chosen)
     return format_endpoint(chosen.host or node.host, chosen.port)
 
 
@@ -290,7 +290,7 @@ def delete_node(cluster: LocalCluster, node: LocalNode) -> LocalCluster:
     left = replace(
         cluster,
         nodes=tuple(other for other in cluster.nodes if other.node_id != node.node_id),
-        adding=tuple(one for one in cluster.adding if one != node.node_id),
+        adding=tuple(node_id for node_id in cluster.adding if node_id != node.node_id),
     )
     write_cluster(left)
     if node.directory.exists():

@@ -49,18 +49,24 @@ class AclCopier:
         acls = set()
         refused = []
         for resource in answer.resources:
-            for one in resource.acls:
-                codes = resource.resource_type, resource.pattern_type, one.operation, one.permission_type
+            for entry in resource.acls:
+                codes = resource.resource_type, resource.pattern_type, entry.operation, entry.permission_type
                 try:
-                    acls.add(acl_of_codes(*codes, name=resource.resource_name, principal=one.principal, host=one.host))
+                    acls.add(
+                        acl_of_codes(*codes, name=resource.resource_name, principal=entry.principal, host=entry.host)
+                    )
                 except RefusedError as error:
-                    refused.append(f"one of {one.principal} for {resource.resource_name}: {error.message}")
+                    refused.append(f"one of {entry.principal} for {resource.resource_name}: {error.message}")
         return acls, refused
 
     async def _advise(self, acls: set[Acl], new: list[Acl]) -> None:
         users = {row["user_name"] for row in (await self._target.read(CALLS.list_users()))["data"]}
         principals = {acl.entry.principal for acl in new} - {acl.entry.principal for acl in self._copied}
-        names = {one.removeprefix("User:") for one in principals if one.startswith("User:")} - users - {ANY_NAME}
+        names = (
+            {principal.removeprefix("User:") for principal in principals if principal.startswith("User:")}
+            - users
+            - {ANY_NAME}
+        )
         control = (await self._target.read(CALLS.get_access_control()))["control"]
         advice = "" if control == "on" else " They apply after `kraft acl enforce on`."
         self._troubles.notice_once(f"This cluster has the source's {count(len(acls), 'ACL')}.{advice}")

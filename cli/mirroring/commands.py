@@ -36,10 +36,10 @@ _ADDRESS: Final = re.compile(r"(?:\w+://)?(?:\[(?P<v6>[^\]]+)\]|(?P<host>[^\s:/@
 def source_addresses(text: str) -> list[Address]:
     """Parse the value of --from, a list of `host:port` with commas. Raises click.BadParameter."""
     addresses = []
-    for one in text.split(","):
-        found = _ADDRESS.fullmatch(one.strip())
+    for address in text.split(","):
+        found = _ADDRESS.fullmatch(address.strip())
         port = 0 if found is None else int(found["port"] or KAFKA_PORT)
-        if found is None or not 0 < port <= 65535 or one.strip().startswith(("http://", "https://")):
+        if found is None or not 0 < port <= 65535 or address.strip().startswith(("http://", "https://")):
             raise click.BadParameter("expected host:port,... of Kafka listeners, such as kafka-1:9092,kafka-2:9092.")
         addresses.append(Address(found["v6"] or found["host"], port))
     return addresses
@@ -214,9 +214,9 @@ def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
     def on_signal(number: int) -> None:
         received.append(number)
         task.cancel()
-        for one in numbers:
-            loop.remove_signal_handler(one)
-            signal.signal(one, signal.SIG_DFL)
+        for signal_number in numbers:
+            loop.remove_signal_handler(signal_number)
+            signal.signal(signal_number, signal.SIG_DFL)
 
     for number in numbers:
         loop.add_signal_handler(number, on_signal, number)

@@ -169,7 +169,9 @@ class PartitionFeed:
             found = await routes.read_object(end_offset - 1, None)
         if found is None or found.last_stable_offset < end_offset:
             raise Failure("its leader here is changing", ExitCode.UNAVAILABLE)
-        last = next((one for one in iterate_batches(found.archived.batches) if one.next_offset == end_offset), None)
+        last = next(
+            (batch for batch in iterate_batches(found.archived.batches) if batch.next_offset == end_offset), None
+        )
         fingerprint = Fingerprint.of(last) if last is not None and last.record_count else None
         return PartitionMirror(start_offset=found.log_start_offset, end_offset=end_offset, last=fingerprint)
 

@@ -109,8 +109,8 @@ class Fetcher:
             try:
                 pause_s = await self._round(asked, wait_ms)
             except Failure as failure:
-                for one in asked:
-                    self._fail(one, failure)
+                for part in asked:
+                    self._fail(part, failure)
             else:
                 if pause_s is not None:
                     await asyncio.sleep(began_s + pause_s - self._loop.time())
@@ -145,9 +145,9 @@ class Fetcher:
 
         Returns the seconds from the start of this round to the start of the next round, or None to go on at once.
         """
-        if self._context.has_goals and (new := [one for one in asked if one.feed.goal is None]):
-            for one, offset in (await self._offsets(new, LATEST_TIMESTAMP, committed_only=True)).items():
-                one.feed.goal = offset
+        if self._context.has_goals and (new := [part for part in asked if part.feed.goal is None]):
+            for part, offset in (await self._offsets(new, LATEST_TIMESTAMP, committed_only=True)).items():
+                part.feed.goal = offset
             return None
         connection = self._context.source.connection(self._broker_id, for_fetches=True)
         began_s = self._loop.time()
@@ -158,7 +158,7 @@ class Fetcher:
         if answer.error_code:
             raise refusal(answer.error_code, needs="Read on the topic")
         is_by_id = connection.version(ApiKey.FETCH) >= IDS_SINCE
-        by_key = {(one.feed.topic_id if is_by_id else one.feed.topic, one.feed.partition): one for one in asked}
+        by_key = {(part.feed.topic_id if is_by_id else part.feed.topic, part.feed.partition): part for part in asked}
         answered = [
             (found, data)
             for topic in answer.responses
@@ -170,8 +170,8 @@ class Fetcher:
         is_behind = self._take(answered)
         self._fetch_bytes = FETCH_BYTES * (2 if is_behind and FAR_FETCH_S[0] < seconds < FAR_FETCH_S[1] else 1)
         _adjust_waits(answered, wait_ms, has_timed_out=has_timed_out)
-        if unbounded := [one for one, _ in answered if one.mirror.needs_bounds and not one.feed.is_stopped]:
-            await self._find_bounds([one._replace(offset=one.mirror.fetch_offset) for one in unbounded])
+        if unbounded := [part for part, _ in answered if part.mirror.needs_bounds and not part.feed.is_stopped]:
+            await self._find_bounds([part._replace(offset=part.mirror.fetch_offset) for part in unbounded])
         if answer.throttle_time_ms:
             await asyncio.sleep(answer.throttle_time_ms / 1000)
         return None if is_behind else ROUND_S
@@ -181,27 +181,27 @@ class Fetcher:
 
         Before Kafka 3.1, a fetch has only the names of its topics. So it may have read a new topic of the same name.
         """
-        names = {one.feed.topic for one, data in answered if data.records or data.error_code}
+        names = {part.feed.topic for part, data in answered if data.records or data.error_code}
         ids = await self._context.source.topic_ids(names) if names else {}
         other = PartitionData(error_code=ErrorCode.INCONSISTENT_TOPIC_ID)
         return [
-            (one, other if one.feed.topic in names and ids.get(one.feed.topic) != one.feed.topic_id else data)
-            for one, data in answered
+            (part, other if part.feed.topic in names and ids.get(part.feed.topic) != part.feed.topic_id else data)
+            for part, data in answered
         ]
 
     def _take(self, answered: Iterable[tuple[_Asked, PartitionData]]) -> bool:
         """Give each partition its answer. Returns whether to fetch again at once, because there is more to read."""
         round_number = next(self._rounds)
         is_behind = False
-        for one, data in answered:
-            feed = one.feed
-            mirror = one.mirror
-            if not one.is_current:
+        for part, data in answered:
+            feed = part.feed
+            mirror = part.mirror
+            if not part.is_current:
                 is_behind = True
             elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 mirror.needs_bounds = is_behind = True
             elif data.error_code:
-                self._fail(one, refusal(data.error_code, needs="Read on the topic"))
+                self._fail(part, refusal(data.error_code, needs="Read on the topic"))
             else:
                 try:
                     mirror.on_fetch(data, goal=feed.goal)
@@ -210,7 +210,7 @@ class Fetcher:
                 if feed.goal is not None:
                     feed.goal = max(feed.goal, mirror.goal_min)
                 has_more = mirror.position < data.last_stable_offset
-                is_behind = is_behind or (has_more and mirror.fetch_offset != one.offset)
+                is_behind = is_behind or (has_more and mirror.fetch_offset != part.offset)
                 if data.records or not has_more:
                     feed.served_round = round_number
                 feed.fetch_backoff.reset()
@@ -221,22 +221,22 @@ class Fetcher:
     async def _find_bounds(self, asked: list[_Asked]) -> None:
         """Read the earliest and latest offsets of partitions whose position may be outside the source's log."""
         starts = await self._offsets(asked, EARLIEST_TIMESTAMP)
-        for one, end_offset in (await self._offsets(list(starts), LATEST_TIMESTAMP)).items():
+        for part, end_offset in (await self._offsets(list(starts), LATEST_TIMESTAMP)).items():
             try:
-                lost = one.mirror.on_bounds(starts[one], end_offset)
+                lost = part.mirror.on_bounds(starts[part], end_offset)
             except StoppedError as error:
-                one.feed.stop(error)
+                part.feed.stop(error)
                 continue
             if lost:
-                self._context.on_loss(one.feed, lost)
+                self._context.on_loss(part.feed, lost)
             # The bounds have not moved the fetch offset, so pause before the same fetch is tried again.
-            if one.is_current:
-                self._fail(one, refusal(ErrorCode.OFFSET_OUT_OF_RANGE, needs=""))
-            one.feed.wake()
+            if part.is_current:
+                self._fail(part, refusal(ErrorCode.OFFSET_OUT_OF_RANGE, needs=""))
+            part.feed.wake()
 
     async def _offsets(self, asked: list[_Asked], timestamp: int, *, committed_only: bool = False) -> dict[_Asked, int]:
         """Ask the source for the earliest or latest offsets. Partitions that fail or change meanwhile are left out."""
-        by_led = {one.feed.led: one for one in asked}
+        by_led = {part.feed.led: part for part in asked}
         answers = await self._context.source.list_offsets(
             self._broker_id, by_led, timestamp, committed_only=committed_only
         )
@@ -248,11 +248,11 @@ class Fetcher:
                 found[by_led[led]] = offset
         return found
 
-    def _fail(self, one: _Asked, failure: Failure) -> None:
+    def _fail(self, part: _Asked, failure: Failure) -> None:
         """Note the failure and delay the partition's next fetch, unless its feed has ended or has a new leader."""
-        feed = one.feed
+        feed = part.feed
         context = self._context
-        if feed.leader == one.leader and context.feeds.get((feed.topic, feed.partition)) is feed:
+        if feed.leader == part.leader and context.feeds.get((feed.topic, feed.partition)) is feed:
             context.troubles.note(feed.name, failure, side=AT_SOURCE)
             feed.fetch_due_s = self._loop.time() + feed.fetch_backoff.take_s()
             if failure.exit_code is ExitCode.UNAVAILABLE:

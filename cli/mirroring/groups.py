@@ -137,7 +137,7 @@ class GroupCopier:
             self._troubles.clear(subject)
         for subject, found_failure in sorted(self._failures.items()):
             self._troubles.note(subject, found_failure)
-        return any(one.exit_code is ExitCode.UNAVAILABLE for one in self._failures.values())
+        return any(failure.exit_code is ExitCode.UNAVAILABLE for failure in self._failures.values())
 
     @property
     def failed_groups(self) -> list[str]:
@@ -160,8 +160,8 @@ class GroupCopier:
             for name, group in self.groups.items()
             if group.is_stopped
             and any(
-                (feed := self._feeds.get(key)) is not None and feed.mirror and one.offset > feed.mirror.position
-                for key, one in group.offsets.items()
+                (feed := self._feeds.get(key)) is not None and feed.mirror and committed.offset > feed.mirror.position
+                for key, committed in group.offsets.items()
             )
         )
 
@@ -174,7 +174,7 @@ class GroupCopier:
         if the mirror's user may describe that topic.
         """
         topic = self._source.topics.get(OFFSETS_TOPIC)
-        if topic is not None and any(one.broker_id not in self._source.broker_ids for one in topic.leaders):
+        if topic is not None and any(leader.broker_id not in self._source.broker_ids for leader in topic.leaders):
             self._failures[ALL_GROUPS] = Failure("some have no coordinator at the source", ExitCode.UNAVAILABLE)
 
     async def _read_all(self, *, is_last: bool) -> dict[str, SourceGroup]:
@@ -198,10 +198,10 @@ class GroupCopier:
             answer = await self._source.connection(broker_id).ask(ApiKey.LIST_GROUPS, ListGroupsRequest())
             if answer.error_code:
                 raise refusal(answer.error_code, needs=_NEEDS)
-            listed = [one for one in answer.groups if self._is_selected(one.group_id)]
+            listed = [group for group in answer.groups if self._is_selected(group.group_id)]
             found += await self._read_share_offsets(broker_id, list(filter(_is_share, listed)))
             for is_stopped in (True, False):
-                some = [one for one in listed if _is_stopped(one) is is_stopped and not _is_share(one)]
+                some = [group for group in listed if _is_stopped(group) is is_stopped and not _is_share(group)]
                 found += await self._read_offsets(broker_id, some, are_stable=is_last and is_stopped)
         except Failure as failure:
             self._failures[ALL_GROUPS] = failure
@@ -214,33 +214,33 @@ class GroupCopier:
         found = []
         has_many = connection.version(ApiKey.OFFSET_FETCH) >= MANY_GROUPS_SINCE
         for some in runs(listed, GROUPS_AT_ONCE if has_many else 1):
-            by_id = {one.group_id: one for one in some}
+            by_id = {group.group_id: group for group in some}
             groups = [OffsetFetchRequestGroup(group_id, topics=None) for group_id in by_id]
             request = OffsetFetchRequest(some[0].group_id, None, groups, require_stable=are_stable)
             answer = await connection.ask(ApiKey.OFFSET_FETCH, request)
-            for one in answer.groups if has_many else [answer]:
-                group = by_id[one.group_id] if has_many else some[0]
+            for fetched in answer.groups if has_many else [answer]:
+                group = by_id[fetched.group_id] if has_many else some[0]
                 entries = (
                     (topic.name, at.partition_index, at.error_code, at.committed_offset, at.metadata or "")
-                    for topic in one.topics
+                    for topic in fetched.topics
                     for at in topic.partitions
                 )
-                found.append(self._group_of(group, one.error_code, entries))
+                found.append(self._group_of(group, fetched.error_code, entries))
         return found
 
     async def _read_share_offsets(self, broker_id: int, listed: Sequence[ListedGroup]) -> list[SourceGroup]:
         found = []
         for some in runs(listed, GROUPS_AT_ONCE):
-            by_id = {one.group_id: one for one in some}
+            by_id = {group.group_id: group for group in some}
             request = DescribeShareGroupOffsetsRequest([RequestGroup(group_id, None) for group_id in by_id])
             answer = await self._source.connection(broker_id).ask(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, request)
-            for one in answer.groups:
+            for described in answer.groups:
                 entries = (
                     (topic.topic_name, at.partition_index, at.error_code, at.start_offset, "")
-                    for topic in one.topics
+                    for topic in described.topics
                     for at in topic.partitions
                 )
-                found.append(self._group_of(by_id[one.group_id], one.error_code, entries))
+                found.append(self._group_of(by_id[described.group_id], described.error_code, entries))
         return found
 
     def _group_of(self, listed: ListedGroup, error_code: int, entries: Iterable[_Entry]) -> SourceGroup:
@@ -396,7 +396,8 @@ def _only_forward_call(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOf
     """Return the call that moves a group's offsets forward in a cluster before metadata version 5."""
     if group.is_share:
         partitions: list[RestoredPartition] = [
-            {"topic_name": key[0], "partition_id": key[1], "next_offset": one.offset} for key, one in offsets
+            {"topic_name": key[0], "partition_id": key[1], "next_offset": committed.offset}
+            for key, committed in offsets
         ]
         return queue_restore_call(group.group_id, {"partitions": partitions, "only_forward": True})
     rows: list[OffsetToCommit] = [

@@ -219,7 +219,9 @@ class MirrorRun:
 
         def still_wanted() -> Awaitable[bool]:
             now = self.source.topics
-            kept = {name: one for name, one in wanted.items() if name in now and now[name].topic_id == one.topic_id}
+            kept = {
+                name: topic for name, topic in wanted.items() if name in now and now[name].topic_id == topic.topic_id
+            }
             for name in wanted.keys() - kept.keys():
                 self.troubles.note(f"topic {name}", Failure("the source has deleted it meanwhile"), side=AT_SOURCE)
             return self.topics.follow(kept)
@@ -251,7 +253,7 @@ class MirrorRun:
     def _reach(self) -> tuple[int, int]:
         """Return a value that changes whenever a partition is confirmed by the source, fetched further or written."""
         mirrors = [feed.mirror for feed in self.feeds.values() if feed.mirror and feed.mirror.stable_offset is not None]
-        return len(mirrors), sum(one.position + one.end_offset for one in mirrors)
+        return len(mirrors), sum(mirror.position + mirror.end_offset for mirror in mirrors)
 
     def _is_transferring(self, feed: PartitionFeed) -> bool:
         """Whether the feed's records are on their way, in a request that has its own limit for silence (P6)."""

@@ -138,7 +138,9 @@ class PartitionMirror:
         assert isinstance(buffer, memoryview), "a decoded answer has one"
         batches = self._intact_batches(buffer, data.last_stable_offset)
         size_bytes = batches[-1].position + batches[-1].size_bytes if batches else 0
-        aborted = tuple((one.producer_id, one.first_offset) for one in data.aborted_transactions or ())
+        aborted = tuple(
+            (transaction.producer_id, transaction.first_offset) for transaction in data.aborted_transactions or ()
+        )
         fetched = Fetched(LogSlice(buffer[:size_bytes], 0, 0), 0, 0, 0, aborted=aborted)
         committed = [batch for batch in visible_batches(fetched) if batch.record_count]
         if self._unconfirmed is not None and not self._confirm(self._unconfirmed, batches, committed):
@@ -149,9 +151,13 @@ class PartitionMirror:
                 self.goal_min = data.last_stable_offset
             goal = max(goal, self.goal_min)
         self._queue_batches(
-            [one for one in committed if one.next_offset > self.position and (goal is None or one.base_offset < goal)]
+            [
+                batch
+                for batch in committed
+                if batch.next_offset > self.position and (goal is None or batch.base_offset < goal)
+            ]
         )
-        if read := [one for one in batches if goal is None or one.base_offset < goal]:
+        if read := [batch for batch in batches if goal is None or batch.base_offset < goal]:
             self._advance(read[-1])
         if goal is not None and len(read) < len(batches):  # the offsets up to the next batch are a hole
             self.position = max(self.position, goal)
@@ -204,12 +210,12 @@ class PartitionMirror:
         compared too. Returns False if the comparison needs more answers.
         """
         self._compare_tail(batches, committed)
-        theirs = next((one for one in batches if one.next_offset >= last.next_offset), None)
+        theirs = next((batch for batch in batches if batch.next_offset >= last.next_offset), None)
         if theirs is None:
             return False
         is_there = theirs.base_offset < last.next_offset and theirs.record_count > 0
         if is_there:
-            is_committed = any(one.position == theirs.position for one in committed)
+            is_committed = any(batch.position == theirs.position for batch in committed)
             # The mirror copies no marker, aborted batch or malformed batch. If the copy ends at such a batch of the
             # source, it must end with a marker of its own.
             is_left_out = not is_committed or (last.is_marker and malformed_reason(theirs) is not None)

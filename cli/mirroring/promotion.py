@@ -187,11 +187,13 @@ async def _ask_leaders(source: Source, names: Sequence[str]) -> dict[Key, _Ends]
             latest = await source.list_offsets(broker_id, led, LATEST_TIMESTAMP)
         except Failure as failure:
             stable = latest = dict.fromkeys(led, failure)
-        for one in led:
-            for offset in (answers := (stable[one], latest[one])):
+        for partition in led:
+            for offset in (answers := (stable[partition], latest[partition])):
                 if isinstance(offset, Failure):
-                    raise Failure(f"{one.topic}-{one.partition}: {offset.message}", offset.exit_code)
-            found[one.topic, one.partition] = _Ends(*(offset for offset in answers if isinstance(offset, int)))
+                    raise Failure(f"{partition.topic}-{partition.partition}: {offset.message}", offset.exit_code)
+            found[partition.topic, partition.partition] = _Ends(
+                *(offset for offset in answers if isinstance(offset, int))
+            )
     return dict(sorted(found.items()))
 
 
@@ -206,7 +208,11 @@ async def open_topic(target: Target, row: TopicData, *, is_protected: bool) -> N
     with contextlib.suppress(Failure, TimeoutError):
         async with asyncio.timeout(OPENING_S):
             partitions = await target.call(lambda client: list_partitions(client, topic=name))
-            led = {one["leader_id"]: one["partition_id"] for one in partitions if one["leader_id"] is not None}
+            led = {
+                partition["leader_id"]: partition["partition_id"]
+                for partition in partitions
+                if partition["leader_id"] is not None
+            }
             for leader_id, index in led.items():
                 await _until_copies_are_refused(TargetPartition(target, name, str(row["topic_id"]), index, leader_id))
 

@@ -92,7 +92,7 @@ class Source:
         """Send a request to the broker that answered last. If that fails, try the other brokers in turn."""
         known = [*self._bootstrap, *map(self.connection, self.broker_ids)]
         failures = []
-        for connection in sorted(known, key=lambda one: one is not self._answering):
+        for connection in sorted(known, key=lambda candidate: candidate is not self._answering):
             try:
                 answer = await connection.ask(api_key, request)
             except Failure as failure:
@@ -106,7 +106,7 @@ class Source:
     async def refresh(self) -> None:
         """Learn the brokers, the topics and their leaders."""
         answer = await self._metadata(None)
-        self._addresses = {one.node_id: Address(one.host, one.port) for one in answer.brokers}
+        self._addresses = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         self.broker_ids = sorted(self._addresses)
         self.topics = {topic.name: topic for topic in map(_topic_of, answer.topics) if topic.leaders}
         if any(topic.topic_id == NO_UUID and not topic.is_internal for topic in self.topics.values()):
@@ -138,21 +138,25 @@ class Source:
 
         A new leader refuses to give the latest offset until it knows its high watermark (KIP-207).
         """
-        asked = {(one.topic, one.partition): one for one in partitions}
+        asked = {(led.topic, led.partition): led for led in partitions}
         by_topic: dict[str, list[ListOffsetsPartition]] = {}
-        for one in asked.values():
-            by_topic.setdefault(one.topic, []).append(ListOffsetsPartition(one.partition, one.leader_epoch, timestamp))
+        for partition in asked.values():
+            by_topic.setdefault(partition.topic, []).append(
+                ListOffsetsPartition(partition.partition, partition.leader_epoch, timestamp)
+            )
         topics = [ListOffsetsTopic(*item) for item in by_topic.items()]
         request = ListOffsetsRequest(replica_id=-1, isolation_level=int(committed_only), topics=topics)
         answer = await self.connection(broker_id).ask(ApiKey.LIST_OFFSETS, request)
         missing = refusal(ErrorCode.OFFSET_NOT_AVAILABLE, needs="")
         found: dict[LedPartition, int | Failure] = dict.fromkeys(asked.values(), missing)
         for topic in answer.topics:
-            for one in topic.partitions:
-                if one.error_code:
-                    found[asked[topic.name, one.partition_index]] = refusal(one.error_code, needs="Read on the topic")
-                elif one.offset >= 0:
-                    found[asked[topic.name, one.partition_index]] = one.offset
+            for partition in topic.partitions:
+                if partition.error_code:
+                    found[asked[topic.name, partition.partition_index]] = refusal(
+                        partition.error_code, needs="Read on the topic"
+                    )
+                elif partition.offset >= 0:
+                    found[asked[topic.name, partition.partition_index]] = partition.offset
         return found
 
     def close(self) -> None:
@@ -161,11 +165,13 @@ class Source:
 
 
 def _topic_of(topic: MetadataResponseTopic) -> SourceTopic:
-    leaders = {one.partition_index: Leader(one.leader_id, one.leader_epoch) for one in topic.partitions}
+    leaders = {
+        partition.partition_index: Leader(partition.leader_id, partition.leader_epoch) for partition in topic.partitions
+    }
     return SourceTopic(
         name=topic.name or "",
         topic_id=topic.topic_id,
         is_internal=topic.is_internal,
-        replication_factor=min((len(one.replica_nodes) for one in topic.partitions), default=1),
+        replication_factor=min((len(partition.replica_nodes) for partition in topic.partitions), default=1),
         leaders=tuple(leaders.get(index, Leader()) for index in range(len(leaders))),
     )

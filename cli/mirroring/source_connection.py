@@ -141,10 +141,10 @@ class SourceConnection:
     async def _agree_on_versions(self, connection: LeaderConnection) -> None:
         answer = await connection.ask(ApiKey.API_VERSIONS, 0, ApiVersionsRequest(), timeout_s=CONNECT_S)
         self._versions = {}
-        for one in answer.api_keys:
-            if (api := API.get(one.api_key)) is not None:
-                version = min(one.max_version, _NEWEST_VERSIONS.get(api.key, api.versions[-1]))
-                if version >= max(one.min_version, api.versions[0]):
+        for supported in answer.api_keys:
+            if (api := API.get(supported.api_key)) is not None:
+                version = min(supported.max_version, _NEWEST_VERSIONS.get(api.key, api.versions[-1]))
+                if version >= max(supported.min_version, api.versions[0]):
                     self._versions[api.key] = version
         if any(self.version(key) < version for key, version in _OLDEST_VERSIONS.items()):
             raise Failure(f"{self._name} is not a broker of Kafka 2.8 or later: use MirrorMaker 2 for an older one")

@@ -83,7 +83,7 @@ class _TlsSettings:
 
     def authorities(self, prefix: str = "") -> str | None:
         """Return the certificates to trust as PEM, or None to trust the system's. `prefix` precedes each key's name."""
-        key = self._first_set(*(prefix + one for one in _AUTHORITIES))
+        key = self._first_set(*(prefix + suffix for suffix in _AUTHORITIES))
         if key is None or self._found[key] == "probe":  # librdkafka's word for those of the system
             return None
         if _PEM not in (content := self._content(key)):
@@ -147,7 +147,9 @@ class _TlsSettings:
             )
         except ValueError:
             raise self._refusal(key, f"it is neither PEM nor PKCS12, or {password_key} is wrong") from None
-        parts = [one.public_bytes(formats.Encoding.PEM) for one in (own, *others) if one is not None]
+        parts = [
+            certificate.public_bytes(formats.Encoding.PEM) for certificate in (own, *others) if certificate is not None
+        ]
         if private_key is not None and key_password is not None:
             encryption = formats.BestAvailableEncryption(key_password)
             parts.append(private_key.private_bytes(formats.Encoding.PEM, formats.PrivateFormat.PKCS8, encryption))

@@ -99,7 +99,9 @@ class TopicFollower:
         self._name_left_out(settings)
         new = [topic for topic in topics if topic.name not in here]
         brokers_count = len(await self.target.call(list_brokers)) if new and self.replication_factor is None else None
-        if fewer := [one.name for one in new if brokers_count is not None and brokers_count < one.replication_factor]:
+        if fewer := [
+            topic.name for topic in new if brokers_count is not None and brokers_count < topic.replication_factor
+        ]:
             self._name(
                 f"Fewer replicas than at the source, as this cluster has {count(brokers_count or 0, 'broker')}", fewer
             )
@@ -115,7 +117,7 @@ class TopicFollower:
             except Failure as failure:
                 failures[topic.name] = failure
 
-        await asyncio.gather(*(follow(one) for one in topics if one.name in settings or self._lacks_feeds(one)))
+        await asyncio.gather(*(follow(topic) for topic in topics if topic.name in settings or self._lacks_feeds(topic)))
         for name in self._troubled - failures.keys():
             self.troubles.clear(f"topic {name}", goes_on=name in self.mirrored)
         for name, failure in sorted(failures.items()):
@@ -177,22 +179,24 @@ class TopicFollower:
         Mirrored topics that have a trouble come first, and then those whose settings were read longest ago.
         """
         known = [self.mirrored[topic.name] for topic in topics if topic.name in self.mirrored]
-        known.sort(key=lambda one: (one.source.name not in self._troubled, one.settings_round))
+        known.sort(key=lambda mirrored: (mirrored.source.name not in self._troubled, mirrored.settings_round))
         round_number = next(self._rounds)
-        for one in known[:SETTINGS_AT_ONCE]:
-            one.settings_round = round_number
+        for mirrored in known[:SETTINGS_AT_ONCE]:
+            mirrored.settings_round = round_number
         new = [topic.name for topic in topics if topic.name not in self.mirrored]
-        return new + [one.source.name for one in known[:SETTINGS_AT_ONCE]]
+        return new + [mirrored.source.name for mirrored in known[:SETTINGS_AT_ONCE]]
 
     async def _read_settings(self, names: Sequence[str]) -> dict[str, FollowedSettings | Failure]:
         found: dict[str, FollowedSettings | Failure] = {}
         for some in runs(names, SETTINGS_AT_ONCE):
             resources = [DescribeConfigsResource(config_resources.TOPIC, name, None) for name in some]
             answer = await self.source.ask_any(ApiKey.DESCRIBE_CONFIGS, DescribeConfigsRequest(resources))
-            for one in answer.results:
+            for result in answer.results:
                 needs = "DescribeConfigs on the topic"
-                found[one.resource_name] = (
-                    refusal(one.error_code, needs=needs) if one.error_code else followed_topic_settings(one.configs)
+                found[result.resource_name] = (
+                    refusal(result.error_code, needs=needs)
+                    if result.error_code
+                    else followed_topic_settings(result.configs)
                 )
         return found
 

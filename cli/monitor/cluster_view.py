@@ -115,7 +115,7 @@ class ClusterView:
         if {broker["broker_id"] for broker in brokers} == {*self._nodes} or not brokers:
             return
         listed = node_servers(self._invocation, self._lister, brokers)
-        for broker_id in [one for one in self._nodes if one not in listed]:
+        for broker_id in [node_id for node_id in self._nodes if node_id not in listed]:
             self._nodes.pop(broker_id).close()
         for broker_id, server in listed.items():
             if broker_id not in self._nodes:

@@ -47,7 +47,7 @@ class GroupLags:
 
     def read(self, client: HttpClient) -> list[GroupLag]:
         """Return all groups, those that are furthest behind first."""
-        listed = {one["consumer_group_id"]: one for one in client.api.list_consumer_groups()["data"]}
+        listed = {group["consumer_group_id"]: group for group in client.api.list_consumer_groups()["data"]}
         self._summaries = {name: self._summaries.get(name, deque()) for name in listed}
         list(ask_each(client, lambda name: self._ask(client, name), self._due(list(listed))))
         found = [_group_lag(facts, self._summaries[name]) for name, facts in listed.items()]
@@ -89,7 +89,7 @@ def _growth_per_s(known: Sequence[_Summary]) -> float | None:
     if len(known) < 2:
         return None
     middle = len(known) // 2
-    first, last = (min(half, key=lambda one: one.lag) for half in (known[:middle], known[middle:]))
+    first, last = (min(half, key=lambda sample: sample.lag) for half in (known[:middle], known[middle:]))
     return (last.lag - first.lag) / max(last.at_s - first.at_s, 1e-3)
 
 

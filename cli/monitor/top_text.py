@@ -210,7 +210,9 @@ def _table(definition: Sequence[_Column], rows: Sequence[Row], rows_count: int, 
     name_min = min(widths[0], max(NAME_WIDTH_MIN, len(texts[0][0])))
     while len(widths) > 1 and name_min + sum(widths[1:]) + len(_GAP) * (len(widths) - 1) > columns:
         zeros = [
-            at for at, one in enumerate(definition) if one.is_usually_zero and all(one.text(row) == "0" for row in rows)
+            at
+            for at, column in enumerate(definition)
+            if column.is_usually_zero and all(column.text(row) == "0" for row in rows)
         ]
         index = zeros[-1] if zeros else len(widths) - 1
         definition = [*definition[:index], *definition[index + 1 :]]

@@ -20,13 +20,13 @@ def read_spaces(client: HttpClient, brokers: Sequence[BrokerData]) -> dict[int, 
     """
     # Nodes of release 0.4.0 do not name the mark.
     percent = client.api.get_keeping().get("disk_percent_max", int(DYNAMIC_SETTINGS[DISK_PERCENT_MAX].default))
-    directories = {one["broker_id"]: one["log_directories"] for one in client.api.list_log_directories()["data"]}
+    directories = {row["broker_id"]: row["log_directories"] for row in client.api.list_log_directories()["data"]}
     spaces = {}
     for broker in brokers:
         disks = [
-            (one["usable_bytes"] - one["total_bytes"] * (100 - percent) // 100, one["total_bytes"])
-            for one in directories.get(broker["broker_id"]) or ()
-            if one["usable_bytes"] is not None and one["total_bytes"] is not None
+            (directory["usable_bytes"] - directory["total_bytes"] * (100 - percent) // 100, directory["total_bytes"])
+            for directory in directories.get(broker["broker_id"]) or ()
+            if directory["usable_bytes"] is not None and directory["total_bytes"] is not None
         ]
         if disks:
             (space_bytes, total_bytes), location = min(disks), location_of(broker["rack"], broker["peer"]["host"])
@@ -48,7 +48,7 @@ def fits(moves: Sequence[Move], sizes: Mapping[tuple[str, int], int], spaces: Ma
 def crowded_brokers(client: HttpClient, brokers: Sequence[BrokerData]) -> set[int]:
     """Return the brokers whose disks are past the mark, or none if the nodes' release is too old to say."""
     try:
-        return {broker_id for broker_id, one in read_spaces(client, brokers).items() if one.space_bytes < 0}
+        return {broker_id for broker_id, space in read_spaces(client, brokers).items() if space.space_bytes < 0}
     except RequestFailure as failure:
         if failure.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
             raise

@@ -60,14 +60,14 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
     if hidden_count := count_hidden_replicas(client):
         hidden = count(hidden_count, "replica")
         raise Failure(f"the load of {hidden} is hidden from you: you need describe on all topics", ExitCode.DENIED)
-    brokers = [one for one in list_brokers(client) if in_service(one) and not one["is_drained"]]
-    ids = {one["broker_id"] for one in brokers}
+    brokers = [broker for broker in list_brokers(client) if in_service(broker) and not broker["is_drained"]]
+    ids = {broker["broker_id"] for broker in brokers}
     partitions = _measure(client, brokers, sample_s)
     spaces = _ask_until_whole(lambda: read_spaces(client, brokers), ids.issubset)
     if not spaces or ids - spaces.keys():
         raise Failure("not every broker has reported its disks: see kraft status", ExitCode.CONFLICT)
     plan = plan_balance(partitions, spaces)
-    sizes = {one[:2]: one.size_bytes for one in partitions}
+    sizes = {partition[:2]: partition.size_bytes for partition in partitions}
     copied_bytes = sum(sizes[move[:2]] * len(move.copied) for move in plan.moves)
     notes = list(_notes(plan, spaces))
     print_document(invocation, _document(plan, copied_bytes, notes), [*_lines(plan, copied_bytes), *notes])
@@ -84,7 +84,7 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
 
 def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float) -> list[PartitionLoad]:
     """Return each partition's load, from two samples of its replicas' counters."""
-    broker_ids = {one["broker_id"] for one in brokers}
+    broker_ids = {broker["broker_id"] for broker in brokers}
     with_racks = _brokers_with_rack_reads(client, brokers)
     first = _sample(client, broker_ids)
     began_s = time.monotonic()
@@ -104,7 +104,7 @@ def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float)
         replicas = tuple(row["replica_ids"])
         bytes_out = max(0, bytes_out - rack_reads[key, row["leader_id"]])
         rates = bytes_in / seconds, bytes_out / seconds
-        rack_rates = tuple(rack_reads[key, one] / seconds for one in replicas)
+        rack_rates = tuple(rack_reads[key, broker_id] / seconds for broker_id in replicas)
         loads.append(PartitionLoad(*key, replicas, row["size_bytes"] or 0, *rates, rack_rates))
     if others_count := sum(not row["is_preferred_leader"] for row in second.values()):
         current().notice(
@@ -116,7 +116,7 @@ def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float)
 
 def _brokers_with_rack_reads(client: HttpClient, brokers: Sequence[BrokerData]) -> list[int]:
     """Return the brokers that may serve consumers in their own rack (KIP-392)."""
-    ids = [one["broker_id"] for one in brokers if one["rack"] is not None]
+    ids = [broker["broker_id"] for broker in brokers if broker["rack"] is not None]
     return ids if ids and client.api.get_metadata_version()["version"] >= features.FOLLOWER_READS else []
 
 
@@ -124,9 +124,9 @@ def _rack_reads(client: HttpClient, broker_ids: Collection[int]) -> Counter[tupl
     """Return the bytes that these brokers have served to consumers in their own rack, by partition and broker."""
     return Counter(
         {
-            ((one["topic_name"], one["partition_id"]), broker_id): one["bytes_out"]
+            ((reads["topic_name"], reads["partition_id"]), broker_id): reads["bytes_out"]
             for broker_id in broker_ids
-            for one in client.api.list_rack_reads(broker_id)["data"]
+            for reads in client.api.list_rack_reads(broker_id)["data"]
         }
     )
 
@@ -141,7 +141,7 @@ def _ask_until_whole(ask: Callable[[], T], is_whole: Callable[[T], bool]) -> T:
 
 def _sample(client: HttpClient, broker_ids: Collection[int]) -> dict[tuple[str, int], PartitionData]:
     rows = _ask_until_whole(
-        lambda: list_partitions(client), lambda rows: all(one["size_bytes"] is not None for one in rows)
+        lambda: list_partitions(client), lambda rows: all(row["size_bytes"] is not None for row in rows)
     )
     for row in rows:
         if row["adding_replica_ids"] or row["removing_replica_ids"]:
@@ -193,12 +193,12 @@ def _notes(plan: BalancePlan, spaces: Mapping[int, BrokerSpace]) -> Iterator[str
             f"Warning: the plan changes the preferred leader (the first replica) of {count(changed, 'partition')}. "
             "That overrides a leader that you have kept there with kraft partition transfer-leader --keep."
         )
-    for one in plan.too_hot:
+    for hot in plan.too_hot:
         yield (
-            f"{one.topic}-{one.partition} alone is too hot for an even load: its leader has "
-            f"{size(round(one.leader_bytes_per_s))}/s. Spread its records over more partitions."
+            f"{hot.topic}-{hot.partition} alone is too hot for an even load: its leader has "
+            f"{size(round(hot.leader_bytes_per_s))}/s. Spread its records over more partitions."
         )
-    if crowded := sorted(broker_id for broker_id, one in spaces.items() if one.space_bytes < 0):
+    if crowded := sorted(broker_id for broker_id, space in spaces.items() if space.space_bytes < 0):
         yield f"Nothing is copied to {brokers_text(crowded)}, where a disk is past {DISK_PERCENT_MAX}."
     if not plan.is_balanced and not plan.too_hot:
         yield (
@@ -212,7 +212,7 @@ def _document(plan: BalancePlan, copied_bytes: int, notes: Sequence[str]) -> dic
     return {
         "version": 1,
         "partitions": [
-            {"topic": one.topic, "partition": one.partition, "replicas": one.replicas} for one in plan.moves
+            {"topic": move.topic, "partition": move.partition, "replicas": move.replicas} for move in plan.moves
         ],
         "copied_bytes": copied_bytes,
         "is_balanced": plan.is_balanced,

@@ -143,7 +143,7 @@ def _prefer_leaders(
                 f"reassignment"
             )
         leader, before = leaders[key_of(row)], tuple(row["replica_ids"])
-        moves.append(Move(*key_of(row), before, (leader, *(one for one in before if one != leader))))
+        moves.append(Move(*key_of(row), before, (leader, *(broker_id for broker_id in before if broker_id != leader))))
     if failures := start_moves(client, moves, None):
         raise Failure(failures_text(failures, "got no new preferred leader"))
     current().notice(f"Changed the preferred leader of {count(len(moves), 'partition')}.")

@@ -241,7 +241,9 @@ def _moves_of_plan(client: HttpClient, rows: Sequence[PartitionData], wanted: Pl
     Only the brokers that must copy a partition have to be in service.
     """
     moves = [Move(*key_of(row), tuple(target_of(row)), wanted[key_of(row)]) for row in rows]
-    check_brokers(list_brokers(client), sorted({one for move in moves for one in move.copied}), must_serve=True)
+    check_brokers(
+        list_brokers(client), sorted({broker_id for move in moves for broker_id in move.copied}), must_serve=True
+    )
     return [move for move in moves if move.replicas != move.before]
 
 
@@ -400,7 +402,7 @@ def _plan(document: Any) -> Plan:
     for number, entry in enumerate(entries, 1):
         match entry:
             case {"topic": str(topic), "partition": partition, "replicas": [*replicas]} if topic and all(
-                type(one) is int and one >= 0 for one in (partition, *replicas)
+                type(given_id) is int and given_id >= 0 for given_id in (partition, *replicas)
             ):
                 name = f"{topic}-{partition}"
             case _:
@@ -410,7 +412,7 @@ def _plan(document: Any) -> Plan:
         if not replicas or len({*replicas}) < len(replicas):
             raise ValueError(f"{name} needs at least one replica, and each broker once")
         directories = entry.get("log_dirs") or []
-        if not isinstance(directories, list) or any(one != _ANY_DIRECTORY for one in directories):
+        if not isinstance(directories, list) or any(directory != _ANY_DIRECTORY for directory in directories):
             raise ValueError(f'{name}: a broker chooses the log directory itself: remove log_dirs, or write "any"')
         plan[topic, partition] = tuple(replicas)
     return plan

@@ -96,19 +96,19 @@ def repair(*, names: tuple[str, ...], accept_loss: bool, lost_text: str | None) 
         keys = [key_of(row) for row in list_partitions(client)]
     repairs = [_Repair(key, lost_ids) for key in keys]
     _request_all(client, repairs)
-    while accept_loss and (losing := [one for one in repairs if one.loss is not None]):
-        click.echo("\n".join(line for one in losing for line in _loss_lines(one)), err=True)
-        confirm_loss(client, _question([one.loss for one in losing if one.loss is not None]))
+    while accept_loss and (losing := [partition for partition in repairs if partition.loss is not None]):
+        click.echo("\n".join(line for partition in losing for line in _loss_lines(partition)), err=True)
+        confirm_loss(client, _question([partition.loss for partition in losing if partition.loss is not None]))
         _request_all(client, losing)
-        for one in losing:
-            if one.failure is None and not invocation.is_machine_readable:
-                click.echo(_accepted_text(one.name, one.accepted[-1]))
+        for partition in losing:
+            if partition.failure is None and not invocation.is_machine_readable:
+                click.echo(_accepted_text(partition.name, partition.accepted[-1]))
     _report(repairs, is_single=len(names) == 1)
     _fail_if_unrepaired(repairs, " ".join([*names, *(["--lost", lost_text] if lost_text else []), "--accept-loss"]))
 
 
 def _request_all(client: HttpClient, repairs: list[_Repair]) -> None:
-    for _ in ask_each(client, lambda one: one.request(client), repairs):
+    for _ in ask_each(client, lambda partition: partition.request(client), repairs):
         pass
 
 
@@ -137,16 +137,18 @@ def _report(repairs: list[_Repair], *, is_single: bool) -> None:
     invocation = current()
     lines = list[str]()
     rows = list[dict[str, object]]()
-    for one in repairs:
-        if one.found is None or one.failure is not None:
+    for partition in repairs:
+        if partition.found is None or partition.failure is not None:
             continue
-        rows.append({**one.found, "accepted": one.accepted})
-        if one.loss is not None:
-            lines += _loss_lines(one)
-        elif damaged_ids := one.found["damaged_replica_ids"]:
-            lines.append(f"The leader of {one.name} has no known damage, and {brokers_text(damaged_ids)} will copy it.")
+        rows.append({**partition.found, "accepted": partition.accepted})
+        if partition.loss is not None:
+            lines += _loss_lines(partition)
+        elif damaged_ids := partition.found["damaged_replica_ids"]:
+            lines.append(
+                f"The leader of {partition.name} has no known damage, and {brokers_text(damaged_ids)} will copy it."
+            )
         elif is_single:
-            lines.append(f"{one.name} has no known damage.")
+            lines.append(f"{partition.name} has no known damage.")
     if is_single and rows:
         print_document(invocation, rows[0], lines)
     elif not is_single and invocation.is_machine_readable:
@@ -158,13 +160,13 @@ def _report(repairs: list[_Repair], *, is_single: bool) -> None:
 
 
 def _fail_if_unrepaired(repairs: list[_Repair], arguments: str) -> None:
-    failures = [(one.name, one.failure) for one in repairs if one.failure is not None]
+    failures = [(partition.name, partition.failure) for partition in repairs if partition.failure is not None]
     if len(repairs) == 1 and failures:
         raise failures[0][1]
     lines = [f"{name}: {failure.message}" for name, failure in failures[:FAILURES_SHOWN_MAX]]
     if len(failures) > len(lines):
         lines.append(f"and {count(len(failures) - len(lines), 'more partition')} failed")
-    if any(one.loss is not None for one in repairs):
+    if any(partition.loss is not None for partition in repairs):
         lines.append(f"to accept this: kraft partition repair {arguments}")
     if lines:
         raise Failure("\nkraft: ".join(lines))
@@ -202,15 +204,15 @@ def _loss_lines(repair: _Repair) -> Iterator[str]:
             yield f"  Their compacted version on {brokers_text(source_ids)} could change the outcome of a transaction."
     if loss["may_revive_values"]:
         yield "  The topic is compacted, so older values of their keys may return, even of deleted keys."
-    for one in loss["transactions"]:
-        outcome = "count as aborted" if one["is_aborted"] else "end with that producer's next commit or abort"
+    for transaction in loss["transactions"]:
+        outcome = "count as aborted" if transaction["is_aborted"] else "end with that producer's next commit or abort"
         yield (
-            f"  The end of the transaction of producer {one['producer_id']} from offset {one['first_offset']} may be "
-            f"among them. It will {outcome}."
+            f"  The end of the transaction of producer {transaction['producer_id']} "
+            f"from offset {transaction['first_offset']} may be among them. It will {outcome}."
         )
     if ignored_ids := loss.get("ignored_replica_ids"):
         removal = ", and will be removed from the partition" if kind == "batches" else ""
         yield f"  The replica on {brokers_text(ignored_ids)} may have these records, but counts as lost{removal}."
     if further := loss.get("further_damage"):
-        ranges = ", ".join(f"{one['offset']} to {one['next_offset'] - 1}" for one in further)
+        ranges = ", ".join(f"{span['offset']} to {span['next_offset'] - 1}" for span in further)
         yield f"  Offsets {ranges} are damaged too, and come next."

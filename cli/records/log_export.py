@@ -91,9 +91,9 @@ class Folder:
                 self.damage.append(f"{display_path(Path(found.path))} at byte {found.position:,}: {refused.message}")
                 continue
             outcome = self._outcome(batch)
-            for one in records:
-                if one.offset >= from_offset:
-                    fields = (one.offset, one.timestamp_ms, one.key, one.value, tuple(one.headers))
+            for record in records:
+                if record.offset >= from_offset:
+                    fields = (record.offset, record.timestamp_ms, record.key, record.value, tuple(record.headers))
                     yield ConsumedRecord(log.topic_name, log.partition, *fields), outcome
 
     def _outcome(self, batch: RecordBatch) -> TransactionEnd:

@@ -46,7 +46,7 @@ COLUMNS: Final[Columns[RegisteredSchema]] = (
     Column("VERSION", lambda row: row["version"]),
     Column("ID", lambda row: row["id"]),
     Column("TYPE", lambda row: row["schemaType"]),
-    Column("REFERENCES", lambda row: [one["name"] for one in row.get("references", ())] or None, spare=1),
+    Column("REFERENCES", lambda row: [reference["name"] for reference in row.get("references", ())] or None, spare=1),
     Column("GUID", lambda row: row["guid"], wide=True),
 )
 PAGE: Final = 1_000

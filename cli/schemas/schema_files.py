@@ -64,17 +64,19 @@ def body_of(
         return {"schema": read_text(file), "schemaType": kind, "references": list(references)}
     known: dict[str, SchemaReference | None] = {reference["name"]: reference for reference in references}
 
-    def load(one: Path) -> Body:
-        text = read_text(one)
+    def load(schema_file: Path) -> Body:
+        text = read_text(schema_file)
         names = [name for found in _TOKEN.finditer(text) if (name := found["name"])]
-        own = [reference_to(name, one) for name in names if name not in BUILT_IN_FILES]
+        own = [reference_to(name, schema_file) for name in names if name not in BUILT_IN_FILES]
         return {"schema": text, "schemaType": kind, "references": own}
 
     def reference_to(name: str, importer: Path) -> SchemaReference:
         if name not in known:
             # None marks an import that is being loaded, so that a cycle of imports is noticed below.
             known[name] = None
-            found = next((path for one in (*folders, file.parent, Path()) if (path := one / name).is_file()), None)
+            found = next(
+                (path for folder in (*folders, file.parent, Path()) if (path := folder / name).is_file()), None
+            )
             if found is None:
                 raise Failure(
                     f"{importer} imports {name}, which is not found: name its folder with -I", ExitCode.NOT_FOUND

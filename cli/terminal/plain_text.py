@@ -51,7 +51,9 @@ def printable(text: str) -> str:
     r"""Return the text with escapes such as `\x1b` in place of control characters and others that are not shown."""
     if text.isprintable():
         return text
-    return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
+    return "".join(
+        character if character.isprintable() else character.encode("unicode_escape").decode() for character in text
+    )
 
 
 def printable_lines(content: bytes) -> bytes:
@@ -68,8 +70,8 @@ def width_of(text: str) -> int:
     """Return how many terminal columns the text takes. A wide character takes two, and a combining accent none."""
     if text.isascii():
         return len(text)
-    wide = sum(unicodedata.east_asian_width(one) in "WF" for one in text)
-    return len(text) + wide - sum(unicodedata.combining(one) > 0 for one in text)
+    wide = sum(unicodedata.east_asian_width(character) in "WF" for character in text)
+    return len(text) + wide - sum(unicodedata.combining(character) > 0 for character in text)
 
 
 def fit(text: str, columns: int) -> str:

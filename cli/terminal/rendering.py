@@ -188,7 +188,7 @@ def age(milliseconds: int | None) -> str:
     if milliseconds is None:
         return "-"
     units = ("d", 86_400_000), ("h", 3_600_000), ("min", 60_000)
-    unit, length_ms = next((one for one in units if milliseconds >= 2 * one[1]), ("s", 1000))
+    unit, length_ms = next((candidate for candidate in units if milliseconds >= 2 * candidate[1]), ("s", 1000))
     return f"{milliseconds // length_ms} {unit}"
 
 

@@ -123,16 +123,16 @@ def _decode(decoded: DecodedRecords, body: bytes) -> list[Record]:
     records = []
     for part in decoded.document(body)["partition_data_list"]:
         columns = decoded.parse(part["topic_name"], part["partition_id"], part["records"])
-        for one in map(columns.record, range(len(columns))):
+        for record in map(columns.record, range(len(columns))):
             records.append(  # noqa: PERF401 - a comprehension would be harder to read
                 Record(
-                    topic=one.topic,
-                    partition=one.partition,
-                    offset=one.offset,
-                    timestamp=one.timestamp_ms,
-                    key=one.key,
-                    value=one.value,
-                    all_headers=tuple(Header(name, value) for name, value in one.headers),
+                    topic=record.topic,
+                    partition=record.partition,
+                    offset=record.offset,
+                    timestamp=record.timestamp_ms,
+                    key=record.key,
+                    value=record.value,
+                    all_headers=tuple(Header(name, value) for name, value in record.headers),
                 )
             )
     return records

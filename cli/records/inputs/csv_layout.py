@@ -56,7 +56,9 @@ def sample_rows(lines: Sequence[str], first_number: int, separator: str, *, has_
 def choose_separator(lines: Sequence[str], first_number: int, *, has_quotes: bool) -> str:
     """Return the separator that gives most rows the same number of cells; a comma if the file has one column."""
     scores: dict[str, float] = {}
-    samples = {one: sample_rows(lines, first_number, one, has_quotes=has_quotes) for one in SEPARATORS}
+    samples = {
+        candidate: sample_rows(lines, first_number, candidate, has_quotes=has_quotes) for candidate in SEPARATORS
+    }
     for separator, rows in samples.items():
         widths = Counter(len(row.cells) for row in rows if len(row.cells) > 1)
         if widths and (len(rows[0].cells) > 1 or widths.total() * 2 > len(rows)):

@@ -150,6 +150,6 @@ def numbers_text(numbers: Sequence[int], noun: str) -> str:
     if len(numbers) == 1:
         return f"{noun} {numbers[0]}"
     ranges = [[number for _, number in pairs] for _, pairs in groupby(enumerate(numbers), lambda it: it[1] - it[0])]
-    texts = [f"{one[0]} to {one[-1]}" if len(one) > 1 else str(one[0]) for one in ranges[:_RANGES_SHOWN_MAX]]
+    texts = [f"{span[0]} to {span[-1]}" if len(span) > 1 else str(span[0]) for span in ranges[:_RANGES_SHOWN_MAX]]
     others = sum(map(len, ranges[_RANGES_SHOWN_MAX:]))
     return f"{noun}s {', '.join(texts)}" + (f" and {others:,} more up to {numbers[-1]}" if others else "")

@@ -83,7 +83,9 @@ class DocumentFormat:
             return _stream_line(number, document, text)
         _check_fields(document, _OWN_FIELDS)
         key, value = (_own_content(name, document.get(name), text) for name in ("key", "value"))
-        headers = tuple((name, _own_content("the value of a header", one, None)) for name, one in _headers(document))
+        headers = tuple(
+            (name, _own_content("the value of a header", content, None)) for name, content in _headers(document)
+        )
         return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
 
 
@@ -154,7 +156,7 @@ def _stream_line(number: int, document: dict[str, Any], text: str) -> Line:
         return (_encode if typed["type"] == "STRING" else _from_base64)(name, typed["data"])
 
     _check_fields(document, _STREAM_FIELDS)
-    headers = tuple((name, _from_base64("the value of a header", one)) for name, one in _headers(document))
+    headers = tuple((name, _from_base64("the value of a header", content)) for name, content in _headers(document))
     return Line(number, content("key"), content("value"), headers, *_metadata(document, "timestamp", "partition_id"))
 
 

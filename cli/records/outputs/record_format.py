@@ -180,7 +180,10 @@ def _json_texts(contents: Contents) -> list[str]:
     if contents.count(None) == len(contents):
         return ["null"] * len(contents)
     if JsonBytes in map(type, contents):
-        return [one.decode() if isinstance(one, JsonBytes) else json_text(json_value(one)) for one in contents]
+        return [
+            content.decode() if isinstance(content, JsonBytes) else json_text(json_value(content))
+            for content in contents
+        ]
     try:
         return list(map(encode_basestring, map(bytes.decode, cast("Sequence[bytes]", contents))))
     except (TypeError, UnicodeDecodeError):  # a null, or bytes that are no text

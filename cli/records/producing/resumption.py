@@ -95,7 +95,9 @@ class InputDigest(NamedTuple):
         if run and run.numbers[0] <= self.last:
             run = _from_line(run, self.last + 1)
         if run and within is not None and run.numbers[-1] >= within.first:
-            run = run.select([at for at, one in enumerate(run.numbers) if one < within.first or one in within.later])
+            run = run.select(
+                [at for at, number in enumerate(run.numbers) if number < within.first or number in within.later]
+            )
         if not run:
             return self
         keys = run.keys or ()
