@@ -268,7 +268,9 @@ class ThreadedQuorum:
             member = self._make_member(self)
             member.transport.requests.set_handler(Channel.NODE, self._on_peer_request)
             await member.start()
-            self._member, self._status = member, member.status()
+            status = member.status()
+            self._member = member
+            self._status = status
             self._is_open = self._failure is None and not self._is_stopping
             self._to_node.call(settle, self._started, None, None)
         except BaseException as error:  # noqa: BLE001  # start() raises it

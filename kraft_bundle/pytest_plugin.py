@@ -85,7 +85,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if wanted != stash.get(_WANTED, _Wanted()) and _END_CHOICE in stash:
         stash[_END_CHOICE]()
         del stash[_END_CHOICE]
-    stash[_WANTED], stash[_TEST] = wanted, item
+    stash[_WANTED] = wanted
+    stash[_TEST] = item
     if "kraft_log.tasks" in sys.modules:
         # The cluster is set up first, because an earlier fixture would declare or enqueue in the developer's cluster.
         getattr(item, "fixturenames", []).sort(key=lambda name: name != "kraft_cluster")
@@ -104,7 +105,8 @@ def pytest_fixture_setup(
     if "_kraft_clusters" in fixturedef.argnames:  # its processes keep running when it ends
         stash[_END_CHOICE] = lambda: None if hasattr(request, "param") else fixturedef.finish(request)
     if _CLUSTERS not in stash:
-        former, stash[_CLUSTERS] = redirection.find_test_servers, []  # a test may run pytest in its own process
+        former = redirection.find_test_servers  # a test may run pytest in its own process
+        stash[_CLUSTERS] = []
         redirection.find_test_servers = lambda: _test_servers(stash)
         request.config.add_cleanup(lambda: setattr(redirection, "find_test_servers", former))
     cluster = (yield).get_result() if _IS_OLD_PLUGGY else (yield)

@@ -81,12 +81,15 @@ def _references(module_name: str) -> dict[str, set[str]]:
         return {}
     origins = _origins(tree, module_name)
     references = _origins(tree, module_name)
-    for node in ast.walk(tree) if _IMPORTS_TASKS.search(source) else ():
+    if not _IMPORTS_TASKS.search(source):
+        return references
+    for node in ast.walk(tree):
         if isinstance(node, _Function | ast.ClassDef):  # without its decorators, because a task is no wrapper
             used = (part for statement in node.body for part in ast.walk(statement))
             references[node.name] |= _paths_of(used, origins, module_name)
         elif isinstance(node, ast.Assign | ast.AnnAssign):
-            for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
+            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+            for target in targets:
                 if isinstance(target, ast.Name):
                     references[target.id] |= _paths_of(ast.walk(node), origins, module_name)
     return references

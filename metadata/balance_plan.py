@@ -116,7 +116,11 @@ class _Measure:
         return (load - self._mean) / self.scale
 
     def _outside(self, load: float) -> float:
-        return (load - self._high if load > self._high else load - self._low if load < self._low else 0) / self.scale
+        if load > self._high:
+            return (load - self._high) / self.scale
+        if load < self._low:
+            return (load - self._low) / self.scale
+        return 0.0
 
     def slope(self, donor: int, receiver: int) -> float:
         """Return how urgently load should go from `donor` to `receiver`. It is 0 if their loads are nearly equal."""

@@ -197,7 +197,7 @@ def _widen(
         others = [[other for other in replicas if other != replica] for replica in reversed(replicas)]
         rest = max(others, key=lambda kept: spread_of(kept, locations))
         chosen = least_loaded(brokers, rest, held, load, locations, crowded=crowded)
-        (dropped,) = {*replicas} - {*rest}
+        (dropped,) = set(replicas) - set(rest)
         replicas[:] = [*rest, chosen]
         held[dropped] -= 1
         held[chosen] += 1
@@ -288,8 +288,8 @@ def _improve(draft: _Draft, leads: Counter[int], brokers: Sequence[int]) -> None
         leads[other] += 1
         leader = other
     before = draft.placed.replicas
-    if leader == before[0] and {*draft.replicas} == {*before}:
-        draft.replicas = [*before]  # the order of followers alone is worth no change
+    if leader == before[0] and set(draft.replicas) == set(before):
+        draft.replicas = list(before)  # the order of followers alone is worth no change
         return
     leader_position = brokers.index(leader)
     draft.replicas.sort(key=lambda replica: (brokers.index(replica) - leader_position) % len(brokers))

@@ -51,7 +51,7 @@ def final_placement(partition: Partition, in_sync: Collection[int], min_in_sync_
 
     `in_sync` are the in-sync replicas whose brokers are in service.
     """
-    if not partition.is_reassigning or not {*partition.adding_replicas}.issubset(in_sync):
+    if not partition.is_reassigning or not set(partition.adding_replicas).issubset(in_sync):
         return None
     target = tuple(r for r in partition.replicas if r not in partition.removing_replicas)
     in_sync_before = [r for r in in_sync if r not in partition.adding_replicas]

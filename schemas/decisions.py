@@ -119,9 +119,10 @@ def next_version(registry: Registry, subject: str) -> int:
 def versions_to_check(registry: Registry, subject: str) -> list[StoredVersion]:
     """Return the versions with which a new version of `subject` must be compatible, newest first."""
     level = registry.level(subject)
-    return list(
-        islice(registry.newest_first(subject), 0 if level is Level.NONE else None if level.is_transitive else 1)
-    )
+    if level is Level.NONE:
+        return []
+    versions_max = None if level.is_transitive else 1
+    return list(islice(registry.newest_first(subject), versions_max))
 
 
 def guid_of(fingerprint: bytes) -> UUID:

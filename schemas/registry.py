@@ -219,10 +219,10 @@ class Registry:
     def schema(self, key: SchemaKey) -> StoredSchema | None:
         """Return the schema with this id or GUID. Return None if it is unknown, or if no version has it."""
         ids: Iterable[int] = (key,) if isinstance(key, int) else sorted(self._ids_by_guid.get(key, ()))
-        return next(
-            (self.schemas[schema_id] for schema_id in ids if schema_id in self._uses and schema_id in self.schemas),
-            None,
-        )
+        for schema_id in ids:
+            if schema_id in self._uses and schema_id in self.schemas:
+                return self.schemas[schema_id]
+        return None
 
     def schema_of(self, version: StoredVersion) -> StoredSchema:
         """Return the schema of a version. Raise SCHEMA_NOT_FOUND if the schema was lost through damage to the log."""
@@ -253,9 +253,10 @@ class Registry:
         while waiting:
             for subject, numbers in self._uses.get(waiting.pop(), {}).items():
                 subjects.add(subject)
-                referrers = {
+                all_referrers = {
                     referrer for number in numbers for referrer in self._referrers.get((subject, number), ())
-                } - seen
+                }
+                referrers = all_referrers - seen
                 seen |= referrers
                 waiting += referrers
         return subjects

@@ -35,7 +35,7 @@ def _write(source: Source, message: type[Message], expression: str) -> None:
         value = f"{expression}.{field.name}"
         match field.kind:
             case Array(Nested(inner)) if _has_code(inner):
-                element = source.local("one")
+                element = source.local("element")
                 with source.block(f"for {element} in {value} or ()"):
                     _write(source, inner, element)
             case Nested(inner) if _has_code(inner):

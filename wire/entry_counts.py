@@ -39,7 +39,7 @@ def _write(source: Source, message: type[Message], expression: str) -> None:
             with source.block("if left < 0"):
                 source.line("return True")
             if isinstance(kind.element, Nested) and _lists_of(kind.element.message):
-                entry = source.local("one")
+                entry = source.local("entry")
                 with source.block(f"for {entry} in {entries}"):
                     _write(source, kind.element.message, entry)
 

@@ -57,7 +57,8 @@ def check_records(
     data = sent_records(batch)
     count = batch.record_count
     if batch.compression:
-        compressed, data = data, decompress(batch.compression, data)
+        compressed = data
+        data = decompress(batch.compression, compressed)
         if batch.compression is Compression.LZ4:
             check_lz4(compressed)
     if count * RECORD_BYTES_MIN > len(data):

@@ -55,7 +55,8 @@ def encode_columns(keys: Sequence[bytes] | None, values: Sequence[bytes], header
     fields += [_lengths(values), values, repeat(encode_headers(headers))]
     records = list(map(b"".join, zip(*fields, strict=False)))
     parts = records + records
-    parts[0::2], parts[1::2] = _lengths(records), records
+    parts[0::2] = _lengths(records)
+    parts[1::2] = records
     return parts
 
 

@@ -121,7 +121,8 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
         timestamp = varints[delta] if 0 <= delta < table_size else encode_varint(delta)
         offset = varints[offset_delta] if offset_delta < table_size else encode_varint(offset_delta)
         if value is None:
-            value, value_length = b"", _NULL  # noqa: PLW2901 - a null is written as its length alone
+            value = b""  # noqa: PLW2901 - a null is written as its length alone
+            value_length = _NULL
         else:
             value_length = varints[len(value)] if len(value) < table_size else encode_varint(len(value))
         size = len(timestamp) + len(offset) + len(value_length) + len(value)
@@ -132,7 +133,8 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
             add((length, _ZERO, timestamp, offset, _NULL, value_length, value, _ZERO))
         else:
             if key is None:
-                key, key_length = b"", _NULL  # noqa: PLW2901 - as for the value
+                key = b""  # noqa: PLW2901 - as for the value
+                key_length = _NULL
             else:
                 key_length = varints[len(key)] if len(key) < table_size else encode_varint(len(key))
             tail = encode_headers(headers) if headers else _ZERO
@@ -225,7 +227,8 @@ def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[byte
     start = position = last = taken = 0
     with suppress(IndexError):
         while taken < count:
-            last, length = position, data[position]
+            last = position
+            length = data[position]
             position += 1
             if length > 0x7F:
                 length, position = read_varint(data, last)
@@ -244,7 +247,9 @@ def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[byte
                 break
             if offset_delta >= skipped:
                 yield data[start:position], taken
-            start, count, taken = position, count - taken, 0
+            start = position
+            count -= taken
+            taken = 0
     yield data[start:], count
 
 

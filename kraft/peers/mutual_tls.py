@@ -55,7 +55,8 @@ def is_certificate_at(certificate: Mapping[str, Any] | None, node_id: int, host:
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
-        name, (_, _, domain) = host.lower(), host.lower().partition(".")
+        name = host.lower()
+        _, _, domain = name.partition(".")
         return any(
             certified.lower() in (name, f"*.{domain}" if domain else name) for certified in names_of(certificate)
         )

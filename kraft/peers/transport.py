@@ -236,10 +236,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
 
     def _introduce(self, lineage: Lineage | None, voters: VoterSet | None) -> None:
         """Update this node's introduction. If it has changed, send a new hello, and close links to other quorums."""
-        peers = (
-            (node_id, voter, self.peer(node_id))
-            for node_id, voter in ({} if voters is None else voters.members).items()
-        )
+        members = {} if voters is None else voters.members
+        peers = ((node_id, voter, self.peer(node_id)) for node_id, voter in members.items())
         moved = {node_id: peer.address for node_id, voter, peer in peers if peer and peer.address != voter.address}
         introduction = structs.replace(self._introduction, lineage=lineage, voters=voters, moved=moved)
         if introduction == self._introduction:

@@ -49,7 +49,8 @@ class PublishBatch:
 
     def discard(self) -> None:
         if self._held:
-            self._held, self._failure = {}, self._failure or "an exception has left a nested block"
+            self._held = {}
+            self._failure = self._failure or "an exception has left a nested block"
 
     def close(self) -> None:
         """Kombu raises this method's error only if the block has no exception of its own."""

@@ -108,7 +108,7 @@ class Bindings:
                     self._own[binding] = topic_id
                 else:  # someone has removed it, and compaction may have removed the tombstone
                     self._own.pop(binding, None)
-            self._cached = [*filter(is_bound.get, is_bound)]
+            self._cached = list(filter(is_bound.get, is_bound))
             self._topic_id = topic_id
             self._read_s = now_s
         return self._cached

@@ -230,7 +230,9 @@ class Channel(virtual.Channel):
     def basic_consume(self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **_: Any) -> None:
         mailbox = self._shared().private_queues.mailboxes.get(queue)
         self._consumers.add(consumer_tag)
-        self._tag_to_queue[consumer_tag], self._consumer_by_queue[queue] = queue, _Consumer(callback, no_ack, mailbox)
+        consumer = _Consumer(callback, no_ack, mailbox)
+        self._tag_to_queue[consumer_tag] = queue
+        self._consumer_by_queue[queue] = consumer
         if mailbox:
             mailbox.listen(self._wake)
         else:
@@ -324,7 +326,8 @@ class Channel(virtual.Channel):
     # ---- verdicts, which any thread may give; only the first one for a message counts
 
     def basic_ack(self, delivery_tag: int, multiple: bool = False) -> None:
-        for tag in [tag for tag in list(self.unsettled) if tag <= delivery_tag] if multiple else [delivery_tag]:
+        tags = [tag for tag in list(self.unsettled) if tag <= delivery_tag] if multiple else [delivery_tag]
+        for tag in tags:
             self._settle(tag, ACCEPT)
 
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:

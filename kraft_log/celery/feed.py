@@ -68,7 +68,7 @@ class Feed:
             self._worker.recount_slots()
 
     def _run(self, application: Application, pool: Pool) -> None:
-        topics = [*self._queues]
+        topics = list(self._queues)
         idle_count = pool.idle_count
         prefetch = None if idle_count is None else Prefetch(lambda: self._idle_count(idle_count))
         try:

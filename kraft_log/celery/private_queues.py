@@ -88,9 +88,10 @@ class Mailbox:
         """Fetch in the background and call the function when there are messages, or stop doing so with None."""
         with self._mutex:
             self._on_arrival = on_arrival
-            for partition in self._offsets.keys() - self._followed_partitions if on_arrival else ():
-                start_thread(self._follow, partition)
-                self._followed_partitions.add(partition)
+            if on_arrival:
+                for partition in self._offsets.keys() - self._followed_partitions:
+                    start_thread(self._follow, partition)
+                    self._followed_partitions.add(partition)
 
     def _follow(self, partition: int) -> None:
         wait = RefusalWait(f"the reader of {self._application.private_topic}")

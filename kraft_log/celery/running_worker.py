@@ -187,4 +187,5 @@ def _send_verdict_at_once(request: Any, channel: Channel, tag: int) -> None:
         channel.basic_reject(tag, requeue)
         queue_reject(logger, errors, requeue)
 
-    request._on_ack, request.on_reject = on_ack, on_reject  # noqa: SLF001 - it has no setter
+    request._on_ack = on_ack  # noqa: SLF001 - it has no setter
+    request.on_reject = on_reject

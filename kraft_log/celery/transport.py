@@ -86,7 +86,8 @@ class Transport(virtual.Transport):
         self._close_wakeup_sockets()
 
     def _close_wakeup_sockets(self) -> None:
-        sockets, self._wakeup_sockets, self._hub = self._wakeup_sockets, (), None
+        sockets, self._wakeup_sockets = self._wakeup_sockets, ()
+        self._hub = None
         for end in sockets:
             end.close()
 

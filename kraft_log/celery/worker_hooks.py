@@ -56,7 +56,8 @@ def _enable_mingle(driver_type: str) -> None:
                 time.sleep(wait.pause_s(error))
             state.maybe_shutdown()
 
-    sync, Mingle.sync = Mingle.sync, sync_when_possible
+    sync = Mingle.sync
+    Mingle.sync = sync_when_possible
     Mingle.compatible_transports.add(driver_type)
 
 

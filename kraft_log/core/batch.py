@@ -76,7 +76,8 @@ class OpenBatch:
 
     async def _end(self, *, is_clean: bool) -> None:
         """Write the gathered records if the block has ended without an exception, and otherwise drop them."""
-        entries, self._entries = self._entries if is_clean else None, None
+        entries = self._entries if is_clean else None
+        self._entries = None
         if os.getpid() != self._pid:  # a forked child leaves the block too, and the batch is its parent's
             if entries is not None:
                 raise RuntimeError("a forked child can't write its parent's batch: create the batch after the fork")

@@ -36,7 +36,12 @@ def checked_entity(names: Iterable[tuple[str, str | None]]) -> QuotaEntity:
             raise _invalid(f"{kind} is given twice: name it once")
         if name == ANY or len(name or "") > MAX_NAME_CHARACTERS:
             raise _invalid(f"the name of a {kind} must have 1 to {MAX_NAME_CHARACTERS} characters")
-        given[field] = ANY if name is None else _address(name) if field == "ip" else name
+        if name is None:
+            given[field] = ANY
+        elif field == "ip":
+            given[field] = _address(name)
+        else:
+            given[field] = name
     if not given:
         raise _invalid("the quota limits no client: name a user, a client-id or an ip")
     if "ip" in given and len(given) > 1:

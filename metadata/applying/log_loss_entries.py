@@ -71,7 +71,8 @@ def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UU
     for topic_id, indexes in partitions.items():
         known = counted.get(topic_id, ())
         if added := sorted(set(indexes).difference(known)):
-            count, counted[topic_id] = min(count + len(added), MAX_INT32), (*known, *added)
+            count = min(count + len(added), MAX_INT32)
+            counted[topic_id] = (*known, *added)
     example = min(names, key=lambda name: (name.startswith("__"), name), default="")  # an internal topic comes last
     loss = LossNotice(
         cause=cause,

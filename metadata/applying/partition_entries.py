@@ -43,7 +43,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
             refusals.append(_refusal(change, error))
             continue
         if change.topic_id not in partitions:
-            partitions[change.topic_id] = [*image.topics[change.topic_id].partitions]
+            partitions[change.topic_id] = list(image.topics[change.topic_id].partitions)
         partitions[change.topic_id][change.partition] = state = _next(current, change)
         if change.unclean and _may_have_two_histories(image, current):
             unclean_epochs.setdefault(change.topic_id, {})[change.partition] = state.leader_epoch
@@ -186,7 +186,7 @@ def _check_placement(brokers: Mapping[int, Broker], current: Partition, placemen
     )
     lengths = [len(ids) for ids in (replicas, adding, removing, original)]
     consistent = (
-        lengths == [*map(len, structs.astuple(placement))]
+        lengths == list(map(len, structs.astuple(placement)))
         and adding | removing <= replicas
         and not adding & removing
         and original == (replicas - adding if adding or removing else set())
@@ -198,7 +198,7 @@ def _check_placement(brokers: Mapping[int, Broker], current: Partition, placemen
             f"{placement.removing_replicas} and original {placement.original_replicas} are no placement",
         )
     unknown = sorted(replicas - brokers.keys())
-    if unknown or not adding.issuperset(replicas - {*current.replicas}):
+    if unknown or not adding.issuperset(replicas - set(current.replicas)):
         raise RefusedError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
             f"replicas {placement.replicas} name brokers that are not registered ({unknown}) or not added first",

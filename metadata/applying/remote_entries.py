@@ -40,7 +40,7 @@ def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResul
         case StorePartitions():
             remote = _with_changes(image, change)
         case SeeStore(broker_id=broker_id, sees=sees):
-            with_same_store = {*remote.brokers_with_same_store} - {broker_id} | ({broker_id} if sees else set())
+            with_same_store = (set(remote.brokers_with_same_store) - {broker_id}) | ({broker_id} if sees else set())
             remote = replace(remote, brokers_with_same_store=tuple(sorted(with_same_store)))
         case AnnounceCheckpoint(expected=expected, announced=announced) if expected == remote.checkpoint:
             if remote.announced is None or remote.announced.number != announced.number:
@@ -77,7 +77,8 @@ def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
                 last_crc = change.last_crc if isinstance(change, NewManifestWithCrc) else UNKNOWN_CRC
                 crcs.setdefault(topic.topic_id, {})[change.partition] = last_crc
         else:
-            may_free = not is_compacted(topic.configs) and {*state.replicas} <= {*image.remote.brokers_with_same_store}
+            with_same_store = image.remote.brokers_with_same_store
+            may_free = not is_compacted(topic.configs) and set(state.replicas) <= set(with_same_store)
             partitions[change.partition] = _with_start(uploaded, change, may_free=may_free)
     if not changed:
         return image.remote
@@ -140,7 +141,7 @@ def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
 def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
     """Enter a take-over's uploaded partitions into the image, where they are newer or the change replaces them."""
     known = image.remote.topics.get(change.topic_id, {})
-    replaced = {*(change.replaces or ())}
+    replaced = set(change.replaces or ())
     newer = {
         partition: replace(adopted, number=max(adopted.number, own.number))
         for partition, adopted in change.partitions.items()

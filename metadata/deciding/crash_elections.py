@@ -47,7 +47,7 @@ class CrashElections:
         """Yield the elections. `context` must have the image of `due`, so that any later change makes them fail."""
         changes: dict[bool, list[PartitionChange]] = {True: [], False: []}
         for key, candidates in due.items():
-            if not logs.keys() >= {*candidates} and now_ms < self._deadlines_ms.get(key, now_ms + 1):
+            if not logs.keys() >= set(candidates) and now_ms < self._deadlines_ms.get(key, now_ms + 1):
                 continue
             found = {
                 broker_id: log
@@ -76,7 +76,8 @@ def best_replica(candidates: list[int], logs: Mapping[int, LogEnd]) -> int:
 
 def _elect(context: DecisionContext, key: Key, leader: int) -> PartitionChange | None:
     """Return the ordinary election in which `leader` is the only candidate that has not crashed."""
-    image, (topic_id, index) = context.image, key
+    image = context.image
+    topic_id, index = key
     topic = image.topics[topic_id]
     brokers = {**image.brokers}
     brokers[leader] = structs.replace(brokers[leader], crash=UNSET)

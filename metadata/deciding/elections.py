@@ -133,7 +133,7 @@ def without_hasty_changes(image: Image, changes: list[PartitionChange], unheard:
         if not change.in_sync_replicas or not unheard.issuperset(change.in_sync_replicas):
             return False
         before = image.topics[change.topic_id].partitions[change.partition].in_sync_replicas
-        given_up = {*before} - {*change.in_sync_replicas, *change.eligible_leader_replicas}
+        given_up = set(before) - {*change.in_sync_replicas, *change.eligible_leader_replicas}
         return any(image.brokers[r].crash for r in given_up)
 
     return [change for change in changes if not is_hasty(change)]
@@ -157,8 +157,8 @@ def _is_settled(partition: Partition, leading: Mapping[int, int]) -> bool:
 def _demoted_brokers(partition: Partition, change: PartitionChange) -> set[int]:
     """Return the brokers that the change takes out of the in-sync replicas, or that stop being electable by it."""
     was_eligible = {*partition.in_sync_replicas, *partition.eligible_leader_replicas}
-    stays_eligible = was_eligible.intersection(change.eligible_leader_replicas) - {*partition.in_sync_replicas}
-    return was_eligible - stays_eligible - {*change.in_sync_replicas}
+    stays_eligible = was_eligible.intersection(change.eligible_leader_replicas) - set(partition.in_sync_replicas)
+    return was_eligible - stays_eligible - set(change.in_sync_replicas)
 
 
 def next_state(
@@ -326,7 +326,7 @@ def _eligible(
         # Every candidate has crashed. Only the last leader stays eligible, because it had the most records.
         last = _last_known(partition, -1, lost)
         return () if last == -1 else (last,)
-    return _eligible_below_minimum(partition, in_sync, trusted - {*in_sync}, rules)
+    return _eligible_below_minimum(partition, in_sync, trusted - set(in_sync), rules)
 
 
 def _eligible_below_minimum(
@@ -374,7 +374,12 @@ def first_with_space(candidates: Sequence[int], full: Collection[int]) -> int:
 
 def _last_known(partition: Partition, leader: int, lost: LostReplicas) -> int:
     """Return the newest leader that the partition has had, or -1 if that replica is lost or was removed."""
-    last = leader if leader != -1 else partition.leader if partition.leader != -1 else partition.last_known_leader
+    if leader != -1:
+        last = leader
+    elif partition.leader != -1:
+        last = partition.leader
+    else:
+        last = partition.last_known_leader
     return -1 if last in lost or last not in partition.replicas else last
 
 

@@ -217,6 +217,7 @@ def _blame(links: Collection[Link], brokers_count: int) -> frozenset[int]:
     """
     blamed: set[int] = set()
     while left := [link for link in links if blamed.isdisjoint(link)]:
-        ends, owners = Counter(end for link in left for end in link), Counter(owner for _, owner in left)
+        ends = Counter(end for link in left for end in link)
+        owners = Counter(owner for _, owner in left)
         blamed.add(max((count, owners[end], end) for end, count in ends.items())[-1])
     return frozenset(blamed if 2 * len(blamed) < brokers_count else ())

@@ -112,7 +112,9 @@ class RedundancyKeeper:
             for copy, epoch in self._oversized_copies.items()
             if (broker := image.brokers.get(copy[-1])) is not None and broker.epoch == epoch
         }
-        for topic in image.topics.values() if nearly_full else ():
+        if not nearly_full:
+            return
+        for topic in image.topics.values():
             for index in topic.automatic_moves or ():
                 for broker_id in set(topic.partitions[index].adding_replicas).intersection(nearly_full):
                     self._oversized_copies[topic.topic_id, index, broker_id] = image.brokers[broker_id].epoch

@@ -242,7 +242,8 @@ class _Planner:
         in_topic = Counter((partition.topic.topic_id, partition.target[0]) for partition in grown)
         for partition in self._placeable(small, "too few replicas for the cluster's size"):
             if added := self._add(partition, partition.target, factor - len(partition.target)):
-                topic_id, replicas = partition.topic.topic_id, (*partition.target, *added)
+                topic_id = partition.topic.topic_id
+                replicas = (*partition.target, *added)
                 *_, leader = min(
                     (in_topic[topic_id, replica], leads[replica], at, replica) for at, replica in enumerate(replicas)
                 )
@@ -294,7 +295,12 @@ class _Planner:
         for partition in partitions:
             is_led = image.leader_of(partition.topic, partition.number) is not None
             has_home = any(self._fits(partition, receiver) for receiver in receivers.difference(partition.target))
-            (leaderless if not is_led else placeable if has_home else homeless).append(partition)
+            if not is_led:
+                leaderless.append(partition)
+            elif has_home:
+                placeable.append(partition)
+            else:
+                homeless.append(partition)
         self._note_waiting(leaderless, trouble, "no leader to copy from")
         crowded = sorted(set(self.crowded).intersection(self.context.usable_brokers))
         advice = f"the disks of brokers {crowded} are above {DISK_PERCENT_MAX}" if crowded else "add a node"

@@ -41,9 +41,8 @@ def check_new_configs(topic: Topic, configs: Mapping[str, str], context: Decisio
     tiered = (
         partition for at, partition in enumerate(topic.partitions) if remote.partition(topic.topic_id, at).has_records
     )
-    if blind := sorted(
-        {broker_id for partition in tiered for broker_id in partition.replicas} - {*remote.brokers_with_same_store}
-    ):
+    replica_ids = {broker_id for partition in tiered for broker_id in partition.replicas}
+    if blind := sorted(replica_ids - set(remote.brokers_with_same_store)):
         raise RefusedError(
             ErrorCode.INVALID_CONFIG,
             f"topic {topic.name!r} can't become compacted until brokers {blind} have reached remote storage: only then "

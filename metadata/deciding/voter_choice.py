@@ -57,7 +57,8 @@ def choose_voters(nodes: Sequence[Candidate], wanted: int, *, leader_id: int) ->
         for fitness in (Fitness.SETTLED, Fitness.FRESH)
     )
     if any(node.fitness is Fitness.ABSENT for node in voters):  # no swap while the quorum has little to spare
-        settled, fresh = [], settled + fresh
+        fresh = settled + fresh
+        settled = []
     able = len(staying) + len(settled) + len(fresh)
     if not able:
         return {node.node_id for node in voters}

@@ -34,7 +34,8 @@ class Timer:
     def set_at(self, when_s: float, callback: Callable[..., object], *args: object) -> None:
         if self._handle is not None and self.when_s != math.inf:
             self._handle.cancel()
-        self.when_s, self._handle = when_s, self._loop.call_at(when_s, self._run, callback, args)
+        self._handle = self._loop.call_at(when_s, self._run, callback, args)
+        self.when_s = when_s
 
     def set_after(self, delay_s: float, callback: Callable[..., object], *args: object) -> None:
         self.set_at(self._loop.time() + delay_s, callback, *args)

@@ -276,7 +276,8 @@ class WorkQueue:
         """Return the usage since the last call. Call it regularly, because the usage grows with each new flow."""
         usage, self._usage = self._usage, QueueUsage()
         cpu_s = self._cpu_s()
-        usage.loop_cpu_s, self._taken_cpu_s = cpu_s - self._taken_cpu_s, cpu_s
+        usage.loop_cpu_s = cpu_s - self._taken_cpu_s
+        self._taken_cpu_s = cpu_s
         return usage
 
     def call_in_next_iteration(self, callback: Callable[[], None]) -> None:
@@ -291,9 +292,11 @@ class WorkQueue:
     def _activate(self, kind: _Kind) -> _Kind:
         """Let the kind take part in the next rounds, and return it. The caller must add work to it."""
         if kind not in self._waiting:
-            self._waiting[kind], kind.used_s = None, max(kind.used_s, self._front_s)
+            self._waiting[kind] = None
+            kind.used_s = max(kind.used_s, self._front_s)
         if not self.is_in_use:
-            self.is_in_use, self._served_s = True, self.now_s()
+            self.is_in_use = True
+            self._served_s = self.now_s()
             self.call_in_next_iteration(self._serve)
         return kind
 
@@ -312,7 +315,8 @@ class WorkQueue:
         """Choose the next iteration's work. Callbacks run in their order, so `_measure` runs between the pieces."""
         now_s = self.now_s()
         call_soon = asyncio.get_running_loop().call_soon
-        was_long, self._served_s = now_s - self._served_s > ITERATION_S, now_s
+        was_long = now_s - self._served_s > ITERATION_S
+        self._served_s = now_s
         left_s = min(max(self._allowance_s * (0.7 if was_long else 1.1), ALLOWANCE_S_MIN), ALLOWANCE_S_MAX)
         self._allowance_s = left_s
         self._first_cpu_s = math.inf
@@ -365,11 +369,13 @@ class WorkQueue:
         if self._first_cpu_s == math.inf:
             self._first_cpu_s = cpu_s
         elif last is not None:
-            (kind, flow), cost_s = last, cpu_s - self._measured_cpu_s
+            kind, flow = last
+            cost_s = cpu_s - self._measured_cpu_s
             kind.cost_s += 0.25 * (cost_s - kind.cost_s)
             self._usage.add(self._logged_in or flow, cost_s)
         self._logged_in = None
-        self._measured_cpu_s, self._slice_deadline_s = cpu_s, self.now_s() + next_slice_s
+        self._measured_cpu_s = cpu_s
+        self._slice_deadline_s = self.now_s() + next_slice_s
 
 
 def _resolver(admitted: asyncio.Future[Admission]) -> Callable[[Admission], object]:

@@ -36,11 +36,13 @@ def usable_memory_bytes(cgroups: Path = CGROUPS, own_cgroups: Path = OWN_CGROUPS
     reports the limits of parents that the container can't see, in `memory.stat`. With `unthrottled`, `memory.high`
     counts too, above which the kernel slows the process down instead of killing it.
     """
-    names = ("memory.max", "memory.high") if unthrottled else ("memory.max",)
+    v1_names = ("memory.limit_in_bytes", "memory.stat")
+    v2_names = ("memory.max", "memory.high") if unthrottled else ("memory.max",)
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     for controllers, path in re.findall(r"^\d+:(memory|):/(.*)$", _text_of(own_cgroups), re.MULTILINE):
+        names = v1_names if controllers else v2_names
         for folder in (Path(path), *Path(path).parents):
-            for name in ("memory.limit_in_bytes", "memory.stat") if controllers else names:
+            for name in names:
                 text = _text_of(cgroups / controllers / folder / name)
                 limits += map(int, re.findall(r"^(?:hierarchical_memory_limit )?(\d+)$", text, re.MULTILINE))
     return min(limits)

@@ -134,9 +134,8 @@ class _Comparison:
             for branch in writer.schemas:
                 yield from self.explain(reader, branch, path)
         elif reader.type == "union":
-            if (
-                same := next((candidate for candidate in reader.schemas if _label(candidate) == _label(writer)), None)
-            ) is None:
+            same = next((candidate for candidate in reader.schemas if _label(candidate) == _label(writer)), None)
+            if same is None:
                 yield f"{path}: the reader's union has no branch for the writer's {_label(writer)}: add one"
             else:
                 yield from self.explain(same, writer, path)

@@ -115,7 +115,8 @@ class AvroParser:
         if name in self._of_this_file or name in PRIMITIVES:
             _refuse(path, f"the type {quote(name)} is defined twice: refer to it by its name the second time")
         self._of_this_file.add(name)
-        namespace, path = name.rpartition(".")[0], path or name.rpartition(".")[2]
+        namespace = name.rpartition(".")[0]
+        path = path or name.rpartition(".")[2]
         canonical = {key: value for key, value in document.items() if key != "namespace"} | {"name": name}
         if aliases := _aliases_in(document, path):
             canonical["aliases"] = sorted(full_name(alias, namespace) for alias in aliases)

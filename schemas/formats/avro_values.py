@@ -72,7 +72,9 @@ def to_json(kind: AvroType, value: Any, converter: JsonConverter) -> Any:
         case "bytes" | "fixed":
             return value.decode("latin-1") if converter.is_v2 else base64.b64encode(value).decode()
         case "float" | "double" if not math.isfinite(value):
-            return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+            if math.isnan(value):
+                return "NaN"
+            return "Infinity" if value > 0 else "-Infinity"
         case "float":
             return _shortest(value)
     return value

@@ -203,7 +203,8 @@ class _Comparison:
     # ---- arrays
 
     def _arrays(self, reader: Shape, writer: Shape) -> Problems:
-        (read, read_rest, read_all), (written, written_rest, written_all) = _items(reader), _items(writer)
+        read, read_rest, read_all = _items(reader)
+        written, written_rest, written_all = _items(writer)
         if read_all is not None and written_all is None:
             yield Problem("/items", "only the reader restricts the items")
         elif read_all is not None:

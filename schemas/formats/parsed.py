@@ -73,12 +73,12 @@ def parse_json(text: str, name: str) -> Any:
         raise invalid_schema(f"{where}it is not JSON: {shorten(str(error))}") from None
     level = [document]
     depth = 0
-    while level := [value for value in level if isinstance(value, dict | list)]:
+    while containers := [value for value in level if isinstance(value, dict | list)]:
         if (depth := depth + 1) > DEPTH_MAX:
             raise invalid_schema(f"{where}it is nested more than {DEPTH_MAX} levels deep")
-        level = [
-            inner for container in level for inner in (container.values() if isinstance(container, dict) else container)
-        ]
+        level = []
+        for container in containers:
+            level.extend(container.values() if isinstance(container, dict) else container)
     return document
 
 

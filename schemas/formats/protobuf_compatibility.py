@@ -36,7 +36,8 @@ class Types:
     def _add(self, messages: Any, package: str, outer: str) -> None:
         for message in messages:
             name = outer + message.name
-            self.messages[package + name], self.local_names[package + name] = message, name
+            self.messages[package + name] = message
+            self.local_names[package + name] = name
             self._add(message.nested_type, package, f"{name}.")
 
     def kind_of(self, field: Any) -> str:

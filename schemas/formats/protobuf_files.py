@@ -79,7 +79,8 @@ def _of_confluent(name: str, compiler: Compiler) -> File:
 
 def messages_in(parent: Any) -> Iterator[Any]:
     """Yield all message types in a file or message, including the nested ones."""
-    for message in parent.message_type if hasattr(parent, "message_type") else parent.nested_type:
+    messages = parent.message_type if hasattr(parent, "message_type") else parent.nested_type
+    for message in messages:
         yield message
         yield from messages_in(message)
 

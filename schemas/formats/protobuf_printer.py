@@ -152,9 +152,12 @@ class _Printer:
         return f" [{', '.join(options)}]" if options else ""
 
     def _options(self, parent: Any) -> Lines:
-        for field, value in self._read_options(parent.options).ListFields() if parent.HasField("options") else ():
+        if not parent.HasField("options"):
+            return
+        for field, value in self._read_options(parent.options).ListFields():
             name = f"({field.full_name})" if field.is_extension else field.name
-            for element in value if field.is_repeated else (value,):
+            elements = value if field.is_repeated else (value,)
+            for element in elements:
                 yield f"{name} = {_option_value(field, element)}"
 
 

@@ -135,7 +135,8 @@ class ProtobufSchema(ParsedSchema):
                 messages = [message for message in messages if not message.options.map_entry]
             if not 0 <= index < len(messages):
                 raise MismatchError(f"the schema has no message with the indexes {indexes}")
-            name, messages = f"{name}.{messages[index].name}", messages[index].nested_type
+            name = f"{name}.{messages[index].name}"
+            messages = messages[index].nested_type
         return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name.removeprefix(".")))()
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read

@@ -104,15 +104,18 @@ def read_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> dict
     lines = {}
     for syntax in (_OF_LIBRDKAFKA, _OF_PYTHON):
         for match in syntax.finditer(text):
-            key, line = match[1].replace("_", "."), text.count("\n", 0, match.start()) + 1
+            key = match[1].replace("_", ".")
+            line = text.count("\n", 0, match.start()) + 1
             try:
-                written[key], lines[key] = json.loads(match[2]) if syntax is _OF_PYTHON else match[2].strip(), line
+                written[key] = json.loads(match[2]) if syntax is _OF_PYTHON else match[2].strip()
+                lines[key] = line
             except ValueError:
                 raise ValueError(f"{path}: {match[1]}: expected one text in double quotes") from None
     for other_syntax in (_OF_LIBRDKAFKA, _OF_PYTHON, _BRACKETS):
         text = other_syntax.sub("", text)
     for setting in parse_properties(text, path, on_flaw):
-        written[setting.key], lines[setting.key] = setting.value, setting.line
+        written[setting.key] = setting.value
+        lines[setting.key] = setting.line
     found = {_SYNONYMS.get(key, key): value for key, value in written.items()}
 
     def on_flaw_at(key: str, problem: str) -> None:

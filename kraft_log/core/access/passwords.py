@@ -30,7 +30,8 @@ class Password:
     def read_again(self) -> None:
         """Take the file's password if it is a new one."""
         if (text := self._read_file()) and text != self.text.removeprefix(BYTE_ORDER_MARK):
-            self._changed_s, self.former_text, self.text = monotonic(), self.text, text
+            self._changed_s = monotonic()
+            self.former_text, self.text = self.text, text
 
     def secrets(self) -> list[str]:
         """Return the former password, the present one, and the next one, which a job may have read from the file."""

@@ -70,14 +70,10 @@ def usual_http_port(port: int) -> int | None:
 
 def encrypted_listener(host: str, port: int, local: Iterable[LocalListener]) -> LocalListener | None:
     """Return the local HTTPS listener at this address. Only such an address may get the local cluster's login."""
-    return next(
-        (
-            listener
-            for listener in local
-            if listener.trusted_file and listener.http_port == port and listener.has_host(host)
-        ),
-        None,
-    )
+    for listener in local:
+        if listener.trusted_file and listener.http_port == port and listener.has_host(host):
+            return listener
+    return None
 
 
 # ---- the login

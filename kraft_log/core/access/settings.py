@@ -282,7 +282,12 @@ def _find_servers(
 ) -> tuple[list[Server], list[LocalListener]]:
     """Return the servers, and their listeners in the local cluster if the client may use that cluster's secrets."""
     variable = environment.get("KRAFT_BOOTSTRAP_SERVER") or None
-    text = variable if given is None else given if isinstance(given, str) else ",".join(given)
+    if given is None:
+        text = variable
+    elif isinstance(given, str):
+        text = given
+    else:
+        text = ",".join(given)
     servers = named_servers(text, file.bootstrap_servers, is_encrypted=is_encrypted)
     if servers is None:
         scheme = "https" if is_encrypted else "http"
@@ -349,9 +354,9 @@ def _find_authorities(
     if not ca_file and file.authority_problem is not None:
         raise ValueError(file.authority_problem)
     own = ca_file or file.authority_file
-    return [own] if own else sorted(
-        {listener.trusted_file for listener in local if listener.trusted_file}
-    ), file.authority
+    if own:
+        return [own], file.authority
+    return sorted({listener.trusted_file for listener in local if listener.trusted_file}), file.authority
 
 
 def tls_context(

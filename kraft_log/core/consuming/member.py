@@ -266,7 +266,13 @@ class ClientMember:
         """Start the background work for the next records unless it runs, wait briefly, and raise its error."""
         step = self._step = self._step or Background(self.runtime, self._refill(until_s))
         left_s = until_s - monotonic()
-        await step.ended.wait(min(POLL_INTERVAL_S, left_s) if left_s > 0 else POLL_INTERVAL_S if may_wait else 0)
+        if left_s > 0:
+            wait_s = min(POLL_INTERVAL_S, left_s)
+        elif may_wait:
+            wait_s = POLL_INTERVAL_S
+        else:
+            wait_s = 0
+        await step.ended.wait(wait_s)
         if step.ended.is_set() and not self.is_stopped:
             self._step = None
             await step.result()

@@ -280,7 +280,7 @@ class Reader:
                 break
             positions[partition] = self._positions[partition]
         if self._schema or len(positions) > 1:
-            return _PageRequest([*positions], self._consume_call(_request_from(positions, page_bytes), 0))
+            return _PageRequest(list(positions), self._consume_call(_request_from(positions, page_bytes), 0))
         [(partition, position)] = positions.items()
         call = CALLS.fetch_records(self._topic, partition, offset=str(position), max_bytes=page_bytes)
         return _PageRequest([partition], call._replace(accept=MSGPACK), (self._topic, partition))
@@ -314,7 +314,9 @@ class Reader:
         self._session.forget_size(self._topic)
         # A reader of the whole topic adds the other partitions by itself, and the new topic may have fewer.
         partitions = [0] if self._reads_all else self._positions
-        self._positions, self._unread = dict.fromkeys(partitions, 0), set(partitions)
+        unread = set(partitions)
+        self._positions = dict.fromkeys(partitions, 0)
+        self._unread = unread
         self._topic_id = None
         self._failing_since_s = {}
 
@@ -412,7 +414,9 @@ class Reader:
         self._topic_id = answer.headers.get(TOPIC_ID)
         offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
         timestamp = request.get("timestamp")
-        usual = None if timestamp is not None else "earliest" if request.get("from_beginning") else "latest"
+        usual: str | None = None
+        if timestamp is None:
+            usual = "earliest" if request.get("from_beginning") else "latest"
         for part in parts:
             if part.error_code == RETRIABLE:
                 offset = offsets.get(part.partition_id, usual)

@@ -76,7 +76,8 @@ class UploadsAhead:
         """Do as `runtime.exchange` does. The following call goes to the same server, with the same login."""
         held, self._held = self._held, None
         if self.following is not None:
-            (call, headers), self.following = self.following, None
+            call, headers = self.following
+            self.following = None
             with contextlib.suppress(RuntimeError):  # without another thread, the batch is just sent later
                 self._held = _HeldUpload(runtime, attempt._replace(call=call, headers={**attempt.headers, **headers}))
         answer = None if held is None else await held.complete(attempt)
@@ -84,6 +85,7 @@ class UploadsAhead:
 
     def drop(self) -> None:
         """End the upload that waits, if there is one, without its last byte."""
-        held, self._held, self.following = self._held, None, None
+        held, self._held = self._held, None
+        self.following = None
         if held is not None:
             held.drop()

@@ -217,7 +217,8 @@ class PartitionWriter:
                     write.ended.set()
                 else:
                     writes.append(write)
-                    size, count = size + write.size, count + len(write.rows)
+                    size += write.size
+                    count += len(write.rows)
             self._sending[:] = writes
             self.stalls_s = now_s + STALLED_S if writes else math.inf
             if not writes:
@@ -279,7 +280,8 @@ class PartitionWriter:
                 write.doubtful_count = len(write.rows) if isinstance(error, OutcomeUnknown) else 0
             return
         for write in writes:
-            write.first_offset, write.written_count = offset, len(write.rows)
+            write.first_offset = offset
+            write.written_count = len(write.rows)
             offset += len(write.rows) if offset >= 0 else 0
 
     async def _send_part(self, write: PendingWrite, rows: list[Row], following: list[Row] | None) -> None:
@@ -294,7 +296,8 @@ class PartitionWriter:
         write.first_offset = write.first_offset if write.written_count else offset
         write.written_count += len(rows)
         if write.written_count < len(write.rows):  # each request of `send_many` has the whole timeout
-            write.deadline_s, self.stalls_s = monotonic() + self._session.timeout_s, monotonic() + STALLED_S
+            write.deadline_s = monotonic() + self._session.timeout_s
+            self.stalls_s = monotonic() + STALLED_S
 
     async def _post(
         self, rows: list[Row], deadline_s: float, following: list[Row] | None = None, run_scale: int = 1

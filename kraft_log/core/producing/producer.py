@@ -175,14 +175,13 @@ class Producer:
         writes = []
         try:
             for partition, own in indexes.items():
-                own_rows, own_size = [rows[index] for index in own], size * len(own) // len(rows)
+                own_rows = [rows[index] for index in own]
+                own_size = size * len(own) // len(rows)
                 if requests_count > 1:  # the size then decides whether the rows need several requests
                     own_size = sum(row.size for row in own_rows)
                 write = PendingWrite(own_rows, own_size, deadline_s, schema, self._session.runtime.signal())
-                write.run_scale, write.uploads_ahead = (
-                    requests_count,
-                    pays_to_upload_ahead(requests_count, len(indexes)),
-                )
+                write.run_scale = requests_count
+                write.uploads_ahead = pays_to_upload_ahead(requests_count, len(indexes))
                 self._add(topic.writer(partition), write, now_s)
                 writes.append((write, own))
             for write, _ in writes:
@@ -281,8 +280,10 @@ class _BulkSend:
         self._size = 0
         self._due_s = 0.0
         self._run_size = TransferSize(least=REQUEST_BYTES_MAX, most=FAR_RUN_BYTES_MAX)
-        self._full_bytes, self._full_count = REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX
-        """The size and the number of the gathered messages at which one more request is full."""
+        self._full_bytes = REQUEST_BYTES_MAX
+        """The size of the gathered messages at which one more request is full."""
+        self._full_count = REQUEST_RECORDS_MAX
+        """The number of the gathered messages at which one more request is full."""
 
     def add(self, message: object) -> bool:
         """Gather a `Message`, a record or a plain value. Returns whether it is time to call `write`."""

@@ -85,7 +85,8 @@ def _to_key(key: object) -> bytes | None:
 
 def application_level() -> int:
     """Return the `stacklevel` at which a warning of the calling function names the application's own line."""
-    frame, level = sys._getframe(1), 1  # noqa: SLF001 - inspect does the same, and is slow to import
+    frame = sys._getframe(1)  # noqa: SLF001 - inspect does the same, and is slow to import
+    level = 1
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("kraft_log."):
         frame = frame.f_back
         level = level + 1

@@ -186,7 +186,8 @@ class Sequencer:
             next_stamp = Stamp(*self._identity, next_sequence)
             self._uploads.following = build(following, next_stamp, timeout_ms)
             self._ahead = _Request(following, next_stamp, *self._uploads.following)
-        options["headers"], options["_is_given_up"] = request.headers, self._is_given_up
+        options["headers"] = request.headers
+        options["_is_given_up"] = self._is_given_up
         try:
             answer = await self._request(request.call, options, is_large=run_scale > 1)
         except KraftError as error:

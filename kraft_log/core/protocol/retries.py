@@ -236,7 +236,13 @@ class Attempts:
 
     def _answer_error(self, answer: Answer) -> KraftError:
         details: Any = node_error(answer) or not_ready(answer) or {"message": explain(self._call, answer)}
-        kind = OutcomeUnknown if self.is_in_doubt else Unavailable if answer.status in _PASSING else Refused
+        kind: type[KraftError]
+        if self.is_in_doubt:
+            kind = OutcomeUnknown
+        elif answer.status in _PASSING:
+            kind = Unavailable
+        else:
+            kind = Refused
         if self.is_in_doubt and (answer.status == ABOVE_QUOTA or details.get("outcome") == "not_written"):
             # The node speaks only for the attempt that it has refused.
             reason = details["message"].partition(", and the request has changed nothing")[0]
@@ -260,13 +266,21 @@ class Attempts:
             message = f"no response from {silence.server} to a request that it may have carried out: {silence.reason}"
         else:
             message = f"no response from {silence.server}: {silence.reason}"
-        if strays := [
+        strays = [
             earlier
             for earlier in self._silences
             if isinstance(earlier, NotANodeError) and earlier.reason != silence.reason
-        ]:
+        ]
+        if strays:
             message += f"; {strays[0].server} was skipped, because {strays[0].reason}"
-        error = (OutcomeUnknown if self.is_in_doubt else Refused if silence.is_final else Unavailable)(message)
+        kind: type[KraftError]
+        if self.is_in_doubt:
+            kind = OutcomeUnknown
+        elif silence.is_final:
+            kind = Refused
+        else:
+            kind = Unavailable
+        error = kind(message)
         error.__cause__ = silence
         return error
 

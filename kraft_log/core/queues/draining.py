@@ -24,7 +24,7 @@ async def is_drained(session: Session, group_id: str, topics: Collection[str], *
     group = await session.ask(CALLS.get_share_group(group_id), retry=False, patient=False)
     own = [partition for partition in group["partitions"] if partition["topic_name"] in topics]
     are_known = all(partition["lag"] is not None and partition["start_offset"] is not None for partition in own)
-    if not are_known or {*topics} != {partition["topic_name"] for partition in own}:
+    if not are_known or set(topics) != {partition["topic_name"] for partition in own}:
         return False
     for partition in own:
         if partition["lag"] and (not only_ready or await _has_ready_jobs(session, partition, group["settings"])):

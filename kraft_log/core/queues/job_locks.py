@@ -176,7 +176,9 @@ class JobLocks:
         while True:
             self._asleep_until_s = math.inf
             self._has_news.clear()
-            is_closed, jobs, now_s = self._is_closed, self.held_jobs(), monotonic()
+            is_closed = self._is_closed
+            jobs = self.held_jobs()
+            now_s = monotonic()
             if is_closed and not jobs:
                 break
             waiting = [held for held in jobs if held.started_s is None and held.verdict is None]
@@ -374,10 +376,12 @@ def _next_request(
         named.append(held)
         if len(named) == JOBS_MAX:
             break
-    request["accept"], request["renew"] = receipts["accept"], receipts["renew"]
+    request["accept"] = receipts["accept"]
+    request["renew"] = receipts["renew"]
     if other is not None:
         other = _RELEASE_AT_STOP if other is GIVE_BACK and not can_give_back else other
-        request[other.name], request["delay_ms"] = receipts["other"], other.delay_ms
+        request[other.name] = receipts["other"]
+        request["delay_ms"] = other.delay_ms
         if other.reason is not None:
             request["reason"] = other.reason
         if other.traceback is not None:

@@ -162,9 +162,11 @@ class LoneJobWait:
             self._since_s = now_s
             log.warning("a job must run alone at its last delivery, so it waits for an idle worker")
         if self._awaited and not any(held.is_running for held in self._awaited):
-            self._awaited, self.due_s = [], now_s + max(ASK_AGAIN_S, now_s - self._since_s)
+            self._awaited = []
+            self.due_s = now_s + max(ASK_AGAIN_S, now_s - self._since_s)
         else:
-            self._awaited, self.due_s = self._awaited or jobs, now_s + (0.0 if count else ASK_AGAIN_S)
+            self._awaited = self._awaited or jobs
+            self.due_s = now_s + (0.0 if count else ASK_AGAIN_S)
 
     def end(self) -> None:
         """Note that the worker is idle, or that no such job waits any more."""
@@ -300,11 +302,13 @@ class Worker:
         """Wait until the work has ended. Meanwhile tell the jobs of a stop, and interrupt those at the time limit."""
         while not working.ended.is_set():
             self.stop_waiting()
-            for held in self._locks.held_jobs() if self._is_stopping else ():
-                held.job.is_stopping = True
+            if self._is_stopping:
+                for held in self._locks.held_jobs():
+                    held.job.is_stopping = True
             now_s = monotonic()
             wait_s = min(WATCH_S, max(self._time_limit_s, PAUSE_S))
-            for held in self._locks.held_jobs() if self._time_limit_s < math.inf else ():
+            timed_jobs = self._locks.held_jobs() if self._time_limit_s < math.inf else []
+            for held in timed_jobs:
                 if held.started_s is None or held.interrupt is None or held.verdict is not None or held.job.is_overdue:
                     continue
                 if (left_s := held.started_s + self._time_limit_s - now_s) > 0:
@@ -349,7 +353,8 @@ class Worker:
             # The first request may create the group. It does not wait, so that advice on the settings comes at once.
             waits = not (is_ahead or self._on_ready) and (self._prefetch is None or self._prefetch.may_wait)
             acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=waits)
-            records, now_s = [] if acquired is None else acquired.records, monotonic()
+            records = [] if acquired is None else acquired.records
+            now_s = monotonic()
             if acquired is not None:
                 must_be_alone = acquired.must_run_alone and any(record.is_last_delivery for record in records)
                 lone_job.on_answer(jobs, len(records), free_count, now_s, is_withheld=acquired.last_delivery_waits)
@@ -377,11 +382,12 @@ class Worker:
         if on_ready is not None:
             on_ready(f"worker of queue {self._order.group} is ready for jobs from {', '.join(self._topics)}")
         jobs = [_held_job(record, acquired) for record in acquired.records]
-        for held in jobs if acquired.must_run_alone and self._order.concurrency > 1 else ():
-            if held.job.is_last_delivery and held.job.delivery_count > 1:  # `_advise` explains a limit of 1
-                log.warning(
-                    "%s is the last, and runs alone because the job may have killed workers", job_name(held.job)
-                )
+        if acquired.must_run_alone and self._order.concurrency > 1:
+            for held in jobs:
+                if held.job.is_last_delivery and held.job.delivery_count > 1:  # `_advise` explains a limit of 1
+                    log.warning(
+                        "%s is the last, and runs alone because the job may have killed workers", job_name(held.job)
+                    )
         self._locks.add(jobs)
         if on_ready is not None:
             await self._advise()
@@ -428,7 +434,12 @@ class Worker:
         """
         order = self._order
         waits &= not self._doubts_login
-        wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else WAIT_MS
+        if not waits:
+            wait_ms = 0
+        elif order.drain:
+            wait_ms = DRAIN_WAIT_MS
+        else:
+            wait_ms = WAIT_MS
         request: AcquireRequest = {"topics": self._topics, "max_records": count, "timeout": wait_ms, "is_busy": is_busy}
         if order.lock_s is not None:
             request["lock_ms"] = round(order.lock_s * 1000)

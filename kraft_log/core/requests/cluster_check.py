@@ -190,7 +190,7 @@ class ClusterCheck(Generic[S]):
     async def _check_given(self, ask: Question[S]) -> None:
         """Ask one of the given addresses for its cluster, because the requests may all go to learned addresses."""
         self._next_check_s = monotonic() + CONFIRMED_S
-        servers = [*self._given.values()]
+        servers = list(self._given.values())
         former = self.identity
         server = servers[self._checks_count % len(servers)]
         self._checks_count += 1

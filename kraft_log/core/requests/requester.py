@@ -156,7 +156,8 @@ class Requester(Generic[S]):
                     server, answer = await self._make_contact(server, call, options, attempts)
                 server = await self._find_port(server, attempts) if server.guesses_port else server
                 if early is not None and early.call == call:
-                    server, first, early = early.server, early, None
+                    server = early.server
+                    first, early = early, None
                     answer = await self._receive_early(first, attempts)
                 numbered = call if call.number is None else call._replace(target=call.number(call.target))
                 answer = answer or await self._exchange(server, numbered, options, attempts)
@@ -245,7 +246,7 @@ class Requester(Generic[S]):
         """If the client has followed to another cluster, drop the addresses that it has learned from the former one."""
         if self._changes_count != self.cluster.changes_count:
             self._changes_count = self.cluster.changes_count
-            self.servers = [*filter(self.cluster.knows, self.servers)] or self.servers
+            self.servers = list(filter(self.cluster.knows, self.servers)) or self.servers
 
     def _on_silence(self, server: S, silence: NoAnswerError, attempts: Attempts) -> Next:
         """Note that a server has given no answer, and return how to go on. Raises KraftError."""
@@ -265,7 +266,7 @@ class Requester(Generic[S]):
         """Return `https://NAME` with the port that answers, and keep that port. Raises NoAnswerError."""
         if self.cluster.with_known_port(server).guesses_port:
             self.cluster.keep_port(server, await self._answering_port(server, attempts))
-        self.servers = [*map(self.cluster.with_known_port, self.servers)]
+        self.servers = list(map(self.cluster.with_known_port, self.servers))
         return self.cluster.with_known_port(server)
 
     async def _answering_port(self, server: S, attempts: Attempts) -> int:
@@ -407,7 +408,8 @@ class Requester(Generic[S]):
             if not silence.is_final:
                 self._unrouted_s.pop(str(server), None)
             elif self._may_be_starting(server):
-                silence.is_final, silence.reason = False, f"its certificate is not trusted: {silence.reason}"
+                silence.is_final = False
+                silence.reason = f"its certificate is not trusted: {silence.reason}"
             raise
         _log_attempt(server, attempt.call, answer, began_s)
         if answer.status != HTTPStatus.NOT_FOUND or node_error(answer) is not None:

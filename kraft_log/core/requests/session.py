@@ -200,7 +200,7 @@ class Session:
             self._nodes_read_s = -math.inf
             server = self._requester.servers[0]
             raise Refused(f"{server} responded with JSON that is not a Kraft response: check the address") from None
-        given = [*map(self._requester.cluster.with_known_port, self._settings.servers)]
+        given = list(map(self._requester.cluster.with_known_port, self._settings.servers))
         self._nodes = usable_nodes(given, listeners, has_login=self._settings.has_login) or self._nodes
         if brokers["data"]:
             self._requester.cluster.learn(brokers["data"][0]["cluster_id"], self._nodes.values())

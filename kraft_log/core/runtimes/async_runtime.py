@@ -122,7 +122,8 @@ class _Watch:
         self._timer = self._loop.call_later(self.transfer.interval_s, self._check)
 
     def on_connection(self, connection: aiohttp.connector.Connection) -> None:
-        self.connection, transport = connection, connection.transport
+        self.connection = connection
+        transport = connection.transport
         if transport is None:
             return
         self.peer = (transport.get_extra_info("peername") or ("",))[0]

@@ -51,9 +51,11 @@ class _WatchedSocket(io.RawIOBase):
 
     def sendall(self, data: bytes | bytearray | memoryview) -> None:
         if self.holds_head:
-            self.holds_head, self._head = False, bytes(data)
+            self.holds_head = False
+            self._head = bytes(data)
             return
-        rest, self._head = memoryview(self._head + data if self._head else data), b""
+        rest = memoryview(self._head + data if self._head else data)
+        self._head = b""
         while rest:
             try:
                 rest = rest[self._socket.send(rest[: self._piece_bytes]) :]

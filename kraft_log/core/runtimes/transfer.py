@@ -41,7 +41,9 @@ class Transfer:
 
     def count_silence(self, silence_s: float) -> None:
         """Allow this much silence from now on. The runtime must call `check` after `interval_s`."""
-        self.silence_s, self._moved_s = silence_s, monotonic()
+        now_s = monotonic()
+        self.silence_s = silence_s
+        self._moved_s = now_s
         self.interval_s = min(CHECK_INTERVAL_S, silence_s / 4)
 
     def pause(self) -> None:

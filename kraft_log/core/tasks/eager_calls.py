@@ -20,7 +20,9 @@ def eager_job(topic: str, message: Message) -> Iterator[Job]:
     """Make the message the running job, at its first and last delivery. It is stored nowhere, so its offset is -1."""
     row, _ = to_row(message, schema=False)
     job = Job(topic=topic, partition=-1, offset=-1, timestamp=int(time.time() * 1000), is_last_delivery=True)
-    job.key, job.value, job.all_headers = row.key, row.value, tuple(row.headers)
+    job.key = row.key
+    job.value = row.value
+    job.all_headers = tuple(row.headers)
     token = running_job.set(job)
     try:
         yield job
