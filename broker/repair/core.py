@@ -85,45 +85,56 @@ class Facts:
 
 
 def next_step(facts: Facts) -> Step:
-    """Return the step of the first row that applies.
+    """Return the step of the first row that applies. The numbered rows are the repair's table."""
+    leads = facts.role == "leader"
+    follows = facts.role == "follower"
+    must_leave = not facts.keeps_role and not facts.is_sole
 
-    | row | the replica                                                                        | step          |
-    |-----|------------------------------------------------------------------------------------|---------------|
-    | 1   | is no longer assigned to this broker                                               | PAUSE         |
-    | 2   | has only gaps, can't patch them before the upgrade, and is the last complete one   | PAUSE         |
-    | 3   | can't keep its role, has other replicas, and is not reported yet                   | REPORT        |
-    | 4   | is cleared for a copy                                                              | COPY          |
-    | 5   | is in any other phase                                                              | PAUSE         |
-    | 6   | is reported and does not lead, and its log is worthless or the upgrade is not done | COPY          |
-    | 7   | has a gap that this attempt has not tried, and can patch                           | PATCH         |
-    | 8   | leads, and has an intact in-sync follower                                          | HAND_OVER     |
-    | 9   | leads, is not stopped, and has a gap of which another replica has the very batches | REFILL        |
-    | 10  | follows, and is stopped or has a gap of which another replica has a version        | CHECK_LEADER  |
-    | 11  | has a gap about which another replica has not responded                            | WAIT_FOR_NODE |
-    | 12  | any other                                                                          | LOST          |
-    """
-    must_leave = not (facts.keeps_role or facts.is_sole)
-    rows = (
-        (facts.role == "unassigned", Step.PAUSE),
-        (must_leave and facts.is_last and not facts.is_stopped, Step.PAUSE),
-        (must_leave and not facts.is_reported, Step.REPORT),
-        (facts.phase is Phase.CLEARED, Step.COPY),
-        (facts.phase is not Phase.NONE, Step.PAUSE),
-        (must_leave and facts.role != "leader" and (facts.is_worthless or not facts.is_upgraded), Step.COPY),
-        (facts.has_untried_gap and facts.can_patch, Step.PATCH),
-        (facts.role == "leader" and facts.has_successor, Step.HAND_OVER),
-        (facts.role == "leader" and facts.keeps_role and facts.has_exact_donor, Step.REFILL),
-        (facts.role == "follower" and (facts.is_stopped or facts.has_holder), Step.CHECK_LEADER),
-        (facts.has_silent_replica, Step.WAIT_FOR_NODE),
-    )
-    return next((step for applies, step in rows if applies), Step.LOST)
+    # 1. The replica is no longer assigned to this broker.
+    if facts.role == "unassigned":
+        return Step.PAUSE
+    # 2. It has only gaps, can't patch them before the upgrade, and is the last complete replica.
+    if must_leave and facts.is_last and not facts.is_stopped:
+        return Step.PAUSE
+    # 3. It can't keep its role, has other replicas, and is not reported yet.
+    if must_leave and not facts.is_reported:
+        return Step.REPORT
+    # 4. It is cleared for a copy.
+    if facts.phase is Phase.CLEARED:
+        return Step.COPY
+    # 5. It is in any other phase.
+    if facts.phase is not Phase.NONE:
+        return Step.PAUSE
+    # 6. It is reported and does not lead, and its log is worthless or the upgrade is not done.
+    can_donate = facts.is_upgraded and not facts.is_worthless
+    if must_leave and not leads and not can_donate:
+        return Step.COPY
+    # 7. It has a gap that this attempt has not tried, and can patch.
+    if facts.has_untried_gap and facts.can_patch:
+        return Step.PATCH
+    # 8. It leads, and has an intact in-sync follower.
+    if leads and facts.has_successor:
+        return Step.HAND_OVER
+    # 9. It leads, is not stopped, and has a gap of which another replica has the very batches.
+    if leads and facts.keeps_role and facts.has_exact_donor:
+        return Step.REFILL
+    # 10. It follows, and is stopped or has a gap of which another replica has a version.
+    if follows and (facts.is_stopped or facts.has_holder):
+        return Step.CHECK_LEADER
+    # 11. It has a gap about which another replica has not responded.
+    if facts.has_silent_replica:
+        return Step.WAIT_FOR_NODE
+    # 12. No other row applies.
+    return Step.LOST
 
 
 def following(facts: Facts) -> Literal["follow", "wait", "copy"]:
     """Return what the reconciler does with a damaged replica whose partition has another leader."""
     if next_step(facts) is Step.COPY:
         return "copy"
-    return "follow" if facts.keeps_role and facts.phase is Phase.NONE else "wait"
+    if facts.keeps_role and facts.phase is Phase.NONE:
+        return "follow"
+    return "wait"
 
 
 def verify(facts: Facts) -> None:

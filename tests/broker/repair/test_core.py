@@ -1,6 +1,7 @@
 """Each row of the repair's table, and what no combination of facts may lead to (S3, S18)."""
 
 import dataclasses
+import inspect
 import itertools
 import re
 
@@ -33,7 +34,7 @@ ROWS = [
 
 
 def test_each_row_of_the_table_gives_its_step():
-    table = re.findall(r"^ *\| (\d+) .*\| (\w+) +\|$", next_step.__doc__, re.MULTILINE)
+    table = re.findall(r"# (\d+)\. .*?return Step\.(\w+)", inspect.getsource(next_step), re.DOTALL)
     assert [*dict.fromkeys((str(row), step.name) for row, _, step, _ in ROWS)] == table
     for row, facts, step, role in ROWS:
         verify(facts)
