@@ -154,7 +154,8 @@ class ConnectionCount:
         """Return the refusal for a client that opens one more connection, or None. Note the limit for health."""
         if self._is_at_limit(address):
             if self._limit_of(address):  # a limit of 0 forbids the address on purpose
-                self._limited_address, self._limited_s = address, self._now_s()
+                self._limited_address = address
+                self._limited_s = self._now_s()
             return f"too many connections from this address ({self._setting_of(address)}): close some, or share them"
         if len(self._clients) >= self.connections_max:
             self._full_s = self._now_s()

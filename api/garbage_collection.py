@@ -99,7 +99,8 @@ async def count_reachable() -> int:
             page = marks[address >> 16]
             index = address >> 4 & 0xFFF
             if not page[index]:
-                page[index], count = 1, count + 1
+                page[index] = 1
+                count += 1
                 # In early releases of Python 3.12, the module `_asyncio` lists freed objects among its referents, and a
                 # reference to one of them corrupts the heap. So only the globals of a module are followed.
                 referents = [vars(found)] if type(found) is ModuleType else gc.get_referents(found)

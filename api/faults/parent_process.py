@@ -125,7 +125,8 @@ class ParentProcess:
         self._clock.ahead_ms = ahead_ms
 
     async def _move_time(self, *, ahead_ms: int) -> None:
-        skipped_ms, self._clock.ahead_ms = ahead_ms - self._clock.ahead_ms, ahead_ms
+        skipped_ms = ahead_ms - self._clock.ahead_ms
+        self._clock.ahead_ms = ahead_ms
         # The monotonic clock is not moved, because all sessions would end. Queues measure their times by that clock, so
         # they must skip the time themselves.
         if (queues := self._node.shares.running_leader) is not None and skipped_ms > 0:

@@ -288,7 +288,8 @@ class HttpListener:
 
     def _check_connections(self, timer: Timer) -> None:
         now_s = asyncio.get_running_loop().time()
-        for connection in [] if self._connections is None else self._connections.connections:
+        connections = [] if self._connections is None else self._connections.connections
+        for connection in connections:
             assert isinstance(connection, GuardedConnection)
             try:
                 connection.check_progress(now_s)

@@ -74,7 +74,8 @@ class PatternMatches:
         entry = patterns.pop(pattern, None) or _Pattern()
         while patterns and (len(patterns) >= PATTERNS_MAX or next(iter(patterns.values())).used_s < now_s - IDLE_S):
             del patterns[next(iter(patterns))]
-        entry.used_s, patterns[pattern] = now_s, entry
+        entry.used_s = now_s
+        patterns[pattern] = entry
         return entry
 
     def _present_version(self) -> int:
@@ -113,7 +114,8 @@ class PatternMatches:
             if entry.tried is None:
                 self._patterns.pop(pattern, None)
             raise
-        entry.tried, entry.names = topics, frozenset(topics.keys() & entry.names | new)
+        entry.names = frozenset((topics.keys() & entry.names) | new)
+        entry.tried = topics
 
     async def _describable(self, names: frozenset[str], client: Identity) -> frozenset[str]:
         def may_describe(name: str) -> bool:

@@ -172,7 +172,9 @@ class NodeSignature:
         """Record the claim's sequence number. Return False if it was used before, or the sender has restarted since."""
         epoch, window = self._seen.get(claim.sender_id, (-1, None))
         if claim.sender_epoch > epoch or window is None:
-            epoch, window = self._seen[claim.sender_id] = claim.sender_epoch, SequenceWindow()
+            epoch = claim.sender_epoch
+            window = SequenceWindow()
+            self._seen[claim.sender_id] = (epoch, window)
         return claim.sender_epoch == epoch and window.accept(claim.sequence)
 
     async def _wait_for(self, index: int) -> None:

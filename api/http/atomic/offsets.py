@@ -193,7 +193,8 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
             if error.status != OUT_OF_RANGE and error.error_code != DAMAGED:
                 raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, error.message) from None
             # Deleted records do not count as skipped, so go on at the log's start. Damage counts as a record.
-            runs, following = [], error.details.get("earliest_offset", at)
+            runs = []
+            following = error.details.get("earliest_offset", at)
         finally:
             held.set_answer(0)
         if runs:

@@ -118,7 +118,12 @@ def entries_by_partition(
         choices = [(entries[index].named_partition, records[index][0]) for index in indexes]
         by_key = iter(partitions_for_keys([key for named, key in choices if named is None and key is not None], count))
         for index, (named, key) in zip(indexes, choices, strict=True):
-            partition = named if named is not None else unkeyed if key is None else next(by_key)
+            if named is not None:
+                partition = named
+            elif key is None:
+                partition = unkeyed
+            else:
+                partition = next(by_key)
             shares.setdefault(TopicPartition(name, partition), []).append(index)
     return shares
 

@@ -73,7 +73,8 @@ def successes_of(context: Context, batch: AtomicBatch, receipt: Receipt) -> list
     found = {}
     for ((topic, partition), indexes), placement in zip(shares.items(), receipt.placements, strict=True):
         for offset, index in enumerate(indexes, placement.base_offset):
-            entry, (key, value, _, own_ms) = batch.entries[index], records[index]
+            entry = batch.entries[index]
+            key, value, _, own_ms = records[index]
             time_ms = own_ms if placement.append_time_ms < 0 else placement.append_time_ms
             found[index] = ProduceBatchResponseSuccessEntry(
                 id=entry.id or str(index),

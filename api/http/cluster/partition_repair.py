@@ -124,11 +124,21 @@ async def post_repair(context: Context, topic: Topic, partition: int, body: Part
         if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
             raise ApiError(409, EXISTS, refused.message) from None
         raise
-    loss, damaged_ids = (None, []) if survey is None else (_loss_of(survey), list(survey.damaged_ids))
+    loss = None if survey is None else _loss_of(survey)
+    damaged_ids = [] if survey is None else list(survey.damaged_ids)
+    state: Literal["intact", "copying", "lost", "running"]
+    if survey is None:
+        state = "running"
+    elif loss:
+        state = "lost"
+    elif damaged_ids:
+        state = "copying"
+    else:
+        state = "intact"
     return PartitionRepairData(
         topic_name=topic.name,
         partition_id=partition,
-        state="running" if survey is None else "lost" if loss else "copying" if damaged_ids else "intact",
+        state=state,
         damaged_replica_ids=damaged_ids,
         loss=loss,
     )

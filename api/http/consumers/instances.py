@@ -120,7 +120,8 @@ class Instances:
 
     async def close(self) -> None:
         """End all instances without a commit. Those that can be resumed stay members of their groups."""
-        instances, self._by_name = list(self._by_name.values()), {}
+        instances = list(self._by_name.values())
+        self._by_name = {}
         for instance in instances:
             if instance.order is not None:
                 instance.detach()

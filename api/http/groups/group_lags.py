@@ -162,7 +162,9 @@ async def states_of(context: Context, partitions: Iterable[TopicPartition], *, a
 
 
 def _resource(links: Links, group_id: str, lag: Lag) -> ConsumerLagData:
-    (topic, partition), member, committed = lag.partition, lag.member, lag.committed
+    topic, partition = lag.partition
+    member = lag.member
+    committed = lag.committed
     return ConsumerLagData(
         metadata=links.metadata(f"{group_path(group_id)}/lags/{topic}/partitions/{partition}"),
         cluster_id=links.cluster_id,

@@ -370,7 +370,13 @@ async def reset_offsets(
         check_version(received.context.node.image, features.RESET_TO_OFFSETS, "a reset with `offsets`")
     group = received.context.node.groups.group(received.group_id)
     is_share = is_share or (group is not None and group.type is GroupType.SHARE)
-    committed = {} if group is None else await _share_offsets(received) if is_share else dict(group.offsets)
+    committed: dict[TopicPartition, CommittedOffset]
+    if group is None:
+        committed = {}
+    elif is_share:
+        committed = await _share_offsets(received)
+    else:
+        committed = dict(group.offsets)
     targets = await _targets(received, wanted, committed)
     if group is not None and group.state is not GroupState.EMPTY and not wanted.dry_run:
         # The commit checks this too, but checking here saves asking the leaders.

@@ -110,7 +110,8 @@ def facts_of(group: Group, broker_id: int) -> GroupFacts:
     )  # fmt: skip
     if group.type is GroupType.SHARE:
         queue = cast("ShareGroup", group)
-        facts.workers_count, facts.dead_count = len(queue.members) + queue.http_workers_count, _dead_count(queue)
+        facts.workers_count = len(queue.members) + queue.http_workers_count
+        facts.dead_count = _dead_count(queue)
         facts.is_paused = queue.is_paused
         if facts.dead_count is not None:  # the client may describe the group
             may_describe = partial(client_rights().may, Operation.DESCRIBE, ResourceType.TOPIC)

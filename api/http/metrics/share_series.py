@@ -35,9 +35,10 @@ async def share_families(node: Node, pace: Pace) -> list[Family]:
     retention = Family("kraft_share_group_retention_seconds")
     coordinator = node.shares.running_coordinator
     now_ms = node.clock.wall_ms()
+    watched_groups = () if coordinator is None else coordinator.watched
     pairs = (
         (group.group_id, topic, list(views))
-        for shard, group, watched in (() if coordinator is None else coordinator.watched)
+        for shard, group, watched in watched_groups
         if shard.leads and not shard.replica.is_isolated
         for topic, views in groupby(watched, key=lambda view: view.state.topic_name)
     )

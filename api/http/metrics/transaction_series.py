@@ -48,13 +48,14 @@ async def _of_partitions(node: Node, pace: Pace) -> list[Family]:
     late_ms = node.transactions.settings.timeout_ms_max + LATE_MS
     late_count = 0
     named = named_topics(node.image)
-    for replica in node.replicas() if node.transactions.has_topic else ():
-        log = replica.log
-        if log.producers.has_transactions and replica.is_leader and not replica.is_isolated:
-            late_count += any(transaction.open_ms > late_ms for transaction in open_transactions_of(replica))
-            if replica.topic in named:
-                labels = labels_of(topic=replica.topic, partition=str(replica.partition))
-                lags.add(log.high_watermark - log.last_stable_offset, labels)
-            await pace.pause_if_due()
+    if node.transactions.has_topic:
+        for replica in node.replicas():
+            log = replica.log
+            if log.producers.has_transactions and replica.is_leader and not replica.is_isolated:
+                late_count += any(transaction.open_ms > late_ms for transaction in open_transactions_of(replica))
+                if replica.topic in named:
+                    labels = labels_of(topic=replica.topic, partition=str(replica.partition))
+                    lags.add(log.high_watermark - log.last_stable_offset, labels)
+                await pace.pause_if_due()
     late = Family("kafka_server_replicamanager_partitionswithlatetransactionscount")
     return [lags, late.add(late_count)]

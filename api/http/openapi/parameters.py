@@ -30,7 +30,7 @@ def parameters_of(route: Route) -> list[dict[str, Any]]:
         for name, meaning in route.headers.items()
         if name not in OF_OTHER_FIELDS
     ]
-    queries = [] if route.query is None else [*_of_query(route.query)]
+    queries = [] if route.query is None else list(_of_query(route.query))
     examples = {} if route.has_json_body else route.example or {}
     for parameter in queries:
         if parameter["name"] in examples:
@@ -92,5 +92,5 @@ def _schema_of(field: inspect.Field) -> Schema:
         case inspect.BoolType():
             return {"type": "boolean"}
         case inspect.LiteralType(values=allowed):
-            return {"type": "string", "enum": [*allowed]}
+            return {"type": "string", "enum": list(allowed)}
     return {"type": "string"}

@@ -36,7 +36,7 @@ class Schemas:
         wanted = list(dict.fromkeys([*parsed, *sent]))
         schemas, components = msgspec.json.schema_components(wanted, ref_template=REFERENCE)
         self.components: dict[str, Schema] = {name: _refined(schema) for name, schema in sorted(components.items())}
-        in_bodies = {*structs_in(parsed)}
+        in_bodies = set(structs_in(parsed))
         for kind in structs_in(wanted):
             _describe_fields(self.components[kind.__name__], kind, is_answer=kind not in in_bodies)
         for kind in structs_in(sent):
@@ -53,7 +53,7 @@ class Schemas:
 def structs_in(types: Iterable[Any]) -> Iterator[type[msgspec.Struct]]:
     """Yield each struct that occurs in these types, at any depth, once."""
     seen = set()
-    waiting = [*inspect.multi_type_info(types)]
+    waiting = list(inspect.multi_type_info(types))
     while waiting:
         node = waiting.pop()
         if id(node) in seen:

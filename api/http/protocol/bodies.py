@@ -176,7 +176,8 @@ async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIter
             raise _timeout_error(f"the request body has paused for {settings.stream_idle_s:g} s") from None
         if not piece:
             break
-        for inflated in (piece,) if inflater is None else inflater.inflate(piece):
+        inflated_pieces = (piece,) if inflater is None else inflater.inflate(piece)
+        for inflated in inflated_pieces:
             if inflated:
                 yield inflated
             await pace.pause_if_due()

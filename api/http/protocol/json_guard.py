@@ -278,7 +278,7 @@ def explain(message: str, body_type: Any = Any) -> str:
     said = message[: where.start()] if where else message
     subject = f"each name in {path}" if where and where["key"] else path or "the body"
     if expected := _EXPECTED.match(said):
-        is_record_data = "object" in expected["wanted"] and {"type", "data"} <= {*valid_fields(body_type, path)}
+        is_record_data = "object" in expected["wanted"] and {"type", "data"} <= set(valid_fields(body_type, path))
         example = '. For example: {"type": "STRING", "data": "hello"}' if is_record_data else ""
         return f"{subject} must be {_type_words(expected['wanted'])}, not {_type_words(expected['found'])}{example}"
     if field_error := _explain_field(path, said, body_type):

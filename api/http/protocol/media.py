@@ -84,6 +84,11 @@ def label_v2(request: web.Request, response: web.StreamResponse) -> None:
     accepted = request.headers.get("Accept")
     if accepted is None or "/vnd." not in accepted or request.path.startswith("/v3/"):
         return
-    wanted = PLAIN_V2 if PLAIN_V2 in accepted else REGISTRY_V1 if REGISTRY_V1 in accepted else None
-    if wanted is not None and response.headers.get("Content-Type") == JSON:
+    if PLAIN_V2 in accepted:
+        wanted = PLAIN_V2
+    elif REGISTRY_V1 in accepted:
+        wanted = REGISTRY_V1
+    else:
+        return
+    if response.headers.get("Content-Type") == JSON:
         response.headers["Content-Type"] = wanted

@@ -62,7 +62,8 @@ async def repeated_field(body: bytes, stored: Collection[str]) -> str | None:
         for position in positions:
             mark = body[position : position + 1]
             if mark == _QUOTE:
-                opening, closing = closing, position
+                opening = closing
+                closing = position
             elif mark in b"{[":
                 if stored_depth or (levels and levels[-1].name in stored):
                     stored_depth += 1

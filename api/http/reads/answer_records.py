@@ -117,7 +117,8 @@ class AnswerRecords:
             except ApiError as error:
                 if not records:
                     raise
-                some, mismatch_offset = [], error.details["offset"]
+                some = []
+                mismatch_offset = error.details["offset"]
             records += some
             if mismatch_offset >= 0:
                 next_offset = mismatch_offset

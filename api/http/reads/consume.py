@@ -234,7 +234,13 @@ def _positions(topic: Topic, wanted: ConsumeRequest, only: int | None) -> dict[i
             raise bad_request(f"offsets names partition_id {position.partition_id}, but the path says {only}")
         where[position.partition_id] = position.offset
     if not where:
-        everywhere = None if wanted.timestamp is not None else EARLIEST if wanted.from_beginning else LATEST
+        everywhere: str | None
+        if wanted.timestamp is not None:
+            everywhere = None
+        elif wanted.from_beginning:
+            everywhere = EARLIEST
+        else:
+            everywhere = LATEST
         where = dict.fromkeys(range(len(topic.partitions)) if only is None else (only,), everywhere)
     return {partition: Position(topic, partition, offset, wanted.timestamp) for partition, offset in where.items()}
 

@@ -135,7 +135,8 @@ class OnePass:
                 self._is_full = True
                 break
             is_compressed = attributes & CODEC_MASK != 0
-            self._base_offset, self._last_offset = base_offset, base_offset + last_delta
+            self._base_offset = base_offset
+            self._last_offset = base_offset + last_delta
             self._base_timestamp = base_timestamp
             self._is_log_append_time = attributes & LOG_APPEND_TIME_BIT != 0
             if self._is_log_append_time:

@@ -100,6 +100,13 @@ def whole_characters(text: bytes) -> bytes:
         byte = text[-length]
         if byte & 0xC0 != 0x80:
             # This is not a continuation byte, so it begins a character and says how long that character is.
-            wanted = 1 if byte < 0x80 else 2 if byte < 0xE0 else 3 if byte < 0xF0 else 4
+            if byte < 0x80:
+                wanted = 1
+            elif byte < 0xE0:
+                wanted = 2
+            elif byte < 0xF0:
+                wanted = 3
+            else:
+                wanted = 4
             return text if wanted <= length else text[:-length]
     return text

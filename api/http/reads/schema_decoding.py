@@ -62,7 +62,8 @@ class RecordDecoder:
         for timestamp_type, records in runs:
             start = 0
             while start < len(records):
-                self._left_bytes, held_bytes = DECODED_BYTES_MAX, request_bytes().answer_bytes
+                self._left_bytes = DECODED_BYTES_MAX
+                held_bytes = request_bytes().answer_bytes
                 done = await self._decode(topic, records[start : start + RECORDS_AT_ONCE])
                 start += len(done)
                 yield [(timestamp_type, done)]
@@ -96,7 +97,8 @@ class RecordDecoder:
             schemas = await self._client.find_all(payloads)
             unknown = "does not exist, or this client may not read it"
         except RegistryError as error:
-            schemas, unknown = {}, f"cannot be used: {error.message}"
+            schemas = {}
+            unknown = f"cannot be used: {error.message}"
         for key, some in payloads.items():
             first_index, is_key = next(iter(some))
             if self.is_full and first_index > 0:

@@ -136,7 +136,8 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
         # aiohttp's default pattern for a path parameter would not match a name that contains a brace.
         pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)
         resource = router.add_resource(pattern)
-        for method in (route.method,) if route.is_write else READING_METHODS:
+        methods = (route.method,) if route.is_write else READING_METHODS
+        for method in methods:
             known[resource.add_route(method, route.handler)] = route
     return router
 

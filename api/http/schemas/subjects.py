@@ -63,7 +63,9 @@ class VersionsQuery(DeletedQuery):
 
     @property
     def selection(self) -> Deleted:
-        return "only" if self.deleted_only else "with" if self.deleted else "without"
+        if self.deleted_only:
+            return "only"
+        return "with" if self.deleted else "without"
 
 
 class SubjectsQuery(VersionsQuery):

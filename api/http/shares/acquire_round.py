@@ -195,7 +195,7 @@ class Round:
     @property
     def failures(self) -> list[Failure]:
         """The last failure of each leader that has had one."""
-        return [*self._failures.values()]
+        return list(self._failures.values())
 
     def failure(self) -> Failure | None:
         """Return a failure if no leader has responded or if the group must be set up first, and otherwise None."""

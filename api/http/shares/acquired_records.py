@@ -97,7 +97,8 @@ def _parse(topic: str, jobs: AcquiredJobs) -> Iterator[tuple[TimestampType, list
     for batch in iterate_batches(jobs.batches):
         offset = batch.base_offset
         while offset < batch.next_offset:
-            first, offset = offset, batch.next_offset
+            first = offset
+            offset = batch.next_offset
             try:
                 for records in batch.record_runs(first):
                     yield (LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME), records

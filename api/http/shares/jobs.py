@@ -147,7 +147,7 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
         job, letter, is_certain = await find_job_and_letter(received, call)
         found = _with_letter(data_of(job), letter, is_certain=is_certain)
         return await list_reply(received.request, answer, [found], field="jobs")
-    listings = await _ask_leaders(received, ListJobs(received.group_id, [*topics], query.state, query.limit))
+    listings = await _ask_leaders(received, ListJobs(received.group_id, list(topics), query.state, query.limit))
     jobs = await sort((job for listing in listings for job in listing.jobs), key=position_in_list)
     answer.total_count = sum(listing.total_count for listing in listings)
     answer.unanswered = sorted(

@@ -191,7 +191,9 @@ def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
     """Merge the HTTP workers that the leaders of all partitions report, into one entry for each worker."""
     totals: dict[tuple[str, str], tuple[int, int]] = {}
     for view in views:
-        for name, acquired_count, idle_ms in () if view.progress is None else view.progress.http_workers:
+        if view.progress is None:
+            continue
+        for name, acquired_count, idle_ms in view.progress.http_workers:
             other_count, other_idle_ms = totals.get(name, (0, idle_ms))
             totals[name] = other_count + acquired_count, min(other_idle_ms, idle_ms)
     return [

@@ -121,7 +121,12 @@ def _steps(path: str) -> tuple[str | None, ...]:
             raise _NotUnderstoodError(f"{path[position:][:64]!r} is not a step of a path; put such a name in quotes")
         step = found[1] or found[2] or "*"
         position = found.end()
-        steps.append(None if step == "*" else _unquote(step) if step[0] in "\"'“" else step)
+        if step == "*":
+            steps.append(None)
+        elif step[0] in "\"'“":
+            steps.append(_unquote(step))
+        else:
+            steps.append(step)
     if len(steps) > STEPS_MAX:
         raise _NotUnderstoodError(f"the path has more than {STEPS_MAX} steps")
     return tuple(steps)

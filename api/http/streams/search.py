@@ -73,7 +73,8 @@ class Searches:
         """Pause between two steps of a search, and return the `Pace` of the next step."""
         now_s = asyncio.get_running_loop().time()
         if (requests_count := self._counts.client_requests) != self._requests_count:
-            self._requests_count, self._quiet_from_s = requests_count, now_s + QUIET_S
+            self._requests_count = requests_count
+            self._quiet_from_s = now_s + QUIET_S
         # A rest would waste the core while searches wait for a slot, or while the queue divides the core anyway.
         if now_s < self._quiet_from_s and not (self.slots.has_waiters or self._queue.is_in_use):
             self._next_step_s = max(self._next_step_s, now_s) + REST_S

@@ -483,7 +483,8 @@ class RecordStream:
         self._unwritten = memoryview(data)
         while self._unwritten:
             check_connected(self._request)
-            piece, self._unwritten = self._unwritten[: sending.PIECE_BYTES], self._unwritten[sending.PIECE_BYTES :]
+            piece = self._unwritten[: sending.PIECE_BYTES]
+            self._unwritten = self._unwritten[sending.PIECE_BYTES :]
             await self._answer.write(piece)
             await asyncio.sleep(0)
         self._unwritten = memoryview(b"")

@@ -176,7 +176,13 @@ def followers_of(replica: Replica) -> list[FollowerState]:
         is_known = state.log_end_offset != UNKNOWN_OFFSET
         caught_up_ms = state.last_caught_up_ms
         lag = max(0, end - state.log_end_offset) if is_known else None
-        ago_ms = None if caught_up_ms is None else 0 if lag == 0 else max(0, int(now_ms - caught_up_ms))
+        ago_ms: int | None
+        if caught_up_ms is None:
+            ago_ms = None
+        elif lag == 0:
+            ago_ms = 0
+        else:
+            ago_ms = max(0, int(now_ms - caught_up_ms))
         found.append(
             FollowerState(state.broker_id, state.is_in_sync, state.log_end_offset if is_known else None, lag, ago_ms)
         )

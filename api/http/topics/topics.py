@@ -205,7 +205,10 @@ def _assignments(
     """Return the brokers of each partition, in the order of the partitions. Refuses missing and repeated partitions."""
     if wanted is None:
         return None
-    given = [*wanted.items()] if isinstance(wanted, dict) else [(item.partition_id, item.broker_ids) for item in wanted]
+    if isinstance(wanted, dict):
+        given = list(wanted.items())
+    else:
+        given = [(item.partition_id, item.broker_ids) for item in wanted]
     return ordered_assignments(given, field="replicas_assignments")
 
 

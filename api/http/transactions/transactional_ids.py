@@ -125,7 +125,8 @@ async def list_transactions(request: web.Request, context: Context, query: Trans
     following = None if found.next_after is None else next_path(PATH, request, found.next_after)
     data = [_resource(links, entry, context.node.clock.wall_ms()) for entry in found.entries]
     page = links.list_of(TransactionDataList, PATH, data, following=following)
-    page.total_count, page.unanswered = found.total_count, list(_by_reason(found.unanswered))
+    page.total_count = found.total_count
+    page.unanswered = list(_by_reason(found.unanswered))
     return page
 
 
@@ -208,7 +209,10 @@ def _partition(node: Node, partition: TransactionPartition) -> TransactionPartit
     if image.partition(partition.topic_id, partition.partition) is not None:  # a deleted one needs no marker
         condition = condition_of(image, image.topics[partition.topic_id], partition.partition, node.topic_defaults)
         leader_id = condition.leader_id
-        problem = "no leader" if leader_id is None else "below min ISR" if condition.is_under_min_isr else None
+        if leader_id is None:
+            problem = "no leader"
+        elif condition.is_under_min_isr:
+            problem = "below min ISR"
     return TransactionPartitionData(
         topic_name=partition.topic, partition_id=partition.partition, leader_id=leader_id, problem=problem
     )

@@ -121,7 +121,12 @@ class BatchEntries:
         self.quotes_min += 2
         for header in headers:
             value = header.value
-            self.quotes_min += 4 if value is _UNSET else 6 if value is None else 8
+            if value is _UNSET:
+                self.quotes_min += 4
+            elif value is None:
+                self.quotes_min += 6
+            else:
+                self.quotes_min += 8
         return header_fields(headers)
 
     def _take_timestamp(self, index: int, given: int | dt.datetime | None, now_ms: int) -> int:

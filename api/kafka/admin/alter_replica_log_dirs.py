@@ -59,7 +59,8 @@ def handle(caller: Caller, _: RequestHeader, request: AlterReplicaLogDirsRequest
 
 
 def _code(caller: Caller, states: list[DirectoryState], homes: Homes, path: str, replica: tuple[str, int]) -> ErrorCode:
-    node, (name, partition) = caller.listener.context.node, replica
+    node = caller.listener.context.node
+    name, partition = replica
     named = next((state for state in states if state.path == path), None)
     if named is None:
         return ErrorCode.LOG_DIR_NOT_FOUND

@@ -204,8 +204,10 @@ class IncomingRequests:
 
     def _hold(self, held_bytes: int, exempt_bytes: int) -> None:
         if held_bytes != self._held_bytes:
-            held_bytes, self._held_bytes = held_bytes - self._held_bytes, held_bytes
-            self._account.requests.change(held_bytes)
+            change_bytes = held_bytes - self._held_bytes
+            self._held_bytes = held_bytes
+            self._account.requests.change(change_bytes)
         if exempt_bytes != self._exempt_bytes:
-            exempt_bytes, self._exempt_bytes = exempt_bytes - self._exempt_bytes, exempt_bytes
-            self._account.change_exempt(exempt_bytes)
+            change_bytes = exempt_bytes - self._exempt_bytes
+            self._exempt_bytes = exempt_bytes
+            self._account.change_exempt(change_bytes)

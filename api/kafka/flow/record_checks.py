@@ -82,7 +82,9 @@ class RecordChecks(BatchSample):
             pending = next(steps, None)
             if pending is None:
                 return conclude()
-        before, self._turn, self._check = self._turn, asyncio.get_running_loop().create_future(), pending or self._check
+        before = self._turn
+        self._turn = asyncio.get_running_loop().create_future()
+        self._check = pending or self._check
         later = asyncio.ensure_future(self._run_later(steps, conclude, pending, before, self._turn))
         later.add_done_callback(partial(self._end, self._turn))  # also if it is cancelled before it starts
         return later

@@ -108,11 +108,12 @@ def _scope(caller: Caller, request: ProduceRequest) -> Scope:
     """
     topics = caller.listener.context.node.image.topics
     names: set[object] = set()
-    for topic in request.topic_data if request.acks else ():
-        known = None if topic.name else topics.get(topic.topic_id)
-        name = topic.name if known is None else known.name
-        for data in topic.partition_data:
-            names.add((name, data.index))
+    if request.acks:
+        for topic in request.topic_data:
+            known = None if topic.name else topics.get(topic.topic_id)
+            name = topic.name if known is None else known.name
+            for data in topic.partition_data:
+                names.add((name, data.index))
     return Scope(State.RECORDS, frozenset(names), request.transactional_id)
 
 

@@ -156,8 +156,9 @@ class _ShareFetch:
             self.stop_waiting()
         else:
             self._timer = self._future.get_loop().call_later(wait_ms / 1000, self.stop_waiting)
-            for queue in self._queues if may_acquire else ():
-                queue.add_waiter(self)
+            if may_acquire:
+                for queue in self._queues:
+                    queue.add_waiter(self)
         return self._future.result() if self._future.done() else self._future
 
     def _find_queues(self) -> None:

@@ -61,10 +61,11 @@ async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClie
         entities.append(entity)
     valid = [change for change in changes.items() if change[0] not in failures]
     call = AdminCall(caller)
-    for some in () if request.validate_only else slices(valid, MAX_ACLS_PER_COMMAND):
-        answer = await attempt(call.ask(requests.AlterClientQuotasRequest(quotas=tuple(some))))
-        if isinstance(answer, Failure):
-            failures.update(dict.fromkeys((entity for entity, _ in some), answer))
+    if not request.validate_only:
+        for some in slices(valid, MAX_ACLS_PER_COMMAND):
+            answer = await attempt(call.ask(requests.AlterClientQuotasRequest(quotas=tuple(some))))
+            if isinstance(answer, Failure):
+                failures.update(dict.fromkeys((entity for entity, _ in some), answer))
     return AlterClientQuotasResponse(
         entries=[
             _result(entry, failures.get(index if entity is None else entity))
