@@ -22,7 +22,7 @@ class LimitedHost(CoordinatorHost[ShardType]):
 
     def state_use(self) -> StateUse:
         node = self._node
-        sizes = [*map(self._size_of, self.loaded_shards())]
+        sizes = list(map(self._size_of, self.loaded_shards()))
         if not sizes or (topic := self._topic_in(node.image)) is None:
             return StateUse(self.kind, 0, 0.0)
         names_count, size_bytes = map(sum, zip(*sizes, strict=True))

@@ -74,10 +74,8 @@ class GroupCoordinator:
             return ErrorCode.INVALID_GROUP_ID
         if not settings.session_timeout_ms_min <= request.session_timeout_ms <= settings.session_timeout_ms_max:
             return ErrorCode.INVALID_SESSION_TIMEOUT
-        if (
-            sum(len(protocol.metadata) + len(protocol.name) for protocol in request.protocols)
-            > settings.member_metadata_bytes_max
-        ):
+        protocols_bytes = sum(len(protocol.metadata) + len(protocol.name) for protocol in request.protocols)
+        if protocols_bytes > settings.member_metadata_bytes_max:
             return ErrorCode.INVALID_REQUEST
         if group is None:
             return ErrorCode.UNKNOWN_MEMBER_ID if request.member_id else self.offsets.admission_error(request.group_id)

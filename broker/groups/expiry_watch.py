@@ -87,10 +87,10 @@ class ExpiryWatch:
             for partition in offsets.keys() & logs.keys():
                 if (counts := found.get(logs[partition])) is None:
                     is_known = False
+                    continue
+                lag = counts.end_offset - max(offsets[partition], counts.start_offset)
                 # A client that has read everything may have committed the offset of the last transaction's marker.
-                elif (
-                    lag := counts.end_offset - max(offsets[partition], counts.start_offset)
-                ) > counts.has_transactions:
+                if lag > counts.has_transactions:
                     unread[partition.topic] += lag
             if unread or not is_known:
                 self._report(group_id[:GROUP_ID_SHOWN_MAX], offsets, unread)

@@ -39,7 +39,8 @@ class HeldCommits:
     def release(self) -> None:
         """Handle the held commits whose clients still wait, and hold no more."""
         self._timer.cancel()
-        held, self._held, self._free_count = self._held, [], 0
+        held, self._held = self._held, []
+        self._free_count = 0
         for handle, answer in held:
             if not answer.cancelled():
                 settle(answer, handle())

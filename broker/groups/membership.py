@@ -250,7 +250,8 @@ class Membership:
         prefix = self._claim.id_prefix(self._node.image, self.topics)
         if not self.member_id.startswith(prefix):
             self._leave_group()  # an earlier id describes other logs, so it could not be resumed
-            self.member_id, self._new_member_id = NO_MEMBER, prefix + uuid.uuid4().hex[:8]
+            self.member_id = NO_MEMBER
+            self._new_member_id = prefix + uuid.uuid4().hex[:8]
 
     async def _stay_until_rebalance(self) -> ErrorCode:
         """Send heartbeats until the member must join again, and return the error code that says why.

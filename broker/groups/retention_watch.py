@@ -183,7 +183,8 @@ class OvertakenGroups:
             if (commit := commits.get(partition)) is None or not 0 <= commit.offset < start_offset - has_transactions:
                 continue
             if (lost_count := start_offset - max(commit.offset, tally.end_offsets.get(partition, 0))) > 0:
-                count, tally.end_offsets[partition] = count + lost_count, start_offset
+                count += lost_count
+                tally.end_offsets[partition] = start_offset
         if not count:
             return
         now_ms = self._node.clock.monotonic_ms()

@@ -65,9 +65,10 @@ class GroupShard(Shard[GroupCoordinator]):
             node,
             write_timeout_ms=settings.offsets_commit_timeout_ms,
         )
-        self.groups, self.offsets = self.core.groups, self.core.offsets
-        """The core's groups and offsets, for readers that stay with one leader epoch. Change them through
-        `GroupHost`."""
+        self.groups = self.core.groups
+        """The core's groups, for readers that stay with one leader epoch. Change them through `GroupHost`."""
+        self.offsets = self.core.offsets
+        """The core's offsets, for readers that stay with one leader epoch. Change them through `GroupHost`."""
         self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
         """While the shard loads: the records of transactions whose markers it has not read yet."""
         self._deleted_topics: list[str] = []

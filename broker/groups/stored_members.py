@@ -52,11 +52,9 @@ class Claim(NamedTuple):
     def member_ids(self, group: Group | None) -> list[str]:
         """Return the ids of the group's members that belong to this consumer, whether or not it may resume them."""
         prefix = self._owner_prefix()
-        return (
-            []
-            if group is None
-            else [member.member_id for member in group.members if member.member_id.startswith(prefix)]
-        )
+        if group is None:
+            return []
+        return [member.member_id for member in group.members if member.member_id.startswith(prefix)]
 
     def find(self, group: Group | None, image: Image, topics: Iterable[str]) -> StoredMember | None:
         """Return the member as which the consumer may go on reading these topics, or None.

@@ -41,7 +41,9 @@ class RecordReader:
         if batch is None or not batch.base_offset <= offset <= batch.last_offset:
             data = self._replica.fetch_now(offset, max_bytes=1, max_offsets=1).slice.data
             batch = self._batch = next(iterate_batches(data), None)
-        for records in () if batch is None else batch.record_runs(offset, PARSED_AT_ONCE):
+        if batch is None:
+            return {}
+        for records in batch.record_runs(offset, PARSED_AT_ONCE):
             if records and records[-1].offset >= offset:
                 return {record.offset: record.value for record in records}
         return {}

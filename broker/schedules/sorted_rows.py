@@ -59,7 +59,8 @@ class SortedRows:
 
     def rows_from(self, start: bytes) -> Iterator[bytes]:
         """Yield the rows that are not below `start`. The set must not change until the last row is taken."""
-        (first, at), width = self._locate(start), self._width
+        first, at = self._locate(start)
+        width = self._width
         for index in range(first, len(self._chunks)):
             chunk = self._chunks[index]
             for position in range(at, len(chunk), width):

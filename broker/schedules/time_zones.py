@@ -35,8 +35,10 @@ def _packaged_names() -> frozenset[str]:
 def _system_version() -> str:
     """Return a version such as `2026b`. Files that name no version get the empty text, and so count as older."""
     folder = next((folder for folder in map(Path, zoneinfo.TZPATH) if folder.is_dir()), None)
-    for path in [] if folder is None else [folder / name for name in _VERSION_FILES]:
-        with suppress(OSError), path.open("rb") as file:
+    if folder is None:
+        return ""
+    for name in _VERSION_FILES:
+        with suppress(OSError), (folder / name).open("rb") as file:
             if match := re.search(rb"\d{4}[a-z]+", file.readline(100)):
                 return match[0].decode()
     return ""

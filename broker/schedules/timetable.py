@@ -77,7 +77,8 @@ class Obstacle:
         self.urgent_count -= count
         if self.probe_ms <= now_ms and count_max:
             count = max(count, min(PROBE_RECORDS, count_max))
-            self.probe_ms, self.pause_ms = now_ms + self.pause_ms, min(2 * self.pause_ms, pause_ms_max)
+            self.probe_ms = now_ms + self.pause_ms
+            self.pause_ms = min(2 * self.pause_ms, pause_ms_max)
         rows = chain(self.waiting.rows_from(self.last_retried + b"\0"), self.waiting.rows_from(b""))
         taken = list(islice(rows, min(count, len(self.waiting))))
         for position in taken:

@@ -46,10 +46,11 @@ class HttpWorkers:
         """
         holders = {lock[:2]: self._holders[lock[:2]] for lock in last_locks if lock[:2] in self._holders}
         acquired = Counter[WorkerName]()
-        for lock_id, offsets in locks if self._holders else ():
-            if (worker := self._holders.get(lock_id)) is not None:
-                holders[lock_id] = worker
-                acquired[worker] += len(offsets)
+        if self._holders:
+            for lock_id, offsets in locks:
+                if (worker := self._holders.get(lock_id)) is not None:
+                    holders[lock_id] = worker
+                    acquired[worker] += len(offsets)
         self._holders = holders
         self._seen_ms = {
             worker: seen_ms

@@ -64,7 +64,8 @@ class KeyOrder:
         keys = self._keys
         offset = first
         while offset < end:
-            start, offset = offset, offset + 1
+            start = offset
+            offset += 1
             if (key := keys.pop(start, None)) is None:
                 continue
             if (followers := self._followers.get(key)) is None:

@@ -52,7 +52,8 @@ class NextWrite:
             or letters.has_changed_unsealed
             or abs(wall_ms - now_ms - self._clock_offset_ms) > CLOCK_JUMP_MS
         ):
-            self._form, self._clock_offset_ms = Form.WHOLE, wall_ms - now_ms
+            self._form = Form.WHOLE
+            self._clock_offset_ms = wall_ms - now_ms
         else:
             self._form = Form.CHANGE
         is_change = self._form is Form.CHANGE

@@ -373,7 +373,8 @@ class SharePartition:
         if is_alike and low.end == high.first:
             del self._runs[index], self._firsts[index]
             low.end = high.end
-            self._changed[low.first], self._changed[offset] = low, None
+            self._changed[low.first] = low
+            self._changed[offset] = None
 
     def _unblock(self, offsets: list[int]) -> None:
         for offset in offsets:
@@ -733,7 +734,8 @@ class SharePartition:
             rest.locked_ms = run.locked_ms
             rest.past = run.past
             run.end = offset
-            self._changed[run.first], self._changed[offset] = run, rest
+            self._changed[run.first] = run
+            self._changed[offset] = rest
             if run.state is ACQUIRED:
                 self._locked[rest] = None
             self._runs.insert(index, rest)
@@ -765,10 +767,11 @@ def _merged(ranges: list[StoredRange]) -> list[StoredRange]:
     for following in ranges[1:]:
         last = merged[-1]
         is_next = last.first_offset + last.count == following.first_offset and following.state != ACQUIRED
-        if is_next and (last.delivery_count, last.state, last.wait_ms) == (
-            following.delivery_count,
-            following.state,
-            following.wait_ms,
+        if (
+            is_next
+            and last.delivery_count == following.delivery_count
+            and last.state == following.state
+            and last.wait_ms == following.wait_ms
         ):
             merged[-1] = structs.replace(last, count=last.count + following.count)
         else:

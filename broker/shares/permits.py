@@ -108,7 +108,8 @@ class Permits:
                 grant = await self._context.ask_coordinator(self._group_id, call)
             except (RefusedError, OutcomeUnknownError):
                 grant = Grant(0, RETRY_MS)
-            self._count, self._expiry_s = grant.permit_count, self._loop.time() + PERMIT_MS / 1000
+            self._count = grant.permit_count
+            self._expiry_s = self._loop.time() + PERMIT_MS / 1000
             self._is_refused = not grant.permit_count
             self._wished_count = 0  # a request that still wants permits asks again
             self._announce_answer()

@@ -154,7 +154,8 @@ class HangingWatch:
         self._summarize()
         is_undecided = any(suspect.is_inherited and suspect.transaction not in self._hanging for suspect in suspects)
         self.is_unchecked = is_undecided or self._leadership_changed.is_set()
-        for hanging in [hanging for hanging in self._hanging if hanging not in before][:LISTED_MAX]:
+        newly_hanging = [hanging for hanging in self._hanging if hanging not in before]
+        for hanging in newly_hanging[:LISTED_MAX]:
             log = f"{hanging.topic}-{hanging.partition}"
             logger().warning("transaction hangs", cause=hanging.cause.value, log=log, producer_id=hanging.producer_id)
 

@@ -65,7 +65,7 @@ def assign_sticky(members: Subscriptions, counts: PartitionCounts) -> Assignment
     order = sorted((len(own), member_id) for member_id, own in wanted.items())
     for partition in partitions:
         if partition not in owners:
-            _, taker = next(candidate for candidate in order if partition.topic in members[candidate[1]].topics)
+            taker = next(member_id for _, member_id in order if partition.topic in members[member_id].topics)
             _change(order, wanted, taker, gives=None, takes=partition)
     while (move := _next_move(members, wanted, order)) is not None:
         giver, taker, partition = move

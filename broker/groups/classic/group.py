@@ -445,7 +445,9 @@ class ClassicGroup(ClassicFacts):
         self.members = ClassicMembers()
         value = value or GroupMetadataValue()
         self.protocol_type = value.protocol_type or None
-        self.generation_id, self.protocol_name, self.leader_id = value.generation, value.protocol, value.leader
+        self.generation_id = value.generation
+        self.protocol_name = value.protocol
+        self.leader_id = value.leader
         self.state = GroupState.STABLE if value.members else GroupState.EMPTY
         self.state_since_ms = value.current_state_timestamp
         for stored in value.members:

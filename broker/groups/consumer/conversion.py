@@ -130,7 +130,8 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
         )
         classic.members.add(member)
     if group.members:
-        classic.state, classic.protocol_name = GroupState.STABLE, classic.members.voted_protocol()
+        classic.state = GroupState.STABLE
+        classic.protocol_name = classic.members.voted_protocol()
     value = stored_value(classic, {member.member_id: member.assignment for member in classic.members})
     context.install(classic)
     context.journal.write([group_record(group.group_id, value), *group.tombstones()])

@@ -312,12 +312,8 @@ def _response(group: ConsumerGroup, member: ConsumerMember, *, has_assignment: b
         interval_ms = min(interval_ms, max(WAITING_INTERVAL_MS, WAITING_MS_PER_MEMBER * len(group.members)))
     assignment = None
     if has_assignment:
-        assignment = Assignment(
-            [
-                TopicPartitions(*topic_partitions)
-                for topic_partitions in by_topic(member.current_assignment.assigned).items()
-            ]
-        )
+        assigned_by_topic = by_topic(member.current_assignment.assigned)
+        assignment = Assignment([TopicPartitions(topic_id, indexes) for topic_id, indexes in assigned_by_topic.items()])
     return ConsumerGroupHeartbeatResponse(
         member_id=member.member_id,
         member_epoch=member.current_assignment.epoch,

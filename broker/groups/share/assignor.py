@@ -59,7 +59,8 @@ class Plan:
         for name in names:
             self._subscribers[name] += member_ids
         for member_id in member_ids:
-            self._topics[member_id], self.leaders[member_id] = names, []
+            self._topics[member_id] = names
+            self.leaders[member_id] = []
             for leader in former.get(member_id, ()):
                 if seats[leader]:
                     seats[leader] -= 1

@@ -42,7 +42,8 @@ async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobLi
         offset = 0
         # The next run is looked up each time, because workers split and finish runs during a pause.
         while (run := queue.core.run_from(offset)) is not None:
-            first, offset = max(offset, run.first), run.end
+            first = max(offset, run.first)
+            offset = run.end
             if call.state in (None, _STATES[run.state]):
                 heads.append((_report(queue, run, first, now_ms), run.end, queue))
                 total_count += run.end - first
@@ -89,7 +90,11 @@ async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
 
 def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobReport:
     is_waiting = run.state in (AVAILABLE, BLOCKED)
-    note = queue.letter_writer.failure if run.state >= REJECTED else _obstacle(queue, offset) if is_waiting else None
+    note: str | None = None
+    if run.state >= REJECTED:
+        note = queue.letter_writer.failure
+    elif is_waiting:
+        note = _obstacle(queue, offset)
     return JobReport(
         queue.partition,
         offset,
