@@ -133,7 +133,11 @@ def build_object(
             if size_bytes >= BLOCK_BYTES:
                 crc = crc32c(part[summed:at], crc)
                 blocks.append(Block(first_offset, next_offset, position, size_bytes, newest_ms, crc))
-                position, summed, size_bytes, crc, newest_ms = position + size_bytes, at, 0, 0, NO_TIMESTAMP
+                position += size_bytes
+                summed = at
+                size_bytes = 0
+                crc = 0
+                newest_ms = NO_TIMESTAMP
         assert at == len(part), "a part ends within a batch"
         crc = crc32c(part[summed:], crc)
     if size_bytes:

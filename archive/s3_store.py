@@ -269,7 +269,8 @@ class S3Store:
             nonlocal stream
             # A stream that has failed would end as if it were complete. So `stream` is kept only after a success, and a
             # retry begins a new stream after `last_key`.
-            current, stream = stream or self._reader.list(prefix or None, offset=last_key, chunk_size=1000), None
+            current = stream or self._reader.list(prefix or None, offset=last_key, chunk_size=1000)
+            stream = None
             async for files in current:
                 stream = current
                 return tuple(files)

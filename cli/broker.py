@@ -161,7 +161,7 @@ def drain_brokers(
     done: list[MoveRow] = []
 
     def planned_moves() -> list[Move] | None:
-        rows = [row for row in list_partitions(client) if {*broker_ids} & {*row["replica_ids"]}]
+        rows = [row for row in list_partitions(client) if set(broker_ids) & set(row["replica_ids"])]
         return plan(client, rows, to=to, leaving=broker_ids, replication_factor=replication_factor) if rows else None
 
     # Plan once before marking the brokers, so that a drain that can't be planned changes nothing.

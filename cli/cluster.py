@@ -54,8 +54,9 @@ def upgrade() -> None:
         _warn_of_tokens(client, found["version"])
         _warn_of_stored_state(client)
         changes = _changed_defaults(client, found)
-        for change in changes if invocation.assume_yes else ():
-            click.echo(f"kraft: warning: {change}", err=True)
+        if invocation.assume_yes:
+            for change in changes:
+                click.echo(f"kraft: warning: {change}", err=True)
         question = (
             f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
             "You can't roll back to the previous release afterwards."
@@ -131,7 +132,9 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
     from broker.access.token_settings import AUDIENCE_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
     from metadata.access.file_access import KEYS_URL  # noqa: PLC0415 - rare
 
-    for broker in list_brokers(client) if version < features.TOKEN_AUDIENCE else ():
+    if version >= features.TOKEN_AUDIENCE:
+        return
+    for broker in list_brokers(client):
         node = f"node {broker['broker_id']}"
         try:
             rows = client.api.list_broker_configs(broker["broker_id"])["data"]

@@ -223,7 +223,12 @@ def _print_all(
     while waiting := [consumer for consumer in consumers if not consumer.is_finished]:
         # After a round that found records, poll every topic again without waiting. With several topics each wait is
         # short, because a long wait for one topic would hold up the others.
-        wait_ms = 0 if found_any else WAIT_MS if len(waiting) == 1 else WAIT_AMONG_TOPICS_MS
+        if found_any:
+            wait_ms = 0
+        elif len(waiting) == 1:
+            wait_ms = WAIT_MS
+        else:
+            wait_ms = WAIT_AMONG_TOPICS_MS
         if invocation.timeout_s is not None:
             wait_ms = min(wait_ms, int(invocation.timeout_s * 1000))
         found_any = False

@@ -305,7 +305,7 @@ def _read_group(
 ) -> tuple[str, list[ConsumerLagData] | None, list[_MemberRow]]:
     """Return the group's name, its lags unless it is a queue, and with `members` its members."""
     name = found["consumer_group_id"]
-    lags = None if found["type"] == SHARE else [*map(without_links, client.api.list_consumer_lags(name)["data"])]
+    lags = None if found["type"] == SHARE else list(map(without_links, client.api.list_consumer_lags(name)["data"]))
     return name, lags, _members(client, name, lags) if members else []
 
 
@@ -352,7 +352,7 @@ def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | No
             else [lag for lag in lags if lag["consumer_id"] == member["consumer_id"]]
         )
         rows.append(
-            {**without_links(member), "partitions_count": len(assigned), "assignment": [*map(name_of, assigned)]}
+            {**without_links(member), "partitions_count": len(assigned), "assignment": list(map(name_of, assigned))}
         )
     return rows
 

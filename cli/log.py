@@ -424,6 +424,12 @@ def _with_state(row: Mapping[str, Any], text: str) -> str:
 def _verdict(found: VerifiedLog, comparisons: Mapping[tuple[str, int], str]) -> dict[str, Any]:
     key = found.log.topic_name, found.log.partition
     is_damaged = any(finding.severity is Severity.DAMAGE for finding in found.findings)
+    if is_damaged:
+        verdict = "DAMAGED"
+    elif found.findings:
+        verdict = "ok, see notes"
+    else:
+        verdict = "ok"
     return _row(found.log) | {
         "batches": found.batches,
         "records": found.records,
@@ -432,7 +438,7 @@ def _verdict(found: VerifiedLog, comparisons: Mapping[tuple[str, int], str]) -> 
             {"producer_id": producer_id, "first_offset": offset}
             for producer_id, offset in found.open_transactions.items()
         ],
-        "verdict": "DAMAGED" if is_damaged else "ok" if not found.findings else "ok, see notes",
+        "verdict": verdict,
         "replicas": comparisons.get(key) if found.log.state is FolderState.LIVE else None,
         "findings": [finding._asdict() for finding in found.findings],
     }

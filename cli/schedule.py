@@ -106,7 +106,7 @@ def create(
         raise click.UsageError("A recurring schedule needs --id, so that a retry does not create a second schedule.")
     invocation = current()
     key_bytes = None if key is None else os.fsencode(key)
-    entry = entry_of(key_bytes, os.fsencode(value), [*map(parse_header, headers)], partition, schema=schema)
+    entry = entry_of(key_bytes, os.fsencode(value), list(map(parse_header, headers)), partition, schema=schema)
     given = {"id": schedule_id, "every_s": every, "cron": cron, "timezone": timezone}
     given["deduplication_id"] = deduplication_id
     entry |= timing_of(delay, at) | {name: content for name, content in given.items() if content is not None}
@@ -128,7 +128,7 @@ def create(
 
 def _later_times(answer: Mapping[str, Any]) -> list[str]:
     """Return the two times after the next one. Nodes of release 0.4.0 do not name them."""
-    return [*map(with_distance, answer.get("next_times", ())[1:])]
+    return list(map(with_distance, answer.get("next_times", ())[1:]))
 
 
 def _last_run(row: Mapping[str, Any]) -> str | None:
@@ -264,7 +264,7 @@ def cancel(*, topic: str, schedule_ids: tuple[str, ...]) -> None:
     The exit code is 3 if a schedule was not pending, because its record was written already or it never existed.
     """
     invocation = current()
-    ids = [*dict.fromkeys(map(_checked_id, schedule_ids))]
+    ids = list(dict.fromkeys(map(_checked_id, schedule_ids)))
     client = HttpClient.of(invocation)
     missing = []
     for schedule_id in ids:

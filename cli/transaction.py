@@ -85,7 +85,7 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
         listed = client.api.list_hanging_transactions()
         total = listed["total_count"]
         unanswered = sorted(listed["unanswered"])
-        rows = stuck = [*map(without_links, listed["data"])][:limit]
+        rows = stuck = list(map(without_links, listed["data"]))[:limit]
         show = partial(_print_hanging, invocation, stuck)
     else:
         ids, total, unanswered = _read_pages(client, text, only_open=only_open, limit=limit)

@@ -42,7 +42,8 @@ class Probes:
                 thread = self._threads[address] = threading.Thread(target=self._ask, args=(attempt,), daemon=True)
                 thread.start()
             if now_s > self._round_ends_s:
-                self._round_ends_s, self._left_s = now_s + CONNECT_S, min(self._wait_s, attempt.connect_s)
+                self._round_ends_s = now_s + CONNECT_S
+                self._left_s = min(self._wait_s, attempt.connect_s)
         thread.join(max(0.0, self._left_s / 2))  # the next address may be the one that answers
         self._left_s -= time.monotonic() - now_s
         if (problem := self._problems[address]) is not None:

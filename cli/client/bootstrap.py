@@ -144,6 +144,8 @@ def local_servers(
         if login is None or (isinstance(login, Login) and login.user == ADMIN and login.lacks_password):
             login = Login(ADMIN, cluster.password_file)
         chosen = ServerAccess(login, cluster.authority_file)
+    if nodes is None:
+        nodes = cluster.nodes
     return [
         Server(
             node.http_scheme,
@@ -152,7 +154,7 @@ def local_servers(
             _trusting(chosen, node.trusted_file),
             chooses_plaintext=node.http_scheme == "http",
         )
-        for node in (cluster.nodes if nodes is None else nodes)
+        for node in nodes
     ]
 
 

@@ -126,8 +126,10 @@ def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[P
     for topic, listed in zip(topics, listings, strict=True):
         rows = {row["partition_id"]: row for row in listed}
         choices = [selection.partitions for selection in selections if selection.topic == topic]
-        numbers = sorted({number for choice in choices for number in (rows if choice is None else choice)})
-        for number in numbers:
+        numbers: set[int] = set()
+        for choice in choices:
+            numbers.update(rows if choice is None else choice)
+        for number in sorted(numbers):
             if number not in rows:
                 raise Failure(f"topic {topic} has no partition {number}: it has 0 to {max(rows)}", ExitCode.NOT_FOUND)
             found.append(rows[number])

@@ -86,7 +86,9 @@ def removal_changes(client: HttpClient, node_ids: Collection[int]) -> Iterator[s
     """Yield a sentence for each default that only the files of these nodes keep as cautious as it is."""
     files = stated_files(client)
     staying = [file for node_id, file in files.items() if node_id not in node_ids]
-    for name in _cautious_names(client) if staying else ():
+    if not staying:
+        return
+    for name in _cautious_names(client):
         if (before := most_cautious(name, files.values())) != (after := most_cautious(name, staying)):
             yield (
                 f"Without {nodes_text(sorted(node_ids), verb=False)}, {assignment(name, after)} replaces "
@@ -106,7 +108,9 @@ def upgrade_changes(client: HttpClient) -> Iterator[str]:
             files[node_id] = _by_name(static_values(client.api.list_broker_configs(node_id)["data"]))
         except Failure as failure:
             yield f"The defaults in the file of node {node_id} could not be compared: {failure.problem}."
-    for name in _cautious_names(client) if files else ():
+    if not files:
+        return
+    for name in _cautious_names(client):
         value = most_cautious(name, files.values())
         if others := [node_id for node_id, file in files.items() if value_in(file, name) != value]:
             text = f"The nodes' files differ: {assignment(name, value)} will be in force on all nodes"

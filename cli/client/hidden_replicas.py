@@ -16,7 +16,7 @@ def count_hidden_replicas(client: HttpClient, broker_ids: Collection[int] = ()) 
 
     def count_missing() -> int:
         counts = {broker["broker_id"]: broker["replicas_count"] for broker in list_brokers(client)}
-        chosen = {*(broker_ids or counts)}.intersection(counts)
+        chosen = set(broker_ids or counts).intersection(counts)
         listed = sum(len(chosen.intersection(row["replica_ids"])) for row in list_partitions(client))
         later = sum(broker["replicas_count"] for broker in list_brokers(client) if broker["broker_id"] in chosen)
         return max(0, min(later, sum(counts[broker_id] for broker_id in chosen)) - listed)

@@ -52,9 +52,11 @@ def confirm_seek(client: HttpClient, group: str, planned: Sequence[ResetOffsetDa
             starts.setdefault(row["topic_name"], {})[row["partition_id"]] = row["new_offset"]
 
     def find_losses() -> Iterator[str]:
-        for topic in starts if is_queue or find_queue(client, group) else ():
+        if not is_queue and not find_queue(client, group):
+            return
+        for topic, offsets in starts.items():
             if _named_queue(client, topic) == group:
-                yield from _losses(client, topic, group, starts[topic])
+                yield from _losses(client, topic, group, offsets)
 
     if starts:
         ask_or_warn(client, f"Seek queue {group}", find_losses)

@@ -64,7 +64,9 @@ def mark_drained(client: HttpClient, broker_ids: Collection[int]) -> None:
 
     Do nothing if the cluster's metadata version is too old for that.
     """
-    for broker_id in broker_ids if can_change_voters(client) else ():
+    if not can_change_voters(client):
+        return
+    for broker_id in broker_ids:
         client.api.mark_broker_drained(broker_id)
 
 
@@ -78,8 +80,9 @@ def release_votes(client: HttpClient, node_ids: Collection[int]) -> list[int]:
         return voter_ids(quorum)
     if quorum["wanted_voters"]:
         mark_drained(client, leaving)
-    for node_id in () if quorum["wanted_voters"] else leaving:
-        client.api.remove_voter(node_id)
+    else:
+        for node_id in leaving:
+            client.api.remove_voter(node_id)
     ids = _wait(client, lambda now: set(leaving).isdisjoint(voter_ids(now)), VOTERS_TIMEOUT_S)
     warn_if_even(ids)
     return ids

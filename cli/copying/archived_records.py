@@ -56,7 +56,8 @@ class CurrentCopies:
             number = max(await checkpoint_numbers(self._store), default=0)
             if number > self._number:
                 newest = await read_checkpoint(self._store, number)
-                self._number, self._topics = number, {topic.topic_id: topic for topic in newest.topics}
+                self._number = number
+                self._topics = {topic.topic_id: topic for topic in newest.topics}
         topic = self._topics.get(files.topic_id)
         return topic.partitions[files.partition] if topic is not None and topic.has_records else None
 

@@ -155,7 +155,9 @@ async def _passed_over(
     chosen_names = {topic.name for topic in chosen.topics}
     earlier = [number for number in reversed(await checkpoint_numbers(store)) if number < chosen.number]
     async for number, checkpoint in read_checkpoints(store, earlier):
-        for topic in () if isinstance(checkpoint, StoreError) else select_topics(checkpoint, pattern).topics:
+        if isinstance(checkpoint, StoreError):
+            continue
+        for topic in select_topics(checkpoint, pattern).topics:
             if topic.topic_id in known_ids or is_half_restored(topic) or not topic.has_records:
                 continue
             known_ids.add(topic.topic_id)

@@ -159,9 +159,8 @@ def seek_commands(checkpoint: Checkpoint, groups: Mapping[str, object]) -> Itera
         partitions: defaultdict[tuple[str, int, bool], list[str]] = defaultdict(list)
         for committed in checkpoint.groups[group_id]:
             if committed.offset >= 0 and (end := ends.get((committed.topic, committed.partition))) is not None:
-                partitions[committed.topic, min(committed.offset, end), committed.queue is not None].append(
-                    str(committed.partition)
-                )
+                target = committed.topic, min(committed.offset, end), committed.queue is not None
+                partitions[target].append(str(committed.partition))
         for (topic, offset, is_queue), indexes in partitions.items():
             options = f"-t {topic}:{','.join(indexes)} --to {offset}{' --queue' * is_queue}"
             yield printable(f"kraft group seek {shlex.quote(group_id)} {options}")

@@ -53,7 +53,11 @@ class PartitionRestore:
                 break
             except ExpectedOffsetError as refused:
                 self._end_offset = refused.log_end_offset
-            reached, setbacks = max(reached, self._end_offset), 0 if self._end_offset > reached else setbacks + 1
+            if self._end_offset > reached:
+                reached = self._end_offset
+                setbacks = 0
+            else:
+                setbacks += 1
             if self._end_offset > copy.end_offset or setbacks > SETBACKS_MAX:
                 raise Failure(
                     f"{self._name} ends at offset {self._end_offset}, where this restore did not leave it: "

@@ -212,7 +212,8 @@ class Pruning:
         pages: dict[Entry, tuple[Entry, ...]] = {}
         for name, start_offset in copies:
             manifest = await files.read_manifest(name)
-            sizes[name], objects = 0, list(entries_from(manifest.objects, start_offset))
+            sizes[name] = 0
+            objects = list(entries_from(manifest.objects, start_offset))
             for page in entries_from(manifest.pages, start_offset):
                 if page not in pages:
                     pages[page] = await files.read_page(page)

@@ -179,10 +179,12 @@ def restore(
     )
     if is_after_rehearsal:
         run_with_store(_take_back(source))
-        return
-    run_with_store(
-        _list(source) if lists else _check(source) if dry_run else _restore(source, choices, takes_over=takes_over)
-    )
+    elif lists:
+        run_with_store(_list(source))
+    elif dry_run:
+        run_with_store(_check(source))
+    else:
+        run_with_store(_restore(source, choices, takes_over=takes_over))
 
 
 def _configs(settings: tuple[str, ...]) -> dict[str, str]:
@@ -291,7 +293,8 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
     note_empty_topics(checkpoint)
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
     left_out = await check_files(store, checkpoint, reads_objects=False)
-    whole, checkpoint = checkpoint, _without(checkpoint, left_out)
+    whole = checkpoint
+    checkpoint = _without(checkpoint, left_out)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
     schemas = schemas_to_restore(client, checkpoint)

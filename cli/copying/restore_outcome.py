@@ -39,7 +39,7 @@ class RestoreOutcome:
         access = self.attempted.access
         if self.problems and access is not None and (present := read_cluster_state(client, is_whole=True).access):
             users = {name: user for name, user in access.users.items() if name in present.users}
-            access = replace(access, users=users, acls=tuple({*access.acls} & {*present.acls}))
+            access = replace(access, users=users, acls=tuple(set(access.acls) & set(present.acls)))
         groups = {key: offsets for key, offsets in self.attempted.groups.items() if key not in self.refused_groups}
         return replace(self.attempted, groups=groups, access=access)
 

@@ -98,10 +98,8 @@ async def restore_schedules(client: HttpClient, checkpoint: Checkpoint, prefix: 
     if schedule_pages_of(checkpoint):
         warn_of_stranded_schedules(client)
     reasons = {name: message for name, _, message in sorted(refused)}
-    return [
-        printable(
-            f"{count(sum(refusal[1] for refusal in refused if refusal[0] == name), 'schedule')} "
-            f"of topic {name}: {message}"
-        )
-        for name, message in reasons.items()
-    ]
+    problems = []
+    for name, message in reasons.items():
+        refused_count = sum(schedules_count for topic_name, schedules_count, _ in refused if topic_name == name)
+        problems.append(printable(f"{count(refused_count, 'schedule')} of topic {name}: {message}"))
+    return problems

@@ -73,7 +73,9 @@ def _send_all(send: Callable[[Sequence[T]], object], entries: Sequence[T], descr
         refusals: list[str] = []
         with _noting_refusal(refusals, ""):
             send(some)
-        for entry in some if refusals else ():
+        if not refusals:
+            continue
+        for entry in some:
             with _noting_refusal(problems, describe(entry)):
                 send([entry])
     return problems

@@ -26,7 +26,8 @@ def disk_findings(
     for directory in dict.fromkeys((*log_directories, metadata_directory)):
         try:
             existing = _existing(directory)
-            device, usage = existing.stat().st_dev, shutil.disk_usage(existing)
+            device = existing.stat().st_dev
+            usage = shutil.disk_usage(existing)
         except OSError as error:
             yield Finding(
                 "disks", f"{directory} can't be read ({error.strerror})", "repair or replace the disk", node_id

@@ -225,9 +225,15 @@ def _document(cluster_id: str, data_directory: str | None, nodes: list[NodeStatu
 def _node_row(node: LocalNode, timeout_s: float) -> NodeStatus:
     pid = node_process.running_pid(node)
     found = readiness.ask(node, timeout_s) if pid is not None else None
+    if found is None:
+        state = "down"
+    elif found.ready:
+        state = "ready"
+    else:
+        state = "not ready"
     row: NodeStatus = {
         "node_id": node.node_id,
-        "state": "down" if found is None else "ready" if found.ready else "not ready",
+        "state": state,
         "reasons": list(found.reasons) if found is not None else [],
         "role": "voter" if node.is_voter else "observer",
         "is_local": True,
@@ -389,7 +395,9 @@ def _remote_row(broker: BrokerData, *, is_voter: bool, http_scheme: str) -> Node
 
 
 def _state_of(broker: BrokerData) -> str:
-    return "fenced" if broker["is_fenced"] else "stopping" if broker["is_draining"] else "ready"
+    if broker["is_fenced"]:
+        return "fenced"
+    return "stopping" if broker["is_draining"] else "ready"
 
 
 def _add_holdings(row: NodeStatus, broker: BrokerData) -> None:
@@ -423,7 +431,14 @@ def _first_partitions(client: HttpClient, state: State, internal: Collection[str
 
 
 def _severity(row: PartitionData) -> tuple[int, str, int]:
-    worst = 0 if row["leader_id"] is None else 1 if row["is_under_min_isr"] else 2 if row["is_under_replicated"] else 3
+    if row["leader_id"] is None:
+        worst = 0
+    elif row["is_under_min_isr"]:
+        worst = 1
+    elif row["is_under_replicated"]:
+        worst = 2
+    else:
+        worst = 3
     return worst, row["topic_name"], row["partition_id"]
 
 

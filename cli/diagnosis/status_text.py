@@ -126,7 +126,7 @@ def _runbooks(document: Status) -> Iterator[str]:
         Column("SEVERITY", lambda row: row["severity"]),
         Column("RUNBOOK", lambda row: _runbook_of(row, document["nodes"])),
     )
-    if conditions := [*{condition["name"]: condition for condition in document["conditions"]}.values()]:
+    if conditions := list({condition["name"]: condition for condition in document["conditions"]}.values()):
         yield from _table(columns, conditions, wide=False)
         yield ""
 

@@ -167,7 +167,8 @@ class EphemeralCluster:
             member.faults_known = 0
             if member.is_paused:
                 member.resume()
-        is_moved, self._ahead_ms = self._ahead_ms != 0, 0
+        is_moved = self._ahead_ms != 0
+        self._ahead_ms = 0
         try:
             if is_moved:
                 self._send_time(self._ready())

@@ -88,7 +88,8 @@ class CommandHandler:
             errors = ErrorOutput(process.popen.stderr)
             if execution.is_interrupted:
                 self._processes.end(process)
-            code, (last_line, delay) = process.wait(), errors.conclude()
+            code = process.wait()
+            last_line, delay = errors.conclude()
             # A command may answer SIGTERM with the exit code 0, although it has not done its job.
             if execution.is_interrupted:
                 return JobOutcome("release", "its command was ended")

@@ -267,7 +267,8 @@ class _Host:
 
     def _start(self, jobs: list[_RunningJob]) -> None:
         for running in jobs:
-            self._jobs[running.number], running.job.is_stopping = running, self._is_stopping
+            self._jobs[running.number] = running
+            running.job.is_stopping = self._is_stopping
         if self._is_async:
             self._on_loop(self._call_on_loop, jobs)
         elif self._uses_threads:

@@ -133,7 +133,7 @@ def _work_until_retired(
     """Start the worker of the process, and wait until it has ended or leaves slots unused."""
     for former in [former for former, thread in threads.items() if not thread.is_alive()]:
         del threads[former]
-    thread = threading.Thread(target=_work_with, args=(pool, call, process, [*threads]), daemon=True)
+    thread = threading.Thread(target=_work_with, args=(pool, call, process, list(threads)), daemon=True)
     thread.start()
     threads[process] = thread
     while thread.is_alive() and not process.leaves_slots_unused:
@@ -320,7 +320,8 @@ class FunctionProcess:
                 with contextlib.suppress(OSError):  # a closed output must not stop the verdicts
                     click.echo(lines, err=True, nl=False)
         with self._lock:
-            was_wanted, self._is_ending = self._is_ending or self._pool.processes.is_aborted, True
+            was_wanted = self._is_ending or self._pool.processes.is_aborted
+            self._is_ending = True
         if self._jobs or not was_wanted:
             self._retire()
             self._has_exited.wait(GRACE_S)  # the process may have closed the socket first, and its exit code says more

@@ -104,7 +104,8 @@ def _with_keys(client: HttpClient, listed: list[JobData]) -> list[_Job]:
                 break
             for record in records:
                 if (row := rows.get((topic, partition, record["offset"]))) is not None:
-                    row["key"], row["task"] = record["key"], _task_name(record["value"])
+                    row["key"] = record["key"]
+                    row["task"] = _task_name(record["value"])
             offsets = [offset for offset in offsets if records and offset > records[-1]["offset"]]
     return list(rows.values())
 

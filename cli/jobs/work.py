@@ -171,7 +171,10 @@ def work(
     named_topics = topics
     if queues:
         _check_queue(queue := queues[-1], is_alone=not arguments and group_id is None and function is None)
-        function, topics, group_id = queue, (queue,), queue  # `WorkerPool.declare` sets the real topics and group
+        function = queue
+        # `WorkerPool.declare` sets the real topics and group.
+        topics = (queue,)
+        group_id = queue
     elif not topics or group_id is None:
         missing = "option '-g' / '--group'" if topics else "argument 'TOPIC...'"
         raise click.UsageError(f"Missing {missing}. For a queue of tasks, use --tasks MODULE:QUEUE instead.")
@@ -192,7 +195,7 @@ def work(
     order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
-    for ignored in sorted({*queues} - {*queues[-1:]}):  # an error would stop a deployment that has worked so far
+    for ignored in sorted(set(queues) - set(queues[-1:])):  # an error would stop a deployment that has worked so far
         pool.notices.print(f"--tasks {ignored} is ignored: start one worker for each queue", level="WARNING")
     if function is None:
         pool.run([partial(pool.work, CommandHandler(pool, arguments))])

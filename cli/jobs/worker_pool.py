@@ -239,9 +239,10 @@ class WorkerPool:
                 log.warning("waiting for %s; another signal kills them", count(running_count, "running job"))
         for worker in workers:
             worker.stop_waiting()
-        for listener in self.stop_listeners.copy() if self.stop.is_set() else ():
-            self.stop_listeners.discard(listener)
-            listener()
+        if self.stop.is_set():
+            for listener in self.stop_listeners.copy():
+                self.stop_listeners.discard(listener)
+                listener()
 
     def _abort(self) -> None:
         self.stop.set()

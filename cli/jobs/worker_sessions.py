@@ -41,7 +41,7 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
     is_encrypted = any(server.scheme == "https" for server in servers)
     given = [parse_server(exact_address_text(server)) for server in servers if server.learned_by is None]
     settings = Settings(
-        [*map(str, given)],
+        list(map(str, given)),
         {},  # the command has read the environment already
         finds_nodes=True,
         user=login.user if isinstance(login, Login) else None,

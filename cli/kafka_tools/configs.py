@@ -85,13 +85,8 @@ def _entities(arguments: Sequence[str]) -> Entities:
 
     They are parsed here because their order says which name belongs to which type, and click does not keep that order.
     """
-    words = iter(
-        [
-            word
-            for argument in arguments
-            for word in (argument.split("=", 1) if argument.startswith("--") else [argument])
-        ]
-    )
+    split_arguments = [argument.split("=", 1) if argument.startswith("--") else [argument] for argument in arguments]
+    words = (word for parts in split_arguments for word in parts)
     types: list[str] = []
     names: list[str | None] = []
     entities: Entities = {}
@@ -136,7 +131,8 @@ def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | No
                 raise click.UsageError("--add-config: expected k1=v1,k2=[v2,v3]; put a list in brackets.")
             if found[1] in changes:
                 raise click.UsageError(f"{found[1]} is changed twice: name it once.")
-            changes[found[1]], position = found[2], found.end()
+            changes[found[1]] = found[2]
+            position = found.end()
     return changes
 
 

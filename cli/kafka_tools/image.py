@@ -25,7 +25,8 @@ def settings_file(named: Path | None = None) -> Path | None:
 
 def node_settings(file: Path | None) -> ContainerSettings:
     """Return the node's settings from the environment and `file`. Raise ConfigError if they are invalid."""
-    in_file = {setting.key: setting.value for setting in ([] if file is None else read_config_file(file))}
+    settings = [] if file is None else read_config_file(file)
+    in_file = {setting.key: setting.value for setting in settings}
     return container_settings(os.environ, in_file, socket.gethostname())
 
 

@@ -38,7 +38,8 @@ def parse_scram(option: str, text: str, *, known: Sequence[str]) -> ScramOption:
     while position < len(listed):
         if (found := _PART.match(listed, position)) is None or found[1] not in known:
             raise click.UsageError(f"{option}: expected {mechanism}=[KEY=VALUE,...] with the keys {', '.join(known)}.")
-        parts[found[1]], position = found[3] if found[2] is None else found[2], found.end()
+        parts[found[1]] = found[3] if found[2] is None else found[2]
+        position = found.end()
     iterations = parts.get("iterations", str(MIN_ITERATIONS))
     if not re.fullmatch("[0-9]{1,9}", iterations) or not MIN_ITERATIONS <= int(iterations) <= MAX_ITERATIONS:
         raise click.UsageError(f"{option}: iterations must be from {MIN_ITERATIONS} to {MAX_ITERATIONS}.")

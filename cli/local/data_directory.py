@@ -320,7 +320,9 @@ def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> list[
 
 def split_directories(cluster: LocalCluster) -> Iterator[tuple[str, list[Path]]]:
     """For each node whose `log.dirs` an earlier release has split, yield its warning and its folders outside."""
-    for node in cluster.nodes if "," in str(cluster.directory) else ():
+    if "," not in str(cluster.directory):
+        return
+    for node in cluster.nodes:
         from broker.configuration.config import load_config  # noqa: PLC0415 - slow to import
         from broker.configuration.split_paths import SPLIT_WARNING  # noqa: PLC0415 - the same
 

@@ -66,9 +66,11 @@ def report(
     ]
     print_document(invocation, document, lines)
     if not invocation.is_machine_readable:
-        for line in (
-            _next_steps_after_adding(cluster, directory, added, voters) if added else _next_steps(cluster, directory)
-        ):
+        if added:
+            next_steps = _next_steps_after_adding(cluster, directory, added, voters)
+        else:
+            next_steps = _next_steps(cluster, directory)
+        for line in next_steps:
             invocation.notice(line)
 
 
@@ -135,7 +137,7 @@ def _next_steps(cluster: LocalCluster, directory: Path) -> list[str]:
         f"  echo hello | {kraft} produce events{server}",
         f"  {kraft} consume events --from-beginning -n 1{server}",
         "",
-        f"Kafka clients: {','.join([*filter(None, map(kafka_address, cluster.nodes))][:3]) or 'no listener'}",
+        f"Kafka clients: {','.join(list(filter(None, map(kafka_address, cluster.nodes)))[:3]) or 'no listener'}",
         f"Status: {kraft} status{folder}   Stop: {kraft} down{folder}",
     ]
 

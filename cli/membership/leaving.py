@@ -46,7 +46,7 @@ def remove_nodes(
         if voting == sorted(voter_ids(quorum)) and not quorum["wanted_voters"]:
             reason = "no voter would be left: let the cluster choose another one first, with kraft quorum keep 1"
             raise Failure(reason, ExitCode.CONFLICT)
-        registered = {broker["broker_id"] for broker in list_brokers(client)} & {*ids}
+        registered = {broker["broker_id"] for broker in list_brokers(client)} & set(ids)
         if registered:
             ask_before_removal(client, sorted(registered))
             drain_brokers(invocation, client, sorted(registered), throttle=throttle)

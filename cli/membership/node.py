@@ -132,7 +132,9 @@ def _join(
 def _write_pid(config_file: Path) -> None:
     """Write the pid file of a local cluster's node, for `kraft status` and `kraft down`."""
     cluster = read_cluster(config_file.parent.parent)
-    for candidate in cluster.nodes if cluster is not None else ():
+    if cluster is None:
+        return
+    for candidate in cluster.nodes:
         if candidate.config_file.resolve() == config_file.resolve():
             _refuse_running(candidate)
             # The node will replace this process through `execv`, so it keeps this pid.

@@ -81,7 +81,8 @@ class GroupSettingsFollower:
                         raise
                     name = group_text(result.resource_name)
                     self._troubles.warn_once(f"the settings of group {name} are not copied: {failure.message}")
-        self._share_ids, self._due_s = set(share_ids), time.monotonic() + ROUND_S
+        self._share_ids = set(share_ids)
+        self._due_s = time.monotonic() + ROUND_S
 
     async def _groups_with_settings(self) -> list[str]:
         """Return the selected groups that have settings at the source, including groups without members or offsets.

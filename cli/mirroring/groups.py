@@ -218,7 +218,8 @@ class GroupCopier:
             groups = [OffsetFetchRequestGroup(group_id, topics=None) for group_id in by_id]
             request = OffsetFetchRequest(some[0].group_id, None, groups, require_stable=are_stable)
             answer = await connection.ask(ApiKey.OFFSET_FETCH, request)
-            for fetched in answer.groups if has_many else [answer]:
+            fetched_groups = answer.groups if has_many else [answer]
+            for fetched in fetched_groups:
                 group = by_id[fetched.group_id] if has_many else some[0]
                 entries = (
                     (topic.name, at.partition_index, at.error_code, at.committed_offset, at.metadata or "")

@@ -278,7 +278,8 @@ class MirrorRun:
         feed = PartitionFeed(
             there.name, there.topic_id, index, destination, troubles=self.troubles, totals=self._totals
         )
-        feed.evens_end, feed.leader = self._choices.evens_ends, self._leader_of(feed)
+        feed.evens_end = self._choices.evens_ends
+        feed.leader = self._leader_of(feed)
         self.feeds[there.name, index] = feed
         self._feed_tasks[feed] = self._start(feed.run(row["log_end_offset"] or 0))
         self._fetcher_of(feed).feeds.append(feed)

@@ -89,7 +89,8 @@ class OffsetDifferences:
         `beginning` is the part of the message that says where the group begins in this cluster.
         """
         if keys := sorted(keys):
-            (topic, index), name = keys[0], group_text(group_id)
+            topic, index = keys[0]
+            name = group_text(group_id)
             partitions = names_text([f"{topic}-{index}" for topic, index in keys])
             self._troubles.warn_once(
                 f"share group {name} has no start offset at the source in {partitions}. Here it begins {beginning}, "

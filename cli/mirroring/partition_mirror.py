@@ -130,7 +130,8 @@ class PartitionMirror:
         if (diverging := data.diverging_epoch).end_offset >= 0:
             offset = min(diverging.end_offset, self.position - 1)
             raise self._diverged(f"has other records than were copied, from offset {offset} or earlier on")
-        self._source_start, self._source_end = data.log_start_offset, data.high_watermark
+        self._source_start = data.log_start_offset
+        self._source_end = data.high_watermark
         self.needs_bounds = data.high_watermark < self.position
         if not (buffer := data.records):
             self.stable_offset = data.last_stable_offset if self._unconfirmed is None else None

@@ -49,7 +49,8 @@ class MirrorProgress:
 
     @property
     def bytes_per_s(self) -> int:
-        (first_s, first_bytes), (last_s, last_bytes) = self._samples[0], self._samples[-1]
+        first_s, first_bytes = self._samples[0]
+        last_s, last_bytes = self._samples[-1]
         return round((last_bytes - first_bytes) / (last_s - first_s)) if last_s > first_s else 0
 
 

@@ -120,7 +120,8 @@ class SourceConnection:
         return await self._connection.ask(api_key, version, made, timeout_s=timeout_s)
 
     async def _open(self) -> None:
-        tls, (host, port) = self._login.tls, self.address
+        tls = self._login.tls
+        host, port = self.address
 
         async with asyncio.timeout(CONNECT_S):
             _, self._connection = await asyncio.get_running_loop().create_connection(

@@ -206,7 +206,9 @@ class TopicFollower:
     def _name_left_out(self, settings: Mapping[str, FollowedSettings | Failure]) -> None:
         by_key: dict[str, list[str]] = {}
         for name, found in settings.items():
-            for key in () if isinstance(found, Failure) else found.left_out:
+            if isinstance(found, Failure):
+                continue
+            for key in found.left_out:
                 by_key.setdefault(key, []).append(name)
         for key, names in sorted(by_key.items()):
             self._name(f"The setting {key} is not copied", names)

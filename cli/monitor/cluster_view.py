@@ -112,7 +112,7 @@ class ClusterView:
         self._cluster.wait(1, TIMEOUT_S)
 
     def _watch_nodes(self, brokers: Sequence[BrokerData]) -> None:
-        if {broker["broker_id"] for broker in brokers} == {*self._nodes} or not brokers:
+        if {broker["broker_id"] for broker in brokers} == set(self._nodes) or not brokers:
             return
         listed = node_servers(self._invocation, self._lister, brokers)
         for broker_id in [node_id for node_id in self._nodes if node_id not in listed]:
@@ -180,7 +180,9 @@ def _state_of(broker: BrokerData, poller: Poller[NodeCounts] | None) -> str:
     is_silent = poller is not None and poller.failure is not None and not isinstance(poller.failure, RequestFailure)
     if broker["is_fenced"]:
         return "down" if is_silent else "fenced"
-    return "no answer" if is_silent else "stopping" if broker["is_draining"] else "ready"
+    if is_silent:
+        return "no answer"
+    return "stopping" if broker["is_draining"] else "ready"
 
 
 def _group_row(group: GroupLag) -> Row:

@@ -57,7 +57,7 @@ class GroupLags:
         self._asked_s = {name: self._asked_s.get(name, 0.0) for name in names}
         by_lag = sorted(names, key=lambda name: _lag(self._summaries[name]), reverse=True)
         by_age = sorted(names, key=self._asked_s.__getitem__)
-        return {*by_lag[: ASKED_MAX // 2], *by_age[: ASKED_MAX // 2]} if len(names) > ASKED_MAX else {*names}
+        return {*by_lag[: ASKED_MAX // 2], *by_age[: ASKED_MAX // 2]} if len(names) > ASKED_MAX else set(names)
 
     def _ask(self, client: HttpClient, name: str) -> None:
         try:
@@ -100,7 +100,7 @@ def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary]) -> GroupLag:
         "PAUSED" if facts.get("is_paused") else facts["state"],
         facts.get("workers_count") or facts["members_count"],
         known[-1].lag if known else None,
-        _growth_per_s([*known]),
+        _growth_per_s(list(known)),
         known[-1].behind_most if known and known[-1].lag else None,
         known[-1].queue if known else None,
     )

@@ -69,6 +69,7 @@ class Poller(Generic[T]):
     def _finish(self, found: Reading[T] | None, failure: Failure | None) -> None:
         with self._state:
             if found is not None:
-                self.before, self.latest = self.latest, found
+                self.before = self.latest
+                self.latest = found
             self.failure = failure
             self._state.notify_all()

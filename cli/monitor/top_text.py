@@ -44,7 +44,11 @@ class Space(NamedTuple):
 
 
 def _number_text(value: float | None) -> str:
-    return "-" if value is None else f"{value:,.1f}" if 0 < value < 10 and value % 1 else f"{value:,.0f}"
+    if value is None:
+        return "-"
+    if 0 < value < 10 and value % 1:
+        return f"{value:,.1f}"
+    return f"{value:,.0f}"
 
 
 def _number(name: str) -> Callable[[Row], str]:
@@ -191,7 +195,7 @@ def _shares(space: int, wanted: Sequence[int]) -> list[int]:
         wanted = wanted[:-1]
     space -= 2 * len(wanted)
     shares = [0] * len(wanted)
-    while space > 0 and shares != [*wanted]:
+    while space > 0 and shares != list(wanted):
         for index, number in enumerate(wanted):
             if shares[index] < number and space > 0:
                 shares[index] += 1

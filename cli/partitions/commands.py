@@ -95,7 +95,7 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
             client, topic=topic, state=cast("State | None", state and state.replace("_", "-")), broker_id=broker_id
         )
 
-    selections = [(topic, state) for topic in topics or (None,) for state in (*chosen,) or (None,)]
+    selections = [(topic, state) for topic in topics or (None,) for state in tuple(chosen) or (None,)]
     for found in ask_each(client, ask, selections):
         hidden = () if shows_all else internal_among(client, (row["topic_name"] for row in found))
         rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}

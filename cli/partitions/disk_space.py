@@ -29,7 +29,8 @@ def read_spaces(client: HttpClient, brokers: Sequence[BrokerData]) -> dict[int, 
             if directory["usable_bytes"] is not None and directory["total_bytes"] is not None
         ]
         if disks:
-            (space_bytes, total_bytes), location = min(disks), location_of(broker["rack"], broker["peer"]["host"])
+            space_bytes, total_bytes = min(disks)
+            location = location_of(broker["rack"], broker["peer"]["host"])
             spaces[broker["broker_id"]] = BrokerSpace(location, (location, total_bytes), space_bytes)
     return spaces
 

@@ -148,7 +148,7 @@ def _sample(client: HttpClient, broker_ids: Collection[int]) -> dict[tuple[str, 
             obstacle = "is being reassigned: wait until kraft partition list --reassigning shows nothing"
         elif row["is_under_replicated"] or row["size_bytes"] is None:
             obstacle = "has a replica that is behind or does not respond: see kraft status"
-        elif away := sorted({*row["replica_ids"]}.difference(broker_ids)):
+        elif away := sorted(set(row["replica_ids"]).difference(broker_ids)):
             obstacle = f"is on {brokers_text(away)}, which must be online or drained first: see kraft broker list"
         elif row.get("bytes_in") is None:
             obstacle = "has no count of its traffic: all nodes must run release 0.5.0 or a later one"

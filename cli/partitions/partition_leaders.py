@@ -80,7 +80,13 @@ def transfer_leader(
     invocation = current()
     _check_options(names, leader_id, keep=keep, preferred=preferred, unclean=unclean)
     client = HttpClient.of(invocation)
-    request: Election = {"election": "PREFERRED" if preferred else "UNCLEAN" if unclean else "DESIGNATED"}
+    request: Election
+    if preferred:
+        request = {"election": "PREFERRED"}
+    elif unclean:
+        request = {"election": "UNCLEAN"}
+    else:
+        request = {"election": "DESIGNATED"}
     if leader_id is not None:
         request["leader_id"] = leader_id
     if not names:
@@ -106,7 +112,12 @@ def transfer_leader(
     if not (preferred or unclean):
         _prefer_leaders(client, done, rows, is_wanted=keep)
     if failures:
-        outcome = "got no leader" if unclean else "kept their leaders" if len(failures) > 1 else "kept its leader"
+        if unclean:
+            outcome = "got no leader"
+        elif len(failures) > 1:
+            outcome = "kept their leaders"
+        else:
+            outcome = "kept its leader"
         raise Failure(failures_text(failures, outcome))
 
 
@@ -142,7 +153,8 @@ def _prefer_leaders(
                 f"{name_of(row)} is being reassigned, so its preferred leader is unchanged: retry after the "
                 f"reassignment"
             )
-        leader, before = leaders[key_of(row)], tuple(row["replica_ids"])
+        leader = leaders[key_of(row)]
+        before = tuple(row["replica_ids"])
         moves.append(Move(*key_of(row), before, (leader, *(broker_id for broker_id in before if broker_id != leader))))
     if failures := start_moves(client, moves, None):
         raise Failure(failures_text(failures, "got no new preferred leader"))

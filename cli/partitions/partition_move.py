@@ -171,7 +171,7 @@ def _show_outcome(invocation: Invocation, done: Sequence[MoveRow]) -> None:
 def _note_kept_leaders(rows: Sequence[PartitionData], moves: Sequence[Move], to: Sequence[int]) -> None:
     """Say how to choose a leader, if the operator seems to have meant that by the order of `--to`."""
     if not moves and (len(rows) == 1 or sorted(to) != list(to)):
-        meant = (row for row in rows if {*target_of(row)} == {*to} and target_of(row)[0] != to[0])
+        meant = (row for row in rows if set(target_of(row)) == set(to) and target_of(row)[0] != to[0])
         if row := next(meant, None):
             current().notice(
                 f"The order of --to does not choose the leader. To keep broker {to[0]} as a leader: "
@@ -195,14 +195,14 @@ def plan(
     brokers = list_brokers(client)
     check_brokers(brokers, to, must_serve=True)
     check_brokers(brokers, leaving, must_serve=False)
-    if both := sorted({*to} & {*leaving}):
+    if both := sorted(set(to) & set(leaving)):
         raise Failure(f"{brokers_text(both)} can't be in both --from and --to", ExitCode.USAGE)
     locations = {broker["broker_id"]: location_of(broker["rack"], broker["peer"]["host"]) for broker in brokers}
     candidates = list(to) or [
         broker["broker_id"] for broker in brokers if in_service(broker) and not broker.get("is_drained")
     ]
     partitions = [_placement(row) for row in rows]
-    receivers = {*candidates}.difference(leaving)
+    receivers = set(candidates).difference(leaving)
     crowded = crowded_brokers(client, brokers) & receivers
     if crowded == receivers:
         crowded.clear()  # there is no choice
@@ -216,7 +216,7 @@ def plan(
         everything = [_placement(row) for row in list_partitions(client)]
         return move_away(
             partitions,
-            {*leaving},
+            set(leaving),
             candidates,
             replication_factor=replication_factor,
             locations=locations,
@@ -409,7 +409,7 @@ def _plan(document: Any) -> Plan:
                 raise ValueError(f"entry {number} needs topic, partition and replicas, as in {_EXAMPLE}")
         if (topic, partition) in plan:
             raise ValueError(f"{name} occurs twice")
-        if not replicas or len({*replicas}) < len(replicas):
+        if not replicas or len(set(replicas)) < len(replicas):
             raise ValueError(f"{name} needs at least one replica, and each broker once")
         directories = entry.get("log_dirs") or []
         if not isinstance(directories, list) or any(directory != _ANY_DIRECTORY for directory in directories):

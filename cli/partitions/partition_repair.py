@@ -88,7 +88,7 @@ def repair(*, names: tuple[str, ...], accept_loss: bool, lost_text: str | None) 
     ends latest, and gives up all later records. The partition then takes writes again.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    keys = [*dict.fromkeys(map(parse_partition, names))]
+    keys = list(dict.fromkeys(map(parse_partition, names)))
     lost_ids = () if lost_text is None else parse_broker_ids(lost_text, "--lost")
     client = HttpClient.of(invocation)
     if not names:

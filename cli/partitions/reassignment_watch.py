@@ -82,8 +82,9 @@ class ReassignmentWatch:
         if not waited:
             self._states = dict.fromkeys(self._moves, "moving")
         if self._invocation.format == "ndjson":
-            for key in self._moves if not waited else ():
-                click.echo(json.dumps(self._row(key)))
+            if not waited:
+                for key in self._moves:
+                    click.echo(json.dumps(self._row(key)))
         elif self._invocation.format != "json" and not waited:
             click.echo(f"Moving {count(len(self._moves), 'partition')}: kraft partition list --reassigning")
         elif self._invocation.format != "json" and (moved := self._moved_count()):
@@ -115,7 +116,7 @@ class ReassignmentWatch:
         """Return "moved", "cancelled" or "deleted" for a move that is not in progress, or None if that is uncertain."""
         if row is None:
             return self._once_settled(key, "deleted")
-        if {*row["replica_ids"]} == {*self._moves[key].replicas} and target_of(row) == row["replica_ids"]:
+        if set(row["replica_ids"]) == set(self._moves[key].replicas) and target_of(row) == row["replica_ids"]:
             return "moved"
         return self._once_settled(key, "cancelled")
 

@@ -52,7 +52,8 @@ class Folder:
                 self._uncommitted[producer_id].append((first_offset, end_offset, TransactionEnd.OPEN))
             first_offsets.clear()
 
-        for found in iterate_folder(self._storage, self.log.folder) if self.log.segments else ():
+        batches = iterate_folder(self._storage, self.log.folder) if self.log.segments else ()
+        for found in batches:
             if (batch := found.batch) is None:
                 location = f"{display_path(Path(found.path))} at byte {found.position:,}"
                 is_torn = self.end_offset >= self.log.recovery_point >= 0
@@ -82,7 +83,9 @@ class Folder:
         """
         log = self.log
         from_offset = max(from_offset, self.log.log_start_offset)
-        for found in iterate_folder(self._storage, log.folder, from_offset=from_offset) if log.segments else ():
+        if not log.segments:
+            return
+        for found in iterate_folder(self._storage, log.folder, from_offset=from_offset):
             if (batch := found.batch) is None or batch.is_control or batch.base_offset >= self.end_offset:
                 continue
             try:
@@ -107,7 +110,9 @@ def _outcome_of_marker(batch: RecordBatch) -> TransactionEnd | None:
         marker = read_marker(batch)
     except RefusedError:
         return TransactionEnd.OPEN
-    return None if marker is None else TransactionEnd.COMMITTED if marker.commits else TransactionEnd.ABORTED
+    if marker is None:
+        return None
+    return TransactionEnd.COMMITTED if marker.commits else TransactionEnd.ABORTED
 
 
 class Cursor:

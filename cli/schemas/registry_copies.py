@@ -131,7 +131,9 @@ class RegistryReader:
             for number in numbers:
                 self._add(subject, number, is_deleted=number not in live)
         owners = [subject for subject in subjects if _fault_of_name(subject) is None]
-        settings = [self._settings(subject) for subject in (owners if is_wanted else [GLOBAL, *owners])]
+        if is_wanted is None:
+            owners.insert(0, GLOBAL)
+        settings = [self._settings(subject) for subject in owners]
         waiting = [reference for schema in self._schemas.values() for reference in schema.source.references]
         for reference in waiting:
             version_key = reference.subject, reference.version
@@ -143,8 +145,8 @@ class RegistryReader:
                         raise
                     self._left_out[version_key] = "a schema refers to it, but that registry does not have it"
         return RegistryCopy(
-            schemas=[*self._schemas.values()],
-            versions=[*self._versions.values()],
+            schemas=list(self._schemas.values()),
+            versions=list(self._versions.values()),
             settings=[own for own in settings if own != SubjectSettings(subject=own.subject)],
         )
 
@@ -156,7 +158,8 @@ class RegistryReader:
         """
         copy = self.read(is_wanted)
         subjects = {version.subject for version in copy.versions}
-        for subject in sorted(filter(is_wanted, subjects)) if is_wanted else [GLOBAL, *sorted(subjects)]:
+        owners = sorted(filter(is_wanted, subjects)) if is_wanted else [GLOBAL, *sorted(subjects)]
+        for subject in owners:
             if (mode := self._mode(subject)) not in (None, Mode.READWRITE):
                 self._unapplied_settings.setdefault(subject, []).append(f"the mode {mode}")
         if is_wanted is not None:

@@ -206,7 +206,7 @@ class KraftCommand(click.Command):
         self._argument_advice = argument_advice
         self.allow_extra_args |= argument_advice is not None  # `parse_args` refuses them instead of click
         own = {name for parameter in self.params for name in parameter.opts}
-        self.shared = [option for option in shared_options(formats) if not own & {*option.opts}]
+        self.shared = [option for option in shared_options(formats) if not own & set(option.opts)]
         self.params.extend(self.shared)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

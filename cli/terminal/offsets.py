@@ -60,13 +60,11 @@ def _parse_point(text: str) -> Point:
         return END
     if re.fullmatch(r"[+-]?\d{1,19}", text):
         number = int(text)
-        return (
-            Point("start", number)
-            if text[0] == "+"
-            else Point("end", number)
-            if text[0] == "-"
-            else Point("offset", number)
-        )
+        if text[0] == "+":
+            return Point("start", number)
+        if text[0] == "-":
+            return Point("end", number)
+        return Point("offset", number)
     raise ValueError(f"{text!r} is not an offset: start, end, 47, +2, -3, a range such as 10:20, or @ and a time")
 
 

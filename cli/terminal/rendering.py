@@ -204,5 +204,8 @@ def size(number_bytes: float) -> str:
 def duration(ms: int | None) -> str:
     if ms is None:
         return "-"
-    length_ms, unit = (3_600_000, "h") if ms >= 7_200_000 else (60_000, "min") if ms >= 120_000 else (1000, "s")
-    return f"{round(ms / length_ms, 1):g} {unit}"
+    if ms >= 7_200_000:
+        return f"{round(ms / 3_600_000, 1):g} h"
+    if ms >= 120_000:
+        return f"{round(ms / 60_000, 1):g} min"
+    return f"{round(ms / 1000, 1):g} s"

@@ -40,7 +40,8 @@ class DecodedRecords:
                 if (data := record[part]) is None:
                     continue
                 if data["type"] not in _STORED_TYPES:
-                    decoded[part, index], record[part] = JsonBytes(msgspec.json.encode(data["data"])), None
+                    decoded[part, index] = JsonBytes(msgspec.json.encode(data["data"]))
+                    record[part] = None
                 elif "error" in data and (cause := (part, data.get("schema_id"))) not in self._reported:
                     self._reported.add(cause)
                     location = f"the {part} at offset {record['offset']} of {topic}-{partition}"

@@ -280,7 +280,8 @@ class CsvReader:
         return True
 
     def _take_names(self, names: list[str], width: int, origin: str) -> None:
-        self._names, self._watch = names, HeaderWatch(names)
+        self._names = names
+        self._watch = HeaderWatch(names)
         self._header_width = width
         self._width_max = 0
         key_field = self._options.key_field

@@ -141,7 +141,10 @@ class RunSplitter:
 
     def take(self) -> InputRun:
         """Return the collected records as a run, however few."""
-        parts, self._parts, self._records, self._bytes = self._parts, [], 0, 0
+        parts = self._parts
+        self._parts = []
+        self._records = 0
+        self._bytes = 0
         return InputRun.join(parts)
 
 

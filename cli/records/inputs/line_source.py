@@ -115,7 +115,8 @@ class Splitter:
         if self._delimiter in seen:
             texts = b"".join(self._rest).split(self._delimiter)
             seen = texts.pop()
-            self._rest, self.rest_bytes = [seen], len(seen)
+            self._rest = [seen]
+            self.rest_bytes = len(seen)
         else:
             self.rest_bytes += len(piece)
         overlap = len(self._delimiter) - 1

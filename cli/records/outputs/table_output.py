@@ -137,7 +137,7 @@ class CsvTable:
         if self._has_header:
             return b""
         self._has_header = True
-        columns: list[str | None] = [*RECORD_COLUMNS]
+        columns: list[str | None] = list(RECORD_COLUMNS)
         taken = set(RECORD_COLUMNS)
         for field in self._fields:
             column = field

@@ -22,7 +22,7 @@ def failure_report(producer: Producer, resumption: Resumption, noun: str, descri
     """
     if descriptor is not None and os.isatty(descriptor) and not (producer.doubts or producer.resume_point().later):
         return f"{count(producer.receipts.records, 'record')} acknowledged"  # nobody types the same lines again
-    lines = [*_state_lines(producer, resumption, noun)]
+    lines = list(_state_lines(producer, resumption, noun))
     point = producer.resume_point()
     if point == ResumePoint() and not producer.doubts:
         return "\nkraft: ".join(lines)

@@ -71,7 +71,7 @@ class LaterProducer(Producer):
 
     async def _post(self, _partition: int, lines: InputRun, _following: InputRun | None) -> None:
         call = CALLS.create_schedules(self._options.topic, {"entries": []})
-        call = with_body(call, {"entries": [*map(self._entry_of, lines)]})
+        call = with_body(call, {"entries": list(map(self._entry_of, lines))})
         answer = await ask_once(self._session, call)
         check_receipts(answer["data"], len(lines))
         self.first_due = self.first_due or answer["data"][0]["due"]

@@ -279,7 +279,8 @@ class Producer:
         The request is retried like a write, and raises Failure, because an old number would misplace keys silently.
         """
         topic = self._client.api.using(patient=True).get_topic(self._options.topic)
-        self._partitions_count, self._count_due_s = topic["partitions_count"], time.monotonic() + COUNT_AGE_S
+        self._partitions_count = topic["partitions_count"]
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
 
     def _partition_of(self, line: Line) -> int | None:
         if line.partition is not None and not self._options.by_key:

@@ -154,7 +154,8 @@ def _is_written(client: HttpClient, topic: str, sent: SentBatch) -> bool:
                 if batch.last_offset_delta + 1 != sent.records_count:  # a half has the numbers of its whole batch
                     raise Failure(f"partition {sent.partition} has the batch with another number of records")
                 return True
-            gap_max, gap_start = max(gap_max, batch.base_offset - gap_start), batch.next_offset
+            gap_max = max(gap_max, batch.base_offset - gap_start)
+            gap_start = batch.next_offset
         end = min(end, int(answer.headers["log-end-offset"]))
         if (next_offset := int(answer.headers["stream-next-offset"])) > offset:
             offset = next_offset

@@ -135,8 +135,10 @@ class Resumption:
 
     def __init__(self, start: ResumePoint, noun: str, expected: ExpectedInput | None = None) -> None:
         self._expected = expected
-        self._digest, self._undigested = InputDigest(), InputRun(())
-        """The digest of the input before the present run, and that run with its written records too."""
+        self._digest = InputDigest()
+        """The digest of the input before the present run."""
+        self._undigested = InputRun(())
+        """The present run, with its written records too."""
         self._checked: list[InputRun] = []
         """The first runs from the start on, up to the last record that may be written."""
         self._start = start

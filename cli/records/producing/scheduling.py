@@ -41,7 +41,11 @@ def timing_of(delay_s: float | None, at: dt.datetime | None) -> dict[str, Any]:
     """Return the fields of a request for the values of `--delay` and `--at`."""
     if delay_s is not None and at is not None:
         raise click.UsageError("--delay and --at both say when to write: use one of them.")
-    return {"at": at} if at is not None else {} if delay_s is None else {"delay_s": delay_s}
+    if at is not None:
+        return {"at": at}
+    if delay_s is not None:
+        return {"delay_s": delay_s}
+    return {}
 
 
 def parse_header(text: str) -> tuple[str, bytes | None]:
@@ -91,5 +95,10 @@ def with_distance(due: str) -> str:
     """Return a time from an answer together with its distance from now, such as `2030-01-04T08:00:00Z (in 3 h)`."""
     moment = dt.datetime.fromisoformat(due)
     ahead_ms = round((moment - dt.datetime.now(dt.UTC)).total_seconds()) * 1000
-    distance = f"in {age(ahead_ms)}" if ahead_ms > 0 else f"{age(-ahead_ms)} ago" if ahead_ms else "now"
+    if ahead_ms > 0:
+        distance = f"in {age(ahead_ms)}"
+    elif ahead_ms < 0:
+        distance = f"{age(-ahead_ms)} ago"
+    else:
+        distance = "now"
     return f"{moment:%Y-%m-%dT%H:%M:%SZ} ({distance})"
