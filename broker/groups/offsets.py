@@ -131,15 +131,17 @@ class GroupOffsets:
         has members or never had any. `in_use` has the topics to which members are subscribed, whose offsets do not
         expire. If `in_use` is None, those topics are unknown, and no offset expires.
         """
-        found = []
+        if in_use is None:
+            return []
+        expired = []
         for partition, committed in self:
             if committed.expire_timestamp_ms is not None:
-                is_over = committed.expire_timestamp_ms <= wall_ms
+                expiry_ms = committed.expire_timestamp_ms
+            elif idle_since_ms is not None:
+                expiry_ms = max(committed.commit_timestamp_ms, idle_since_ms) + retention_ms
             else:
-                since_ms = committed.commit_timestamp_ms
-                if idle_since_ms is not None:
-                    since_ms = max(since_ms, idle_since_ms)
-                is_over = since_ms + retention_ms <= wall_ms
-            if is_over and in_use is not None and partition.topic not in in_use:
-                found.append(partition)
-        return found
+                expiry_ms = committed.commit_timestamp_ms + retention_ms
+            is_over = expiry_ms <= wall_ms
+            if is_over and partition.topic not in in_use:
+                expired.append(partition)
+        return expired

@@ -204,8 +204,10 @@ class GroupShard(Shard[GroupCoordinator]):
                 self._carry_out()
                 await asyncio.sleep(0)  # a refused write is no reason for the next line to wait
                 await self.wait_until_written()
-        forget = self.offsets.forget_deleted
-        while self.leads and self.is_loaded and self.execute(lambda *_: forget(FORGETTING_AT_ONCE)):
+        while self.leads and self.is_loaded:
+            has_found_any = self.execute(lambda *_: self.offsets.forget_deleted(FORGETTING_AT_ONCE))
+            if not has_found_any:
+                return
             await self.wait_until_written()
 
     def _cancel_call(self, group_id: str, call: Call[Any], /) -> None:

@@ -146,7 +146,10 @@ class Deliveries:
 
     async def _serve(self, topic_id: UUID) -> None:
         """Deliver a topic's due schedules, or remove those of a deleted topic, or remove the expired receipts."""
-        while self._shard.leads and (present := present_at(self._node)) is not None:
+        while self._shard.leads:
+            present = present_at(self._node)
+            if present is None:
+                break
             topic = self._node.image.topics.get(topic_id)
             timetable = self._core.timetable(topic_id)
             is_deleted = topic is None and topic_id != RECEIPTS
@@ -154,11 +157,14 @@ class Deliveries:
             if is_deleted:
                 timetable.retry_all()
             timetable.begin_retries(present.earliest_ms, ROUND_RECORDS, self._probe_pause_ms)
-            until_ms = TIME_MS_MAX * 2 if is_deleted else present.earliest_ms
+            until_ms = present.earliest_ms
+            if is_deleted:
+                until_ms = TIME_MS_MAX * 2  # all schedules of a deleted topic count as due
             if not timetable.due(until_ms, 1):
                 break
-            if topic is None:
-                await self._remove(topic_id, [entry.digest for entry in timetable.due(until_ms, ROUND_RECORDS)])
+            if topic is None:  # a deleted topic, or the receipts
+                digests = [entry.digest for entry in timetable.due(until_ms, ROUND_RECORDS)]
+                await self._remove(topic_id, digests)
             elif topic.configs.get(MIRROR_SOURCE):
                 timetable.stalls[WHOLE_TOPIC] = (
                     "the topic is a read-only copy: `kraft mirror promote` or the end of `kraft restore` opens it"
@@ -176,7 +182,8 @@ class Deliveries:
 
     async def _remove(self, topic_id: UUID, digests: list[bytes]) -> None:
         self._core.hold(topic_id, digests)
-        await self._write_surely([LogRecord(entry_key(topic_id, digest), None) for digest in digests])
+        tombstones = [LogRecord(entry_key(topic_id, digest), None) for digest in digests]
+        await self._write_surely(tombstones)
         self._shard.release(topic_id, digests)
 
     # ---- rounds

@@ -21,7 +21,7 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.mirrored_offsets import PresentOffset, marks_own_offsets, takes_copy
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
-from broker.groups.share.coordinator import Heartbeat, Result, ShareAnswer, ShareCoordinator
+from broker.groups.share.coordinator import Heartbeat, PlannedReset, Result, ShareAnswer, ShareCoordinator
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_COPIED, NOT_STARTED, SET_HERE, Opened, SharedPartition, ShareState
@@ -274,25 +274,23 @@ class ShareCoordinatorDriver:
         shares = self._groups.shard(group_id).core.shares
         position = self._position(group_id)
         plans = dict(
-            await pace.collect((wanted[0], shares.plan_reset(group_id, *wanted, position)) for wanted in states.items())
+            await pace.collect(
+                (partition, shares.plan_reset(group_id, partition, state, position))
+                for partition, state in states.items()
+            )
         )
 
         old = dict(await pace.collect(_start_offsets(shares.groups.get(group_id), states)))
 
         def reset(core: ShareCoordinator, now: Now) -> None:
-            group = core.groups.get(group_id) if only_forward else None
-            starts = {} if group is None else {partition: state.start_offset for partition, state in group.partitions()}
             if core is not shares:  # another broker has coordinated meanwhile, and may have given out later epochs
                 for partition, state in states.items():
                     plans[partition] = core.plan_reset(group_id, partition, state, self._position(group_id))
-            ahead = plans
-            if group is not None:
-                ahead = {
-                    key: plan
-                    for key, plan in ahead.items()
-                    if (key not in starts or starts[key] < plan.wanted.start_offset) and not is_kept(group, key)
-                }
-            core.reset(group_id, ahead, presets, self._position(group_id), now)
+            chosen = plans
+            group = core.groups.get(group_id)
+            if only_forward and group is not None:
+                chosen = _forward_plans(group, plans, is_kept)
+            core.reset(group_id, chosen, presets, self._position(group_id), now)
 
         series = "only forward" if only_forward else None  # a mirror sends one every second
         await self._change(
@@ -304,14 +302,16 @@ class ShareCoordinatorDriver:
 
     async def delete_topics(self, group_id: str, topic_ids: Collection[UUID], requester: Identity | None) -> None:
         """Delete the group's states in these topics, and have the leaders close those queues."""
-        views = [view for view in self.group(group_id).partitions() if view[0].topic_id in topic_ids]
-        old = dict(_start_offsets(self.group(group_id), (partition for partition, _ in views)))
+        partitions = [
+            partition for partition, _ in self.group(group_id).partitions() if partition.topic_id in topic_ids
+        ]
+        old = dict(_start_offsets(self.group(group_id), partitions))
         await self._change(
             group_id,
             lambda core, now: core.delete_topics(group_id, topic_ids, now),
             lambda code: self._groups.audit.delete_offsets(code, group_id, old.keys(), old, requester),
         )
-        await self._drop(group_id, [partition for partition, _ in views])
+        await self._drop(group_id, partitions)
 
     async def delete(self, group_id: str, requester: Identity | None) -> None:
         partitions = [partition for partition, _ in self.group(group_id).partitions()]
@@ -470,13 +470,31 @@ async def _note_progress(group: ShareGroup, views: list[PartitionView], pace: Pa
     group.held_up_counts = +held_up_counts
 
 
+def _forward_plans(
+    group: ShareGroup,
+    plans: Mapping[SharedPartition, PlannedReset],
+    is_kept: Callable[[ShareGroup, SharedPartition], bool],
+) -> dict[SharedPartition, PlannedReset]:
+    """Return the plans whose start offset the group has not reached yet (M4), except where `is_kept` returns True."""
+    starts = {partition: state.start_offset for partition, state in group.partitions()}
+    forward = {}
+    for partition, plan in plans.items():
+        is_reached = partition in starts and starts[partition] >= plan.wanted.start_offset
+        if is_reached or is_kept(group, partition):
+            continue
+        forward[partition] = plan
+    return forward
+
+
 async def _follow_topics(shard: GroupShard, group: ShareGroup, pace: Pace) -> None:
     """Update the group for deleted topics and new partitions, in steps. A refused write is left to the next round."""
     has_more = True
     log = shard.replica.log
     while has_more and shard.leads:
         position = log.log_end_offset
-        has_more = shard.execute(lambda core, _: core.shares.follow_topics(group)) and log.log_end_offset > position
+        is_unfinished = shard.execute(lambda core, _: core.shares.follow_topics(group))
+        has_written = log.log_end_offset > position
+        has_more = is_unfinished and has_written
         await pace.pause_if_due()
 
 

@@ -236,8 +236,10 @@ class TransactionCoordinator:
             elif known.state in ENDING:
                 self.decided.append(known)
             else:
-                left_ms = max(lifetime_ms - (now.wall_ms - known.update_ms), LOADED_LIFETIME_MS_MIN)
-                self._set(Timer.EXPIRY, name, min(left_ms, lifetime_ms), now)
+                idle_ms = now.wall_ms - known.update_ms
+                left_ms = max(lifetime_ms - idle_ms, LOADED_LIFETIME_MS_MIN)
+                left_ms = min(left_ms, lifetime_ms)
+                self._set(Timer.EXPIRY, name, left_ms, now)
 
     def _is_appending(self, name: str) -> bool:
         """Whether a write of this id is not in the log yet. The log may still refuse it, so the id's requests wait."""
@@ -310,7 +312,8 @@ class TransactionCoordinator:
     def expire(self, now: Now) -> None:
         """Handle up to `DUE_AT_ONCE` deadlines that have passed. The driver calls again if there are more."""
         for _ in range(DUE_AT_ONCE):
-            if (due := self.effects.deadlines.pop_due(now.monotonic_ms)) is None:
+            due = self.effects.deadlines.pop_due(now.monotonic_ms)
+            if due is None:
                 return
             timer, name = due
             if timer is Timer.WAITING:
@@ -323,13 +326,16 @@ class TransactionCoordinator:
 
         The timer is set again first, so that the write is repeated if the log refuses it. `_enter` clears the timer.
         """
-        self._set(timer, name, EXPIRY_RETRY_MS if timer is Timer.EXPIRY else RETRY_MS, now)
+        retry_ms = EXPIRY_RETRY_MS if timer is Timer.EXPIRY else RETRY_MS
+        self._set(timer, name, retry_ms, now)
         if self._is_appending(name):
             return
         known = self.transactions[name]
         if timer is Timer.COMPLETION:
             completed = transitions.complete(known)
-            self._write(transitions.retire(completed) if name in self._retiring else completed, now)
+            if name in self._retiring:
+                completed = transitions.retire(completed)
+            self._write(completed, now)
         elif timer is Timer.EXPIRY:
             self._write(replace(known, state=State.DEAD), now)
         else:
