@@ -25,14 +25,16 @@ class TornLogs:
 
     def choose(self, image: Image) -> list[tuple[UUID, int]]:
         """Return the partitions that will be truncated. The caller must report a log loss for each of them."""
-        self._chosen = {key: at for key, at in self._directories.torn_logs().items() if self._is_sole(image, key)}
+        hole_offsets = self._directories.torn_logs()
+        self._chosen = {key: offset for key, offset in hole_offsets.items() if self._is_sole(image, key)}
         return list(self._chosen)
 
     def truncate(self, image: Image) -> None:
         """Truncate the chosen logs, after their losses are committed. A log whose end can't be kept stays damaged."""
         chosen, self._chosen = self._chosen, {}
         for key, offset in chosen.items():
-            if (log := self._directories.existing_log(key)) is None or not self._is_sole(image, key):
+            log = self._directories.existing_log(key)
+            if log is None or not self._is_sole(image, key):
                 continue
             destination = self._directories.set_aside_folder("hole")
             try:

@@ -6,6 +6,7 @@ that the cluster has deleted go away, because any crash soon after a deletion le
 """
 
 from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple
 from uuid import UUID
 
 from broker.clock import Clock
@@ -18,6 +19,15 @@ from metadata.image import Image, Partition
 Key = tuple[UUID, int]
 
 
+class _Verdict(NamedTuple):
+    """What is to become of a run."""
+
+    directory: LogDirectory
+    topic_name: str
+    is_kept: bool
+    """Whether the run is to be set aside. Otherwise it is to be deleted."""
+
+
 class UnplacedRecords:
     """The unplaced records of all log directories of this broker. Use it on the node's loop."""
 
@@ -26,8 +36,8 @@ class UnplacedRecords:
         self._clock = clock
         self._on_set_aside = on_set_aside
         self._unjudged: dict[UnplacedRun, LogDirectory] = {}
-        self._due: dict[UnplacedRun, tuple[LogDirectory, str | None]] = {}
-        """The judged runs, each with the name of its topic, or with None if it is to be deleted."""
+        self._due: dict[UnplacedRun, _Verdict] = {}
+        """The judged runs that are not set aside or deleted yet."""
 
     def partitions(self) -> list[Key]:
         """Return the partitions that have records which are not judged yet."""
@@ -41,7 +51,8 @@ class UnplacedRecords:
         lacking = {key for directory in directories if directory.redo.replayed.damage for key in directory.missing_logs}
         for directory in directories:
             for run in list_runs(directory.storage, directory.path):
-                if run.key in homes and is_in_log(directory.storage, run, log := homes[run.key].logs[run.key]):
+                log = homes[run.key].logs[run.key] if run.key in homes else None
+                if log is not None and is_in_log(directory.storage, run, log):
                     log.sync_redone()  # after a kill, the log may have the records only in the page cache
                     delete_run(directory.storage, run)
                 else:
@@ -62,9 +73,9 @@ class UnplacedRecords:
         """
         for run, directory in self._unjudged.items():
             topic = image.topics.get(run.name.topic_id)
-            stays = directory in doubted or not self._was_removed(image.partition(*run.key))
+            is_kept = directory in doubted or not self._was_removed(image.partition(*run.key))
             topic_name = run.name.topic_name if topic is None else topic.name
-            self._due[run] = directory, topic_name if stays else None
+            self._due[run] = _Verdict(directory, topic_name, is_kept=is_kept)
         self._unjudged = {}
         self.finish()
 
@@ -77,14 +88,15 @@ class UnplacedRecords:
 
     def finish(self) -> None:
         """Move or delete the judged runs. Call it now and then, because a full disk may refuse that at first."""
-        for run, (directory, topic_name) in list(self._due.items()):
+        for run, verdict in list(self._due.items()):
+            directory = verdict.directory
             if directory.is_offline:
                 continue
             try:
-                if topic_name is None:
-                    delete_run(directory.storage, run)
+                if verdict.is_kept:
+                    self._set_aside(directory, run, verdict.topic_name)
                 else:
-                    self._set_aside(directory, run, topic_name)
+                    delete_run(directory.storage, run)
             except OSError as error:
                 if directory.may_retry_after(error):
                     continue
