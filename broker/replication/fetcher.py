@@ -363,12 +363,16 @@ class LeaderFetcher:
             log = followed.replica.log
             offset = followed.core.log_start_offset(step, log)
             is_new = offset > max(log.log_start_offset, followed.storing_start_offset)
-            if is_new and self._followed.get(followed.key) is followed:
-                followed.storing_start_offset = offset
-                try:
-                    log.begin_trim(offset, partial(self._on_trim_ended, followed, offset))
-                except (RefusedError, OSError) as error:
-                    self._on_trim_ended(followed, offset, error)
+            if not is_new:
+                continue
+            is_still_followed = self._followed.get(followed.key) is followed
+            if not is_still_followed:
+                continue
+            followed.storing_start_offset = offset
+            try:
+                log.begin_trim(offset, partial(self._on_trim_ended, followed, offset))
+            except (RefusedError, OSError) as error:
+                self._on_trim_ended(followed, offset, error)
 
     def _on_trim_ended(self, followed: FollowedPartition, offset: int, error: Exception | None) -> None:
         if followed.storing_start_offset == offset:
@@ -456,7 +460,8 @@ class LeaderFetcher:
                 self._partitions.due[key] = None
             case StartAt(offset):
                 self._log.info("log truncated fully", log=log.name, offset=offset, log_end=log.log_end_offset)
-                followed.replica.skip_to_leaders_start(offset, has_agreed=followed.core.leader_high_watermark >= 0)
+                has_agreed = followed.core.leader_high_watermark >= 0
+                followed.replica.skip_to_leaders_start(offset, has_agreed=has_agreed)
                 self._partitions.due[key] = None
             case BackOff(delay_ms, error_code):
                 self._log.info("retrying fetch", log=log.name, error=_name(error_code), delay_ms=delay_ms)

@@ -202,7 +202,8 @@ class PartitionFollower:
         offset = truncation_point(log, diverging)
         if not 0 <= offset < log.log_end_offset:
             return self._back_off(ErrorCode.NONE)
-        return TruncateTo(offset, max(0, log.high_watermark - offset), leader_start_offset)
+        committed_lost = max(0, log.high_watermark - offset)
+        return TruncateTo(offset, committed_lost, leader_start_offset)
 
     def _restart_or_back_off(self, answer: FetchAnswer, log: ReplicaLog) -> Step:
         """Decide what to do after OFFSET_OUT_OF_RANGE: restart the log at the leader's log start, or back off.
@@ -213,8 +214,9 @@ class PartitionFollower:
         """
         leader_start = answer.log_start_offset
         is_empty = log.log_start_offset == log.log_end_offset
-        is_outlived = leader_start > log.log_end_offset or (leader_start == log.log_end_offset and not is_empty)
-        if is_outlived or (is_empty and 0 <= leader_start < log.log_end_offset):
+        is_outlived = not is_empty and leader_start >= log.log_end_offset
+        is_misplaced = is_empty and leader_start >= 0 and leader_start != log.log_end_offset
+        if is_outlived or is_misplaced:
             return StartAt(leader_start)
         return self._back_off(ErrorCode.OFFSET_OUT_OF_RANGE)
 

@@ -14,12 +14,20 @@ def lacks_records_after_truncation(log: PartitionLog, offset: int, *, leader_sta
 
     `leader_start_offset` is the start of the leader's log, or -1 if it is not known.
     """
-    if offset < log.basis.end_offset:
+    truncates_basis = offset < log.basis.end_offset
+    if truncates_basis:
         return True
-    if any(gap.offset < offset < gap.next_offset for gap in log.gaps):
+    is_within_gap = any(gap.offset < offset < gap.next_offset for gap in log.gaps)
+    if is_within_gap:
         return True  # the whole gap would go, and the log would no longer know that it lacks the first batches (S3)
-    if offset >= log.high_watermark or not 0 <= leader_start_offset < log.next_start_offset:
+    truncates_committed = offset < log.high_watermark
+    if not truncates_committed:
+        return False
+    leader_starts_earlier = 0 <= leader_start_offset < log.next_start_offset
+    if not leader_starts_earlier:
         return False
     # Each replica applies retention by itself, so a later start alone is normal and no reason to copy a large log.
     # But if the truncation takes most of the log, the records that made retention delete the older ones are gone.
-    return offset - log.next_start_offset <= log.log_end_offset - offset
+    kept_count = offset - log.next_start_offset
+    truncated_count = log.log_end_offset - offset
+    return kept_count <= truncated_count

@@ -110,8 +110,9 @@ class LogComparisons:
 
         Also return the leader's last answer.
         """
-        log = wanted[0].log
-        leader_id = wanted[1].leader
+        replica, state = wanted
+        log = replica.log
+        leader_id = state.leader
         common_end = low = log.log_start_offset
         high = log.log_end_offset
         # The search begins with the last batch, so a log that has not diverged needs only one question.
@@ -134,10 +135,12 @@ def _truncate_to_common(replica: Replica, common_end_offset: int, leader: Leader
     """Remove all records from the replica's log that may differ from those of the leader."""
     log = replica.log
     # If the logs share no batch, the leader's records before this log's start may be of another history too.
-    starts_too_late = log.log_start_offset <= common_end_offset <= log.next_start_offset > leader.log_start_offset
+    shares_no_batch = log.log_start_offset <= common_end_offset <= log.next_start_offset
+    starts_too_late = shares_no_batch and log.next_start_offset > leader.log_start_offset
     # The leader's basis counts too. The leader may have removed a key together with its tombstone since this log was
     # backed up, or it may have been elected while it was still copying a compacted log.
-    if starts_too_late or common_end_offset < max(log.basis.end_offset, leader.basis_end_offset):
+    differs_within_basis = common_end_offset < max(log.basis.end_offset, leader.basis_end_offset)
+    if starts_too_late or differs_within_basis:
         replica.copy_again()
     elif common_end_offset < log.log_end_offset:
         replica.truncate_to(common_end_offset, may_be_committed=True, leader_start_offset=leader.log_start_offset)

@@ -421,8 +421,12 @@ class ReplicaRole:
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         log = self.log
         now_ms = self._context.clock.wall_ms()
-        is_doubted = self.doubtful_epoch > (log.leader_epochs.epoch_for(max(offset, log.log_start_offset)) or 0)
-        if not (may_be_committed or is_doubted) and offset >= log.high_watermark:
+        first_removed_offset = max(offset, log.log_start_offset)
+        first_removed_epoch = log.leader_epochs.epoch_for(first_removed_offset) or 0
+        is_doubted = first_removed_epoch < self.doubtful_epoch
+        is_committed = offset < log.high_watermark
+        must_set_aside = is_committed or may_be_committed or is_doubted
+        if not must_set_aside:
             log.truncate_to(offset, destination=tail_folder(now_ms))
             return
         end_offset = log.log_end_offset
@@ -444,9 +448,11 @@ class ReplicaRole:
             raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.name} must be copied from its leader again")
         self.fail_writers()
         end_offset = log.log_end_offset
-        folder = permanent_folder("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
+        has_records = log.log_start_offset < end_offset
+        folder = permanent_folder("cut", self._context.clock.wall_ms()) if has_records else None
         # If the leader's log starts later, the first fetch moves this log's start there.
-        if log.truncate_fully_and_start_at(0, destination=folder) is not None:
+        kept_in = log.truncate_fully_and_start_at(0, destination=folder)
+        if kept_in is not None:
             logger().error("log set aside, to be copied again", log=self.name, end_offset=end_offset, place=folder)
             self._context.on_set_aside()
         self.must_be_copied = False
@@ -468,9 +474,12 @@ class ReplicaRole:
         records at their offsets, and the leader no longer has the epochs that would show that. The log is then set
         aside (S21), unless it `has_agreed` with this leader's log at an earlier fetch.
         """
-        is_before_loss = NO_EPOCH < last_record_epoch(self.log) < max(self.loss_epoch, self.doubtful_epoch)
-        if self.log.config.is_tiered and is_before_loss and not has_agreed:
-            self.start_at_uploaded_end(offset, start_offset=self.store.uploaded(self.log).start_offset)
+        log = self.log
+        epoch_after_loss = max(self.loss_epoch, self.doubtful_epoch)
+        is_before_loss = NO_EPOCH < last_record_epoch(log) < epoch_after_loss
+        may_differ_from_store = log.config.is_tiered and is_before_loss and not has_agreed
+        if may_differ_from_store:
+            self.start_at_uploaded_end(offset, start_offset=self.store.uploaded(log).start_offset)
         else:
             self.truncate_fully_and_start_at(offset)
 
@@ -482,9 +491,11 @@ class ReplicaRole:
         """
         self.abandon()
         log = self.log
-        end_offset = self.log.log_end_offset
-        folder = permanent_folder("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
-        if log.truncate_fully_and_start_at(offset, destination=folder) is not None:
+        end_offset = log.log_end_offset
+        has_retained_records = end_offset > start_offset
+        folder = permanent_folder("cut", self._context.clock.wall_ms()) if has_retained_records else None
+        kept_in = log.truncate_fully_and_start_at(offset, destination=folder)
+        if kept_in is not None:
             logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=folder)
             self._context.on_set_aside()
 

@@ -148,9 +148,14 @@ def continues(log: PartitionLog, end: CopyEnd) -> bool:
     # A batch that compaction has changed or removed proves nothing. For a compacted log the answer may then be False,
     # because such a log is only copied again. For a tiered log that was compacted earlier it must not be, because that
     # log would be set aside.
-    if end.crc != UNKNOWN_CRC and (log.config.compacts or (batch is not None and is_as_written(batch))):
-        return batch is not None and is_same_batch(batch, end)
-    return batch is None or batch.partition_leader_epoch == end.leader_epoch
+    has_crc = end.crc != UNKNOWN_CRC
+    needs_same_batch = has_crc and log.config.compacts
+    if batch is None:
+        return not needs_same_batch
+    compares_crc = needs_same_batch or (has_crc and is_as_written(batch))
+    if compares_crc:
+        return is_same_batch(batch, end)
+    return batch.partition_leader_epoch == end.leader_epoch
 
 
 def is_overruled(log: PartitionLog, remote: RemoteState) -> bool:
@@ -158,4 +163,6 @@ def is_overruled(log: PartitionLog, remote: RemoteState) -> bool:
 
     A log that damage has stopped is never overruled.
     """
-    return log.config.is_tiered and log.stopped_from is None and not continues(log, uploaded_end(remote, log))
+    if not log.config.is_tiered or log.stopped_from is not None:
+        return False
+    return not continues(log, uploaded_end(remote, log))
