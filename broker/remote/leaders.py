@@ -7,7 +7,7 @@ store is down.
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from archive.lost_index import LOST_FILE
 from archive.store import StoreError
@@ -38,6 +38,14 @@ RETRY_MAX_S: Final = 8.0
 FAILURES_REPORTED: Final = 2
 """How many attempts in a row must fail before the failure is reported."""
 TAILS_POLL_S: Final = 0.05
+
+
+class _Freeable(NamedTuple):
+    """The result of the check that precedes the freeing of a partition's disk."""
+
+    offset: int
+    """The offset below which records may leave the disk."""
+    failure: str | None = None
 
 
 class Leaders:
@@ -277,16 +285,22 @@ class Leaders:
         committing = []
         for led in list(self.partitions.values()):
             await pace.pause_if_due()
-            if not led.is_current or (state := context.image.partition(*led.replica.key)) is None:
+            if not led.is_current:
                 continue
-            unseen = set(state.replicas) - with_same_store
-            if led.uploaded.has_records and led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL:
-                blind |= unseen
+            state = context.image.partition(*led.replica.key)
+            if state is None:
+                continue
+            blind_replicas = set(state.replicas) - with_same_store
+            has_local_limit = led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL
+            if led.uploaded.has_records and has_local_limit:
+                blind |= blind_replicas
             with suppress(RefusedError, OSError):  # the disk reports its own failures
+                now_ms = context.node.clock_check.deletion_ms()
+                may_free = self._ownership.is_owner and not blind_replicas and not needs_fresh_copy(led, led.uploaded)
                 change = starts.next_start(
                     led,
-                    context.node.clock_check.deletion_ms(),
-                    may_free=self._ownership.is_owner and not unseen and not needs_fresh_copy(led, led.uploaded),
+                    now_ms,
+                    may_free=may_free,
                     is_retention_due=is_full or led in unchecked,
                     is_full=is_full,
                 )
@@ -309,7 +323,9 @@ class Leaders:
             await pace.pause_if_due()
         if not due:
             self._freeing_failure = None
-        elif self._ownership.is_owner and (self._freeing is None or self._freeing.done()):
+            return
+        is_freeing = self._freeing is not None and not self._freeing.done()
+        if self._ownership.is_owner and not is_freeing:
             self._freeing = self._tasks.start(self._free_disks(due), "freeing of disks")
 
     async def _free_disks(self, due: list[LedPartition]) -> None:
@@ -319,32 +335,44 @@ class Leaders:
         still owns the store (R1). This runs as a separate task, so that it can wait for a slow store while trims and
         retention go on.
         """
-
-        async def check(led: LedPartition) -> tuple[int, str | None]:
-            async with slots:
-                if not (led.is_current and self._ownership.is_owner):
-                    return 0, None
-                try:
-                    return await self._repairs.freeable_offset(led, starts.deletable_offset(led, may_free=True)), None
-                except StoreError as error:
-                    return 0, f"the disk of {led.log.name} is not freed: {error}"
-
         slots = asyncio.Semaphore(UPLOADS_AT_ONCE)
         pace = Pace()
-        checked = await gather(map(check, due))
-        failure = next((failure for _, failure in checked if failure is not None), None)
-        self._freeing_failures_count = self._freeing_failures_count + 1 if failure else 0
-        self._freeing_failure = failure if self._freeing_failures_count >= FAILURES_REPORTED else None
-        offsets = {led: offset for led, (offset, _) in zip(due, checked, strict=True)}
-        if all(offset <= led.log.log_start_offset for led, offset in offsets.items()):
+        checked = await gather(self._check_freeable(led, slots) for led in due)
+        self._note_freeing_failures(checked)
+        offsets = {led: freeable.offset for led, freeable in zip(due, checked, strict=True)}
+        frees_records = any(offset > led.log.log_start_offset for led, offset in offsets.items())
+        if not frees_records:
             return
-        if not await self._ownership.confirm():
+        is_still_owner = await self._ownership.confirm()
+        if not is_still_owner:
             return
         for led, offset in offsets.items():
             if led.is_current:
                 with suppress(RefusedError, OSError):
                     starts.follow_image(led, freeable_offset=offset)
             await pace.pause_if_due()
+
+    async def _check_freeable(self, led: LedPartition, slots: asyncio.Semaphore) -> _Freeable:
+        """Check that the store has the objects of the records that are due to leave this partition's disk."""
+        async with slots:
+            if not led.is_current or not self._ownership.is_owner:
+                return _Freeable(offset=0)
+            deletable_offset = starts.deletable_offset(led, may_free=True)
+            try:
+                offset = await self._repairs.freeable_offset(led, deletable_offset)
+            except StoreError as error:
+                return _Freeable(offset=0, failure=f"the disk of {led.log.name} is not freed: {error}")
+            return _Freeable(offset)
+
+    def _note_freeing_failures(self, checked: list[_Freeable]) -> None:
+        """Have `troubles` report the first failure of these checks, if enough attempts in a row have failed."""
+        failure = next((freeable.failure for freeable in checked if freeable.failure is not None), None)
+        if failure is None:
+            self._freeing_failures_count = 0
+        else:
+            self._freeing_failures_count += 1
+        is_reported = self._freeing_failures_count >= FAILURES_REPORTED
+        self._freeing_failure = failure if is_reported else None
 
     # ---- for operators
 

@@ -24,6 +24,13 @@ class TieredLoss(NamedTuple):
     check_again_s: float
 
 
+class OldestObject(NamedTuple):
+    """The first object of a manifest."""
+
+    manifest: str
+    entry: Entry
+
+
 @dataclass(slots=True, eq=False)
 class LedPartition:
     context: RemoteContext
@@ -36,7 +43,7 @@ class LedPartition:
     """Whether the uploaded objects are due for a check of retention. The log on the disk is checked separately."""
     untimed_object: str | None = None
     """The name of the last object that retention has kept because it may have untimed batches (E2)."""
-    oldest: tuple[str, Entry] | None = None
+    oldest: OldestObject | None = None
     """The name of the latest manifest, and the entry of its first object.
 
     With it, a check of retention needs no request to the store until that object expires.

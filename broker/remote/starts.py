@@ -24,27 +24,16 @@ def next_start(
     """
     log = led.log
     uploaded = led.uploaded
-    start_offset = uploaded.start_offset
-    local_offset = 0
-    newest_ms = -1
-    if not log.config.is_tiered:
-        start_offset = log.log_start_offset if uploaded.has_records else start_offset
-    elif is_retention_due and earliest_offset(log, uploaded) >= log.log_start_offset:
-        retention = log.unless_suspended(log.config.total_retention)
-        end_offset = log.high_watermark
-        retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
-        start_offset = retained if retained > log.log_start_offset else start_offset
-    # S32: a topic can't be compacted any more once some of its records are only in the store.
-    if log.config.is_tiered and uploaded.has_records and may_free and (is_full or not log.lacks_compaction):
-        retention = log.config.local_retention
-        end_offset = uploaded.end_offset
-        retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
-        if max(uploaded.local_start_offset, uploaded.start_offset) < retained <= end_offset:
-            is_known = freed_newest_ms(log, uploaded) is not None
-            local_offset = retained
-            newest_ms = newest_ms_below(log, retained) if is_known else UNKNOWN_NEWEST_MS
-    if start_offset <= uploaded.start_offset and not local_offset:
+    start_offset = _partition_start(led, now_ms, is_retention_due=is_retention_due, is_full=is_full)
+    local_offset = _new_local_start(led, now_ms, is_full=is_full) if may_free else 0
+    moves_partition_start = start_offset > uploaded.start_offset
+    moves_local_start = local_offset != 0
+    if not moves_partition_start and not moves_local_start:
         return None
+    newest_ms = -1
+    if moves_local_start:
+        is_known = freed_newest_ms(log, uploaded) is not None
+        newest_ms = newest_ms_below(log, local_offset) if is_known else UNKNOWN_NEWEST_MS
     return NewStart(
         topic_id=log.topic_id,
         partition=log.partition,
@@ -53,6 +42,38 @@ def next_start(
         local_start_offset=local_offset,
         freed_newest_ms=newest_ms,
     )
+
+
+def _partition_start(led: LedPartition, now_ms: int, *, is_retention_due: bool, is_full: bool) -> int:
+    """Return the offset at which the partition should start. That is its committed start if nothing has expired."""
+    log = led.log
+    uploaded = led.uploaded
+    if not log.config.is_tiered:
+        return log.log_start_offset if uploaded.has_records else uploaded.start_offset
+    if not is_retention_due:
+        return uploaded.start_offset
+    is_oldest_on_disk = earliest_offset(log, uploaded) >= log.log_start_offset
+    if not is_oldest_on_disk:
+        return uploaded.start_offset
+    retention = log.unless_suspended(log.config.total_retention)
+    offset = retained_offset(log, retention, now_ms, upper_offset=log.high_watermark, is_full=is_full)
+    has_expired_records = offset > log.log_start_offset
+    return offset if has_expired_records else uploaded.start_offset
+
+
+def _new_local_start(led: LedPartition, now_ms: int, *, is_full: bool) -> int:
+    """Return the offset to which local retention moves the start of the log on the disk, or 0 if that start stays."""
+    log = led.log
+    uploaded = led.uploaded
+    if not log.config.is_tiered or not uploaded.has_records:
+        return 0
+    # S32: a topic can't be compacted any more once some of its records are only in the store.
+    if not is_full and log.lacks_compaction:
+        return 0
+    offset = retained_offset(log, log.config.local_retention, now_ms, upper_offset=uploaded.end_offset, is_full=is_full)
+    is_new = offset > max(uploaded.local_start_offset, uploaded.start_offset)
+    is_uploaded = offset <= uploaded.end_offset
+    return offset if is_new and is_uploaded else 0
 
 
 def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
@@ -64,7 +85,9 @@ def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
     uploaded = led.uploaded
     if not log.config.is_tiered:
         return log.log_start_offset
-    return min(max(uploaded.start_offset, uploaded.local_start_offset if may_free else 0), log.high_watermark)
+    local_offset = uploaded.local_start_offset if may_free else 0
+    committed_offset = max(uploaded.start_offset, local_offset)
+    return min(committed_offset, log.high_watermark)
 
 
 def follow_image(led: LedPartition, *, freeable_offset: int = 0) -> None:

@@ -49,6 +49,8 @@ SMALL_STORE_REQUESTS: Final = 32
 """A store that this many requests can list is listed whole by every sweep."""
 LISTING_PERIOD_S: Final = 20 * 3600.0
 """The longest time until a partition is listed again. The rest of a day is left for a sweep that is late."""
+URGENT_S: Final = -1.0
+"""The due time of a listing that must not wait. It is negative, unlike any time of the loop's clock."""
 BARRIER_TIMEOUT_S: Final = 5.0
 
 
@@ -72,6 +74,11 @@ class Listing(NamedTuple):
     """A hash of the partition's files and checkpoints. While it stays the same, no manifest needs to be read."""
     foreign_count: int = 0
     lacks_files: bool = False
+
+
+class _DueListing(NamedTuple):
+    due_s: float
+    key: Key
 
 
 class Sweep:
@@ -102,22 +109,29 @@ class Sweep:
         self._is_complete = True
 
     async def run(self) -> Swept:
-        earlier = [number for number in await checkpoint_numbers(self._store) if number < self._checkpoint.number]
-        kept = [self._checkpoint, *[await read_checkpoint(self._store, number) for number in earlier[-1:]]]
+        stored_numbers = await checkpoint_numbers(self._store)
+        earlier_numbers = [number for number in stored_numbers if number < self._checkpoint.number]
+        retired_numbers = earlier_numbers[:-1]
+        kept = [self._checkpoint]
+        if earlier_numbers:
+            previous = await read_checkpoint(self._store, earlier_numbers[-1])
+            kept.append(previous)
         for checkpoint in kept:
             await self._note(checkpoint, self._kept)
         keys = await self._partitions()
         for key in self._listings.keys() - keys:
             del self._listings[key]
-        self._retired_count = len(earlier[:-1])
-        await self._store.delete(await unneeded_schedule_files(self._store, kept, self._checkpoint.number))
-        for numbers in runs(earlier[:-1], RETIRED_AT_ONCE):
+        self._retired_count = len(retired_numbers)
+        schedule_files = await unneeded_schedule_files(self._store, kept, self._checkpoint.number)
+        await self._store.delete(schedule_files)
+        for numbers in runs(retired_numbers, RETIRED_AT_ONCE):
             await self._retire(numbers, keys)
         has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)
         await self._list_due(keys, lists_all=not has_topics)
         lacking = [key for key, listing in self._listings.items() if listing.lacks_files]
         foreign_count = sum(listing.foreign_count for listing in self._listings.values())
-        return Swept(self._deleted_count, foreign_count, self._is_complete and not has_topics, lacking)
+        is_last = self._is_complete and not has_topics
+        return Swept(deleted_count=self._deleted_count, foreign_count=foreign_count, is_last=is_last, lacking=lacking)
 
     async def _note(self, checkpoint: Checkpoint, copies: defaultdict[Key, set[tuple[str, int]]]) -> None:
         pace = Pace()
@@ -135,7 +149,8 @@ class Sweep:
 
         The store is asked for a topic's partitions if the image can't tell, or if no earlier sweep has seen the topic.
         """
-        keys = {*self._kept, *(key for key in self._listings if self._has_remote_storage(key[0]))}
+        keys = set(self._kept)
+        keys.update((topic_id, index) for topic_id, index in self._listings if self._has_remote_storage(topic_id))
         seen_ids = {topic_id for topic_id, _ in self._listings}
 
         async def add_partitions(topic_id: UUID) -> None:
@@ -145,13 +160,15 @@ class Sweep:
                 names = await self._store.folders(topic_prefix(topic_id))
                 keys.update((topic_id, int(name)) for name in names if name.isascii() and name.isdigit())
 
-        topic_ids = filter(None, map(parse_topic_folder, await self._store.folders(TOPICS_PREFIX)))
+        folders = await self._store.folders(TOPICS_PREFIX)
+        topic_ids = filter(None, map(parse_topic_folder, folders))
         for some in runs(topic_ids, PARTITIONS_AT_ONCE):
             await gather(map(add_partitions, some))
         return keys
 
     def _has_remote_storage(self, topic_id: UUID) -> bool:
-        return (topic := self._image.topics.get(topic_id)) is not None and has_remote_storage(topic.configs)
+        topic = self._image.topics.get(topic_id)
+        return topic is not None and has_remote_storage(topic.configs)
 
     def _requests_to_list(self, key: Key) -> int:
         """Estimate how many requests a listing takes. Before the first listing, each manifest counts as one file."""
@@ -163,10 +180,12 @@ class Sweep:
         """Delete the files that only these retired checkpoints name, and then the checkpoints."""
         for number in numbers:
             with suppress(*LOST_FILE):
-                await self._note(await read_checkpoint(self._store, number), self._retired)
+                checkpoint = await read_checkpoint(self._store, number)
+                await self._note(checkpoint, self._retired)
         deleted_ids = self._topic_ids - self._image.topics.keys()
-        changed = [key for key, copies in self._retired.items() if not copies <= self._kept.get(key, set())]
-        for some in runs(sorted({*changed, *(key for key in keys if key[0] in deleted_ids)}), PARTITIONS_AT_ONCE):
+        deleted = {(topic_id, index) for topic_id, index in keys if topic_id in deleted_ids}
+        changed = {key for key, copies in self._retired.items() if not copies.issubset(self._kept.get(key, ()))}
+        for some in runs(sorted(changed | deleted), PARTITIONS_AT_ONCE):
             await gather(map(self._retire_partition, some))
         self._retired.clear()
         # The checkpoints go last, because they are the evidence for which files of other quorums were dropped (R3).
@@ -175,7 +194,10 @@ class Sweep:
     async def _retire_partition(self, key: Key) -> None:
         if key in self._listed and not self._listings[key].foreign_count:
             return  # it has only needed files left
-        if key in self._kept and self._has_remote_storage(key[0]) and self._requests_to_list(key) > self._retired_count:
+        topic_id, _ = key
+        is_in_use = key in self._kept and self._has_remote_storage(topic_id)
+        is_listing_costlier = self._requests_to_list(key) > self._retired_count
+        if is_in_use and is_listing_costlier:
             with suppress(*LOST_FILE):  # the listing finds out what is lost
                 await self._delete_by_name(key)
                 return
@@ -187,20 +209,27 @@ class Sweep:
         So even the first sweep of a controller, which finds that all are due, does not delay the next deletions.
         """
         lists_all = lists_all or sum(map(self._requests_to_list, keys)) <= SMALL_STORE_REQUESTS
-
-        def due_s(key: Key) -> float:
-            listing = self._listings.get(key, Listing(files_count=1))
-            is_left_over = not self._has_remote_storage(key[0]) and listing.files_count > listing.foreign_count
-            return -1.0 if is_left_over or listing.lacks_files else listing.next_s
-
         now_s = self._context.now_s
-        due_times = await Pace().collect((due_s(key), key) for key in keys - self._listed)
-        due = sorted(due_time for due_time in due_times if lists_all or due_time[0] <= now_s)
+        unlisted = await Pace().collect(_DueListing(self._listing_due_s(key), key) for key in keys - self._listed)
+        due = sorted(listing for listing in unlisted if lists_all or listing.due_s <= now_s)
         for some in runs(due, PARTITIONS_AT_ONCE):
-            await gather(self._sweep_partition(key) for _, key in some)
+            await gather(self._sweep_partition(listing.key) for listing in some)
+            was_urgent = any(listing.due_s < 0 for listing in some)
+            if lists_all or was_urgent:
+                continue
             latest = self._context.image.remote.checkpoint
-            if not lists_all and some[0][0] >= 0 and latest is not None and latest.number > self._checkpoint.number:
+            has_newer_checkpoint = latest is not None and latest.number > self._checkpoint.number
+            if has_newer_checkpoint:
                 return
+
+    def _listing_due_s(self, key: Key) -> float:
+        """Return when the partition is to be listed, by the loop's clock."""
+        topic_id, _ = key
+        listing = self._listings.get(key, Listing(files_count=1))
+        is_left_over = not self._has_remote_storage(topic_id) and listing.files_count > listing.foreign_count
+        if is_left_over or listing.lacks_files:
+            return URGENT_S
+        return listing.next_s
 
     # ---- one partition
 
@@ -211,20 +240,22 @@ class Sweep:
         """
         partition = PartitionFiles(self._store, *key)
         kept = self._kept[key]
-        retired = self._retired[key]
-        number = self._image.remote.partition(*key).number
-        own_id = self._image.quorum_id
-        files = await _parsed(partition, await dropped_names(partition, kept, retired - kept))
-        dropped = await keep(lambda file: file.writer_id != own_id or file.number <= number, files)
+        only_retired = self._retired[key] - kept
+        committed_number = self._image.remote.partition(*key).number
+        names = await dropped_names(partition, kept, only_retired)
+        files = await _parsed(partition, names)
+        dropped = await keep(lambda file: not self._may_yet_be_committed(file, committed_number), files)
         await self._delete(partition, dropped)
-        if (listing := self._listings.get(key)) is not None:
+        listing = self._listings.get(key)
+        if listing is not None:
             # The count is an estimate, which must fall if a partition shrinks. Each checkpoint has added two files.
-            files_count = max(0, listing.files_count + 2 * len(retired - kept) - len(dropped))
+            files_count = max(0, listing.files_count + 2 * len(only_retired) - len(dropped))
             self._listings[key] = listing._replace(files_count=files_count)
 
     async def _sweep_partition(self, key: Key) -> None:
         """List a partition, delete its files that are not needed, and note the result."""
-        async with self._listing_large if self._requests_to_list(key) > 1 else nullcontext():
+        is_large = self._requests_to_list(key) > 1
+        async with self._listing_large if is_large else nullcontext():
             partition = PartitionFiles(self._store, *key)
             names = set[str]()
             pace = Pace()
@@ -233,7 +264,8 @@ class Sweep:
                 await pace.pause_if_due()
             listing = await self._delete_unnamed(partition, names)
         # Each partition has its own period, so that the listings spread out although the first sweep lists all.
-        share = 0.5 + (key[0].int + 389 * key[1]) % 1_000 / 2_000
+        spread = (partition.topic_id.int + 389 * partition.partition) % 1_000
+        share = 0.5 + spread / 2_000
         self._listings[key] = listing._replace(next_s=self._context.now_s + share * LISTING_PERIOD_S)
         self._listed.add(key)
 
@@ -242,10 +274,19 @@ class Sweep:
         key = partition.topic_id, partition.partition
         kept = frozenset(self._kept.get(key, ()))
         retired = frozenset(self._retired.get(key, ()))
-        is_gone = await self._is_gone(key[0])
-        number = self._image.remote.partition(*key).number
-        state = kept, retired, number, is_gone
-        if (before := self._listings.get(key)) is not None and before.fingerprint == hash((state, frozenset(names))):
+        is_gone = await self._is_gone(partition.topic_id)
+        committed_number = self._image.remote.partition(*key).number
+
+        def fingerprint() -> int:
+            return hash((kept, retired, committed_number, is_gone, frozenset(names)))
+
+        def is_garbage(file: PartitionKey) -> bool:
+            if self._is_foreign(file):
+                return False
+            return is_gone or not self._may_yet_be_committed(file, committed_number)
+
+        before = self._listings.get(key)
+        if before is not None and before.fingerprint == fingerprint():
             return before
         try:
             named = await names_in(partition, kept, is_needed=True)
@@ -255,22 +296,32 @@ class Sweep:
             return Listing(len(names), lacks_files=True)
         unnamed_names = await keep(lambda name: name not in named, names)
         unnamed = await _parsed(partition, unnamed_names)
-        own_id = self._image.quorum_id
-        # A file with a higher number than the committed manifest may belong to an upload that is still under way.
-        garbage = await keep(lambda file: file.writer_id == own_id and (is_gone or file.number <= number), unnamed)
-        foreign = await keep(lambda file: file.writer_id != own_id, unnamed)
+        garbage = await keep(is_garbage, unnamed)
+        foreign = await keep(self._is_foreign, unnamed)
         dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
         await self._delete(partition, [*garbage, *dropped])
-        lacks_files = len(names) - len(unnamed_names) < len(named)
+        found_named_count = len(names) - len(unnamed_names)
+        lacks_files = found_named_count < len(named)
         for some in runs(chain(garbage, dropped), DELETED_AT_ONCE):
             names.difference_update(file.name for file in some)
             await Pace().pause_if_due()
         return Listing(
             len(names),
-            fingerprint=None if lacks_files else hash((state, frozenset(names))),
+            fingerprint=None if lacks_files else fingerprint(),
             foreign_count=len(foreign) - len(dropped),
             lacks_files=lacks_files,
         )
+
+    def _is_foreign(self, file: PartitionKey) -> bool:
+        """Whether another quorum wrote the file."""
+        return file.writer_id != self._image.quorum_id
+
+    def _may_yet_be_committed(self, file: PartitionKey, committed_number: int) -> bool:
+        """Whether the file may belong to an upload of this quorum that is still under way (R3).
+
+        Such a file has a higher number than the partition's committed manifest.
+        """
+        return not self._is_foreign(file) and file.number > committed_number
 
     async def _is_gone(self, topic_id: UUID) -> bool:
         """Return whether the topic is certainly deleted, so that this quorum's unnamed files of it may all be deleted.
@@ -286,7 +337,9 @@ class Sweep:
         await self._context.node.quorum.barrier(timeout_s=BARRIER_TIMEOUT_S)
         image = self._context.image
         latest = image.remote.checkpoint
-        if image.remote.announced is not None or latest is None or latest.token != self._checkpoint.token:
+        is_latest = latest is not None and latest.token == self._checkpoint.token
+        is_next_announced = image.remote.announced is not None
+        if not is_latest or is_next_announced:
             self._is_complete = False
             return False
         return topic_id not in image.topics
@@ -298,14 +351,25 @@ class Sweep:
 
         These are the files that a deletion of their topic, retention or a later manifest has dropped.
         """
-        if partition.topic_id in self._topic_ids and partition.topic_id not in self._image.topics:
+        is_topic_deleted = partition.topic_id in self._topic_ids and partition.topic_id not in self._image.topics
+        if is_topic_deleted:
             return foreign
-        numbers: dict[UUID, int] = {}
-        for name, _ in kept | retired:
-            if (manifest := parse_key(partition.prefix + name)) is not None:
-                numbers[manifest.writer_id] = max(manifest.number, numbers.get(manifest.writer_id, 0))
-        once_named = await names_in(partition, frozenset((name, 0) for name, _ in kept | retired), is_needed=False)
-        return [file for file in foreign if file.name in once_named or file.number <= numbers.get(file.writer_id, 0)]
+        manifest_names = [name for name, _ in kept | retired]
+        committed_numbers: dict[UUID, int] = {}
+        for name in manifest_names:
+            manifest = parse_key(partition.prefix + name)
+            if manifest is not None:
+                known_number = committed_numbers.get(manifest.writer_id, 0)
+                committed_numbers[manifest.writer_id] = max(manifest.number, known_number)
+        whole_copies = frozenset((name, 0) for name in manifest_names)  # each from offset 0 on
+        once_named = await names_in(partition, whole_copies, is_needed=False)
+
+        def is_dropped(file: PartitionKey) -> bool:
+            if file.name in once_named:
+                return True
+            return file.number <= committed_numbers.get(file.writer_id, 0)
+
+        return [file for file in foreign if is_dropped(file)]
 
     async def _delete(self, partition: PartitionFiles, files: list[PartitionKey]) -> None:
         """Delete these files: first objects, then pages, then manifests.
@@ -314,11 +378,13 @@ class Sweep:
         finish.
         """
         for kind in (FileKind.OBJECT, FileKind.PAGE, FileKind.MANIFEST):
-            for keys in runs((partition.prefix + file.name for file in files if file.kind is kind), DELETED_AT_ONCE):
+            keys_of_kind = (partition.prefix + file.name for file in files if file.kind is kind)
+            for keys in runs(keys_of_kind, DELETED_AT_ONCE):
                 await self._store.delete(keys)
                 self._deleted_count += len(keys)
 
 
 async def _parsed(partition: PartitionFiles, names: Iterable[str]) -> list[PartitionKey]:
     """Return the parts of these names, without the names that are not Kraft's."""
-    return list(filter(None, await Pace().collect(parse_key(partition.prefix + name) for name in names)))
+    files = await Pace().collect(parse_key(partition.prefix + name) for name in names)
+    return list(filter(None, files))
