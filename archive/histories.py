@@ -9,6 +9,7 @@ own, and neither has what the other has written since. The same happens when an 
 """
 
 import re
+from uuid import UUID
 
 from archive.checkpoints import Checkpoint
 
@@ -21,17 +22,21 @@ def is_of_same_formation(state: Checkpoint, earlier: Checkpoint) -> bool:
     """
     if state.cluster_id != earlier.cluster_id:
         return False
-    formation_id, earlier_id = (
-        checkpoint.history and checkpoint.history.formation_id for checkpoint in (state, earlier)
-    )
-    if formation_id and earlier_id:
+    formation_id = _formation_id(state)
+    earlier_id = _formation_id(earlier)
+    if formation_id is not None and earlier_id is not None:
         return formation_id == earlier_id
     # A quorum has the formation's id until its first recovery.
-    if {state.quorum_id, formation_id} & ({earlier.quorum_id, earlier_id} - {None}):
+    earlier_ids = {earlier.quorum_id, earlier_id} - {None}
+    if state.quorum_id in earlier_ids or formation_id in earlier_ids:
         return True
     # If `state` would have none of the earlier topics anyway, nothing shows that this is another cluster.
     topic_ids = {topic.topic_id for topic in earlier.topics if re.fullmatch(state.pattern or ".*", topic.name)}
     return not topic_ids or any(topic.topic_id in topic_ids for topic in state.topics)
+
+
+def _formation_id(checkpoint: Checkpoint) -> UUID | None:
+    return None if checkpoint.history is None else checkpoint.history.formation_id
 
 
 def continues(later: Checkpoint, earlier: Checkpoint) -> bool:
@@ -39,13 +44,17 @@ def continues(later: Checkpoint, earlier: Checkpoint) -> bool:
 
     If it has, everything that `later` lacks of `earlier` was deleted in that cluster, and was not lost.
     """
-    if later.cluster_id != earlier.cluster_id or earlier.number in later.abandoned_numbers:
+    if later.cluster_id != earlier.cluster_id:
+        return False
+    if earlier.number in later.abandoned_numbers:
         return False
     if later.history is None or earlier.history is None:
         return later.quorum_id == earlier.quorum_id
     timelines = later.history.timelines
     last_id = earlier.history.timelines[-1].timeline_id
-    last_indexes = (*(timeline.after_index for timeline in timelines[1:]), later.history.index)
+    # Each timeline ends where the next begins, and the last ends at the checkpoint.
+    last_indexes = [timeline.after_index for timeline in timelines[1:]]
+    last_indexes.append(later.history.index)
     return any(
         timeline.timeline_id == last_id and earlier.history.index <= last_index
         for timeline, last_index in zip(timelines, last_indexes, strict=True)

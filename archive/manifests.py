@@ -97,7 +97,8 @@ def renewal_age_ms(lag_ms: int, size_bytes: int) -> int:
 
 def entries_from(entries: Sequence[Entry], offset: int) -> tuple[Entry, ...]:
     """Return the entries that end after `offset`. `entries` must be in the order of their offsets."""
-    return tuple(entries[bisect_right(entries, offset, key=lambda entry: entry.end_offset) :])
+    ended_count = bisect_right(entries, offset, key=lambda entry: entry.end_offset)
+    return tuple(entries[ended_count:])
 
 
 def page_entry(name: str, objects: Sequence[Entry]) -> Entry:

@@ -26,7 +26,7 @@ from archive.checkpoints import Checkpoint, checkpoint_key, checkpoint_numbers
 from archive.completeness import is_complete
 from archive.histories import continues
 from archive.manifests import Entry, entries_from
-from archive.names import TOPICS_PREFIX, FileKind, parse_key, partition_prefix
+from archive.names import TOPICS_PREFIX, FileKind, PartitionKey, parse_key, partition_prefix
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError, missing_file, truncated_file
 from broker.steps import runs
@@ -38,9 +38,21 @@ from cli.terminal.failure import Failure
 
 DELETED_AT_ONCE: Final = 1_000
 
-Key = tuple[UUID, int]
-Copies = defaultdict[Key, set[tuple[str, int]]]
-"""The manifests that some checkpoints use, by partition. Each is a file name and the first offset needed from it."""
+
+class Partition(NamedTuple):
+    topic_id: UUID
+    number: int
+
+
+class UsedManifest(NamedTuple):
+    """A manifest that a checkpoint uses: its file name, and the first offset needed from it."""
+
+    name: str
+    start_offset: int
+
+
+Copies = defaultdict[Partition, set[UsedManifest]]
+"""The manifests that some checkpoints use, by partition."""
 
 
 class Keep(NamedTuple):
@@ -88,26 +100,45 @@ async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletio
     async for number, older in read_checkpoints(store, earlier):
         if isinstance(older, StoreError):
             raise _unreadable(older)
-        is_alike = older.pattern == newest.pattern and (older.access is None) == (newest.access is None)
+        is_alike = _has_same_scope(older, newest)
         if keep.age_ms is not None:
             has_expired = older.created_ms < newest.created_ms - keep.age_ms
         else:
             has_expired = complete_count >= (keep.complete_count or 1)
         # A backup of the whole cluster may delete checkpoints of any pattern, and any other backup only its own.
-        is_due = has_expired and (is_alike or newest.access is not None)
-        if is_due and any(covers(later, older.pattern) and continues(later, older) for later in successors):
+        may_delete = is_alike or _is_of_whole_cluster(newest)
+        is_due = has_expired and may_delete
+        if is_due and _is_superseded(older, successors):
             deletion.checkpoints.insert(0, number)
             for topic in older.topics:
                 expired_topics.setdefault(topic.topic_id, LostTopic(topic.name, number))
         else:
             if is_due:
                 deletion.spared.insert(0, number)
-            complete_count += is_alike and is_complete(older) and continues(newest, older)
+            counts_towards_keep = is_alike and is_complete(older) and continues(newest, older)
+            if counts_towards_keep:
+                complete_count += 1
             kept_ids.update(topic.topic_id for topic in older.topics)
         if is_complete(older):
             successors.append(replace(older, topics=(), groups={}, sections={}))  # these parts can be large
     deletion.lost_topics = [topic for topic_id, topic in expired_topics.items() if topic_id not in kept_ids]
     return deletion
+
+
+def _is_of_whole_cluster(checkpoint: Checkpoint) -> bool:
+    return checkpoint.access is not None
+
+
+def _has_same_scope(older: Checkpoint, newest: Checkpoint) -> bool:
+    """Whether both checkpoints have the same `--topics`, and both or neither are of the whole cluster."""
+    if older.pattern != newest.pattern:
+        return False
+    return _is_of_whole_cluster(older) == _is_of_whole_cluster(newest)
+
+
+def _is_superseded(older: Checkpoint, successors: list[Checkpoint]) -> bool:
+    """Whether one of these later complete checkpoints covers the topics of `older` and continues it (R8)."""
+    return any(covers(later, older.pattern) and continues(later, older) for later in successors)
 
 
 def _unreadable(error: StoreError) -> StoreError:
@@ -134,17 +165,15 @@ class Pruning:
 
         An error of the store is not raised, but returned in `failure`. Raises Failure if `newest` itself lacks a file.
         """
+        if self._done.failure is not None:
+            return self._done
         try:
-            if self._done.failure is None:
-                unneeded = self._sizes.keys() - await self._checked_files_of(newest)
-                plan = await plan_deletion(self._store, newest, self._keep)
-                self._done.spared = plan.spared
-                # The oldest go first, because a store that protects files for a time refuses only the younger ones.
-                for number in plan.checkpoints:
-                    await self._store.delete([checkpoint_key(number)])
-                    self._done.checkpoints.append(number)
-                    self._done.lost_topics += [topic for topic in plan.lost_topics if topic.last_number == number]
-                await self._delete_files(await self._without_needed(unneeded))
+            needed_by_newest = await self._checked_files_of(newest)
+            candidates = self._sizes.keys() - needed_by_newest
+            plan = await plan_deletion(self._store, newest, self._keep)
+            await self._delete_checkpoints(plan)
+            unneeded = await self._without_needed(candidates)
+            await self._delete_files(unneeded)
         except StoreError as error:
             self._done.failure = str(error)
         return self._done
@@ -158,8 +187,9 @@ class Pruning:
         _note_copies(newest, copies)
         needed: set[str] = set()
 
-        async def check(key: Key) -> None:
-            for file_key, size_bytes in (await self._files_of(key, copies[key])).items():
+        async def check(partition: Partition) -> None:
+            needed_sizes = await self._files_of(partition, copies[partition])
+            for file_key, size_bytes in needed_sizes.items():
                 if file_key not in self._sizes:
                     raise missing_file(self._store, file_key)
                 if self._sizes[file_key] < size_bytes:
@@ -175,6 +205,28 @@ class Pruning:
 
     async def _without_needed(self, keys: set[str]) -> set[str]:
         """Return the keys that are safe to delete: files that a backup wrote, and that no existing checkpoint needs."""
+        copies = await self._copies_in_use()
+        candidates = _written_by_backups(keys - _manifest_keys(copies))
+        unneeded = set(candidates)
+
+        async def spare(partition: Partition) -> None:
+            try:
+                needed = await self._files_of(partition, copies[partition])
+            except (DamagedFileError, MissingFileError):
+                # Any file of the partition may belong to the unreadable manifest, so all are kept until that manifest's
+                # checkpoint has expired.
+                unneeded.difference_update(key for key, file in candidates.items() if _partition_of(file) == partition)
+            else:
+                unneeded.difference_update(needed)
+
+        # If only manifests of a partition are candidates, as when it has only grown, nothing has to be read, because
+        # the checkpoints name the needed manifests directly.
+        partitions = {_partition_of(file) for file in candidates.values() if file.kind is not FileKind.MANIFEST}
+        await run_jobs(partitions, spare)
+        return unneeded
+
+    async def _copies_in_use(self) -> Copies:
+        """Return the manifests that the existing checkpoints use. Raises StoreError if a checkpoint is unreadable."""
         copies: Copies = defaultdict(set)
         numbers = await checkpoint_numbers(self._store)
         read_count = 0
@@ -186,28 +238,11 @@ class Pruning:
         if read_count < len(numbers):
             # A checkpoint that is newer than the listing may have replaced the missing one, and use its files (R7).
             raise StoreError("another backup has just deleted a checkpoint, so the files are left to the next run")
-        keys = keys - {partition_prefix(*key) + name for key, named in copies.items() for name, _ in named}
-        parsed = {text: file for text in keys if (file := parse_key(text)) and file.writer_id == WRITER.writer_id}
-        unneeded = set(parsed)
+        return copies
 
-        async def spare(key: Key) -> None:
-            try:
-                needed = await self._files_of(key, copies[key])
-            except (DamagedFileError, MissingFileError):
-                # Any file of the partition may belong to the unreadable manifest, so all are kept until that manifest's
-                # checkpoint has expired.
-                unneeded.difference_update(text for text, file in parsed.items() if file[:2] == key)
-            else:
-                unneeded.difference_update(needed)
-
-        # If only manifests of a partition are candidates, as when it has only grown, nothing has to be read, because
-        # the checkpoints name the needed manifests directly.
-        await run_jobs({file[:2] for file in parsed.values() if file.kind is not FileKind.MANIFEST}, spare)
-        return unneeded
-
-    async def _files_of(self, key: Key, copies: set[tuple[str, int]]) -> dict[str, int]:
+    async def _files_of(self, partition: Partition, copies: set[UsedManifest]) -> dict[str, int]:
         """Return the key of each file that these copies of a partition need, with the least size that it must have."""
-        files = PartitionFiles(self._store, *key)
+        files = PartitionFiles(self._store, partition.topic_id, partition.number)
         sizes: dict[str, int] = {}
         pages: dict[Entry, tuple[Entry, ...]] = {}
         for name, start_offset in copies:
@@ -222,6 +257,14 @@ class Pruning:
             sizes |= {entry.name: entry.head_bytes + entry.size_bytes for entry in objects}
         return {files.prefix + name: size_bytes for name, size_bytes in sizes.items()}
 
+    async def _delete_checkpoints(self, plan: Deletion) -> None:
+        self._done.spared = plan.spared
+        # The oldest go first, because a store that protects files for a time refuses only the younger ones.
+        for number in plan.checkpoints:
+            await self._store.delete([checkpoint_key(number)])
+            self._done.checkpoints.append(number)
+            self._done.lost_topics += [topic for topic in plan.lost_topics if topic.last_number == number]
+
     async def _delete_files(self, keys: set[str]) -> None:
         for some in runs(sorted(keys), DELETED_AT_ONCE):
             await self._store.delete(some)
@@ -233,4 +276,26 @@ def _note_copies(checkpoint: Checkpoint, copies: Copies) -> None:
     for topic in checkpoint.topics:
         for index, copy in enumerate(topic.partitions):
             if copy.manifest is not None:
-                copies[topic.topic_id, index].add((copy.manifest, copy.start_offset))
+                copies[Partition(topic.topic_id, index)].add(UsedManifest(copy.manifest, copy.start_offset))
+
+
+def _manifest_keys(copies: Copies) -> set[str]:
+    keys: set[str] = set()
+    for partition, manifests in copies.items():
+        prefix = partition_prefix(partition.topic_id, partition.number)
+        keys.update(prefix + manifest.name for manifest in manifests)
+    return keys
+
+
+def _written_by_backups(keys: set[str]) -> dict[str, PartitionKey]:
+    """Return the keys of the objects, pages and manifests that a backup wrote, each with its parts."""
+    files: dict[str, PartitionKey] = {}
+    for key in keys:
+        file = parse_key(key)
+        if file is not None and file.writer_id == WRITER.writer_id:
+            files[key] = file
+    return files
+
+
+def _partition_of(file: PartitionKey) -> Partition:
+    return Partition(file.topic_id, file.partition)

@@ -307,7 +307,9 @@ def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> list[
     for node in cluster.nodes:
         if node.directory.exists():
             shutil.rmtree(node.directory)
-    if (store := cluster.directory / STORE_FOLDER).is_dir() and not store.is_symlink():
+    store = cluster.directory / STORE_FOLDER
+    has_own_store = store.is_dir() and not store.is_symlink()
+    if has_own_store:
         shutil.rmtree(store)
     if cluster.secure is not None and cluster.security_directory.exists():
         shutil.rmtree(cluster.security_directory)
@@ -322,10 +324,10 @@ def split_directories(cluster: LocalCluster) -> Iterator[tuple[str, list[Path]]]
     """For each node whose `log.dirs` an earlier release has split, yield its warning and its folders outside."""
     if "," not in str(cluster.directory):
         return
-    for node in cluster.nodes:
-        from broker.configuration.config import load_config  # noqa: PLC0415 - slow to import
-        from broker.configuration.split_paths import SPLIT_WARNING  # noqa: PLC0415 - the same
+    from broker.configuration.config import load_config  # noqa: PLC0415 - slow to import
+    from broker.configuration.split_paths import SPLIT_WARNING  # noqa: PLC0415 - the same
 
+    for node in cluster.nodes:
         with suppress(ConfigError):  # the node reports it when it starts
             config, warnings = load_config(node.config_file, {}, ())
             outside = [path for path in config.log_directories if not path.is_relative_to(cluster.directory)]
