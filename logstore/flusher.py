@@ -285,7 +285,8 @@ class Flusher:
     def _start_jobs(self) -> None:
         self._starts_soon = False
         if self._waiting_for_queue or (self._idle_workers > 0 and self._waiting):
-            self._has_several, self._requests = self._requests > 1 or bool(self._in_queue), 0
+            self._has_several = self._requests > 1 or bool(self._in_queue)
+            self._requests = 0
         if self._waiting_for_queue and self.failure is None:
             self._fill_queue()
         while self._idle_workers > 0 and self._waiting and self.failure is None:
@@ -463,7 +464,8 @@ class _SyncJob:
 
     def _run(self, sync: Sync) -> None:
         sync.run()
-        began_ms, self.began_ms = self.began_ms, self._now_ms()
+        began_ms = self.began_ms
+        self.began_ms = self._now_ms()
         self.took_ms.append(self.began_ms - began_ms)
 
     def wait(self) -> None:

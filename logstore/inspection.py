@@ -165,7 +165,8 @@ def iterate_segment(
         while position < segment.size_bytes:
             try:
                 for at, batch in segment.batches(position, expected, may_have_holes=may_have_holes):
-                    position, expected = at + batch.size_bytes, batch.next_offset
+                    position = at + batch.size_bytes
+                    expected = batch.next_offset
                     if batch.next_offset > from_offset:
                         yield InspectedBatch(path, at, batch.size_bytes, batch, "")
             except BrokenBatchError as broken:

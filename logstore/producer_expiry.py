@@ -189,7 +189,8 @@ class ProducerExpiry:
     def _note_evictions(self, tables: list[ProducerTable]) -> None:
         write_ms = NO_TIME
         for table in tables:
-            write_ms, table.evicted_write_ms = max(write_ms, table.evicted_write_ms), NO_TIME
+            write_ms = max(write_ms, table.evicted_write_ms)
+            table.evicted_write_ms = NO_TIME
         if write_ms != NO_TIME:
             earlier_ms = NO_TIME if self._eviction is None else self._eviction.write_ms
             self._eviction = _Eviction(self._disk.uptime_ms - write_ms, max(write_ms, earlier_ms))

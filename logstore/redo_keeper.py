@@ -175,7 +175,8 @@ class RedoKeeper:
         from logstore.redo import ring_reader  # noqa: PLC0415 - only a directory with a redo log pays for it
 
         ring = ring_reader.read_ring(storage, self.path)
-        self._headers, self.replayed = ring.headers, Replayed(unreadable=ring.unreadable)
+        self._headers = ring.headers
+        self.replayed = Replayed(unreadable=ring.unreadable)
         if was_clean_shutdown and not any(ring.headers):
             return  # a clean stop has emptied the ring, so its damage has cost nothing
         if ring.unreadable and ring.damage:
@@ -227,7 +228,8 @@ class RedoKeeper:
             return
         from logstore.redo import frames, ring_file  # noqa: PLC0415 - only a directory with a redo log pays for them
 
-        storage, (first, second) = self._disk.storage, self._headers
+        storage = self._disk.storage
+        first, second = self._headers
         header = first or second
         status = storage.status(self.path)
         # A killed process may have left the unsynced deletion of a log, which must not return without its entries.
@@ -240,7 +242,8 @@ class RedoKeeper:
             ring_file.end_use(storage, self.path, header.size_bytes, second_first=first is not None and first != second)
         is_whole = status.size_bytes == header.size_bytes and not self._has_holes
         if is_whole and (self._settings.size_bytes or header.size_bytes == frames.RING_START):
-            self._size_bytes, self._has_old_frames = header.size_bytes, header.size_bytes > frames.RING_START
+            self._size_bytes = header.size_bytes
+            self._has_old_frames = header.size_bytes > frames.RING_START
         else:
             ring_file.shrink_ring(storage, self.path)
 

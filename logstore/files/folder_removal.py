@@ -40,7 +40,8 @@ class FolderRemoval:
                 self.begin(key, self.refused.pop(key))
 
     def _hide(self, key: PartitionKey, folder: str) -> None:
-        storage, (topic_id, partition) = self._disk.storage, key
+        storage = self._disk.storage
+        topic_id, partition = key
         while True:
             self._count += 1
             hidden = f"{self._disk.path}/{uuid_to_text(topic_id)}-{partition}.{self._count}{DELETED_SUFFIX}"

@@ -208,7 +208,10 @@ class ProducerTable:
         if self._removals * 2 <= len(self.packed):
             return 0
         self._removals = 0
-        self.packed, self._shrinkable = dict(self.packed), dict(self._shrinkable)
-        self._young, self._idle = dict(self._young), dict(self._idle)
-        self._loaded, self._stale = dict(self._loaded), dict(self._stale)
+        self.packed = dict(self.packed)
+        self._shrinkable = dict(self._shrinkable)
+        self._young = dict(self._young)
+        self._idle = dict(self._idle)
+        self._loaded = dict(self._loaded)
+        self._stale = dict(self._stale)
         return len(self.packed)

@@ -97,7 +97,8 @@ class Coverage:
         parts.extend(self._copies)
         self.drop_copies()
         if base_offset != self._last_base_offset:
-            self._last_base_offset, self._last_of_closed = base_offset, self.last_sequence
+            self._last_base_offset = base_offset
+            self._last_of_closed = self.last_sequence
         self.last_sequence = sequence
         if self.first_after_sync == NO_FRAME:
             self.first_after_sync = sequence

@@ -180,7 +180,8 @@ class RedoLog:
             return
         if self._is_wipe_due and self._start_wipe_step():
             return
-        self._has_several, self._requests = self._requests > 1, 0
+        self._has_several = self._requests > 1
+        self._requests = 0
         parts: list[bytes] = []
         large: list[Coverage] = []
         points, others = self._make_entries(parts, large)
@@ -362,7 +363,8 @@ class RedoLog:
             # all later frames reports damage.
             encode_frame(blocks, self._salt, FIRST_FRAME._replace(tail=NO_FRAME), b"")
         write = self._writing = FrameWrite(FIRST_FRAME._replace(position=position), blocks, [])
-        write.is_wipe, write.began_ms = True, self._flusher.now_ms()
+        write.is_wipe = True
+        write.began_ms = self._flusher.now_ms()
         self._submit(write)
         return True
 

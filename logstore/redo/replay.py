@@ -75,7 +75,8 @@ def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Map
             if unplaced:
                 plan.lacking.add(key)
         else:
-            name, unplaced = PartitionName(key[0], UNKNOWN_TOPIC, key[1]), uncertain + entries
+            name = PartitionName(key[0], UNKNOWN_TOPIC, key[1])
+            unplaced = uncertain + entries
         plan.runs.extend((name, batches) for batches in _runs(unplaced, start_offsets.get(key, 0)))
     return plan
 

@@ -97,8 +97,9 @@ def end_use(storage: Storage, path: str, size_bytes: int, *, second_first: bool 
     The copy of the header that is damaged or out of date must be written first, because the other copy has to stay
     intact meanwhile. `second_first` says that this is the second copy.
     """
+    positions = (BLOCK_BYTES, 0) if second_first else (0, BLOCK_BYTES)
     with _durable_writes(storage, path) as write:
-        for position in (BLOCK_BYTES, 0) if second_first else (0, BLOCK_BYTES):
+        for position in positions:
             write(encode_header(Header(size_bytes, NO_SALT)), position)
 
 

@@ -104,7 +104,8 @@ class Scan:
         )  # fmt: skip
         try:
             for count, (at, batch) in enumerate(batches, 1):
-                position, self.offset = at + batch.size_bytes, batch.next_offset
+                position = at + batch.size_bytes
+                self.offset = batch.next_offset
                 self._check_epoch(at, batch)
                 if self.offset >= self.end_offset or self.read_bytes > read_bytes:
                     self._stretch = left._replace(position=position)
@@ -133,7 +134,8 @@ class Scan:
 
     def repair_epochs(self) -> None:
         """Correct the flipped leader epochs that the last step has found, which no CRC covers."""
-        found, self._odd_epochs = self._odd_epochs[:EPOCH_REPAIRS_MAX], []
+        found = self._odd_epochs[:EPOCH_REPAIRS_MAX]
+        self._odd_epochs = []
         for position, size_bytes, header in found:
             with suppress(OSError, RefusedError):  # a read of the batch, or the next pass, tries again
                 repair_epochs(self._log, self._segment, header, position=position, size_bytes=size_bytes)
@@ -144,6 +146,7 @@ class Scan:
 
     def _block(self, position: int) -> bytes:
         if position not in self._blocks:
-            self._blocks = dict([*self._blocks.items()][-1:]) | {position: self._read(position)}
+            last_block = dict(list(self._blocks.items())[-1:])
+            self._blocks = last_block | {position: self._read(position)}
             self.read_bytes += len(self._blocks[position])
         return self._blocks[position]
