@@ -18,6 +18,7 @@ from logstore.files.checkpoints import (
     RECOVERY_POINT_FILE,
     CheckpointError,
     PartitionKey,
+    RecoveryLine,
     read_offsets,
 )
 from logstore.files.partition_folder import read_partition_name
@@ -273,9 +274,11 @@ def _log_end(storage: Storage, paths: list[str], sizes: list[int], point: tuple[
     base_offset = segment_base_offset(paths[-1])
     position = 0
     offset = base_offset
-    if len(point) >= POINT_NUMBERS and point[1] == base_offset and point[2] <= sizes[-1]:
-        position = point[2]
-        offset = point[0]
+    if len(point) >= POINT_NUMBERS:
+        synced = RecoveryLine.parse(point).point
+        if synced.segment_base_offset == base_offset and synced.position <= sizes[-1]:
+            position = synced.position
+            offset = synced.offset
     with _SegmentFile(storage, paths[-1]) as segment:
         try:
             for _, batch in segment.batches(position, offset, may_have_holes=True):

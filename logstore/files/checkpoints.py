@@ -7,13 +7,13 @@ A line of the recovery points is `topic_id partition offset segment_base_offset 
 Everything below `offset` is synced, and no batch between `producers_end_offset` and `offset` has a producer id. Then
 follow a `1` if the log has transactions or else a `0`, a copy of the log start, and the base offset of the segment that
 has this start. After a clean stop, the base offset and the size of each segment take the place of that last number.
-Earlier releases ignore the numbers that they don't write.
+Earlier releases ignore the numbers that they don't write. `RecoveryLine` reads and writes these numbers.
 
 A line of the other three files is `topic_id partition offset`. The offset is the log start, the high watermark, or the
 end of the compacted part. The cleaner's file lists only the logs that are or were compacted.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -49,6 +49,63 @@ class RecoveryPoint(NamedTuple):
     offset: int
     segment_base_offset: int
     position: int
+
+
+class RecoveryLine(NamedTuple):
+    """What the file of recovery points says about one log, in the order of its line.
+
+    Earlier releases wrote shorter lines. A field that a line does not have keeps its default.
+    """
+
+    point: RecoveryPoint
+    producers_end_offset: int | None = None
+    """No batch between this offset and `point` has a producer id."""
+    has_transactions: bool = False
+    """Whether the log may have a batch of a transaction."""
+    start_offset: int | None = None
+    """A copy of the log start, in case the file of starts is lost."""
+    first_base_offset: int | None = None
+    """Names the segment that had the log's start, or the first listed one. Releases before 0.12.0 may not store it."""
+    segment_sizes: tuple[tuple[int, int], ...] = ()
+    """The base offset and the size in bytes of each segment. Only a clean stop lists them."""
+
+    @classmethod
+    def parse(cls, numbers: Sequence[int]) -> "RecoveryLine":
+        """Read the numbers that follow a line's topic id and partition. Raise CheckpointError if they lack a point."""
+        try:
+            offset, segment_base_offset, position, *further = numbers
+        except ValueError:
+            raise CheckpointError(f"not a recovery point: {numbers}") from None
+        remaining = iter(further)
+        producers_end_offset = next(remaining, None)
+        has_transactions = bool(next(remaining, 0))
+        start_offset = next(remaining, None)
+        listed = list(remaining)
+        base_offsets = listed[::2]
+        sizes_bytes = listed[1::2]
+        return cls(
+            point=RecoveryPoint(offset, segment_base_offset, position),
+            producers_end_offset=producers_end_offset,
+            has_transactions=has_transactions,
+            start_offset=start_offset,
+            first_base_offset=base_offsets[0] if base_offsets else None,
+            segment_sizes=tuple(zip(base_offsets, sizes_bytes, strict=False)),
+        )
+
+    def render(self) -> str:
+        """Return the text that follows the topic id and partition. The shorter lines of old releases are only read."""
+        assert self.producers_end_offset is not None
+        assert self.start_offset is not None
+        point = self.point
+        text = (
+            f"{point.offset} {point.segment_base_offset} {point.position} "
+            f"{self.producers_end_offset} {self.has_transactions:d} {self.start_offset}"
+        )
+        if self.segment_sizes:
+            return text + "".join([f" {base_offset} {size_bytes}" for base_offset, size_bytes in self.segment_sizes])
+        if self.first_base_offset is not None:
+            return f"{text} {self.first_base_offset}"
+        return text
 
 
 def render_checkpoint(lines: Iterable[str]) -> bytes:

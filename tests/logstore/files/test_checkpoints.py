@@ -2,7 +2,7 @@
 
 import pytest
 
-from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
+from logstore.files.checkpoints import CheckpointError, RecoveryLine, RecoveryPoint, parse_checkpoint, render_checkpoint
 from tests.logstore.harness.damaged_logs import CONFIG, a_log, flip, records_around_damage, reopen
 from tests.logstore.harness.owner import Owner, append
 from tests.logstore.harness.simulated_storage import SimulatedStorage
@@ -19,6 +19,47 @@ def test_a_checkpoint_without_a_checksum_is_read_as_kafka_reads_it():
         parse_checkpoint(b"0\n2\n1 2 3\n")
     with pytest.raises(CheckpointError, match="version 2"):
         parse_checkpoint(b"2\n1\n1 2 3\n")
+
+
+def parse_line(text):
+    return RecoveryLine.parse([int(word) for word in text.split()])
+
+
+@pytest.mark.parametrize(
+    ("text", "first_base_offset", "segment_sizes"),
+    [
+        ("90 80 700 85 1 12", None, ()),
+        ("90 80 700 85 1 12 0", 0, ()),
+        ("90 80 700 85 1 12 10 4900 80 700", 10, ((10, 4900), (80, 700))),
+    ],
+)
+def test_a_line_of_the_recovery_points_keeps_its_stored_form(text, first_base_offset, segment_sizes):
+    line = RecoveryLine(
+        point=RecoveryPoint(offset=90, segment_base_offset=80, position=700),
+        producers_end_offset=85,
+        has_transactions=True,
+        start_offset=12,
+        first_base_offset=first_base_offset,
+        segment_sizes=segment_sizes,
+    )
+    assert parse_line(text) == line
+    assert line.render() == text
+
+
+def test_a_shorter_line_of_an_earlier_release_leaves_the_later_fields_unknown():
+    point = RecoveryPoint(90, 80, 700)
+    assert parse_line("90 80 700") == RecoveryLine(point)
+    assert parse_line("90 80 700 0") == RecoveryLine(point, producers_end_offset=0)
+    assert parse_line("90 80 700 85 1") == RecoveryLine(point, producers_end_offset=85, has_transactions=True)
+
+
+def test_a_listed_segment_without_a_size_is_ignored():
+    assert parse_line("90 80 700 85 0 12 10 4900 80").segment_sizes == ((10, 4900),)
+
+
+def test_a_line_without_a_whole_recovery_point_is_rejected():
+    with pytest.raises(CheckpointError):
+        parse_line("90 80")
 
 
 def test_no_flipped_bit_and_no_missing_end_goes_unnoticed():
