@@ -36,7 +36,7 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Check that the client may send this request, then run the handler and return its answer.
 
     No resource is looked up before the checks have passed. A GET or HEAD request, which may wait for a long time, is
-    interrupted when the client's rights or login end.
+    interrupted when the client's rights or login end. The checks stay in one function, which saves each request a call.
     """
     context = context_of(request)
     route = route_of(request)

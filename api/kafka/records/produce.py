@@ -192,7 +192,8 @@ class _Produce:
         """Append the batch of each partition, and note each outcome.
 
         This generator is run by `RecordChecks`. It yields a future whenever it must wait, for the verification of the
-        transaction, for the pace of first writes, or for a check in a thread.
+        transaction, for the pace of first writes, or for a check in a thread. It is not split, because a helper would
+        cost a call for each batch.
         """
         led = self._caller.listener.context.led
         by_id = self._version >= IDS_SINCE
