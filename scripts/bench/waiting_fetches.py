@@ -88,9 +88,8 @@ def raw_consumers(
             while not (answers := connection.receive()):
                 pass
             (topic,) = _checked(answers[0]).responses
-            assert [written] == [partition.partition_index for partition in topic.partitions if partition.records], (
-                topic
-            )
+            with_records = [partition.partition_index for partition in topic.partitions if partition.records]
+            assert with_records == [written], topic
         named[:] = [written] if with_session else [*named[1:], named[0]]
 
     return deliver_record
@@ -118,7 +117,7 @@ def librdkafka_consumers(node: Node, stack: ExitStack, *, consumers: int, partit
         for client in clients:
             message = client.poll(WAIT_MS / 1000)
             assert message is not None, "a consumer has not received the record"
-            assert (None, written) == (message.error(), message.partition()), message.error()
+            assert (message.error(), message.partition()) == (None, written), message.error()
         time.sleep(max(next_s - time.perf_counter(), 0))
 
     return deliver_record

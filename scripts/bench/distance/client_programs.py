@@ -92,7 +92,7 @@ def confluent_write(topic: str, count: int, *, has_keys: bool = False) -> None:
             topic, value, value[:8] if has_keys else None, on_delivery=lambda error, _: errors.append(error)
         )
     producer.flush()
-    assert [None] * count == errors
+    assert errors == [None] * count
 
 
 def confluent_write_with_keys(topic: str, count: int) -> None:
