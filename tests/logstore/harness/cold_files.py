@@ -36,8 +36,11 @@ class ColdFiles:
 
     def _pread(self, handle: int, size_bytes: int, position: int) -> bytes:
         if (file := self._missing(handle)) is not None:
-            if threading.current_thread() is threading.main_thread():
-                self.loop_reads.append(file)
-            else:
+            # A checkpoint may come at any time. It tests the last byte of an index before it appends to that block,
+            # which the kernel would load for the write anyway.
+            is_part_of_a_write = file.suffix != ".log" and size_bytes == 1
+            if threading.current_thread() is not threading.main_thread():
                 self.loaded.add(file)
+            elif not is_part_of_a_write:
+                self.loop_reads.append(file)
         return os.pread(handle, size_bytes, position)
