@@ -144,15 +144,19 @@ def assert_records_are_whole(released: Released, names: list[str]) -> None:
 
 
 def watermarks(consumer: Consumer, at: TopicPartition) -> tuple[int, int]:
-    """Leaders return to their preferred brokers just after a start, and librdkafka does not retry this request."""
+    """Leaders are elected and moved just after a start, and librdkafka does not retry this request.
+
+    It calls a partition without a leader unknown, until it has refreshed its metadata.
+    """
     found = []
 
     def is_answered() -> bool:
         try:
             found.append(consumer.get_watermark_offsets(at, timeout=30))
         except KafkaException as error:
-            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+            if error.args[0].code() not in (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError._UNKNOWN_PARTITION):
                 raise
+            consumer.list_topics(at.topic, timeout=30)
         return bool(found)
 
     wait_until(is_answered, f"the leader of {at} is known")
