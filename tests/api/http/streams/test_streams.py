@@ -254,7 +254,8 @@ async def test_json_over_several_lines_stays_in_its_event(api, headers):
     else:
         assert text.count(b"\n\n") == 5
     lines = await api("GET", f"{TOPIC}/partitions/0/records?offset=0&format=json", headers=NDJSON)
-    assert lines.body[0]["value"]["data"] == {"a": 1} if isinstance(lines.body, list) else lines.body["value"]["data"]
+    first = lines.body[0] if isinstance(lines.body, list) else lines.body
+    assert first["value"]["data"] == {"a": 1}
 
 
 async def test_an_idle_stream_shows_that_it_lives(api, monkeypatch):
