@@ -266,9 +266,8 @@ class ActiveController:
 
     async def _elect_best_logs(self, image: Image, due: dict[Key, list[int]]) -> None:
         """Ask the candidates of these partitions for their logs, and propose the elections (S29)."""
-        logs = await list_logs(
-            self._node, sorted({broker_id for candidates in due.values() for broker_id in candidates})
-        )
+        candidate_ids = {broker_id for candidates in due.values() for broker_id in candidates}
+        logs = await list_logs(self._node, sorted(candidate_ids))
         if self.is_active and not self._is_recovering and self._controller.undecided:
             now_ms = int(self._clock.monotonic_ms())
             context = self._controller.context(image, now_ms, new_id=self._new_id())

@@ -203,9 +203,8 @@ class ClusterKeeping:
 
     def _check_directory(self, request: ChangeVoterRequest) -> None:
         """Raise RefusedError if the request names a directory id that the observer does not have."""
-        observer = next(
-            (observer for observer in self._quorum.status().observers if observer.node_id == request.node_id), None
-        )
+        observers = self._quorum.status().observers
+        observer = next((observer for observer in observers if observer.node_id == request.node_id), None)
         broker = self._image().brokers.get(request.node_id)
         if (
             observer is None

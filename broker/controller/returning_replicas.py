@@ -55,7 +55,8 @@ class ReturningReplicas:
         end_offset = 0
         last_epoch = NO_EPOCH
         if log is not None:
-            if log.stopped_from is not None and not log.is_only_unreadable:
+            has_real_damage = log.stopped_from is not None and not log.is_only_unreadable
+            if has_real_damage:
                 return None
             end_offset = log.durable_end_offset
             with suppress(RefusedError):  # only a log that this process has not changed must read its epochs
@@ -80,8 +81,11 @@ class ReturningReplicas:
 
     def _awaited(self) -> Iterator[Key]:
         for topic in self._node.image.topics.values():
-            for index, end in (topic.offline_ends or {}).items():
-                if end.broker_id == self._node.broker_id and not self._directories.is_offline(topic.topic_id, index):
+            if not topic.offline_ends:
+                continue
+            for index, end in topic.offline_ends.items():
+                is_own = end.broker_id == self._node.broker_id
+                if is_own and not self._directories.is_offline(topic.topic_id, index):
                     yield topic.topic_id, index
 
     async def _report(self, keys: list[Key]) -> None:
@@ -93,41 +97,62 @@ class ReturningReplicas:
         replicas = []
         for topic_id, index in keys:
             topic = image.topics.get(topic_id)
+            if topic is None:
+                continue
+            end = topic.offline_end(index)
+            if end is None:
+                continue
             with suppress(RefusedError, OSError):
-                if topic and (end := topic.offline_end(index)) and self._prepare((topic_id, index), end):
+                may_lead = self._prepare((topic_id, index), end)
+                if may_lead:
                     replicas.append((topic_id, index, topic.partitions[index].partition_epoch))
-        if replicas:
-            request = ReturnedReplicasRequest(
-                broker_id=node.broker_id, broker_epoch=mine.epoch, replicas=tuple(replicas)
-            )
-            await node.admin(request, timeout_s=TIMEOUT_S)
+        if not replicas:
+            return
+        request = ReturnedReplicasRequest(broker_id=node.broker_id, broker_epoch=mine.epoch, replicas=tuple(replicas))
+        await node.admin(request, timeout_s=TIMEOUT_S)
 
     def _prepare(self, key: Key, end: SyncedEnd) -> bool:
         """Return whether a replica may lead again. Truncate what a failed sync has broken beyond its synced end."""
         replica = self._node.replica(*key)
-        heartbeats = self._heartbeats()
         log = replica.log
         # A report of a loss that is still under way would take the partition from its new leader.
-        if heartbeats is None or not (
-            heartbeats.has_reported("DAMAGED", key) and heartbeats.has_reported("MISSING", key)
-        ):
+        if not self._has_reported_losses(key):
             return False
         is_current = self._directories.proofs.verdict_on(key) is DirectoryTrust.FITS
-        if end.broker_id != self._node.broker_id or not is_current or not reaches(log, end):
+        is_own_end = end.broker_id == self._node.broker_id
+        if not is_current or not is_own_end:
             return False
-        if log.stopped_from is not None and log.stopped_from < log.log_end_offset:
-            replica.truncate_to(log.stopped_from)
+        if not reaches(log, end):
+            return False
+        broken_offset = log.stopped_from
+        if broken_offset is None:
+            return True
+        if broken_offset < log.log_end_offset:
+            replica.truncate_to(broken_offset)
             log.sync_again()
         return log.stopped_from is None
+
+    def _has_reported_losses(self, key: Key) -> bool:
+        """Return whether no report of this replica's loss still waits for the controller."""
+        heartbeats = self._heartbeats()
+        if heartbeats is None:
+            return False
+        return heartbeats.has_reported("DAMAGED", key) and heartbeats.has_reported("MISSING", key)
 
 
 def reaches(log: PartitionLog, end: SyncedEnd) -> bool:
     """Return whether the log is intact up to this end, and has the same record there. Raises KAFKA_STORAGE_ERROR."""
-    if (log.log_end_offset if log.stopped_from is None else log.stopped_from) < end.end_offset:
+    intact_until = log.log_end_offset if log.stopped_from is None else log.stopped_from
+    if intact_until < end.end_offset:
         return False
-    return end.end_offset <= log.log_start_offset or end.last_epoch in (NO_EPOCH, _epoch_before(log, end.end_offset))
+    if end.end_offset <= log.log_start_offset:
+        return True  # no record is left to compare
+    own_epoch = _epoch_before(log, end.end_offset)
+    return end.last_epoch in (NO_EPOCH, own_epoch)
 
 
 def _epoch_before(log: PartitionLog, offset: int) -> int:
-    epoch = log.leader_epochs.epoch_for(offset - 1) if offset > log.log_start_offset else None
+    if offset <= log.log_start_offset:
+        return NO_EPOCH
+    epoch = log.leader_epochs.epoch_for(offset - 1)
     return NO_EPOCH if epoch is None else epoch

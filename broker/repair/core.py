@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Literal
 
+Role = Literal["leader", "follower", "leaderless", "unassigned"]
+
 
 class Step(Enum):
     """What a damaged replica does next."""
@@ -52,7 +54,7 @@ class Phase(Enum):
 class Facts:
     """All that the next step depends on. The defaults describe a follower whose gap no replica can repair."""
 
-    role: Literal["leader", "follower", "leaderless", "unassigned"] = "follower"
+    role: Role = "follower"
     phase: Phase = Phase.NONE
     is_upgraded: bool = True
     """Whether the cluster has metadata version 12, before which replicas can't ask each other for batches."""

@@ -52,8 +52,8 @@ class DamagedReplica:
         replica = self.replica
         log = self.replica.log
         assert log.gaps == log.segments.gaps(), log
-        assert all(earlier.next_offset <= other.offset for earlier, other in pairwise(log.gaps)), log.gaps
-        assert {*log.lost_gaps} <= {*log.gaps}, log.lost_gaps
+        assert all(earlier.next_offset <= later.offset for earlier, later in pairwise(log.gaps)), log.gaps
+        assert set(log.lost_gaps) <= set(log.gaps), log.lost_gaps
         if log.stopped_from is None:
             assert all(gap.offset < gap.next_offset <= log.log_end_offset for gap in log.gaps), log.gaps
             assert not replica.must_be_copied, replica

@@ -6,7 +6,6 @@ response is *unknown*. Batches count as lost only if all assigned replicas lack 
 
 from collections import deque
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -21,6 +20,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.repair.log_writes import LogWrites
+from broker.replication.replica import Replica
 from logstore.damage_repair import LogGap, intact_batches, kept_files, own_batches
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
@@ -118,63 +118,77 @@ class Donors:
         The list is empty if compaction has removed the records up to there, and None if no donor has them.
         """
         lacked_until = gap.next_offset
-        hole = None
+        has_hole = False
         for donor_id in donor_ids:
             if (donation := await self._ask(donor_id, log, gap, offset, responses)) is None:
                 continue
-            if (batches := own_batches(log, donation.data or b"")) and batches[0].base_offset >= gap.offset:
+            batches = own_batches(log, donation.data or b"")
+            if batches and batches[0].base_offset >= gap.offset:
                 responses.donor_ids.add(donor_id)
                 return batches, donation.next_offset
             if donation.data == b"" and log.may_have_holes:
                 responses.donor_ids.add(donor_id)
-                hole = list[RecordBatch]()
+                has_hole = True
             lacked_until = min(lacked_until, donation.next_offset)
-        return hole, lacked_until
+        if has_hole:
+            return [], lacked_until
+        return None, lacked_until
 
     async def _ask(
         self, donor_id: int, log: PartitionLog, gap: LogGap, offset: int, responses: Responses
     ) -> Donation | None:
+        """Return a donor's response, or None if it is unknown. Note either in `responses`."""
         broker = self._node.image.brokers.get(donor_id)
-        if broker is not None and not broker.fenced and donor_id not in responses.awaited_ids:
-            size_bytes = min(gap.size_bytes or RUN_BYTES_MAX, log.config.max_message_bytes)  # a lost file has no size
-            timeout_s = TIMEOUT_S + size_bytes / SLOW_BYTES_PER_S
-            with suppress(RefusedError, OutcomeUnknownError):
-                call = ReadBatches(*log.key, offset, gap.next_offset, log.leader_epochs.epoch_for(offset))
-                while (donation := await self._calls.call(donor_id, call, timeout_s=timeout_s)) is None:
-                    pass  # each call waits for some time
-                if donation.data is not None:
-                    responses.holder_ids.add(donor_id)
-                if donation.is_damaged:
-                    responses.damaged_ids.add(donor_id)
-                return donation
-        responses.awaited_ids.add(donor_id)
-        return None
+        is_running = broker is not None and not broker.fenced
+        was_silent = donor_id in responses.awaited_ids
+        if not is_running or was_silent:
+            responses.awaited_ids.add(donor_id)
+            return None
+        size_bytes = min(gap.size_bytes or RUN_BYTES_MAX, log.config.max_message_bytes)  # a lost file has no size
+        timeout_s = TIMEOUT_S + size_bytes / SLOW_BYTES_PER_S
+        try:
+            call = ReadBatches(*log.key, offset, gap.next_offset, log.leader_epochs.epoch_for(offset))
+            while (donation := await self._calls.call(donor_id, call, timeout_s=timeout_s)) is None:
+                pass  # each call waits for some time
+        except (RefusedError, OutcomeUnknownError):
+            responses.awaited_ids.add(donor_id)
+            return None
+        if donation.data is not None:
+            responses.holder_ids.add(donor_id)
+        if donation.is_damaged:
+            responses.damaged_ids.add(donor_id)
+        return donation
 
     async def _read_batches(self, call: ReadBatches) -> Donation | None:
         replica = self._node.replica(call.topic_id, call.partition)
         log = replica.log
-        data = None
-        next_offset = call.next_offset
         if call.offset < log.log_start_offset:
-            next_offset = log.log_start_offset
-        elif call.offset < log.log_end_offset:
-            if self._reconciler.is_doubted(replica.key):
-                raise RefusedError(ErrorCode.REPLICA_NOT_AVAILABLE, f"{log.name} may be of another history here")
-            try:
-                read = partial(log.read, call.offset, max_bytes=READ_BYTES, upper_offset=call.next_offset)
-                found = await replica.read_when_cached(read)
-                data, next_offset = bytes(found.data), found.next_offset if found.data else next_offset
-            except DamagedRangeError as damaged:
-                next_offset = damaged.next_offset
-            except OSError as error:
-                raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.name} can't be read: {error}") from None
-        elif (kept := await self._searches.poll(call, partial(self._search_kept_logs, log, call))) is None:
-            return None
-        elif isinstance(kept, OSError):
+            return _donation(log, data=None, next_offset=log.log_start_offset)
+        if call.offset < log.log_end_offset:
+            return await self._read_log(replica, call)
+        kept = await self._searches.poll(call, partial(self._search_kept_logs, log, call))
+        if kept is None:
+            return None  # the search continues
+        if isinstance(kept, OSError):
             raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"the former log of {log.name} can't be read: {kept}")
-        else:
-            data, next_offset = kept
-        return Donation(data, next_offset, is_damaged=log.damaged_from is not None)
+        data, next_offset = kept
+        return _donation(log, data=data, next_offset=next_offset)
+
+    async def _read_log(self, replica: Replica, call: ReadBatches) -> Donation:
+        """Respond to a call whose offset lies within the replica's log."""
+        log = replica.log
+        if self._reconciler.is_doubted(replica.key):
+            raise RefusedError(ErrorCode.REPLICA_NOT_AVAILABLE, f"{log.name} may be of another history here")
+        read = partial(log.read, call.offset, max_bytes=READ_BYTES, upper_offset=call.next_offset)
+        try:
+            found = await replica.read_when_cached(read)
+            data = bytes(found.data)
+        except DamagedRangeError as damaged:
+            return _donation(log, data=None, next_offset=damaged.next_offset)
+        except OSError as error:
+            raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.name} can't be read: {error}") from None
+        next_offset = found.next_offset if found.data else call.next_offset
+        return _donation(log, data=data, next_offset=next_offset)
 
     async def _search_kept_logs(self, log: PartitionLog, call: ReadBatches) -> tuple[bytes | None, int] | OSError:
         """Return the `data` and `next_offset` of the response of an unfinished copy."""
@@ -182,7 +196,8 @@ class Donors:
             for file in await self._in_thread(partial(kept_files, log, call.offset)):
                 if (call, file) in self._misses:
                     continue
-                batches, found = intact_batches(log.disk.storage, file), list[RecordBatch]()
+                batches = intact_batches(log.disk.storage, file)
+                found = list[RecordBatch]()
                 while await self._in_thread(partial(_collect, batches, call, found)):
                     pass
                 if found:
@@ -193,6 +208,10 @@ class Donors:
         return None, call.next_offset
 
 
+def _donation(log: PartitionLog, *, data: bytes | None, next_offset: int) -> Donation:
+    return Donation(data, next_offset, is_damaged=log.damaged_from is not None)
+
+
 def _collect(batches: Iterator[RecordBatch], call: ReadBatches, found: list[RecordBatch]) -> bool:
     """Read about `READ_BYTES`, and add the batches that the call asks for to `found`. Return whether to search on."""
     read_bytes = 0
@@ -200,8 +219,9 @@ def _collect(batches: Iterator[RecordBatch], call: ReadBatches, found: list[Reco
         due_offset = found[-1].next_offset if found else call.offset
         if batch.base_offset > due_offset or batch.next_offset > call.next_offset:
             break
-        if (batch.base_offset, batch.partition_leader_epoch) == (due_offset, call.leader_epoch):
+        if batch.base_offset == due_offset and batch.partition_leader_epoch == call.leader_epoch:
             found.append(batch)
-        if (read_bytes := read_bytes + batch.size_bytes) >= READ_BYTES:
+        read_bytes += batch.size_bytes
+        if read_bytes >= READ_BYTES:
             return not found
     return False

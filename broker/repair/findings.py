@@ -3,7 +3,7 @@
 from collections import Counter, defaultdict, deque
 from collections.abc import Container, Iterator
 from itertools import pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 from broker.disks.disk_space import reported_path
 from broker.health.conditions import Condition, Finding
@@ -19,6 +19,11 @@ FAILING_REPAIRS: Final = 3
 """The number of repairs within a day from which a disk counts as failing."""
 
 
+class _Repair(NamedTuple):
+    at_ms: float
+    log_name: str
+
+
 class DiskHistory:
     """The repairs and failures of this process's log directories, by path."""
 
@@ -26,15 +31,15 @@ class DiskHistory:
         self.repair_counts = Counter[str]()
         self.has_entries = False
         self._node = node
-        self._repairs = defaultdict[str, deque[tuple[float, str]]](lambda: deque(maxlen=FAILING_REPAIRS))
+        self._repairs = defaultdict[str, deque[_Repair]](lambda: deque(maxlen=FAILING_REPAIRS))
         self._failures: dict[str, tuple[float, str]] = {}
 
     def note_repair(self, log: PartitionLog) -> None:
         self.has_entries = True
         self.repair_counts[log.disk.path] += 1
         repairs = self._repairs[log.disk.path]
-        repairs.append((self._node.clock.monotonic_ms(), log.name))
-        if len(repairs) == FAILING_REPAIRS and self._is_recent(repairs[0][0]):
+        repairs.append(_Repair(self._node.clock.monotonic_ms(), log.name))
+        if len(repairs) == FAILING_REPAIRS and self._is_recent(repairs[0].at_ms):
             self.note_failure(log, f"has needed {FAILING_REPAIRS} or more repairs within a day")
 
     def note_failure(self, log: PartitionLog, text: str) -> None:
@@ -54,10 +59,11 @@ class DiskHistory:
                 "replace it. This warning ends after a day, or when the node restarts",
             )
         for path, repairs in self._repairs.items():
-            if self._is_recent(repairs[-1][0]):
+            latest = repairs[-1]
+            if self._is_recent(latest.at_ms):
                 yield Finding(
                     Condition.LOG_REPAIRED,
-                    f"node {self._node.broker_id} has repaired damaged records of {repairs[-1][1]}: check the disk of "
+                    f"node {self._node.broker_id} has repaired damaged records of {latest.log_name}: check the disk of "
                     f"{reported_path(path)}. This notice ends after a day",
                 )
 
@@ -67,11 +73,14 @@ class DiskHistory:
 
 def join_lost_files(gaps: list[LogGap], lost: Container[LogGap]) -> list[LogGap]:
     """Return the gaps, with one gap for each run of files that are `lost`. It is the first with a later end."""
+
+    def is_lost_file(gap: LogGap) -> bool:
+        return gap.is_lost_file and gap in lost
+
     joined = gaps[:1]
     for before, gap in pairwise(gaps):
-        if before.next_offset == gap.offset and all(
-            neighbour.is_lost_file and neighbour in lost for neighbour in (before, gap)
-        ):
+        are_adjacent = before.next_offset == gap.offset
+        if are_adjacent and is_lost_file(before) and is_lost_file(gap):
             joined[-1] = joined[-1]._replace(next_offset=gap.next_offset)
         else:
             joined.append(gap)
@@ -100,9 +109,12 @@ def gap_finding(
             f"the repair of {subject} on node {node_id} waits for node {min(responses.awaited_ids)}, which may have "
             "the only intact copy: start that node, or check its disk",
         )
-    if is_stuck and responses.is_uploaded:
+    if not is_stuck:
+        return None
+    if responses.is_uploaded:
         return Finding(Condition.LOG_DAMAGED, uploaded_advice(subject))
-    if is_stuck and responses.holder_ids and (log.may_have_holes or not responses.donor_ids):
+    has_exact_donor = bool(responses.donor_ids) and not log.may_have_holes
+    if responses.holder_ids and not has_exact_donor:
         text = f"{subject} are damaged, and no replica's version of them fits: `{command}` shows what can be kept"
         return Finding(Condition.BATCH_LOST, text)
     return None
@@ -141,5 +153,7 @@ def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int, i
             f"{reason}. If no other replica takes over, `kraft partition repair {log.name}` shows what is lost, and "
             "its option --accept-loss gives that up"
         )
+    if not lacks_only_end:
+        return reason
     advice = f"accept the loss: stop this node, delete {recovery_points_path}, and start it"
-    return f"{reason}. If no other replica takes over, {advice}" if lacks_only_end else reason
+    return f"{reason}. If no other replica takes over, {advice}"

@@ -65,11 +65,17 @@ class LogWrites:
         """Replace what the log has of the loss by placeholders, unless that was done before."""
         async with self._rewriting:
             offset = loss.offset
-            while not log.is_closed and (part := find_lost_part(log, loss, offset)) is not None:
+            while not log.is_closed:
+                part = find_lost_part(log, loss, offset)
+                if part is None:
+                    return
                 offset = part.next_offset
-                if any(part.offset <= gap.offset < offset for gap in log.gaps) or not is_given_up(log, offset - 1):
-                    await self._rewrite(Rewrite(log, loss, part))
-                    logger().error("damaged batches given up", log=log.name, offset=part.offset, end_offset=offset)
+                has_gap = any(part.offset <= gap.offset < part.next_offset for gap in log.gaps)
+                was_replaced = not has_gap and is_given_up(log, part.next_offset - 1)
+                if was_replaced:
+                    continue
+                await self._rewrite(Rewrite(log, loss, part))
+                logger().error("damaged batches given up", log=log.name, offset=part.offset, end_offset=offset)
 
     async def refill(self, log: PartitionLog, gap: LogGap, next_batches: NextBatches) -> None:
         """Write the gap's segment again, with the batches that `next_batches(offset)` gets from other replicas."""
@@ -80,7 +86,8 @@ class LogWrites:
 
             async def supply() -> None:
                 if refill.is_waiting:
-                    refill.supply(*await next_batches(refill.offset))
+                    batches, next_offset = await next_batches(refill.offset)
+                    refill.supply(batches, next_offset)
 
             await self._rewrite(refill, supply)
         logger().warning("damaged segment rewritten", log=log.name, offset=gap.offset, end_offset=gap.next_offset)
@@ -110,6 +117,7 @@ class LogWrites:
 def is_given_up(log: PartitionLog, offset: int) -> bool:
     """Return whether the batch that ends with `offset` is a placeholder."""
     try:
-        return any(map(is_placeholder, iterate_batches(log.read(offset, max_bytes=1, upper_offset=offset + 1).data)))
+        found = log.read(offset, max_bytes=1, upper_offset=offset + 1)
+        return any(is_placeholder(batch) for batch in iterate_batches(found.data))
     except (DamagedRangeError, OffsetOutOfRangeError):
         return False

@@ -16,7 +16,7 @@ from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
-from broker.repair.core import Facts, Phase, Step, following, next_step, verify
+from broker.repair.core import Facts, Phase, Role, Step, following, next_step, verify
 from broker.repair.damaged_replica import DamagedReplica
 from broker.repair.donors import Donors, Responses
 from broker.repair.findings import DiskHistory, damage_text, gap_finding, join_lost_files
@@ -31,7 +31,7 @@ from logstore.partition_log import PartitionLog
 from metadata import features
 from metadata.broker_reports import NAMED_MAX, DamageReport
 from metadata.delta import Delta
-from metadata.image import Image
+from metadata.image import Image, Partition
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import RefusedError
 
@@ -84,7 +84,8 @@ class Repairs:
         assert isinstance(found, Replica)
         if found.log not in self.damaged:
             logger().error("damage found", log=found.name, offset=found.log.damaged_from, path=found.log.disk.path)
-            self.damaged[found.log] = damaged = DamagedReplica(found)
+            damaged = DamagedReplica(found)
+            self.damaged[found.log] = damaged
             self._node.tasks.start(self._run(damaged), "repair")
         damaged = self.damaged[found.log]
         damaged.is_due.set()
@@ -113,12 +114,13 @@ class Repairs:
             return Facts(role="unassigned")
         responses = damaged.open_responses().values()
         is_sole = len(state.replicas) == 1
+        electable_ids = {*state.in_sync_replicas, *state.eligible_leader_replicas}
         return Facts(
-            role="leader" if replica.is_leader else "leaderless" if state.leader in (-1, own_id) else "follower",
+            role=_role_of(replica, state, own_id),
             phase=damaged.phase,
             is_upgraded=self._is_upgraded,
             is_sole=is_sole,
-            is_last={*state.in_sync_replicas, *state.eligible_leader_replicas} == {own_id},
+            is_last=electable_ids == {own_id},
             is_stopped=log.stopped_from is not None,
             is_reported=not is_sole and self._reports.is_processed(replica),
             is_worthless=not log.size_bytes or replica.must_be_copied,
@@ -177,8 +179,10 @@ class Repairs:
                     self._reports.report(damaged.replica)
                 case Step.HAND_OVER:
                     await self._unfit.leave_gap(damaged.replica, self._intact_followers(damaged))
-                case Step.CHECK_LEADER if damaged.copying is None or damaged.copying.done():
-                    damaged.copying = self._node.tasks.start(self._copy(damaged), "whole copy")
+                case Step.CHECK_LEADER:
+                    is_copying = damaged.copying is not None and not damaged.copying.done()
+                    if not is_copying:
+                        damaged.copying = self._node.tasks.start(self._copy(damaged), "whole copy")
                 case _:
                     pass  # the reconciler takes the step COPY, and the others only wait
             self._wake_readers(damaged)
@@ -191,16 +195,17 @@ class Repairs:
             untried = [gap for gap in log.inner_gaps if gap not in tried]
             step = next_step(self._facts(damaged, has_untried_gap=bool(untried)))
             if step is Step.PATCH:
-                tried.add(untried[0])
-                damaged.responses[untried[0]] = await self._patch(log, untried[0])
+                gap = untried[0]
+                tried.add(gap)
+                damaged.responses[gap] = await self._patch(log, gap)
             elif step is Step.REFILL:
-                gap, responses = next(pair for pair in damaged.open_responses().items() if pair[1].can_refill)
-                with _postponing(log, gap, responses):
+                gap = next(gap for gap, responses in damaged.open_responses().items() if responses.can_refill)
+                with _postponing(log, gap, damaged.responses[gap]):
                     await self.refill(log, gap, self._other_ids(log))
             else:
                 break
             self._wake_readers(damaged)
-        damaged.responses = {gap: found for gap, found in damaged.open_responses().items() if gap in tried}
+        damaged.responses = {gap: responses for gap, responses in damaged.open_responses().items() if gap in tried}
 
     async def _patch(self, log: PartitionLog, gap: LogGap) -> Responses:
         repair = GapRepair(log, gap, self.donors, self.writes, self.history)
@@ -209,11 +214,13 @@ class Repairs:
         with _postponing(log, gap, responses):
             async with self._repairing:
                 await repair.run(donor_ids)
-        responses.awaited_ids.update({*self._other_ids(log)} - {*donor_ids})
+        unasked_ids = set(self._other_ids(log)) - set(donor_ids)
+        responses.awaited_ids.update(unasked_ids)
         uploaded = self._node.image.remote.partition(*log.key)
         responses.is_uploaded = log.config.is_tiered and gap.next_offset <= uploaded.next_offset
         # A replica that has lacked the batches and is down now has not got them since.
-        if repair.is_open and (responses.is_lost or responses.holder_ids):
+        is_conclusive = responses.is_lost or bool(responses.holder_ids)
+        if repair.is_open and is_conclusive:
             log.note_lost(gap, is_lost=responses.is_lost)
         return responses
 
@@ -225,27 +232,34 @@ class Repairs:
 
     def _keep_inner(self, log: PartitionLog) -> None:
         """Store a recovery point beyond the gaps, or else the start after a crash would stop the log."""
-        if log.stopped_from is None and log.compaction.written_point.offset < log.gaps[-1].next_offset:
+        if log.stopped_from is not None:
+            return
+        if log.compaction.written_point.offset < log.gaps[-1].next_offset:
             log.sync_again()
             self._directories.checkpoint([log.key])
 
     async def _copy(self, damaged: DamagedReplica) -> None:
         had_inner_gaps = damaged.replica.log.stopped_from is None
-        if await self._copies.begin(damaged) and had_inner_gaps:
+        was_emptied = await self._copies.begin(damaged)
+        if was_emptied and had_inner_gaps:
             self.history.note_repair(damaged.replica.log)
 
     def _other_ids(self, log: PartitionLog) -> list[int]:
         """Return the other assigned replicas, including those that join or leave. The in-sync replicas come first."""
         state = self._node.image.partition(*log.key)
-        ordered = () if state is None else dict.fromkeys((*state.in_sync_replicas, *state.replicas))
+        if state is None:
+            return []
+        ordered = dict.fromkeys((*state.in_sync_replicas, *state.replicas))
         return [broker_id for broker_id in ordered if broker_id != self._node.broker_id]
 
     def _intact_followers(self, damaged: DamagedReplica) -> list[int]:
         state = self._node.image.partition(*damaged.replica.key)
-        unfit = {self._node.broker_id}.union(
-            *(responses.damaged_ids | responses.awaited_ids for responses in damaged.responses.values())
-        )
-        return [] if state is None else [broker_id for broker_id in state.in_sync_replicas if broker_id not in unfit]
+        if state is None:
+            return []
+        unfit_ids = {self._node.broker_id}
+        for responses in damaged.responses.values():
+            unfit_ids.update(responses.damaged_ids, responses.awaited_ids)
+        return [broker_id for broker_id in state.in_sync_replicas if broker_id not in unfit_ids]
 
     # ---- for heartbeats and health
 
@@ -259,17 +273,22 @@ class Repairs:
         No replica can fill the gap that has stopped the log of an unclean leader. The operator ends that damage by
         making this replica the only one, so that reassignment must not wait.
         """
+        if not log.retained_gaps:
+            return False
         state = self._node.image.partition(*log.key)
         own_id = self._node.broker_id
         leads_alone = state is not None and state.leader == own_id and len(state.in_sync_replicas) == 1
-        return bool(log.retained_gaps) and not (leads_alone and log.stopped_from == log.damaged_from)
+        is_stopped_at_first_damage = log.stopped_from == log.damaged_from
+        return not (leads_alone and is_stopped_at_first_damage)
 
     def report(self) -> DamageReport | None:
         if not (self.damaged or self._opened_damaged or self.history.has_entries):
             return None
         keys = tuple(log.key for log in self._damaged_logs() if self._needs_donors(log))
-        paths = (*self.history.failures(),)
-        if not (keys or paths) or not self._is_upgraded:
+        paths = tuple(self.history.failures())
+        if not keys and not paths:
+            return None
+        if not self._is_upgraded:
             return None
         return DamageReport(broker_id=self._node.broker_id, partitions=keys[:NAMED_MAX], failing_paths=paths)
 
@@ -284,14 +303,27 @@ class Repairs:
             path = self._directories.recovery_points_path(log.key)
             yield Finding(Condition.LOG_DAMAGED, damage_text(log, path, node_id=node_id, image=self._node.image))
             if (damaged := self.damaged.get(log)) is not None:
-                is_stuck = damaged.replica.is_leader and not self._intact_followers(damaged)
-                responses = {gap.offset: found for gap, found in damaged.open_responses().items()}
-                gaps = join_lost_files([*damaged.open_responses()], {*log.lost_gaps})[:GAPS_NAMED_MAX]
-                found = (
-                    gap_finding(log, gap, responses[gap.offset], node_id=node_id, is_stuck=is_stuck) for gap in gaps
-                )
-                yield from filter(None, found)
+                yield from self._gap_findings(damaged)
         yield from self.history.findings()
+
+    def _gap_findings(self, damaged: DamagedReplica) -> Iterator[Finding]:
+        log = damaged.replica.log
+        is_stuck = damaged.replica.is_leader and not self._intact_followers(damaged)
+        open_responses = damaged.open_responses()
+        responses_by_offset = {gap.offset: responses for gap, responses in open_responses.items()}
+        gaps = join_lost_files(list(open_responses), set(log.lost_gaps))
+        for gap in gaps[:GAPS_NAMED_MAX]:
+            responses = responses_by_offset[gap.offset]
+            finding = gap_finding(log, gap, responses, node_id=self._node.broker_id, is_stuck=is_stuck)
+            if finding is not None:
+                yield finding
+
+
+def _role_of(replica: Replica, state: Partition, own_id: int) -> Role:
+    if replica.is_leader:
+        return "leader"
+    has_other_leader = state.leader not in (-1, own_id)
+    return "follower" if has_other_leader else "leaderless"
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -31,9 +31,11 @@ from metadata import features
 FILE_NAME: Final = "scrub-position"
 PASS_INTERVAL_MS: Final = 7 * 24 * 3_600_000
 PASS_S: Final = 6 * 24 * 3_600
-"""How long a pass takes if the rate is not set and within `RATES`. That leaves a day for pauses."""
-RATES: Final = (1 << 20, 8 << 20)
-"""The lowest and the highest number of bytes per second that the scrub chooses by itself."""
+"""How long a pass takes if the rate is not set and within its limits. That leaves a day for pauses."""
+RATE_MIN: Final = 1 << 20
+"""The lowest number of bytes per second that the scrub chooses by itself."""
+RATE_MAX: Final = 8 << 20
+"""The highest number of bytes per second that the scrub chooses by itself."""
 OVERDUE_S: Final = 30 * 24 * 3_600
 GOLDEN_RATIO: Final = 0.618_034
 """The multiples of this number, modulo 1, lie far apart for any few consecutive node ids."""
@@ -46,9 +48,21 @@ READ_BYTES_MIN: Final = 64 << 10
 REST_S: Final = 0.0002
 
 
-Location = tuple[tuple[UUID, int], int]
-"""The key of a log, and an offset in it."""
-FIRST_LOCATION: Final[Location] = (UUID(int=0), 0), 0
+class Location(NamedTuple):
+    """The key of a log, and an offset in it. It is stored as an array."""
+
+    key: tuple[UUID, int]
+    offset: int
+
+
+FIRST_LOCATION: Final = Location(key=(UUID(int=0), 0), offset=0)
+
+
+class _OwnRate(NamedTuple):
+    """A rate that the scrub has chosen for a directory, and when it did so on the loop's clock."""
+
+    bytes_per_s: int
+    chosen_s: float
 
 
 class Position(msgspec.Struct):
@@ -69,16 +83,18 @@ class Position(msgspec.Struct):
 
 def choose_rate(size_bytes: int) -> int:
     """Return the bytes per second for a directory with so many bytes of records."""
-    return min(max(size_bytes // PASS_S, RATES[0]), RATES[1])
+    return min(max(size_bytes // PASS_S, RATE_MIN), RATE_MAX)
 
 
 def choose_origin(logs: list[PartitionLog], node_id: int) -> Location:
     """Return where a node begins a pass: after a share of the logs' bytes that depends on the node's id."""
-    left_bytes = node_id * GOLDEN_RATIO % 1 * sum(log.size_bytes for log in logs)
+    share = (node_id * GOLDEN_RATIO) % 1
+    left_bytes = share * sum(log.size_bytes for log in logs)
     for log in sorted(logs, key=lambda log: log.key):
-        if left_bytes < (size_bytes := log.size_bytes):
+        size_bytes = log.size_bytes
+        if left_bytes < size_bytes:
             offsets_count = log.log_end_offset - log.log_start_offset
-            return log.key, log.log_start_offset + int(offsets_count * left_bytes / size_bytes)
+            return Location(log.key, log.log_start_offset + int(offsets_count * left_bytes / size_bytes))
         left_bytes -= size_bytes
     return FIRST_LOCATION
 
@@ -95,8 +111,7 @@ class Scrubber:
         self._history = history
         self._executor = node.machine.threads(1, "log-scrub")
         self._positions: dict[str, Position] = {}
-        self._own_rates: dict[str, tuple[float, int]] = {}
-        """For each directory, when the scrub has chosen its rate on the loop's clock, and that rate."""
+        self._own_rates: dict[str, _OwnRate] = {}
         self._unreadable_offsets: dict[tuple[UUID, int], int] = {}
 
     def age_s(self, path: str) -> float:
@@ -108,7 +123,8 @@ class Scrubber:
         if self._config.current.log_scrub_max_bytes_per_second == 0:
             return
         for directory in self._directories.opened:
-            if (age_s := self.age_s(directory.path)) >= OVERDUE_S and not directory.is_offline:
+            age_s = self.age_s(directory.path)
+            if age_s >= OVERDUE_S and not directory.is_offline:
                 yield Finding(
                     Condition.SCRUB_OVERDUE,
                     f"the scrub has not finished a pass over {reported_path(directory.path)} on node "
@@ -129,7 +145,8 @@ class Scrubber:
     def close(self) -> None:
         self._executor.shutdown()
         for directory in self._directories.opened:
-            if (position := self._positions.get(directory.path)) is not None and position.key is not None:
+            position = self._positions.get(directory.path)
+            if position is not None and position.key is not None:
                 _save(directory, position)
 
     async def _scrub(self, directory: LogDirectory, position: Position) -> None:
@@ -137,10 +154,14 @@ class Scrubber:
         while not directory.is_offline:
             await self._wait_for_rate(directory)
             now_ms = self._node.clock.wall_ms()
-            if position.key is None and abs(now_ms - position.began_ms) >= PASS_INTERVAL_MS:
-                position.began_ms, position.finished_ms = now_ms, position.finished_ms or now_ms
-                position.origin = choose_origin([*directory.logs.values()], self._node.broker_id)
-                (position.key, position.offset), position.has_wrapped = position.origin, False
+            is_pass_due = position.key is None and abs(now_ms - position.began_ms) >= PASS_INTERVAL_MS
+            if is_pass_due:
+                position.began_ms = now_ms
+                position.finished_ms = position.finished_ms or now_ms
+                position.origin = choose_origin(list(directory.logs.values()), self._node.broker_id)
+                position.key = position.origin.key
+                position.offset = position.origin.offset
+                position.has_wrapped = False
             if position.key is not None:
                 with suppress(OSError):  # descriptors are lacking, so the pass continues later
                     await self._finish_pass(directory, position)
@@ -149,40 +170,58 @@ class Scrubber:
     async def _finish_pass(self, directory: LogDirectory, position: Position) -> None:
         if not position.has_wrapped:
             await self._read_on(directory, position, None)
-            (position.key, position.offset), position.has_wrapped = FIRST_LOCATION, True
+            position.key = FIRST_LOCATION.key
+            position.offset = FIRST_LOCATION.offset
+            position.has_wrapped = True
         await self._read_on(directory, position, position.origin)
         if not directory.is_offline:
-            position.key, position.finished_ms = None, self._node.clock.wall_ms()
+            position.key = None
+            position.finished_ms = self._node.clock.wall_ms()
             await self._node.loop.run_in_executor(self._executor, _save, directory, position)
             logger().info("scrub finished", path=directory.path)
 
     async def _read_on(self, directory: LogDirectory, position: Position, end: Location | None) -> None:
         """Read from the position up to `end`, or to the end of the last log."""
         loop = self._node.loop
-        first = position.key or FIRST_LOCATION[0]
+        first_key = position.key or FIRST_LOCATION.key
         saved_s = loop.time()
-        for key in sorted(key for key in directory.logs if key >= first and (end is None or key <= end[0])):
+        keys = sorted(key for key in directory.logs if key >= first_key)
+        if end is not None:
+            keys = [key for key in keys if key <= end.key]
+        for key in keys:
             await asyncio.sleep(0)
             if (log := directory.logs.get(key)) is None:
                 continue
-            position.key, position.offset = key, position.offset if key == first else 0
-            end_offset = min(end[1], log.synced_end_offset) if end and key == end[0] else log.synced_end_offset
+            position.key = key
+            if key != first_key:
+                position.offset = 0
+            end_offset = log.synced_end_offset
+            if end is not None and key == end.key:
+                end_offset = min(end.offset, end_offset)
             async for offset, read_bytes in self._check(log, position.offset, end_offset):
                 position.offset = offset
-                owed_bytes = 0.0 if read_bytes == 0 else max(read_bytes or 0, READ_BYTES_MIN)
-                while owed_bytes >= 1:  # in parts, because a very low rate may be raised meanwhile
-                    rate = await self._wait_for_rate(directory)
-                    await asyncio.sleep(pause_s := min(owed_bytes / rate, POLL_INTERVAL_S))
-                    owed_bytes -= pause_s * rate
+                await self._pause_after(directory, read_bytes)
                 if loop.time() - saved_s >= POLL_INTERVAL_S:
                     saved_s = loop.time()
                     await loop.run_in_executor(self._executor, _save, directory, position)
+
+    async def _pause_after(self, directory: LogDirectory, read_bytes: int | None) -> None:
+        """Wait as long as a read takes at the scrub's rate. `read_bytes` is None after a read error."""
+        if read_bytes == 0:
+            return
+        owed_bytes: float = max(read_bytes or 0, READ_BYTES_MIN)
+        while owed_bytes >= 1:  # in parts, because a very low rate may be raised meanwhile
+            rate = await self._wait_for_rate(directory)
+            pause_s = min(owed_bytes / rate, POLL_INTERVAL_S)
+            await asyncio.sleep(pause_s)
+            owed_bytes -= pause_s * rate
 
     async def _wait_for_rate(self, directory: LogDirectory) -> int:
         """Wait until the scrub may read the directory, and return its bytes per second."""
         while True:
             rate = self._config.current.log_scrub_max_bytes_per_second
-            rate = self._own_rate(directory) if rate is None else rate
+            if rate is None:
+                rate = self._own_rate(directory)
             is_upgraded = self._node.image.cluster_metadata_version >= features.SCRUB
             if rate and is_upgraded and not self._directories.is_slow(directory):
                 return rate
@@ -191,18 +230,19 @@ class Scrubber:
     def _own_rate(self, directory: LogDirectory) -> int:
         now_s = self._node.loop.time()
         known = self._own_rates.get(directory.path)
-        if known is None or now_s - known[0] >= POLL_INTERVAL_S:  # the sum visits every segment
+        if known is None or now_s - known.chosen_s >= POLL_INTERVAL_S:  # the sum visits every segment
             size_bytes = sum(log.size_bytes for log in directory.logs.values())
-            known = self._own_rates[directory.path] = now_s, choose_rate(size_bytes)
-        return known[1]
+            known = _OwnRate(bytes_per_s=choose_rate(size_bytes), chosen_s=now_s)
+            self._own_rates[directory.path] = known
+        return known.bytes_per_s
 
     async def is_intact(self, log: PartitionLog) -> bool:
         """Read a whole log at full speed, and return whether another replica could copy it."""
         # A follower repeats its request. What has failed comes first, so that a dying disk is not read without end.
-        offset = self._unreadable_offsets.pop(log.key, 0)
+        failed_offset = self._unreadable_offsets.pop(log.key, 0)
         try:
-            for offsets in ((offset, log.log_end_offset), (0, offset)):
-                async for _, read_bytes in self._check(log, *offsets):
+            for offset, end_offset in ((failed_offset, log.log_end_offset), (0, failed_offset)):
+                async for _, read_bytes in self._check(log, offset, end_offset):
                     if read_bytes is None:
                         return False
         except OSError:
@@ -229,7 +269,8 @@ class Scrubber:
                         note_lost_files(log)
                     if scan.is_current and log.is_usable:
                         self._on_read_error(log, scan.offset, error)
-                        yield (offset := scan.end_offset), None
+                        offset = scan.end_offset
+                        yield offset, None
                     break
                 if scan.is_current:
                     offset = max(offset, scan.offset)
@@ -243,7 +284,10 @@ class Scrubber:
         self._unreadable_offsets[log.key] = offset
         self._history.note_failure(log, f"has failed a read of {log.name} after offset {offset} ({error.strerror})")
         state = self._node.image.partition(*log.key)
-        if state is not None and {*state.in_sync_replicas} - {self._node.broker_id}:
+        if state is None:
+            return
+        other_in_sync_ids = set(state.in_sync_replicas) - {self._node.broker_id}
+        if other_in_sync_ids:
             log.mark_damaged(offset, is_read_error=True)
 
 

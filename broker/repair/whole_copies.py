@@ -6,7 +6,7 @@ log may have the only intact copy of a batch. The controller must also have stop
 
 import asyncio
 from functools import partial
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 from uuid import UUID
 
 from broker.calls.broker_calls import BrokerCalls
@@ -39,12 +39,20 @@ class CheckLog(BrokerCall[bool | None], frozen=True):
     follower_id: int
 
 
+class _Source(NamedTuple):
+    """The leader that a follower would copy. A check of its log counts only until that broker registers again."""
+
+    broker_id: int
+    broker_epoch: int
+
+
 async def report_loss(node: NodeContext, replica: Replica, loss: Literal["DAMAGED", "GAP", "ACCEPTED"]) -> None:
     """Have the controller act on a loss, and wait until this node has applied that. Raises as `Node.admin` does."""
     epoch = node.broker_epoch or 0
     request = LostReplicasRequest(broker_id=node.broker_id, broker_epoch=epoch, loss=loss, replicas=(replica.key,))
     answer = await node.admin(request, timeout_s=TIMEOUT_S)
-    if not (isinstance(answer, PartitionsChanged) and answer.changed):
+    has_acted = isinstance(answer, PartitionsChanged) and bool(answer.changed)
+    if not has_acted:
         raise just_changed(replica.name)
 
 
@@ -63,38 +71,55 @@ class WholeCopies:
     async def begin(self, damaged: DamagedReplica) -> bool:
         """Empty a follower's log if that is safe now, and return whether it was emptied."""
         replica = damaged.replica
-        log = damaged.replica.log
-        generation = damaged.replica.log.generation
+        log = replica.log
+        generation = log.generation
         try:
             async with self._asking:
-                leader = self._source_of(replica)
-                call = CheckLog(*replica.key, self._node.broker_id)
-                is_intact = None
-                while is_intact is None and leader is not None and leader == self._source_of(replica):
-                    is_intact = await self._calls.call(leader[0], call)
-            if is_intact and log.stopped_from is None:
+                source = await self._intact_source(replica)
+            if source is None:
+                return False
+            if log.stopped_from is None:
                 with damaged.in_phase(Phase.LEAVING, self._reconciler):  # no later fetch may count for this log
                     await report_loss(self._node, replica, "GAP")
-            if not is_intact or leader != self._source_of(replica):
+            if self._source_of(replica) != source:
                 return False
-            with damaged.in_phase(Phase.CLEARED, self._reconciler):
-                return log.generation != generation and log.damaged_from is None
+            with damaged.in_phase(Phase.CLEARED, self._reconciler):  # the reconciler empties the log here
+                was_truncated = log.generation != generation
+                return was_truncated and log.damaged_from is None
         except (RefusedError, OutcomeUnknownError):
             return False
 
-    def _source_of(self, replica: Replica) -> tuple[int, int] | None:
-        """Return the id and the broker epoch of the leader, or None if the replica need not or must not copy it now."""
+    async def _intact_source(self, replica: Replica) -> _Source | None:
+        """Have the leader read its whole log. Return that leader if it has found no damage, and otherwise None."""
+        source = self._source_of(replica)
+        if source is None:
+            return None
+        call = CheckLog(*replica.key, self._node.broker_id)
+        while self._source_of(replica) == source:
+            is_intact = await self._calls.call(source.broker_id, call)
+            if is_intact is None:
+                continue  # the leader is still reading
+            return source if is_intact else None
+        return None
+
+    def _source_of(self, replica: Replica) -> _Source | None:
+        """Return the leader, or None if the replica need not or must not copy it now."""
         node = self._node
         log = replica.log
-        if (state := node.image.partition(*replica.key)) is None or log.is_closed or log.damaged_from is None:
+        state = node.image.partition(*replica.key)
+        if state is None or log.is_closed or log.damaged_from is None:
             return None
         minimum = min_in_sync_replicas(node.image.topics[log.topic_id].configs, node.topic_defaults)
         is_counted = log.stopped_from is not None and replica.is_electable  # its report is still on the way
         if is_counted or not can_spare(state, node.broker_id, minimum):
             return None
-        return state.leader, state.leader_broker_epoch
+        return _Source(broker_id=state.leader, broker_epoch=state.leader_broker_epoch)
 
     async def _check_log(self, call: CheckLog) -> bool | None:
         log = self._node.replica(call.topic_id, call.partition).log
-        is_intact = log.damaged_from is None and await self._checks.poll(call, partial(self._scrubber.is_intact, log))
+        if log.damaged_from is not None:
+            return False
+        is_intact = await self._checks.poll(call, partial(self._scrubber.is_intact, log))
+        if is_intact is None:
+            return None  # the check continues
         return is_intact and log.damaged_from is None
