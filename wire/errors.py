@@ -6,7 +6,7 @@ The HTTP API, the Kafka API and the command line each translate the exception fo
 
 from collections.abc import Sequence
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 
 class ErrorCode(IntEnum):
@@ -128,6 +128,14 @@ class ErrorCode(IntEnum):
     def _missing_(cls, value: object) -> "ErrorCode | None":
         """Map an unknown code to UNKNOWN_SERVER_ERROR, so that the answer of a newer release can still be read."""
         return cls.UNKNOWN_SERVER_ERROR if isinstance(value, int) else None
+
+
+NEEDS_OPERATOR: Final = ErrorCode.ELECTION_NOT_NEEDED
+"""The code with which a repair or a recovery is refused if an operator must read the reason, since no retry can help.
+
+Their routes turn it into 409. Kafka has no such code, so it borrows one. Nodes send it to each other, so its value must
+not change.
+"""
 
 
 class RefusedError(Exception):

@@ -43,7 +43,7 @@ from metadata.requests import (
 )
 from metadata.versions import readable_answer, version_of
 from runtime.background.backoff import wait_for_event
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
 
 TICK_S: Final = 0.1
 ALONE_TICK_S: Final = 1.0
@@ -163,7 +163,7 @@ class ActiveController:
             raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: the controller is busy; try again")
         if not self._controller.hold.broker_ids(int(self._clock.monotonic_ms())):
             raise RefusedError(
-                ErrorCode.ELECTION_NOT_NEEDED,
+                NEEDS_OPERATOR,
                 "there is nothing to recover: the metadata quorum has a leader, and no running node has newer "
                 "log directories than its metadata",
             )

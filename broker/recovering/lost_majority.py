@@ -25,7 +25,7 @@ from metadata import codec
 from metadata.applying.apply import apply
 from metadata.deciding.recovery_plan import NodeLogs, RecoveryReport, next_generation, plan_recovery
 from metadata.image import Image
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
 
 ANSWER_TIMEOUT_S: Final = 5.0
 SETTLING_S: Final = 4.0
@@ -63,7 +63,7 @@ class LostMajority:
     async def best_survivor(self) -> int:
         """Return the id of the survivor with the best metadata log, which must carry out the recovery.
 
-        Raise RefusedError(ELECTION_NOT_NEEDED) if no recovery is needed.
+        Raise RefusedError(NEEDS_OPERATOR) if no recovery is needed.
         """
         return best_standing(await self._survivors()).node_id
 
@@ -163,4 +163,4 @@ def _check_lost(question: BeginGeneration, survivors: Collection[Standing], sile
 
 
 def _not_possible(reason: str) -> RefusedError:
-    return RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"nothing was recovered: {reason}")
+    return RefusedError(NEEDS_OPERATOR, f"nothing was recovered: {reason}")

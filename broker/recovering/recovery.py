@@ -38,7 +38,7 @@ from logstore.partition_log import PartitionLog
 from metadata import features
 from metadata.answers import OutcomeUnknownAnswer, Refused
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 
 LIST_TIMEOUT_S: Final = 10.0
@@ -76,7 +76,7 @@ class Recovery:
         """Let the cluster go on with its older metadata, or without the nodes in `lost`, and return the report.
 
         A recovery from a lost majority must name the lost nodes, except in a dry run. Raise RefusedError with
-        ELECTION_NOT_NEEDED if the cluster needs no recovery or `lost` is wrong, and with BROKER_NOT_AVAILABLE for any
+        NEEDS_OPERATOR if the cluster needs no recovery or `lost` is wrong, and with BROKER_NOT_AVAILABLE for any
         other refusal. Raise OutcomeUnknownError if the recovery may be incomplete.
         """
         named = None if lost is None and dry_run else tuple(lost or ())
@@ -209,7 +209,7 @@ class Recovery:
         node_ids = sorted({self._broker_id, *self._quorum.connected_ids})
         if living := set(node_ids).intersection(question.lost or ()):
             reason = f"nothing was recovered: node {min(living)} is not lost, it responds; leave --lost out"
-            raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, reason)
+            raise RefusedError(NEEDS_OPERATOR, reason)
         nodes = await asyncio.gather(*map(self._logs_of, node_ids))
         plan = plan_recovery(self._node.image, nodes)
         if not question.dry_run:

@@ -10,7 +10,7 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from logstore.damage_repair import LostRange
 from metadata.image import Image
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
 
 Result = TypeVar("Result")
 LossKind = Literal["batches", "version", "end"]
@@ -90,7 +90,7 @@ async def ask_until_done(calls: BrokerCalls, broker_id: int, call: BrokerCall[Re
 
 def conflict(message: str) -> RefusedError:
     """Return the refusal that no client retries. The route turns it into 409."""
-    return RefusedError(ErrorCode.ELECTION_NOT_NEEDED, message)
+    return RefusedError(NEEDS_OPERATOR, message)
 
 
 def changed(name: str) -> RefusedError:

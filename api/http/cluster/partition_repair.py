@@ -17,7 +17,7 @@ from metadata import features
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.versions import check_version
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
 
 _Number = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 
@@ -121,7 +121,7 @@ async def post_repair(context: Context, topic: Topic, partition: int, body: Part
         with audited(change | {"offsets": accepted[1:]} if accepted else None):
             survey = await node.calls.call(node.broker_id if leader is None else leader.broker_id, call)
     except RefusedError as refused:
-        if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
+        if refused.code is NEEDS_OPERATOR:
             raise ApiError(409, EXISTS, refused.message) from None
         raise
     loss = None if survey is None else _loss_of(survey)

@@ -13,7 +13,7 @@ from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import SecondCopy
 from metadata.bounds import BrokerIdField
 from metadata.broker_reports import NAMED_MAX
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, RefusedError
 
 TIMEOUT_S: Final = 120.0
 
@@ -77,7 +77,7 @@ async def recover(context: Context, body: RecoveryRequest) -> RecoveryData:
     try:
         report = await context.node.recovery.recover(lost=body.lost_node_ids, dry_run=body.dry_run, timeout_s=TIMEOUT_S)
     except RefusedError as refused:
-        if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
+        if refused.code is NEEDS_OPERATOR:
             raise ApiError(409, EXISTS, refused.message) from None
         raise
     return RecoveryData(
