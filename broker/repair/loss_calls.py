@@ -1,7 +1,7 @@
 """The calls of `kraft partition repair`, and its refusals. The response to each call is None while the callee works."""
 
 from collections.abc import Collection
-from typing import Literal, TypeVar
+from typing import Literal, NamedTuple, TypeVar
 from uuid import UUID
 
 from msgspec import Struct
@@ -48,13 +48,21 @@ class Survey(Struct, frozen=True):
     extents: tuple[IntactExtent, ...] = ()
 
 
+class AcceptedLoss(NamedTuple):
+    """The loss of an earlier survey, which an operator has confirmed. It is sent as an array of three numbers."""
+
+    partition_epoch: int
+    offset: int
+    next_offset: int
+
+
 class RepairPartition(BrokerCall[Survey | None], frozen=True):
     """Asks a leader for a `Survey`. From metadata version 13 on, any node responds for a partition without a leader."""
 
     topic_id: UUID
     partition: int
-    accepted: tuple[int, int, int] | None = None
-    """The partition epoch, offset and next offset of an earlier survey, whose loss is to be accepted first."""
+    accepted: AcceptedLoss | None = None
+    """The loss that is to be accepted first."""
     kind: LossKind = "batches"
     lost_ids: tuple[int, ...] = ()
     """The nodes that are gone for good. It is empty before metadata version 13."""
@@ -109,6 +117,12 @@ def silence_text(name: str, broker_ids: Collection[int]) -> str:
 def running_ids(image: Image, broker_ids: Collection[int]) -> set[int]:
     """Return the nodes that still send heartbeats. None of them counts as lost, because it may only be slow."""
     return {broker_id for broker_id in broker_ids if broker_id in image.brokers and not image.brokers[broker_id].fenced}
+
+
+def gone_ids(image: Image, *, silent_ids: set[int], lost_ids: Collection[int]) -> set[int]:
+    """Return the silent nodes that nobody waits for: the operator has named them as lost, and they have stopped."""
+    named_ids = silent_ids.intersection(lost_ids)
+    return named_ids - running_ids(image, named_ids)
 
 
 def lost_advice(image: Image, broker_ids: Collection[int]) -> str:

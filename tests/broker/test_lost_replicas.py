@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from broker.repair.loss_calls import RepairPartition, ask_until_done
+from broker.repair.loss_calls import AcceptedLoss, RepairPartition, ask_until_done
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, Replica
 from logstore.files.disk import storage_refusal
 from logstore.log.damage import mark_damaged
@@ -157,7 +157,7 @@ async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that
         await three.leading(topic_id)
         survey = await ask_until_done(node.calls, leader, RepairPartition(topic_id, 0))
         assert (survey.kind, survey.loss.offset) == ("end", 1)
-        accepted = survey.partition_epoch, survey.loss.offset, survey.loss.next_offset
+        accepted = AcceptedLoss(survey.partition_epoch, survey.loss.offset, survey.loss.next_offset)
         await ask_until_done(node.calls, leader, RepairPartition(topic_id, 0, accepted, "end"))
         assert await three.send(topic_id, b"c") == 1
         assert await values(await three.leading(topic_id)) == [b"a", b"c"]

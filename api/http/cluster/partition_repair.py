@@ -12,7 +12,7 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.route import SecondCopy
 from broker.access.changes import audited
-from broker.repair.loss_calls import LossKind, RepairPartition, Survey
+from broker.repair.loss_calls import AcceptedLoss, LossKind, RepairPartition, Survey
 from metadata import features
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
@@ -113,12 +113,12 @@ async def post_repair(context: Context, topic: Topic, partition: int, body: Part
     leader = node.image.leader_of(topic, partition)
     if leader is None and node.image.cluster_metadata_version < features.LOST_END_REPAIR:
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader: see `kraft status`")
-    accepted = None if wanted is None else (wanted.partition_epoch, wanted.offset, wanted.next_offset)
+    accepted = None if wanted is None else AcceptedLoss(wanted.partition_epoch, wanted.offset, wanted.next_offset)
     kind: LossKind = "batches" if wanted is None else wanted.kind
     call = RepairPartition(topic.topic_id, partition, accepted, kind, tuple(body.lost_node_ids))
     change: dict[str, object] = {"change": "accept a loss", "partition": name, "kind": kind}
     try:
-        with audited(change | {"offsets": accepted[1:]} if accepted else None):
+        with audited(change | {"offsets": (accepted.offset, accepted.next_offset)} if accepted else None):
             survey = await node.calls.call(node.broker_id if leader is None else leader.broker_id, call)
     except RefusedError as refused:
         if refused.code is NEEDS_OPERATOR:

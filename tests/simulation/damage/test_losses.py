@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from broker.reconciler import Reconciler
-from broker.repair.loss_calls import RepairPartition
+from broker.repair.loss_calls import AcceptedLoss, RepairPartition
 from broker.transactions.calls import InitProducer
 from tests.simulation.damage.course import fast_scrub
 from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside
@@ -61,7 +61,7 @@ async def test_replicas_complete_an_interrupted_acceptance_without_a_whole_copy(
 @scenario()
 async def test_a_loss_is_not_accepted_if_the_replicas_have_changed_since_the_prompt(orders):
     await lose_batch(orders)
-    call = RepairPartition(*orders.key, (orders.state.partition_epoch - 1, 7, 8))
+    call = RepairPartition(*orders.key, AcceptedLoss(orders.state.partition_epoch - 1, 7, 8))
     with pytest.raises(RefusedError, match="have changed meanwhile"):
         await orders.on(1, orders.cluster.nodes()[1].calls.call(1, call))
     assert not any(set_aside(orders, one) for one in (1, 2, 3))

@@ -6,7 +6,7 @@ from random import Random
 
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
-from broker.repair.loss_calls import RepairPartition, ask_until_done
+from broker.repair.loss_calls import AcceptedLoss, RepairPartition, ask_until_done
 from logstore.files.checkpoints import RECOVERY_POINT_FILE
 from metadata.requests import ElectLeadersRequest
 from tests.simulation.harness.machines.machine import DISK
@@ -82,7 +82,7 @@ class Advice:
                 with contextlib.suppress(RefusedError, OutcomeUnknownError):
                     survey = await ask_until_done(node.calls, node_id, RepairPartition(*key))
                     if survey.loss is not None and survey.kind == "end":
-                        accepted = survey.partition_epoch, survey.loss.offset, survey.loss.next_offset
+                        accepted = AcceptedLoss(survey.partition_epoch, survey.loss.offset, survey.loss.next_offset)
                         await ask_until_done(node.calls, node_id, RepairPartition(*key, accepted, "end"))
 
         process = self._cluster.processes[node_id]
