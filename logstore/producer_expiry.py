@@ -89,8 +89,10 @@ class ProducerExpiry:
         None if no producer was forgotten that way, or if all such producers would have expired by now.
         """
         eviction = self._eviction
-        is_early = eviction is not None and self._disk.uptime_ms - eviction.write_ms < self.expiration_ms
-        return eviction.idle_ms if eviction is not None and is_early else None
+        if eviction is None:
+            return None
+        is_early = self._disk.uptime_ms - eviction.write_ms < self.expiration_ms
+        return eviction.idle_ms if is_early else None
 
     def tick(self) -> None:
         """Do the first step of a check if one is due.
@@ -115,8 +117,10 @@ class ProducerExpiry:
 
     def step(self) -> None:
         """Continue the running check for about `STEP_ENTRIES` entries. The logs may change between two steps."""
+        if self._check is None:
+            return
         done = 0
-        for count in self._check or ():
+        for count in self._check:
             done += count + VISIT_ENTRIES
             if done >= STEP_ENTRIES:
                 return
@@ -126,21 +130,24 @@ class ProducerExpiry:
         """Apply all rules to all logs, and yield the number of entries after each piece of work."""
         tables = []
         for log in list(self._logs.values()):
-            if (state := log.producers.state_in_memory) is not None:
-                table = state.entries
-                tables.append(table)
-                while count := state.expire(self._disk.uptime_ms - self.expiration_ms, STEP_ENTRIES):
-                    yield count
-                while count := table.age(self._ticks_ms[0], STEP_ENTRIES):
-                    yield count
-                yield table.compact()
+            state = log.producers.state_in_memory
+            if state is None:
+                continue
+            table = state.entries
+            tables.append(table)
+            while count := state.expire(self._disk.uptime_ms - self.expiration_ms, STEP_ENTRIES):
+                yield count
+            while count := table.age(self._ticks_ms[0], STEP_ENTRIES):
+                yield count
+            yield table.compact()
         self.size_bytes = sum(table.size_bytes for table in tables)
         if self.size_bytes > self._budget_bytes:
             yield from self._shrink(tables)
             yield from self._evict_oldest(tables, is_stale=True)
             yield from self._evict_oldest(tables, is_stale=False)
             yield from self._limit_loaded(tables)
-        self._disk.producer_bytes_left = YOUNG_BUDGETS * self._budget_bytes - sum(table.young_bytes for table in tables)
+        young_bytes = sum(table.young_bytes for table in tables)
+        self._disk.producer_bytes_left = YOUNG_BUDGETS * self._budget_bytes - young_bytes
         self._note_evictions(tables)
 
     def _next_count(self) -> int:
@@ -150,19 +157,22 @@ class ProducerExpiry:
 
     def _shrink(self, tables: list[ProducerTable]) -> Iterator[int]:
         for table in tables:
-            count = 1
-            while count and (count_max := self._next_count()):
+            while count_max := self._next_count():
                 before_bytes = table.size_bytes
                 count = table.shrink(count_max)
                 self.size_bytes -= before_bytes - table.size_bytes
                 yield count
+                if not count:
+                    break
 
     def _evict_oldest(self, tables: list[ProducerTable], *, is_stale: bool) -> Iterator[int]:
         """Forget the stale or the idle producers of all logs, oldest first, until the budget is met."""
         oldest = [(table.oldest_ms(is_stale=is_stale), index) for index, table in enumerate(tables)]
         heapq.heapify(oldest)
-        while (count_max := self._next_count()) and oldest[0][0] != NEVER:
+        while count_max := self._next_count():
             time_ms, index = oldest[0]
+            if time_ms == NEVER:
+                return  # no log has such a producer left
             table = tables[index]
             before_bytes = table.size_bytes
             count = table.evict(time_ms + EVICTION_GRAIN_MS, count_max, is_stale=is_stale)
@@ -179,9 +189,11 @@ class ProducerExpiry:
             _, index = heapq.heappop(largest)
             table = tables[index]
             before_bytes = table.size_bytes
-            count = table.evict_loaded(min(table.loaded_count - LOADED_KEPT, table.loaded_count // 20, STEP_ENTRIES))
-            excess_bytes -= before_bytes - table.size_bytes
-            self.size_bytes -= before_bytes - table.size_bytes
+            count_max = min(table.loaded_count - LOADED_KEPT, table.loaded_count // 20, STEP_ENTRIES)
+            count = table.evict_loaded(count_max)
+            freed_bytes = before_bytes - table.size_bytes
+            excess_bytes -= freed_bytes
+            self.size_bytes -= freed_bytes
             if count:
                 heapq.heappush(largest, (-table.loaded_count, index))
             yield count
@@ -193,4 +205,4 @@ class ProducerExpiry:
             table.evicted_write_ms = NO_TIME
         if write_ms != NO_TIME:
             earlier_ms = NO_TIME if self._eviction is None else self._eviction.write_ms
-            self._eviction = _Eviction(self._disk.uptime_ms - write_ms, max(write_ms, earlier_ms))
+            self._eviction = _Eviction(idle_ms=self._disk.uptime_ms - write_ms, write_ms=max(write_ms, earlier_ms))

@@ -13,7 +13,6 @@ import contextlib
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from itertools import count
 from typing import Final, Literal, NamedTuple
 
 from logstore.files.checkpoints import PartitionKey
@@ -77,16 +76,23 @@ def expired_tails(storage: Storage, directory: str, now_ms: int) -> list[str]:
 
     Each dated folder comes after the partition folders that it contains.
     """
-    oldest = f"{directory}/{TRUNCATED_TAILS}/{time_label(max(0, now_ms - TAILS_KEPT_MS))}"
-    expired = [path for path in folders_in(storage, f"{directory}/{TRUNCATED_TAILS}") if path < oldest]
-    return [folder for path in expired for folder in (*folders_in(storage, path), path)]
+    tails = f"{directory}/{TRUNCATED_TAILS}"
+    oldest_kept_ms = max(0, now_ms - TAILS_KEPT_MS)
+    oldest_kept_folder = f"{tails}/{time_label(oldest_kept_ms)}"
+    expired: list[str] = []
+    for dated_folder in folders_in(storage, tails):
+        if dated_folder < oldest_kept_folder:
+            expired += folders_in(storage, dated_folder)
+            expired.append(dated_folder)
+    return expired
 
 
 def tails_of(storage: Storage, directory: str, keys: Collection[PartitionKey]) -> Iterator[str]:
     """Yield the folders under `cut-tails/` that belong to these partitions, by the id of their topic (S17)."""
     for path in folders_in(storage, f"{directory}/{TRUNCATED_TAILS}"):
         for name in _names_in(storage, path):
-            if (found := parse_folder_name(name)) is not None and (found.topic_id, found.partition) in keys:
+            found = parse_folder_name(name)
+            if found is not None and (found.topic_id, found.partition) in keys:
                 yield f"{path}/{name}"
 
 
@@ -98,7 +104,8 @@ def measure(storage: Storage, path: str) -> tuple[int, list[SegmentFile]]:
     if (status := storage.status(path)) is None:
         return 0, []
     if not status.is_directory:
-        return status.size_bytes, [SegmentFile(path, status.size_bytes)] if path.endswith(LOG_SUFFIX) else []
+        segment_files = [SegmentFile(path, status.size_bytes)] if path.endswith(LOG_SUFFIX) else []
+        return status.size_bytes, segment_files
     parts = [measure(storage, f"{path}/{name}") for name in _names_in(storage, path)]
     return sum(size_bytes for size_bytes, _ in parts), [file for _, files in parts for file in files]
 
@@ -135,8 +142,11 @@ def free_path(storage: Storage, directory: str, destination: str, folder_name: s
 
     If `destination` already contains a folder of that name, the suffixes `-2`, `-3` and so on are tried.
     """
-    candidates = (f"{directory}/{destination}{'' if number == 1 else f'-{number}'}" for number in count(1))
-    path = next(path for path in candidates if storage.status(f"{path}/{folder_name}") is None)
+    path = f"{directory}/{destination}"
+    number = 1
+    while storage.status(f"{path}/{folder_name}") is not None:
+        number += 1
+        path = f"{directory}/{destination}-{number}"
     parent = path.rpartition("/")[0]
     for folder, above in ((parent, directory), (path, parent)):
         with contextlib.suppress(FileExistsError):
@@ -147,8 +157,12 @@ def free_path(storage: Storage, directory: str, destination: str, folder_name: s
 
 def folders_in(storage: Storage, path: str) -> list[str]:
     """Return the paths of the folders in a folder, which need not exist."""
-    paths = (f"{path}/{name}" for name in sorted(_names_in(storage, path)))
-    return [path for path in paths if (status := storage.status(path)) is not None and status.is_directory]
+    folders = []
+    for name in sorted(_names_in(storage, path)):
+        status = storage.status(f"{path}/{name}")
+        if status is not None and status.is_directory:
+            folders.append(f"{path}/{name}")
+    return folders
 
 
 def _names_in(storage: Storage, path: str) -> list[str]:

@@ -53,13 +53,15 @@ def store_run(storage: Storage, directory: str, name: PartitionName, batches: by
 
 def list_runs(storage: Storage, directory: str) -> list[UnplacedRun]:
     """Return the runs of a log directory."""
-    return [
-        UnplacedRun(name, folder, f"{folder}/{file}")
-        for parent in folders_in(storage, f"{directory}/{UNPLACED}")
-        for folder in folders_in(storage, parent)
-        if (name := read_partition_name(storage, parent, folder.rpartition("/")[2])) is not None
-        for file in filter(is_segment_name, storage.list_directory(folder))
-    ]
+    runs: list[UnplacedRun] = []
+    for parent in folders_in(storage, f"{directory}/{UNPLACED}"):
+        for folder in folders_in(storage, parent):
+            name = read_partition_name(storage, parent, folder.removeprefix(f"{parent}/"))
+            if name is None:
+                continue
+            files = filter(is_segment_name, storage.list_directory(folder))
+            runs += [UnplacedRun(name, folder, f"{folder}/{file}") for file in files]
+    return runs
 
 
 def is_in_log(storage: Storage, run: UnplacedRun, log: PartitionLog) -> bool:
@@ -68,14 +70,20 @@ def is_in_log(storage: Storage, run: UnplacedRun, log: PartitionLog) -> bool:
         return False
     try:
         for batch in iterate_batches(read_whole_file(storage, run.path)):
-            if batch.next_offset > log.log_start_offset:
-                found = log.read(batch.last_offset, max_bytes=1, upper_offset=log.log_end_offset)
-                own = next(iterate_batches(found.data), None)
-                if own is None or (own.base_offset, own.crc) != (batch.base_offset, batch.crc):
-                    return False
+            is_below_start = batch.next_offset <= log.log_start_offset
+            if not is_below_start and not _has_batch(log, batch):
+                return False
     except RefusedError:
         return False
     return True
+
+
+def _has_batch(log: PartitionLog, batch: RecordBatch) -> bool:
+    found = log.read(batch.last_offset, max_bytes=1, upper_offset=log.log_end_offset)
+    own = next(iterate_batches(found.data), None)
+    if own is None:
+        return False
+    return own.base_offset == batch.base_offset and own.crc == batch.crc
 
 
 def set_run_aside(storage: Storage, directory: str, run: UnplacedRun, *, destination: str, topic_name: str) -> str:

@@ -16,7 +16,10 @@ def add_keys(offsets: OffsetMap, spans: Iterable[RecordSpan], *, base_offset: in
     """
     for span in spans:
         offset = base_offset + span.offset_delta
-        if span.key is not None and offset >= first_offset and not offsets.put(span.key, offset):
+        if span.key is None or offset < first_offset:
+            continue
+        fits = offsets.put(span.key, offset)
+        if not fits:
             return offset
     return None
 
@@ -34,8 +37,13 @@ def kept_records(
         offset = base_offset + span.offset_delta
         if offset >= end_offset:
             kept.append(span)
-        elif span.key is None:
+            continue
+        if span.key is None:
             keyless_count += 1
-        elif not (span.is_tombstone and drops_tombstones) and offsets.last_offset(span.key) <= offset:
+            continue
+        if span.is_tombstone and drops_tombstones:
+            continue
+        is_superseded = offsets.last_offset(span.key) > offset
+        if not is_superseded:
             kept.append(span)
     return kept, keyless_count

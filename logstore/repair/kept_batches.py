@@ -23,7 +23,10 @@ def kept_files(log: PartitionLog, offset: int) -> tuple[SegmentFile, ...]:
     storage = log.disk.storage
     found = list[SegmentFile]()
     for folder in tails_of(storage, log.disk.path, [log.key]):
-        found += sorted(file for file in measure(storage, folder)[1] if 0 <= _base_offset(file) <= offset)[-1:]
+        _, files = measure(storage, folder)
+        candidates = [file for file in files if 0 <= _base_offset(file) <= offset]
+        if candidates:
+            found.append(max(candidates))  # the paths sort by base offset
     return tuple(found)
 
 

@@ -61,46 +61,57 @@ def state_before(log: PartitionLog, gap: LogGap) -> ProducerState:
         raise
 
 
+def open_transaction_starts(state: ProducerState) -> dict[int, int]:
+    """Return the first offset of each open transaction, by producer id."""
+    if state.transactions is None:
+        return {}
+    return {producer_id: start.offset for producer_id, start in state.transactions.open.items()}
+
+
 def plan_loss(log: PartitionLog, gap: LogGap) -> LostRange:
     """Return the loss of an inner gap. Raises KAFKA_STORAGE_ERROR or OSError."""
     damaged = segment_of(log, gap).read_at(min(gap.size_bytes, SCAN_BYTES), gap.position)
-    if not log.producers.has_transactions or not (markers_max := gap.markers_max(damaged)):
+    markers_max = gap.markers_max(damaged) if log.producers.has_transactions else 0
+    if not markers_max:
         return LostRange(gap.offset, gap.next_offset)
     state = state_before(log, gap)
-    starts = (
-        {}
-        if state.transactions is None
-        else {producer_id: at.offset for producer_id, at in state.transactions.open.items()}
-    )
-    aborts = {
-        abort.producer_id: abort.marker_offset for abort in reversed(find_aborts(log, gap.offset, gap.offset + 1))
-    }
-    continued = {
+    first_offsets = open_transaction_starts(state)
+    aborts = find_aborts(log, gap.offset, gap.offset + 1)
+    abort_offsets = {abort.producer_id: abort.marker_offset for abort in reversed(aborts)}  # each producer's first
+    still_open_ids = {
         transaction.producer_id for transaction in log.open_transactions() if transaction.first_offset < gap.offset
     }
-    continued |= {producer_id for producer_id, marker_offset in aborts.items() if marker_offset >= gap.next_offset}
+    aborted_later_ids = {producer_id for producer_id, offset in abort_offsets.items() if offset >= gap.next_offset}
+    continued_ids = still_open_ids | aborted_later_ids
+
+    def likeliest_first(producer_id: int) -> tuple[bool, bool, bool, int]:
+        commits = producer_id not in abort_offsets
+        fails_crc, lacks_id = _doubts(damaged, producer_id)
+        return commits, fails_crc, lacks_id, producer_id
+
     # The gap's bytes limit how many markers it can have held, so the likeliest producers come first.
-    ended = sorted(
-        starts.keys() - continued,
-        key=lambda producer_id: (producer_id not in aborts, *_doubts(damaged, producer_id), producer_id),
+    ended_ids = sorted(first_offsets.keys() - continued_ids, key=likeliest_first)
+    marked_ids = ended_ids[:markers_max]
+    unmarked_ids = ended_ids[markers_max:]
+    markers = []
+    guesses = []
+    for producer_id in marked_ids:
+        is_aborted = producer_id in abort_offsets
+        markers.append(_marker_of(state, producer_id, commits=not is_aborted))
+        if is_aborted:
+            # The index does not say which of its aborts a replay has guessed, so all are named.
+            guesses.append(Guess(producer_id, first_offsets[producer_id], is_aborted=True))
+    guesses += [Guess(producer_id, first_offsets[producer_id], is_aborted=False) for producer_id in unmarked_ids]
+    return LostRange(gap.offset, gap.next_offset, tuple(markers), tuple(guesses))
+
+
+def _marker_of(state: ProducerState, producer_id: int, *, commits: bool) -> Marker:
+    return Marker(
+        producer_id=producer_id,
+        producer_epoch=state.entries[producer_id].epoch,
+        commits=commits,
+        coordinator_epoch=max(0, state.coordinator_writes(producer_id).coordinator_epoch),
     )
-    markers = tuple(
-        Marker(
-            producer_id,
-            state.entries[producer_id].epoch,
-            producer_id not in aborts,
-            max(0, state.coordinator_writes(producer_id).coordinator_epoch),
-        )
-        for producer_id in ended[:markers_max]
-    )
-    # The index does not say which of its aborts a replay has guessed, so all are named.
-    guesses = [
-        Guess(producer_id, starts[producer_id], is_aborted=True)
-        for producer_id in ended[:markers_max]
-        if producer_id in aborts
-    ]
-    guesses += [Guess(producer_id, starts[producer_id], is_aborted=False) for producer_id in ended[markers_max:]]
-    return LostRange(gap.offset, gap.next_offset, markers, tuple(guesses))
 
 
 def _doubts(damaged: bytes, producer_id: int) -> tuple[bool, bool]:
@@ -110,7 +121,9 @@ def _doubts(damaged: bytes, producer_id: int) -> tuple[bool, bool]:
     """
     id_bytes = producer_id.to_bytes(8)
     covered = damaged[ATTRIBUTES_AT:_PRODUCER_ID_AT] + id_bytes + damaged[_PRODUCER_ID_AT + 8 : MARKER_BYTES_MAX]
-    return crc32c(covered).to_bytes(4) != damaged[CRC_AT:ATTRIBUTES_AT], id_bytes not in damaged
+    fails_crc = crc32c(covered).to_bytes(4) != damaged[CRC_AT:ATTRIBUTES_AT]
+    lacks_id = id_bytes not in damaged
+    return fails_crc, lacks_id
 
 
 def loss_of(placeholders: list[RecordBatch]) -> LostRange:
@@ -122,11 +135,13 @@ def loss_of(placeholders: list[RecordBatch]) -> LostRange:
 def placeholders(log: PartitionLog, loss: LostRange, offset: int, next_offset: int) -> Iterator[bytearray]:
     """Yield the placeholders for the offsets [offset, next_offset) of a loss. None spans two leader epochs (S4)."""
     epochs = log.leader_epochs
-    markers = dict(enumerate(loss.markers, loss.next_offset - len(loss.markers)))
-    starts = {*markers, *(entry.start_offset for entry in epochs.starts()[1:])}
-    for first, end in pairwise(
-        [offset, *sorted(start for start in starts if offset < start < next_offset), next_offset]
-    ):
-        if (epoch := epochs.epoch_for(max(first, log.log_start_offset))) is None:
-            epoch = min(epochs.starts(), default=(0,))[0]  # the history was rebuilt without this batch
+    first_marker_offset = loss.next_offset - len(loss.markers)
+    markers = dict(enumerate(loss.markers, first_marker_offset))
+    epoch_changes = {entry.start_offset for entry in epochs.starts()[1:]}
+    starts = markers.keys() | epoch_changes
+    inner_starts = sorted(start for start in starts if offset < start < next_offset)
+    for first, end in pairwise([offset, *inner_starts, next_offset]):
+        epoch = epochs.epoch_for(max(first, log.log_start_offset))
+        if epoch is None:  # the history was rebuilt without this batch
+            epoch = min((entry.epoch for entry in epochs.starts()), default=0)
         yield build_placeholder(first, end, epoch, markers.get(first))

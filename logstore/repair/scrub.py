@@ -8,11 +8,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.log.damage import note_gap
 from logstore.log.epoch_repair import repair_epochs
 from logstore.log.log_mark import LogMark
+from logstore.repair.patch import first_segment_ending_after
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
 from logstore.segments.gaps import LogGap, Stretch, gap_at
 from wire.errors import RefusedError
@@ -33,6 +34,21 @@ EPOCH_REPAIRS_MAX: Final = 8
 """How many epochs one step corrects. If more differ, the history is wrong rather than a bit."""
 
 
+class _Boundary(NamedTuple):
+    """Where a batch or a gap begins or ends in a segment."""
+
+    position: int
+    offset: int
+
+
+class _OddEpoch(NamedTuple):
+    """A batch whose leader epoch differs from the history."""
+
+    position: int
+    size_bytes: int
+    header: bytes
+
+
 def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[], object]) -> Scan | None:
     """Return the scan from about `offset` to the next gap or segment, or None if nothing is left below `end_offset`.
 
@@ -42,21 +58,30 @@ def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[]
     for gap in log.gaps:
         if gap.offset <= offset < gap.next_offset:
             offset = gap.next_offset
-    segment = next((segment for segment in log.segments.from_offset(offset) if segment.next_offset > offset), None)
+    segment = first_segment_ending_after(log, offset)
     if segment is None or offset >= end_offset:
         return None
-    start = (0, segment.base_offset)
-    end = (segment.size_bytes, segment.next_offset)
+    start = _Boundary(0, segment.base_offset)
+    end = _Boundary(segment.size_bytes, segment.next_offset)
     if offset > segment.base_offset:
         with suppress(OSError):
-            start = segment.indexed_before(offset - segment.base_offset) or start
+            indexed = segment.indexed_before(offset - segment.base_offset)
+            if indexed is not None:
+                start = _Boundary(*indexed)
     for gap in segment.gaps:
         if gap.next_offset <= offset:
-            start = max(start, (gap.end_position, gap.next_offset))
+            start = max(start, _Boundary(gap.end_position, gap.next_offset))
         else:
-            end = min(end, (gap.position, gap.offset))
-    stretch = Stretch(segment.base_offset, start[0], end[0], start[1], end[1], segment.may_have_holes)
-    return Scan(log, segment, stretch, min(end[1], end_offset), rest)
+            end = min(end, _Boundary(gap.position, gap.offset))
+    stretch = Stretch(
+        segment.base_offset,
+        position=start.position,
+        end_position=end.position,
+        offset=start.offset,
+        next_offset=end.offset,
+        may_have_holes=segment.may_have_holes,
+    )
+    return Scan(log, segment, stretch, min(end.offset, end_offset), rest)
 
 
 class Scan:
@@ -85,8 +110,8 @@ class Scan:
         with suppress(RefusedError):  # the CRCs are checked even if the history can't be read
             self._epochs = log.leader_epochs.starts()
         self._epoch_offsets = [epoch_start.start_offset for epoch_start in self._epochs]
-        self._odd_epochs: list[tuple[int, int, bytes]] = []
-        """The position, size and header of each batch of the last step whose epoch differs from the history."""
+        self._odd_epochs: list[_OddEpoch] = []
+        """Each batch of the last step whose epoch differs from the history."""
 
     @property
     def is_current(self) -> bool:
@@ -99,17 +124,24 @@ class Scan:
         read_bytes = self.read_bytes
         position = left.position
         batches = scan_batches(
-            self._read_at, position, left.end_position, self.offset,
-            end_offset=left.next_offset, may_have_holes=left.may_have_holes, window_bytes=WINDOW_BYTES,
-        )  # fmt: skip
+            self._read_at,
+            position,
+            left.end_position,
+            self.offset,
+            end_offset=left.next_offset,
+            may_have_holes=left.may_have_holes,
+            window_bytes=WINDOW_BYTES,
+        )
         try:
             for count, (at, batch) in enumerate(batches, 1):
                 position = at + batch.size_bytes
                 self.offset = batch.next_offset
                 self._check_epoch(at, batch)
-                if self.offset >= self.end_offset or self.read_bytes > read_bytes:
+                is_finished = self.offset >= self.end_offset
+                has_read_block = self.read_bytes > read_bytes
+                if is_finished or has_read_block:
                     self._stretch = left._replace(position=position)
-                    return self.offset < self.end_offset
+                    return not is_finished
                 if count % BATCHES_BETWEEN_RESTS == 0:
                     self._rest()
             if left.may_have_holes or self.offset >= self.end_offset:
@@ -130,15 +162,17 @@ class Scan:
     def _check_epoch(self, position: int, batch: RecordBatch) -> None:
         index = bisect_right(self._epoch_offsets, batch.base_offset)
         if index and self._epochs[index - 1].epoch != batch.partition_leader_epoch:
-            self._odd_epochs.append((position, batch.size_bytes, bytes(batch.buffer[:HEADER_BYTES])))
+            self._odd_epochs.append(_OddEpoch(position, batch.size_bytes, bytes(batch.buffer[:HEADER_BYTES])))
 
     def repair_epochs(self) -> None:
         """Correct the flipped leader epochs that the last step has found, which no CRC covers."""
         found = self._odd_epochs[:EPOCH_REPAIRS_MAX]
         self._odd_epochs = []
-        for position, size_bytes, header in found:
+        for batch in found:
             with suppress(OSError, RefusedError):  # a read of the batch, or the next pass, tries again
-                repair_epochs(self._log, self._segment, header, position=position, size_bytes=size_bytes)
+                repair_epochs(
+                    self._log, self._segment, batch.header, position=batch.position, size_bytes=batch.size_bytes
+                )
 
     def _read_at(self, size_bytes: int, position: int) -> bytes:
         starts = range(position - position % BLOCK_BYTES, position + size_bytes, BLOCK_BYTES)
