@@ -26,7 +26,7 @@ def lacks_records_after_truncation(log: PartitionLog, offset: int, *, leader_sta
     leader_starts_earlier = 0 <= leader_start_offset < log.next_start_offset
     if not leader_starts_earlier:
         return False
-    # Each replica applies retention by itself, so a later start alone is normal and no reason to copy a large log.
+    # A replica may have applied retention by itself, so a later start alone is no reason to copy a large log.
     # But if the truncation takes most of the log, the records that made retention delete the older ones are gone.
     kept_count = offset - log.next_start_offset
     truncated_count = log.log_end_offset - offset
