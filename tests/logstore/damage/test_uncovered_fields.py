@@ -190,7 +190,8 @@ def test_no_leader_epoch_that_flipped_beyond_the_recovery_point_stops_a_follower
         storage, path = a_log(9, checkpointed=1)
         flip(storage, path, number * BATCH_BYTES + 15 - bit // 8, bit=bit % 8)
         _, leader = reopen(storage)
-        assert stored(leader) == copy_of(leader, 1), bit
+        copy = copy_of(leader, 1)  # this read repairs the leader
+        assert stored(leader) == copy, bit
 
 
 def test_s5_an_epoch_that_falls_below_the_previous_one_is_the_flipped_one():
