@@ -23,7 +23,8 @@ def curl(request: web.Request, target: str, *options: str) -> str:
     """Return the command for `target`, an encoded path with its query. A login in the request becomes a placeholder."""
     url = quote(public_url(request) + target, safe="/:%?&=,+@[]", errors="surrogateescape")
     login = _LOGINS.get(request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")[0].lower(), "")
-    return " ".join(filter(None, ["curl", login, shlex.quote(url), *options]))
+    trust = "--cacert CA_FILE" if request.secure else ""
+    return " ".join(filter(None, ["curl", trust, login, shlex.quote(url), *options]))
 
 
 def data_option(body: bytes) -> str:

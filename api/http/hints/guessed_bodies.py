@@ -18,7 +18,7 @@ from api.http.protocol.media import MSGPACK, OCTET_STREAM, content_type
 BODY_WAIT_S: Final = 1.0
 """How long a hint waits for the request's body. It is short, because the client need not have logged in."""
 _RECORD_FIELD: Final = re.compile(rb'"(key|value|headers|partition_id|timestamp|records|entries)"\s*:')
-_RECORD_FIELDS: Final = frozenset({"key", "value", "headers", "partition_id", "timestamp"})
+_RECORD_FIELDS: Final = frozenset({"key", "value", "headers", "topic", "partition", "partition_id", "timestamp"})
 _TYPED_DATA: Final = re.compile(
     rb'"(key|value)"\s*:\s*\{\s*"(type|data|schema|subject)|"type"\s*:\s*"(STRING|JSON|BINARY)"'
 )

@@ -83,9 +83,21 @@ async def route_hint(request: web.Request) -> str:
     if match is None:
         return ""
     for key in _candidates(method, match.template):
-        if key in routes:
-            return await _describe(request, routes[key], match)
+        route = routes.get(key)
+        if route is not None and _may_suggest(route, request):
+            return await _describe(request, route, match)
     return ""
+
+
+def _may_suggest(route: Route, request: web.Request) -> bool:
+    """Whether the client can paste the route's command without a change that it has not asked for."""
+    if route.method == "GET":
+        return True
+    is_of_other_api = request.path.startswith("/v3/clusters/") and not route.path.startswith("/v3/")
+    if is_of_other_api:
+        return False  # the cluster's `configs` are not the schema registry's `/config`
+    needs_body = route.body is not None and not route.body_is_optional
+    return needs_body or request.method not in READING_METHODS
 
 
 def _candidates(method: str, template: str) -> list[tuple[str, str]]:

@@ -51,7 +51,7 @@ class TrimmedPartition(Answer):
     "trimKafkaPartition",
     needs=DELETE_TOPIC,
     second_copy=SecondCopy.RESOLVES_AGAIN,
-    example={"before_offset": None},
+    example={"before_offset": 0},
     answer_headers=ABOUT_LEADER,
     errors={416: "`before_offset` is beyond the records that can be read"},
 )

@@ -5,7 +5,9 @@ import json
 import re
 
 import pytest
+from aiohttp.test_utils import make_mocked_request
 
+from api.http.hints.curl import curl
 from api.http.routes import routes
 from tests.programs import skip_without
 
@@ -50,8 +52,29 @@ async def test_faulty_record_is_not_offered_to_be_stored_as_it_is(api):
         '{"valeu":{"type":"STRING","data":"a"}}',
         '{"value": "a"',
         '{"partition_id":"a"}',
+        '{"key":"k","value":"v","partition":0}',
     ):
         assert await command_for(api, "POST", RECORDS, body) == ""
+
+
+async def test_example_of_a_trim_deletes_nothing(api):
+    response = await api("DELETE", f"{C}/topics/t/partitions/0/records")
+    assert '{"before_offset":0}' in response.body["message"]
+
+
+async def test_read_does_not_lead_to_a_complete_change(api):
+    for path in ("brokers/1/drained", "quorum/voters/1", "transactions/a/abort"):
+        assert await command_for(api, "GET", f"{C}/{path}") == ""
+
+
+async def test_change_of_the_cluster_does_not_lead_to_a_change_of_the_schema_registry(api):
+    for method in ("PUT", "DELETE"):
+        assert "-X" not in await command_for(api, method, f"{C}/configs")
+
+
+def test_command_for_tls_has_a_place_for_the_ca():
+    request = make_mocked_request("GET", "/", headers={"Host": "node"}).clone(scheme="https")
+    assert curl(request, "/docs") == "curl --cacert CA_FILE https://node/docs"
 
 
 async def test_hint_reveals_nothing_about_a_topic(api):
