@@ -25,7 +25,7 @@ def command_hint(context: click.Context, words: Sequence[str]) -> str:
         return _as_hint(meant)
     if meant := _commands_for(context, word):
         return _as_hint(meant)
-    if is_root and (meant := _commands_in(context, "topic", word)):
+    if is_root and not _names_other_noun(context, words) and (meant := _commands_in(context, "topic", word)):
         return f"The noun comes first, as in: {meant[0]}"
     return f"The commands are {', '.join(_command_names(context))}."
 
@@ -47,6 +47,11 @@ def option_hint(context: click.Context, typed: str) -> str:
         usage = " ".join(context.command.collect_usage_pieces(context))
         return f"This command takes names as arguments: {_path(context)} {usage}"
     return f"The options are {', '.join(names)}."
+
+
+def _names_other_noun(root: click.Context, words: Sequence[str]) -> bool:
+    """Whether the word after the verb is one of Kraft's nouns, as in `delete job`, and so no topic's name."""
+    return len(words) > 1 and bool(_commands_for(root, words[1].lower()))
 
 
 def _own_synonyms(context: click.Context, word: str) -> list[str]:

@@ -72,7 +72,7 @@ SYNONYMS: Final[dict[str, dict[str, str]]] = {
         "kraft broker list": "nodes",
         "kraft up --add 1": "scale add-node",
         "kraft topic config TOPIC": "config retention",
-        "kraft topic trim TOPIC -o end": "delete-record delete-message",
+        "kraft topic trim TOPIC -o OFFSET": "delete-record delete-message",
         "kraft group describe GROUP": "lag offset",
         "kraft group seek GROUP --to start": "seek reset-offset rewind replay",
         "kraft group jobs GROUP": "job",

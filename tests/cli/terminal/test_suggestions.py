@@ -59,6 +59,12 @@ def test_similar_word_does_not_lead_to_a_destructive_command(kraft):
         assert hint.startswith(("The commands are ", "The options are ")), guess
 
 
+def test_deleting_something_small_does_not_lead_to_losing_a_whole_topic(kraft):
+    for guess in ("delete job", "delete offsets", "delete partition", "remove node", "clear queue"):
+        assert "kraft topic" not in kraft(*guess.split()).err, guess
+    assert "-o end" not in kraft("delete", "message").err
+
+
 def test_missing_topic_names_the_command_that_creates_it(kraft):
     advised = kraft("topic", "describe", "orders").err.partition("or run kraft ")[2]
     assert kraft(*advised.split()).code == 0
