@@ -25,7 +25,8 @@ def begin_tasks_that_will_send(shop):
 
 
 def assert_nothing_ran_twice(shop):
-    assert shop.ledger() == sorted(set(shop.ledger()))
+    ledger = shop.ledger()
+    assert ledger == sorted(set(ledger))
 
 
 def jobs(kraft, name, state):

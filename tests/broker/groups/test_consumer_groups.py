@@ -76,7 +76,8 @@ def test_only_a_heartbeat_without_news_takes_the_short_way(group, a, news):
     quiet = Heartbeat(ConsumerGroupHeartbeatRequest("g", "a", a.epoch), "c", "/h")
     renew = partial(group.core.consumers.renew, now=group.now)
     group.core.consumers.heartbeat(0, quiet, group.now)
-    assert group.core.effects.take_answers() == [(0, renew(quiet))]
+    renewed = renew(quiet)
+    assert group.core.effects.take_answers() == [(0, renewed)]
     assert None is renew(quiet._replace(request=structs.replace(quiet.request, **news)))
     assert [renew(quiet._replace(client_id="d")), renew(quiet._replace(client_host="/i"))] == [None, None]
     group.image = image_with(2, t=5)

@@ -256,4 +256,5 @@ def test_records_stay_readable_while_the_history_is_not():
     storage, path = a_log(9, checkpointed=9)
     _, log = reopen(storage)
     storage.fail("pread", errno.EIO, path="leader-epoch-checkpoint", times=100)
-    assert bytes(log.read(0, max_bytes=1 << 20, upper_offset=9).data) == bytes(storage.file(path).live)
+    written = bytes(storage.file(path).live)
+    assert bytes(log.read(0, max_bytes=1 << 20, upper_offset=9).data) == written
