@@ -50,9 +50,14 @@ class Course(ABC):
         """The answers that producers got; `ok` counts acknowledged sends."""
 
     def check_set_aside(self) -> None:
-        """S21: whatever machines do, no node sets anything aside for good, except after a doubtful election."""
+        """S21: whatever machines do, no node sets anything aside for good, except after a doubtful election.
+
+        A failed read may also keep a replay from putting the records of the redo log into their segment (S27).
+        """
         for node_id, machine in self._cluster.machines.items():
             paths = [path for path in machine.disk.paths() if path.startswith(f"{DISK}/{SET_ASIDE}/")]
+            if node_id in self._cluster.watch.unreadable:
+                paths = [path for path in paths if "-redo/" not in path]
             if any(path.split("/")[-2] not in self._cluster.watch.doubted_folders for path in paths):
                 raise ViolationError("S21", f"no operator has erred, and node {node_id} has set aside {paths}")
 
