@@ -1,4 +1,4 @@
-"""The sections, recipes and quoted words of the pages in docs/operate/ that deal with failures and backups."""
+"""The sections, recipes and quoted words of the manual's pages that deal with failures and backups."""
 
 import re
 import textwrap
@@ -7,7 +7,7 @@ from pathlib import Path
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate"
 NAMES = (
     "node-failures", "network-failures", "damage", "disk-failures", "hanging-transactions", "set-aside-records",
-    "backup", "restore", "directory-copies",
+    "backup", "restore", "directory-copies", "../reference/older-releases",
 )  # fmt: skip
 PAGES = "".join((DOCS / f"{name}.md").read_text() for name in NAMES)
 

@@ -243,8 +243,12 @@ def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
     assert shell.read("access") == sorted(day("monday") + day("tuesday"))
 
 
-@pytest.mark.parametrize("block", [0, 1], ids=["one command", "the steps of 0.10.0"])
-def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell, block):
+@pytest.mark.parametrize(
+    "heading",
+    ["Accept the loss of a log's end", "Accept the loss of a log's end before the upgrade is complete"],
+    ids=["one command", "the steps of 0.10.0"],
+)
+def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell, heading):
     shell("kraft up -n 3 --any-port", "kraft topic create access -p 1")
     shell.await_status()
     shell.write("access", "monday")
@@ -257,7 +261,7 @@ def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_wri
     report = shell("kraft log verify access", may_fail=True)
     chosen = re.search(r"damage: \S*node-(\d)/data/access-0", report)[1]
     assert "kraft partition repair access-0" in " ".join(shell("kraft status", may_fail=True).split())
-    shell(*re.sub(r"(?m) 2$", f" {chosen}", recipes("Accept the loss of a log's end")[block]).splitlines())
+    shell(*re.sub(r"(?m) 2$", f" {chosen}", recipe(heading)).splitlines())
     shell.await_status()
     shell.write("access", "tuesday")
     assert shell.read("access") == sorted(day("monday") + day("tuesday"))
