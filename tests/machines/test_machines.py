@@ -64,7 +64,9 @@ def test_three_machines_store_a_first_record(follow, tmp_path):
         "ssh root@kafka1 systemctl stop kraft",
         "kraft doctor || [ $? = 5 ]",
     )
-    assert re.search(r"No problem found.\n(Notice: .*\n)?Created topic orders.", printed)
+    # A node loads its routes at its first request, which on a busy machine outlasts the second that another node waits.
+    printed = re.sub(r"Not checked: the mode of access control on .*: no response\n", "", printed)
+    assert re.search(r"No problem found.\n(Notice: .*\n)?Created topic orders.", printed), printed
     assert re.search(r"^hello$", printed, re.MULTILINE)
     assert re.search(r"certificate.key 640 root:\S+\n", printed)
     assert "kafka1:8082 (HTTP), kafka1:9092 (Kafka clients), kafka1:9093 (other nodes): start the node" in printed
