@@ -73,12 +73,19 @@ def holder_of(port: int) -> str | None:
         return None
     for process in Path("/proc").glob("[0-9]*"):
         try:
-            if any(str(link.readlink()) in sockets for link in (process / "fd").iterdir()):
+            if any(_target_of(link) in sockets for link in (process / "fd").iterdir()):
                 words = (process / "cmdline").read_bytes().split(b"\0")
                 return f"{_program_name([word.decode(errors='replace') for word in words])} (pid {process.name})"
         except OSError:
             continue  # it has ended, or belongs to another user
     return None
+
+
+def _target_of(descriptor: Path) -> str | None:
+    try:
+        return str(descriptor.readlink())
+    except FileNotFoundError:
+        return None  # its process has closed it since the listing
 
 
 def _listening_inodes(table: Path, port: int) -> list[str]:

@@ -583,6 +583,13 @@ def test_a_random_port_is_never_a_default_kafka_or_peer_port(monkeypatch):
     assert free_ports(1) == [10_034]
 
 
+def test_the_holder_of_a_port_is_found_although_it_closes_another_file():
+    """The listing of this process's descriptors takes the free number below the listener's, and closes it again."""
+    with socket.socket() as earlier, socket.create_server(("127.0.0.1", 0)) as listener:
+        earlier.close()
+        assert f"(pid {os.getpid()})" in (holder_of(listener.getsockname()[1]) or "")
+
+
 def test_free_ports_are_free_and_different():
     ports = free_ports(30)
     assert len(set(ports)) == 30
