@@ -87,6 +87,7 @@ class TestFullOfAnswers:
         """A node counts its transports' buffers only once a second, so this test has them counted before it looks."""
         monkeypatch.setattr(sending, "PRESSED_DEADLINE_S", 60.0)
         monkeypatch.setattr("api.http.reads.leader_reads.TURN_WAIT_S", 0.0)
+        monkeypatch.setattr("broker.fetches.large_batches.SLOW_S", 60.0)  # slow downloads have a further budget
         counters = []
 
         def new_counter(*arguments, **options):
