@@ -97,7 +97,8 @@ async def send_example(api, route, consumer):
     parts = parts_of(route, consumer=consumer)
     path = re.sub(r"\{(\w+)\}", lambda part: str(parts[part[1]]), route.path)
     if not route.has_json_body:
-        headers = {"Accept": BINARY_V2} if route.name == "pollConsumerInstance" else {}  # not all records are JSON
+        reads_v2 = route.name in ("pollConsumerInstance", "fetchRecordsV2")
+        headers = {"Accept": BINARY_V2} if reads_v2 else {}  # not all records are JSON
         return await api(route.method, path, params=route.example, headers=headers)
     media_type = next(iter(route.body)) if isinstance(route.body, Mapping) else "application/json"
     return await api(route.method, path, json=route.example, headers={"Content-Type": media_type})
