@@ -156,7 +156,7 @@ core_mutant("no_leader_epoch_check_on_a_fetch", "no leader-epoch check on fetch"
 # ---- around the cores
 
 
-@mutant("written records count as durable", "S2", "S3", "S8")
+@mutant("written records count as durable", "S1", "S2", "S3", "S8")
 def counted_before_the_sync() -> Iterator[None]:
     with patch.object(PartitionLog, "durable_end_offset", property(lambda log: log.log_end_offset, lambda *_: None)):
         yield
