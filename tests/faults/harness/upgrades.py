@@ -29,6 +29,8 @@ RELEASE_OF_VERSION_10 = "34e5a997"
 RELEASE_OF_VERSION_11 = "e6d42b01"
 RELEASE_OF_VERSION_12 = "178bd1e0"
 RELEASE_OF_VERSION_13 = "530fae85"
+LAST_RELEASE = "53e51d04"
+"""0.12.0, which has the same metadata version as 0.11.0."""
 METADATA_VERSIONS = {
     RELEASE_OF_VERSION_1: 1,
     RELEASE_OF_VERSION_3: 3,
@@ -42,6 +44,7 @@ METADATA_VERSIONS = {
     RELEASE_OF_VERSION_11: 11,
     RELEASE_OF_VERSION_12: 12,
     RELEASE_OF_VERSION_13: 13,
+    LAST_RELEASE: 13,
 }
 """That of a cluster which the release has formed."""
 PROJECT = Path(__file__).resolve().parents[3]

@@ -16,8 +16,8 @@ from tests.faults.harness.cluster import Node
 from tests.faults.harness.replicated_topic import TOPIC, end, made_topic
 from tests.faults.harness.rolling_restarts import ask
 from tests.faults.harness.upgrades import (
+    LAST_RELEASE,
     RELEASE_OF_VERSION_7,
-    RELEASE_OF_VERSION_13,
     SNAPSHOT_ENTRIES,
     Release,
     Upgrade,
@@ -95,7 +95,7 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
 @pytest.mark.parametrize(
-    "older", [RELEASE_OF_VERSION_7, pytest.param(RELEASE_OF_VERSION_13, marks=pytest.mark.ci)], indirect=True
+    "older", [RELEASE_OF_VERSION_7, pytest.param(LAST_RELEASE, marks=pytest.mark.ci)], indirect=True
 )
 def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
     form: Form, chance: random.Random, older: Release, monkeypatch: pytest.MonkeyPatch
