@@ -21,7 +21,7 @@ Partitions:
 - `disks/`: log directories, with their proofs, free space, fsync times, retention and compaction.
 - `repair/`: the scrub, the repair of damaged batches from other replicas, and accepted losses.
 - `remote/`: tiered storage, with its uploads, reads, checkpoints, sweep and repairs.
-- `copying/`: the node's part in backup and restore.
+- `backups/`: the node's part in backup and restore.
 - `comparing/`: whether the replicas of a partition have the same records, for `kraft log verify`.
 
 Coordinators:

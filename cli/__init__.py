@@ -12,7 +12,7 @@ Several commands share these folders:
 
 A command that has modules of its own lies in their folder:
 - `access/`: `kraft user`, `kraft acl` and `kraft quota`.
-- `copying/`: `kraft backup` and `kraft restore`.
+- `backups/`: `kraft backup` and `kraft restore`.
 - `diagnosis/`: `kraft status` and `kraft doctor`.
 - `ephemeral/`: `kraft up --ephemeral`.
 - `jobs/`: `kraft work` and `kraft group retry`.

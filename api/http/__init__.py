@@ -14,7 +14,7 @@ All routes share these folders:
 The other folders hold the handlers:
 - Records: `writes/`, `reads/`, `streams/`, `atomic/` (atomic batches) and `schedules/` (scheduled records).
 - Consuming: `groups/` (consumer groups), `consumers/` (the instances of REST v2) and `shares/` (queues).
-- Administration: `topics/`, `cluster/`, `transactions/`, `previews/` (what a change would delete) and `copying/`
+- Administration: `topics/`, `cluster/`, `transactions/`, `previews/` (what a change would delete) and `backups/`
   (backup, restore and mirror).
 - `schemas/` is the schema registry, `metrics/` serves Prometheus, and `console/` has the pages for a browser.
 """

@@ -14,8 +14,8 @@ from uuid import UUID
 from msgspec import Struct
 
 from archive.checkpoints import CheckpointGap, GapCause, PartitionCopy
+from broker.backups.next_object import oldest_open_producer
 from broker.calls.messages import BrokerCall
-from broker.copying.next_object import oldest_open_producer
 from broker.errors import OutcomeUnknownError
 from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable, read_checkpoint
 from archive.store import DamagedFileError
 from broker import steps
-from broker.copying.cluster_state import history_of
+from broker.backups.cluster_state import history_of
 from broker.errors import StoreConflictError
 from broker.remote.adoption import adoption_of
 from broker.remote.checkpoints import announce, publish

@@ -3,7 +3,7 @@
 from typing import Final
 
 from broker.steps import runs
-from cli.copying.state_restore import ENTRIES_AT_ONCE, acl_document
+from cli.backups.state_restore import ENTRIES_AT_ONCE, acl_document
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles

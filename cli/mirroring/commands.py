@@ -13,10 +13,10 @@ from typing import Any, Final
 
 import click
 
+from cli.backups.arguments import topic_pattern
 from cli.client.completion import complete_topics
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
 from cli.client.other_registry import registry_client
-from cli.copying.arguments import topic_pattern
 from cli.mirroring import promotion
 from cli.mirroring.mirror_run import MirrorChoices, MirrorRun
 from cli.mirroring.progress import MirrorProgress, summary_text

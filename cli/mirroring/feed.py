@@ -11,8 +11,8 @@ from typing import Final, Protocol
 from uuid import UUID
 
 from broker.errors import ExpectedOffsetError
-from cli.copying.malformed_batches import append_well_formed
-from cli.copying.partition_routes import PartitionReader, PartitionWriter
+from cli.backups.malformed_batches import append_well_formed
+from cli.backups.partition_routes import PartitionReader, PartitionWriter
 from cli.mirroring.partition_mirror import Append, EndAt, Fingerprint, PartitionMirror, StartAt, StoppedError, Write
 from cli.mirroring.source import Leader, LedPartition
 from cli.mirroring.troubles import Troubles

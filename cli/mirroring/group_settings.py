@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.steps import runs
-from cli.copying.group_requests import configs_call, fits_into_path, group_text, without_declaration
+from cli.backups.group_requests import configs_call, fits_into_path, group_text, without_declaration
 from cli.mirroring.followed_settings import FollowedSettings, followed_group_settings
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target

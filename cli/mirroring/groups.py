@@ -13,9 +13,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from broker.steps import runs
+from cli.backups.group_requests import commit_call, group_text, offsets_at_once, queue_restore_call
 from cli.client.cluster_partitions import key_of
 from cli.client.http_client import RequestFailure
-from cli.copying.group_requests import commit_call, group_text, offsets_at_once, queue_restore_call
 from cli.mirroring.feed import PartitionFeed
 from cli.mirroring.group_settings import GroupSettingsFollower
 from cli.mirroring.offset_differences import Difference, Key, OffsetDifferences

@@ -1,6 +1,6 @@
 """Builds and parses the setting `mirror.source` of a mirrored topic, which is the source's `CLUSTER_ID:TOPIC_ID`.
 
-A topic that is being restored has the same setting, with values that `cli/copying/topic_restore.py` builds.
+A topic that is being restored has the same setting, with values that `cli/backups/topic_restore.py` builds.
 """
 
 import re

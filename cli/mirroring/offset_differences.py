@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from cli.copying.checkpoint_texts import names_text
-from cli.copying.group_requests import group_text
+from cli.backups.checkpoint_texts import names_text
+from cli.backups.group_requests import group_text
 from cli.mirroring.troubles import Troubles
 from cli.terminal.rendering import count
 

@@ -14,7 +14,7 @@ from bisect import bisect_right
 from collections import deque
 from typing import Final, NamedTuple
 
-from broker.copying.append_limits import BATCHES_MAX, OFFSET_SPAN_MAX, append_runs
+from broker.backups.append_limits import BATCHES_MAX, OFFSET_SPAN_MAX, append_runs
 from broker.replication.fetched import Fetched, visible_batches
 from broker.transactions.batch_stamps import without_producers
 from logstore.log_answers import LogSlice

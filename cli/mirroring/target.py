@@ -9,13 +9,13 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Final, TypeVar
 
+from cli.backups.partition_routes import SingleAttempts
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import endpoint_text, list_brokers
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.client.smaller_requests import ask_in_parts
 from cli.cluster import read_version
-from cli.copying.partition_routes import SingleAttempts
 from cli.terminal.invocation import Invocation
 from kraft_log.core.protocol.calls import Call
 

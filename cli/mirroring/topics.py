@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from broker.steps import runs
+from cli.backups.checkpoint_texts import names_text
 from cli.client.cluster_partitions import list_brokers, list_partitions
 from cli.client.http_client import RequestFailure
-from cli.copying.checkpoint_texts import names_text
 from cli.mirroring.followed_settings import FollowedSettings, followed_topic_settings
 from cli.mirroring.mirror_source import mirror_source_text, mirrored_cluster_id
 from cli.mirroring.source import Source, SourceTopic, refusal

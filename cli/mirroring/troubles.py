@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from cli.copying.checkpoint_texts import names_text
+from cli.backups.checkpoint_texts import names_text
 from cli.terminal.failure import ExitCode, Failure
 
 QUIET_S: Final = 3.0

@@ -51,7 +51,7 @@ UNUSED = (
     *("cramjam", "cryptography.x509", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
     *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
     *("api.http.writes.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
-    *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*"),
+    *("api.http.shares.*", "api.http.backups.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*"),
     *("broker.groups.coordinator", "broker.groups.*.group", "broker.groups.consumer.*", "broker.groups.assigning.*"),
     *("broker.schemas.coordinator", "broker.schemas.shard", "schemas.formats.*"),
     *("broker.shares.leader", "broker.shares.coordinator_driver", "broker.shares.queue"),
@@ -83,7 +83,7 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
 
 @pytest.mark.ci
 def test_a_backup_does_not_import_the_code_of_logs():
-    code = "import sys, cli.copying.partition_backup, cli.copying.partition_routes; print(*sys.modules)"
+    code = "import sys, cli.backups.partition_backup, cli.backups.partition_routes; print(*sys.modules)"
     printed = subprocess.check_output([sys.executable, "-c", code], cwd=PROJECT, text=True, timeout=60)
     assert "logstore.partition_log" not in printed.split()
 

@@ -51,7 +51,7 @@ INTERNAL = ("__consumer_offsets", "__transaction_state", "__schemas")
 async def cluster(tmp_path, monkeypatch):
     """Three nodes; `cluster.old` is not the controller, and leads the topics `t` and `copy` and the internal ones."""
     monkeypatch.setattr("broker.leader_confirmations.REPLICAS_WAIT_S", 30.0)  # also on a busy machine
-    monkeypatch.setattr("api.http.copying.batches.WAIT_S", 0.0)
+    monkeypatch.setattr("api.http.backups.batches.WAIT_S", 0.0)
     async with RealCluster(tmp_path, 3, SETTINGS, http=HttpSettings(leader_wait_s=0.0)) as made:
         nodes = made.running_nodes
         await until(lambda: all(node.image.cluster_metadata_version >= features.FAST_FAILOVER for node in nodes))

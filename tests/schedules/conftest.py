@@ -3,7 +3,7 @@
 import pytest
 
 from broker.schedules import deliveries, views
-from tests.cli.copying.conftest import folder, kraft, source, target
+from tests.cli.backups.conftest import folder, kraft, source, target
 from tests.schedules.sites import scheduling_site
 
 __all__ = ["folder", "kraft", "source", "target"]

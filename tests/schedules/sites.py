@@ -6,7 +6,7 @@ import contextlib
 import datetime as dt
 from types import SimpleNamespace
 
-from tests.cli.copying.sites import Site, running_site
+from tests.cli.backups.sites import Site, running_site
 
 HOUR_S = 3_600
 

@@ -4,7 +4,7 @@ import pytest
 
 from broker.remote import uploaded_schedules
 from broker.schedules import views
-from cli.copying import backup_run
+from cli.backups import backup_run
 from cli.terminal.failure import ExitCode, Failure
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.schedules.sites import HOUR_S, SchedulingSite, text

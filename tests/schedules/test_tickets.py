@@ -10,7 +10,7 @@ from broker.replication.leader import FollowerState
 from broker.replication.replica import Replica
 from broker.schedules import target
 from broker.schedules.calls import AppendDueRecords, IssueTicket, RevokeTicket, TicketUse
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from wire.errors import RefusedError
 from wire.record_batch import build_batch
 

@@ -9,7 +9,7 @@ import pytest_asyncio
 from api.http.settings import HttpSettings
 from tests.api.http.conftest import answers_are_as_declared
 from tests.api.http.harness.real_groups import C, GroupApi
-from tests.cli.copying.conftest import kraft
+from tests.cli.backups.conftest import kraft
 from tests.clusters import RealCluster
 from tests.schemas.examples import text_of
 

@@ -20,7 +20,7 @@ from cli.main import run
 from kraft import raft_member
 from tests.broker.remote.recipes import run_advice
 from tests.broker.remote.sites import tiered_site
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.sites import records, running_site
 from tests.faults.harness.cluster import KRAFT
 from tests.stored_files.operator import (
     copy_metadata,

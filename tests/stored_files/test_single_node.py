@@ -15,8 +15,8 @@ from broker.configuration.meta_properties import read_meta_properties
 from broker.remote import leaders
 from tests.broker.remote.recipes import run_advice
 from tests.broker.remote.sites import TIERED, tiered_site
-from tests.cli.copying.queues import acknowledge, acquire
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.queues import acknowledge, acquire
+from tests.cli.backups.sites import records, running_site
 from tests.stored_files.operator import copy_metadata, restore_metadata, start, write_identity_of_metadata
 from tests.waiting import until
 

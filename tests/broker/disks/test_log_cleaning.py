@@ -12,7 +12,7 @@ from broker.replication.replica import ACKS_ALL
 from logstore.log_directory import LogDirectory
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.broker.nodes import leader_on, ready
-from tests.cli.copying.sites import running_site
+from tests.cli.backups.sites import running_site
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError

@@ -11,8 +11,8 @@ from broker.remote.ownership import Ownership
 from metadata.broker_reports import NO_REPORT, troubles_of, with_unreported
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, write_each
 from tests.broker.remote.sites import tiered_site
-from tests.cli.copying.conftest import kraft
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.conftest import kraft
+from tests.cli.backups.sites import records, running_site
 from tests.clusters import RealCluster
 from tests.waiting import until
 

@@ -7,7 +7,7 @@ from broker.remote import checkpoints, commits, leaders, ownership, reads, repai
 from tests.api.kafka.harness.raw_client import OPENED
 from tests.archive.stores import seaweed, store_url
 from tests.broker.remote.sites import tiered_site
-from tests.cli.copying.conftest import kraft, small_objects
+from tests.cli.backups.conftest import kraft, small_objects
 
 __all__ = ["kraft", "seaweed", "small_objects", "store_url"]
 

@@ -4,7 +4,7 @@ import re
 import shlex
 import shutil
 
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.waiting import until
 
 

@@ -4,7 +4,7 @@ import contextlib
 
 from tests.api.kafka.harness.messages import fetch, fetched
 from tests.api.kafka.harness.raw_client import RawClient
-from tests.cli.copying.sites import Site, running_site
+from tests.cli.backups.sites import Site, running_site
 from tests.waiting import until
 from wire.messages import ApiKey
 from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic

@@ -12,7 +12,7 @@ from broker.remote import checkpoints, completeness
 from broker.remote.uploads import Uploads
 from cli.local.formation import check_local_settings
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
-from tests.cli.copying.sites import open_transaction, records, running_site
+from tests.cli.backups.sites import open_transaction, records, running_site
 from tests.waiting import until
 
 

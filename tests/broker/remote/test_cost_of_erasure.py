@@ -13,7 +13,7 @@ from archive.partition_files import PartitionFiles
 from logstore.compaction.cleaned_file import CleanedFile
 from logstore.log_config import DAY_MS
 from tests.broker.remote.sites import tiered_site
-from tests.cli.copying.kept_checkpoints import check_all
+from tests.cli.backups.kept_checkpoints import check_all
 from tests.waiting import until
 from wire.record_batch import build_batch
 
@@ -67,7 +67,7 @@ class Week:
 @pytest.mark.timeout(240)
 async def test_a_week_copies_only_what_it_must_erase(tmp_path, folder, kraft, monkeypatch, move_time):
     monkeypatch.setattr("broker.disks.log_directories.TICK_S", 0.02)
-    monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", OBJECT_BYTES)
+    monkeypatch.setattr("api.http.backups.batches.OBJECT_BYTES", OBJECT_BYTES)
     # The monotonic clock does not jump, so this pause would hide renewals.
     monkeypatch.setattr("broker.remote.uploads.RENEWAL_PAUSE", 0)
     backup = tmp_path / "backup"

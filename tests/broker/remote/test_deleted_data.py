@@ -18,14 +18,14 @@ from broker.health.conditions import Condition
 from broker.remote.uploads import Uploads
 from broker.replication.log_comparison import batch_at
 from broker.replication.replica import Replica
-from cli.copying.earlier_backups import UNFINISHED
+from cli.backups.earlier_backups import UNFINISHED
 from logstore.files.partition_folder import folder_name
 from logstore.log_config import DAY_MS
 from logstore.set_aside import tail_folder
 from tests.api.kafka.harness.messages import produce
 from tests.broker.remote.sites import TIERED, tiered_site
-from tests.cli.copying.kept_checkpoints import check_all, numbers_in
-from tests.cli.copying.sites import records
+from tests.cli.backups.kept_checkpoints import check_all, numbers_in
+from tests.cli.backups.sites import records
 from tests.logstore.harness.cleaning_harness import as_map, read_keyed
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -423,7 +423,7 @@ async def test_restored_records_expire_on_time(tmp_path, folder, backup, kraft, 
         return await append(*given, expected_offset=expected_offset, **more)
 
     monkeypatch.setattr(Replica, "append_copied", append_or_refuse)
-    monkeypatch.setattr("cli.copying.archived_records.BLOCK_BYTES", 1 << 20)
+    monkeypatch.setattr("cli.backups.archived_records.BLOCK_BYTES", 1 << 20)
     async with tiered_site(tmp_path / "site", folder, 3, OFTEN) as site:
         await site.create(replicas=3, retention_ms=str(40 * DAY_MS), remote_storage_enable="false")
         for day in range(35):

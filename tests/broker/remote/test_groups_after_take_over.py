@@ -5,8 +5,8 @@ import pytest
 from broker.groups.offsets import TopicPartition
 from broker.remote import completeness
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
-from tests.cli.copying.queues import acknowledge, acquire
-from tests.cli.copying.sites import records
+from tests.cli.backups.queues import acknowledge, acquire
+from tests.cli.backups.sites import records
 from tests.waiting import until
 
 

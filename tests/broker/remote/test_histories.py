@@ -14,7 +14,7 @@ from metadata import codec
 from metadata.remote.remote_state import UNKNOWN_CRC
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
 from tests.broker.remote.sites import TIERED, tiered_site
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.waiting import until
 from wire.errors import ErrorCode
 

@@ -5,7 +5,7 @@ import shutil
 from broker.groups.log_loss_watch import FindCuts
 from broker.groups.log_losses import LogLoss
 from tests.broker.remote.sites import TIERED
-from tests.cli.copying.queues import acknowledge, acquire
+from tests.cli.backups.queues import acknowledge, acquire
 from tests.waiting import until
 
 

@@ -16,8 +16,8 @@ from archive.manifests import Entry
 from archive.store import DeniedError
 from broker.remote import repairs
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
-from tests.cli.copying.conftest import target
-from tests.cli.copying.sites import records
+from tests.cli.backups.conftest import target
+from tests.cli.backups.sites import records
 from tests.waiting import until
 
 __all__ = ["target"]

@@ -14,7 +14,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import StoreError
 from broker.remote import checkpoints, reads, sweep
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.waiting import until
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from tests.broker.remote.sites import TIERED, tiered_site
-from tests.cli.copying.queues import Q, acknowledge, acquire
-from tests.cli.copying.sites import records
+from tests.cli.backups.queues import Q, acknowledge, acquire
+from tests.cli.backups.sites import records
 
 
 async def drain(site, count):

@@ -14,7 +14,7 @@ from broker.replication import replica, unserved_clients
 from logstore.append_rules import CheckedBatches
 from tests.api.kafka.harness.messages import fetch
 from tests.broker.remote.sites import TIERED, tiered_site
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.logstore.harness.cold_files import ColdFiles
 from tests.waiting import until
 from tests.wire.batch_view import view, with_max_timestamp

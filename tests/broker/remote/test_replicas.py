@@ -10,7 +10,7 @@ from metadata.requests import ElectLeadersRequest, PartitionReassignment, Reassi
 from tests.broker.nodes import LONG_TIMEOUTS, set_aside, three_nodes
 from tests.broker.remote.sites import TIERED, TieredSite, tiered_site
 from tests.broker.truncated_replicas import elect_the_first
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.clusters import create
 from tests.waiting import until
 from wire.record_batch import build_batch

@@ -6,12 +6,12 @@ import shutil
 import pytest
 
 from archive.partition_files import PartitionFiles
-from cli.copying import take_over
+from cli.backups import take_over
 from cli.terminal.failure import Failure
 from metadata.image import EPOCH_STEP
 from tests.broker.remote.recipes import recover_from
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 

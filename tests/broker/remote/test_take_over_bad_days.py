@@ -7,11 +7,11 @@ import pytest
 
 from archive.checkpoints import checkpoint_key
 from broker.remote.led_partition import LedPartition
-from cli.copying import take_over
+from cli.backups import take_over
 from cli.terminal.failure import Failure
 from tests.broker.remote.recipes import copy_directories, put_back, run_advice, write_each
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.waiting import until
 
 NAMES = ("t", "table", "plain")

@@ -11,7 +11,7 @@ from broker.location.node_location import LOCATION_PROPERTIES, NodeLocation, Pla
 from broker.remote.voter_locations import cluster_placement
 from tests.broker.remote.recipes import run_advice
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.waiting import until
 
 NEW, SAME, MOVED = Placement

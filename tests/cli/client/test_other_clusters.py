@@ -21,7 +21,7 @@ from kraft_log import AsyncClient, Unavailable
 from kraft_log.core.access import settings
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
-from tests.cli.copying.sites import running_site
+from tests.cli.backups.sites import running_site
 from tests.cli.mirroring.conftest import running_mirror
 from tests.waiting import until
 

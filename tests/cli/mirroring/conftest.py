@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cli.mirroring import fetcher, promotion
-from tests.cli.copying.conftest import kraft, source, target
+from tests.cli.backups.conftest import kraft, source, target
 from tests.waiting import until
 
 __all__ = ["kraft", "source", "target"]

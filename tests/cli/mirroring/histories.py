@@ -10,7 +10,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from broker.copying.copied_batches import check_copied
+from broker.backups.copied_batches import check_copied
 from cli.mirroring.partition_mirror import Append, Fingerprint, PartitionMirror, StartAt, StoppedError
 from tests.broker.replication.model_checkers import ViolationError
 from wire.errors import RefusedError

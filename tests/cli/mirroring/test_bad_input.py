@@ -23,8 +23,8 @@ from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from runtime.tls.contexts import server_context
 from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
-from tests.cli.copying.raw_batches import write_malformed_between
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.raw_batches import write_malformed_between
+from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
 from wire.connection import ReceiveBuffers
 from wire.messages import ApiKey

@@ -5,10 +5,10 @@ from base64 import b64decode
 
 import pytest
 
-from broker.copying import next_object
+from broker.backups import next_object
 from cli.mirroring import fetcher
 from cli.mirroring.source import Source
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
 
 KEYS = [b"a", b"b", b"c", b"replaced", b"d"]
@@ -68,7 +68,7 @@ async def test_r5_a_backup_has_every_key(kraft, source, target, replace_key, tmp
 
     monkeypatch.setattr(next_object, "_read", replace_and_read)
     monkeypatch.setattr(next_object, "STEP_BYTES", 1)
-    monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", object_bytes)
+    monkeypatch.setattr("api.http.backups.batches.OBJECT_BYTES", object_bytes)
     await kraft(source, "backup", tmp_path / "backup")
     await kraft(target, "restore", tmp_path / "backup")
     await assert_has_every_key(target)

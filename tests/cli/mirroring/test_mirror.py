@@ -12,7 +12,7 @@ from msgspec import structs
 from cli.mirroring import fetcher, promotion, source_connection
 from metadata.access.acls import Operation, PatternType, ResourceType
 from tests.api.kafka.harness.rights import allow, deny, set_acls
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.sites import records, running_site
 from tests.cli.mirroring.conftest import running_mirror
 from tests.waiting import until
 from wire.identifiers import uuid_to_text

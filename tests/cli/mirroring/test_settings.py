@@ -17,7 +17,7 @@ from metadata.broker_settings import PRESETS_FOR_ALL
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS, validate
 from tests.api.kafka.harness.rights import allow, set_acls
-from tests.cli.copying.sites import records, running_site
+from tests.cli.backups.sites import records, running_site
 from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_2_8, TOPIC_KEYS_4_3
 from tests.waiting import until
 from wire.messages.describe_configs import DescribeConfigsResourceResult

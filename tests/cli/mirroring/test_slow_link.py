@@ -7,7 +7,7 @@ import pytest
 from cli.mirroring.source_connection import Address, _DistantConnection
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.slow_network.slow_proxy import SlowProxy
 
 pytestmark = pytest.mark.ci

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from tests.cli.copying.sites import records
+from tests.cli.backups.sites import records
 from tests.faults.proxies.faulty_proxy import Fault, FaultyProxy, at_random, once
 
 LIMIT_BYTES = 2_000

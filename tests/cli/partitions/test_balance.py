@@ -9,8 +9,8 @@ from cli.partitions import disk_space, partition_balance
 from kraft_log import Client, Message
 from metadata import balance_plan
 from metadata.requests import CreateTopicRequest
-from tests.cli.copying.conftest import folder, kraft
-from tests.cli.copying.sites import running_site
+from tests.cli.backups.conftest import folder, kraft
+from tests.cli.backups.sites import running_site
 from tests.waiting import until
 
 __all__ = ["folder", "kraft"]

@@ -6,7 +6,7 @@ import pytest
 
 from kraft_log import AsyncClient, Refused
 from tests.api.http.harness.real_groups import group_cluster
-from tests.cli.copying.raw_batches import malformed
+from tests.cli.backups.raw_batches import malformed
 from tests.faults.harness.cluster import KRAFT
 
 

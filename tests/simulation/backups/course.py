@@ -18,9 +18,9 @@ from archive.checkpoints import PartitionCopy
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
 from archive.store import StoreError
-from cli.copying import archived_records, partition_backup
-from cli.copying.partition_backup import PartitionBackup
-from cli.copying.partition_restore import PartitionRestore
+from cli.backups import archived_records, partition_backup
+from cli.backups.partition_backup import PartitionBackup
+from cli.backups.partition_restore import PartitionRestore
 from cli.terminal.failure import ExitCode, Failure
 from logstore.partition_log import PartitionLog
 from metadata.requests import AdminRequest, AlterConfigsRequest, ConfigChange, CreateTopicRequest

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
-from broker.copying import next_object
+from broker.backups import next_object
 from broker.replication.replica import Replica
 from tests.simulation.harness.kinds import BACKUPS
 from tests.simulation.harness.mutant import Mutants

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from broker.copying import copied_batches, next_object
+from broker.backups import copied_batches, next_object
 from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError
 from broker.node import Node
 from broker.record_deletion import delete_records

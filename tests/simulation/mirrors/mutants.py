@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from broker.copying import copied_batches
+from broker.backups import copied_batches
 from broker.replication.replica import Replica
 from cli.mirroring import fetcher, partition_mirror
 from tests.simulation.harness.kinds import MIRRORS

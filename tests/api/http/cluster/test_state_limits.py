@@ -246,7 +246,7 @@ async def test_restore_names_the_groups_that_do_not_fit_and_adds_them_with_more_
 @pytest.mark.ci
 async def test_backup_and_restore_name_a_memory_with_which_all_groups_fit(tmp_path, capfd, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("cli.copying.group_memory.NODE_MIB_MIN", 0)
+    monkeypatch.setattr("cli.backups.group_memory.NODE_MIB_MIN", 0)
     (tmp_path / "a").mkdir()
     (tmp_path / "b").mkdir()
     offsets = [{"topic_name": "t", "partition_id": at, "offset": 0, "metadata": "x" * 4000} for at in range(5)]

@@ -12,7 +12,7 @@ from api.http.routes import routes
 from api.http.shares import dead_letters
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import C, group_cluster
-from tests.cli.copying.conftest import kraft
+from tests.cli.backups.conftest import kraft
 from tests.faults.proxies.faulty_proxy import Fault, FaultyProxy, once
 
 __all__ = ["kraft"]

@@ -13,7 +13,7 @@ from archive.checkpoints import decode_checkpoint
 from broker.replication.replica import ACKS_ALL
 from broker.shares import dead_letters, letter_writer
 from broker.shares.calls import OpenShare
-from cli.copying.state_restore import _queue_restores
+from cli.backups.state_restore import _queue_restores
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest

@@ -15,7 +15,7 @@ from broker.groups.share import group as group_module
 from broker.groups.share.group import ShareGroup
 from broker.shares import dead_letters, letter_book, state_writer
 from broker.shares import queue as queue_module
-from cli.copying.state_restore import _queue_restores
+from cli.backups.state_restore import _queue_restores
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
 from wire.record_batch import iterate_batches

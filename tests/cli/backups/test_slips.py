@@ -1,0 +1,295 @@
+"""An operator's slip is refused, counted before it happens, or can be looked up afterwards."""
+
+import uuid
+from contextlib import suppress
+from unittest.mock import Mock
+
+import pytest
+from structlog.testing import capture_logs
+
+from broker.groups import expiry_watch
+from broker.health.conditions import Condition
+from cli.backups.topic_restore import TopicRestore
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import Invocation
+from kraft_log.core.protocol import routes
+from metadata.requests import AlterConfigsRequest, ConfigChange
+from metadata.topic_configs import TOPIC_CONFIGS, ConfigType
+from metadata.topic_names import is_internal
+from tests.cli.backups.sites import records, running_site
+from tests.waiting import until
+from wire.errors import RefusedError
+
+DAY_MS = 86_400_000
+PROTECTED = {"deletion.protection": "true"}
+
+
+async def aged_topic(site, name="t", **configs):
+    """Write one segment for each batch: 5 records that are 3 days old, 3 of yesterday, and 2 new ones."""
+    await site.create(name, **{"segment.bytes": "100"} | configs)
+    for count, days in ((5, 3), (3, 1.5), (2, 0)):
+        await site.write(records(*[b"x" * 50] * count, key=b"k", age_ms=int(days * DAY_MS)), name)
+
+
+async def preview(site, path="/topics/t", **query):
+    found = await site.http("GET", f"{path}/retention-preview", params=query)
+    return found["expiring_count"], found["compacted_count"], found["warning"]
+
+
+async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(source):
+    await aged_topic(source)
+    for query in (
+        {"retention_ms": 4 * DAY_MS},
+        {"retention_ms": -1},
+        {"retention_bytes": 10**6},
+        {"cleanup_policy": ""},
+    ):
+        assert await preview(source, **query) == (0, 0, None)
+    words = "The retention.ms of topic t changes from 7 days to 30 ms. Retention will delete about 10 records."
+    assert await preview(source, retention_ms=30) == (10, 0, words)
+    assert (await preview(source, retention_ms=2 * DAY_MS))[0] == 5
+    assert (await preview(source, retention_ms=DAY_MS))[0] == 8
+    assert (await preview(source, retention_bytes=1))[0] == 8, "retention leaves at least the limit"
+    assert (await preview(source, cleanup_policy="compact", retention_ms=30))[:2] == (0, 10)
+    assert (await preview(source, cleanup_policy="compact,delete", retention_ms=2 * DAY_MS))[:2] == (5, 5)
+    await source.http("GET", "/topics/t/retention-preview?retention_ms=soon", status=400)
+    assert len((await source.read())[2]) == 10
+
+
+async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_path):
+    async with running_site(tmp_path / "site", settings=["log.retention.hours=48"]) as site:
+        await site.http("PUT", "/broker-configs/log.retention.ms", json={"value": str(4 * DAY_MS)})
+        await aged_topic(site, "follows")
+        await aged_topic(site, "own", **{"retention.ms": "-1"})
+        await aged_topic(site, "table", **{"cleanup.policy": "compact", "retention.ms": str(DAY_MS)})
+        await site.commit("g", 1, "own")
+        assert (await preview(site, "", retention_ms=30))[0] == 10
+        words = "The default retention.ms changes from 4 days to 2 days. Retention will delete about 5 records."
+        assert await preview(site, "", retention_ms="default") == (5, 0, words)
+        assert await preview(site, "/topics/own", retention_ms="default") == (0, 0, None)
+        assert (await preview(site, "/topics/table", cleanup_policy="default"))[0] == 8
+
+
+@pytest.mark.ci
+async def test_a_preview_asks_all_leaders_and_says_which_it_could_not_ask(tmp_path):
+    async with running_site(tmp_path / "site", size=3) as site:
+        topic = await site.create("t", 3)
+        for partition in range(3):
+            await site.write(records(b"a", b"b"), partition=partition)
+        assert (await preview(site, retention_ms=30))[0] == 6
+        other = next(one for one in range(3) if site.cluster.leader(topic, one).node is not site.node)
+        await site.cluster.leader(topic, other).stop()
+        count, _, warning = await preview(site, retention_ms=30)
+        assert (count, "Could not count the records of 1 partition" in warning) == (4, True)
+
+
+async def test_a_script_is_warned_of_a_loss_and_continues(source, kraft):
+    await aged_topic(source)
+    assert (await kraft(source, "topic", "config", "t", "-c", "retention.ms=5d")).err == ""
+    assert (await kraft(source, "topic", "config", "t", "-c", "retention.bytes=1", "-y")).err == ""
+    await kraft(source, "topic", "config", "t", "-d", "retention.bytes")
+    warning = (await kraft(source, "topic", "config", "t", "-c", "retention.ms=30")).err
+    assert warning.startswith(f"Warning for cluster {source.cluster.cluster_id} at ")
+    assert "from 5 days to 30 ms. Retention will delete about 10 records." in warning
+    assert source.node.image.topic("t").configs["retention.ms"] == "30"
+    assert "Warning" not in (await kraft(source, "topic", "config", "nothing", "-c", "retention.ms=30", code=3)).err
+
+
+async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_place(source, kraft, monkeypatch):
+    await aged_topic(source)
+    await source.http("POST", "/topics/t/schedules", json={"value": None, "delay_s": 3600})
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
+    await source.commit("readers", 1)
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    await kraft(source, "topic", "delete", "t", code=1)
+    assert asked[0].splitlines() == [
+        "Topic t has up to 10 records.",
+        "1 scheduled record will never be delivered.",
+        "Queue payers will lose 4 unfinished jobs.",
+        f"Delete topic t on cluster {source.cluster.cluster_id} at {source.servers}?",
+    ]
+    with capture_logs() as events:
+        await kraft(source, "group", "seek", "payers", "--to", 7)
+        warning = (await kraft(source, "group", "delete", "payers", "readers")).err
+    assert "Queue payers has 3 unfinished jobs, and its topics still hold about 7 finished jobs." in warning
+    assert "readers" not in warning
+    old = [(one["change"], one["old"]) for one in events if "old" in one]
+    assert old == [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})]
+
+
+async def test_a_preview_of_retention_names_the_jobs_that_go_also_beyond_what_is_due_already(source, kraft):
+    await aged_topic(source)
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
+    assert "payers" not in (await preview(source, retention_ms=2 * DAY_MS))[2]
+    assert "payers will lose 4 unfinished jobs" in (await preview(source, "", retention_ms=30))[2]
+    assert "payers will lose up to 4 unfinished jobs" in (await preview(source, cleanup_policy="compact"))[2]
+    await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": str(2 * DAY_MS)})
+    assert "3 records. Queue payers will lose 2 unfinished jobs." in (await preview(source, retention_ms=DAY_MS))[2]
+
+
+@pytest.mark.ci
+async def test_a_trim_names_unfinished_jobs_in_a_script_and_in_its_question(source, kraft, monkeypatch):
+    await aged_topic(source)
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
+    assert (await kraft(source, "topic", "trim", "t", "-o", 6)).err == ""
+    warning = (await kraft(source, "topic", "trim", "t", "-o", 7)).err
+    assert warning == "Warning: Queue payers will lose 1 unfinished job.\n"
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    await kraft(source, "topic", "trim", "t", "-o", "end", code=1)
+    assert asked[0].startswith("Queue payers will lose 3 unfinished jobs.\nDelete up to 3 records from the start")
+
+
+@pytest.mark.regression
+async def test_the_command_counts_unfinished_jobs_itself_if_the_node_has_no_preview(source, kraft, monkeypatch):
+    await aged_topic(source)
+    await aged_topic(source, "other")
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t", "-t", "other")
+    build = routes.build
+    monkeypatch.setattr(
+        routes, "build", lambda line, *names, **parts: build(line.replace("trim-preview", "unknown"), *names, **parts)
+    )
+    assert (await kraft(source, "topic", "trim", "t", "-o", 5)).err == ""
+    warning = (await kraft(source, "topic", "trim", "t", "-o", 7)).err
+    assert warning == "Warning: Queue payers will lose up to 1 unfinished job.\n"
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    await kraft(source, "topic", "delete", "other", code=1)
+    assert asked[0].splitlines()[1:-1] == ["Queue payers will lose up to 4 unfinished jobs."]
+
+
+async def test_the_log_has_no_old_offset_for_a_partition_that_a_queue_has_not_begun(source, kraft):
+    await source.create("t", 2)
+    await kraft(source, "group", "seek", "q", "--queue", "--to", 0, "-t", "t:0")
+    with capture_logs() as events:
+        await kraft(source, "group", "delete", "q")
+    assert [one["old"] for one in events if "old" in one] == [{"t-0": 0}]
+
+
+async def test_the_log_has_the_old_settings_of_the_registry(source):
+    send, url = source.cluster.client.request, source.cluster.url
+    with capture_logs() as events:
+        for path, field, values in (("config", "compatibility", "FULL NONE"), ("mode", "mode", "READONLY READWRITE")):
+            for value in values.split():
+                await send("PUT", url(f"/{path}/s"), json={field: value})
+            await send("DELETE", url(f"/{path}/s"))
+    old = [value for one in events for value in one.get("old", {}).values()]
+    assert old == [None, "FULL", "NONE", None, "READONLY", "READWRITE"]
+
+
+async def test_other_questions_before_a_loss_name_the_cluster(source, kraft, monkeypatch):
+    await source.cluster.client.post(source.cluster.url("/subjects/s/versions"), json={"schema": '"long"'})
+    await kraft(source, "acl", "grant", "bob", "read", "t")
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    for line in ("schema delete s", "acl revoke bob", "transaction abort x"):
+        await kraft(source, *line.split(), code=1)
+        assert asked.pop().startswith(f"On cluster {source.cluster.cluster_id} at {source.servers}:\n")
+
+
+async def test_a_restore_does_not_drop_a_protection_that_is_spelled_otherwise(source, kraft, folder):
+    await aged_topic(source)
+    await kraft(source, "backup", folder)
+    restore = ("restore", folder, "--topics", "t", "--prefix", "new.", "-c")
+    assert "deletion.protection" in (await kraft(source, *restore, "deletion.protection=yes", code=1)).err
+    await kraft(source, *restore, "deletion.protection=True")
+    await kraft(source, "topic", "delete", "new.t", code=1)
+
+
+async def test_a_restore_protects_a_topic_only_when_it_opens_it(source, target, kraft, folder, monkeypatch):
+    await aged_topic(source, **PROTECTED)
+    assert "`kraft topic config -d deletion.protection t`" in (await kraft(source, "topic", "delete", "t", code=1)).err
+    await kraft(source, "backup", folder)
+    with monkeypatch.context() as interrupted:
+        interrupted.setattr(TopicRestore, "open", Mock(side_effect=Failure("interrupted")))
+        await kraft(target, "restore", folder, code=1)
+    await kraft(target, "topic", "delete", "t")
+    await kraft(target, "restore", folder)
+    await kraft(target, "topic", "delete", "t", code=1)
+    assert "recreated" not in (await kraft(source, "restore", folder, "--topics", "t", code=4)).err
+    await kraft(source, "topic", "config", "-d", "deletion.protection", "t")
+    await kraft(source, "topic", "delete", "t")
+    await source.create("t")
+    assert (
+        "a running producer has recreated it" in (await kraft(source, "restore", folder, "--topics", "t", code=4)).err
+    )
+
+
+async def test_offsets_that_expire_before_unread_records_are_reported_among_throwaway_groups(source, monkeypatch):
+    monkeypatch.setattr(expiry_watch, "GATHERING_S", 0)
+    await aged_topic(source)
+    throwaway = [f"test-{uuid.UUID(int=number * 7**44 % 2**128)}" for number in range(1, 13)]
+    for group, offset in (("monthly-report", 4), ("caught-up", 10), *((name, 0) for name in throwaway)):
+        await source.commit(group, offset)
+    monkeypatch.setattr(source.node.clock_check, "deletion_ms", lambda: source.node.clock.wall_ms() + 8 * DAY_MS)
+
+    def notices():
+        return [one.text for one in source.node.health().findings if one.condition is Condition.OFFSETS_EXPIRED]
+
+    with capture_logs() as events:
+        await source.node.groups.expire_offsets()
+        await until(lambda: len(notices()) == 2 and "11 more with a similar name" in notices()[1])
+    assert "'monthly-report' expired while it had about 6 unread records of topic t" in notices()[0]
+    assert "offsets.retention.minutes" in notices()[0]
+    named = {one["group"]: one["old"] for one in events if "unread" in one}
+    assert (named["monthly-report"], len(named)) == ({"t-0": 4}, 4)
+    assert sum(one["count"] for one in events if "more groups" in one["event"]) == 9
+    monkeypatch.setattr(expiry_watch, "NOTICE_MS", 0)
+    assert notices() == []
+
+
+async def test_s33_a_policy_that_an_earlier_release_has_accepted_deletes_no_offsets(source, kraft, monkeypatch):
+    await source.create("t")
+    await source.commit("g", 0)
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("metadata.deciding.config_changes._check_internal", lambda *_: None)
+        await kraft(
+            source, "topic", "config", "__consumer_offsets", "-c", "cleanup.policy=delete", "-c", "retention.ms=1"
+        )
+    logs = [one.log for one in source.node.replicas() if one.log.topic_name == "__consumer_offsets"]
+    assert {(log.config.retention_ms, log.config.cleanup_policy) for log in logs} == {(1, "compact")}
+    (notice,) = source.node.health().notices
+    await kraft(source, *notice.split("`")[1].split()[1:])
+    assert source.node.health().notices == []
+
+
+def extreme_value(config, end):
+    if config.type is ConfigType.BOOLEAN:
+        return end("false", "true")
+    if config.type in (ConfigType.STRING, ConfigType.LIST):
+        return "delete" if "delete" in config.choices else end(config.choices or ["q"])
+    return str(end(max(0, config.minimum), config.maximum))
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("end", [min, max])
+async def test_s33_no_value_of_any_setting_costs_an_internal_topic_its_state(tmp_path, kraft, end):
+    async with running_site(tmp_path / "site", settings=["log.cleaner.backoff.ms=10"]) as site:
+
+        async def state():
+            paths = ("/consumer-groups/g/offsets", "/share-groups/q", "/topics/t/schedules")
+            offsets, queue, schedules = [await site.http("GET", path) for path in paths]
+            async with site.cluster.client.get(site.cluster.url("/schemas/ids/1")) as response:
+                schema = (await response.json())["schema"]
+            return offsets["data"][0]["offset"], queue["partitions"][0]["start_offset"], len(schedules["data"]), schema
+
+        await aged_topic(site)
+        await site.commit("g", 4)
+        await kraft(site, "group", "seek", "q", "--queue", "--to", 6, "-t", "t")
+        await site.http("POST", "/topics/t/schedules", json={"value": None, "delay_s": 3600})
+        await site.cluster.client.post(site.cluster.url("/subjects/s/versions"), json={"schema": '"long"'})
+        for topic in filter(is_internal, site.node.image.topics.values()):
+            for config in TOPIC_CONFIGS.values():
+                change = ConfigChange(name=config.name, value=extreme_value(config, end))
+                with suppress(RefusedError):
+                    await site.node.admin(AlterConfigsRequest(name=topic.name, changes=(change,)), timeout_s=30)
+        site.node.apply_retention()
+        await site.cluster.members[1].stop()
+        await site.start_again()
+        assert {one.log.log_start_offset for one in site.node.replicas()} == {0}
+        assert await state() == (4, 6, 1, '"long"')
