@@ -4,5 +4,6 @@
 
 - `http/` is the HTTP listener with its routes.
 - `kafka/` is the Kafka listener with its APIs.
+- `process/` has the parts of the process around the node, such as its identity, its certificates and systemd.
 - `faults/` is what tests may break in the nodes of `kraft up --ephemeral`.
 """

@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from api.exit_messages import StartError, cannot_join_quorum, cannot_listen, damaged_metadata_message
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
+from api.process.exit_messages import StartError, cannot_join_quorum, cannot_listen, damaged_metadata_message
 from broker.configuration.config_values import Listener
 from broker.health.conditions import Condition, Finding
 from kraft.errors import DamagedError

@@ -35,7 +35,10 @@ _COMPARED: Final = (
 
 
 def stated_access(config: NodeConfig) -> dict[str, str]:
-    """Return this node's access settings by name. `api.node_tls` adds the authorities, which change while it runs."""
+    """Return this node's access settings by name.
+
+    `api.process.node_tls` adds the authorities, which change while it runs.
+    """
     of_listeners = {name: digest(value) for name, value in _listener_access(config).items()}
     return node_wide_access(config.stated) | of_listeners
 

@@ -3,7 +3,7 @@
 import ssl
 from pathlib import Path
 
-from api.node_tls import NodeTls, read_node_tls
+from api.process.node_tls import NodeTls, read_node_tls
 from broker.configuration.config import load_config
 
 

@@ -10,9 +10,9 @@ import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from api import certificate_renewal
-from api.certificate_renewal import CertificateRenewal
-from api.node_tls import _handshake
+from api.process import certificate_renewal
+from api.process.certificate_renewal import CertificateRenewal
+from api.process.node_tls import _handshake
 from kraft.peers.mutual_tls import renewed_contexts
 from kraft.quorum_config import PeerTls
 from runtime.tls.contexts import client_context, server_context

@@ -4,7 +4,7 @@ import errno
 from pathlib import Path
 from types import SimpleNamespace
 
-from api.exit_messages import full_disk_message
+from api.process.exit_messages import full_disk_message
 
 CONFIG = SimpleNamespace(
     node_id=1, node_directory=Path("/n"), metadata_directory=Path("/n/metadata"), log_directories=(Path("/data"),)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from api import garbage_collection
-from api.garbage_collection import GarbageCollection
+from api.process import garbage_collection
+from api.process.garbage_collection import GarbageCollection
 
 
 class Cycle:

@@ -12,14 +12,14 @@ from unittest.mock import Mock
 import pytest
 from structlog.testing import capture_logs
 
-from api import loop_stalls
+from api.process import loop_stalls
 from runtime.system.threads import NoThreadError
 
 PROJECT = Path(__file__).resolve().parents[2]
 # The watch needs the main thread and SIGALRM, which pytest's timeout uses too. So it runs in a process of its own.
 PROGRAM = """
 import asyncio, functools, hashlib, signal, sys, time
-from api import loop_stalls
+from api.process import loop_stalls
 from broker import event_log
 
 event_log.configure(node_id=1, level="info", log_format="json", stream=sys.stdout)
@@ -135,7 +135,7 @@ def test_the_report_of_a_hang_is_retried_if_it_got_no_thread(monkeypatch):
 @pytest.mark.parametrize("members", [{}, {"_run": len}], ids=["removed", "written in C"])
 def test_a_stall_keeps_its_stack_without_asyncios_private_method(monkeypatch, members):
     monkeypatch.setattr(asyncio, "Handle", type("Handle", (), members))
-    module = runpy.run_path(str(PROJECT / "api/loop_stalls.py"))
+    module = runpy.run_path(str(PROJECT / "api/process/loop_stalls.py"))
     location = module["_location_of"](inspect.currentframe())
     assert location.callback == "unknown"
     assert "test_a_stall_keeps_its_stack" in location.stack[0]

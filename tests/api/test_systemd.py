@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from api.systemd import Systemd
+from api.process.systemd import Systemd
 from tests.api.secure_cluster import REPOSITORY
 from tests.ports import free_ports
 

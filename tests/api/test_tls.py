@@ -19,7 +19,7 @@ import confluent_kafka
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from api.node_tls import NodeTls, read_node_tls
+from api.process.node_tls import NodeTls, read_node_tls
 from broker.configuration.config import ConfigError, load_config
 from kraft.peers.frames import (
     MAX_HELLO_FRAME_BYTES,

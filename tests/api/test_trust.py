@@ -11,7 +11,7 @@ import pytest
 import structlog
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from api.node_tls import _handshake, read_node_tls
+from api.process.node_tls import _handshake, read_node_tls
 from broker.configuration.config import ConfigError, load_config
 from cli.client.http_client import trusting_context
 from cli.local import readiness

@@ -7,12 +7,12 @@ import threading
 import aiohttp
 import pytest
 
-from api import waiting_listeners
-from api.exit_messages import StartError
 from api.http.protocol.errors import RETRIABLE
 from api.http.settings import HttpSettings
-from api.node_identity import _form_with_others
-from api.systemd import Systemd
+from api.process import waiting_listeners
+from api.process.exit_messages import StartError
+from api.process.node_identity import _form_with_others
+from api.process.systemd import Systemd
 from broker.configuration.config import Listener, load_config
 from logstore.log_directory import LogDirectory
 from tests.clusters import RealCluster

@@ -5,9 +5,9 @@ import re
 import shlex
 import shutil
 
-from api.exit_messages import StartError
-from api.identity_damage import check_identity_files
-from api.node_identity import identity_of, name_metadata_directory
+from api.process.exit_messages import StartError
+from api.process.identity_damage import check_identity_files
+from api.process.node_identity import identity_of, name_metadata_directory
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import read_meta_properties

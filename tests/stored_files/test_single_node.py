@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from api.identity_damage import check_identity_files
+from api.process.identity_damage import check_identity_files
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import read_meta_properties

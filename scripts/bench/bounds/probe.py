@@ -30,7 +30,7 @@ FIGURES_BYTES: Final = 5 * 8
 def measure(figures: "memoryview[float]") -> None:
     """An iteration lasts from one wait for the sockets to the next."""
     put_packages_first()
-    from api import garbage_collection  # noqa: PLC0415 - only importable now
+    from api.process import garbage_collection  # noqa: PLC0415 - only importable now
 
     select = selectors.DefaultSelector.select
     loop_thread = threading.get_ident()

@@ -1,7 +1,8 @@
 """Clients, groups and topics come and go for a long time, to show that the memory of a node levels off.
 
-Closed connections and deleted objects leave cycles, which a node frees only now and then (`api/garbage_collection.py`).
-So the memory rises at first, and only a run through several such collections tells that from a leak.
+Closed connections and deleted objects leave cycles, which a node frees only now and then
+(`api/process/garbage_collection.py`). So the memory rises at first, and only a run through several such collections
+tells that from a leak.
 """
 
 import ssl

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from api.kafka.listener import KafkaListener
-from api.node_tls import read_node_tls
+from api.process.node_tls import read_node_tls
 from broker.configuration.config import load_config
 from tests.api.kafka.harness.messages import fetch, fetched, produce
 from tests.api.kafka.harness.raw_client import RawClient

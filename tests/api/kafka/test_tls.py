@@ -8,7 +8,7 @@ import pytest
 
 from api.kafka.listener import KafkaListener
 from api.kafka.login.login import Login
-from api.node_tls import read_node_tls
+from api.process.node_tls import read_node_tls
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.configuration.config import load_config
 from broker.configuration.config_values import Listener

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.connection_count import ConnectionCount
-from api.node_tls import admit_older_brokers
+from api.process.node_tls import admit_older_brokers
 from broker.configuration.config import load_config
 from cli.diagnosis.node_file import file_findings
 from runtime.tls.contexts import CIPHERS, client_context, server_context

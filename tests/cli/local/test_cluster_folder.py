@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from api import own_folder
+from api.process import own_folder
 from broker.configuration.config import ConfigError, load_config
 from broker.configuration.meta_properties import identify_directory, new_cluster_id
 from cli.local import formation, node_process

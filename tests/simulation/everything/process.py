@@ -10,8 +10,8 @@ from api.connection_count import ConnectionCount
 from api.http.app import create_app
 from api.http.listener import GuardedServer
 from api.http.settings import HttpSettings
-from api.node_identity import format_node, identity_of
-from api.systemd import Systemd
+from api.process.node_identity import format_node, identity_of
+from api.process.systemd import Systemd
 from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation, read_meta_properties
 from broker.configuration.node_config import NodeConfig

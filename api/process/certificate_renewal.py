@@ -7,7 +7,7 @@ module checks the files too, so that the log shows the outcome without waiting f
 import asyncio
 from typing import Final
 
-from api.node_tls import NodeTls
+from api.process.node_tls import NodeTls
 from broker.event_log import logger
 from runtime.tls.renewed_context import RenewedContext
 

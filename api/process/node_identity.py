@@ -6,10 +6,10 @@ import ssl
 import uuid
 from typing import Final
 
-from api.exit_messages import StartError, cannot_join_quorum, restore_advice
-from api.identity_damage import check_identity_files
-from api.systemd import Systemd
-from api.waiting_listeners import answering
+from api.process.exit_messages import StartError, cannot_join_quorum, restore_advice
+from api.process.identity_damage import check_identity_files
+from api.process.systemd import Systemd
+from api.process.waiting_listeners import answering
 from broker.configuration.config_values import ConfigError, is_loopback
 from broker.configuration.from_kafka.jaas import jaas_users
 from broker.configuration.meta_properties import (

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import cache
 from typing import Any, Final, NamedTuple
 
-from api.pem_files import count_certificates, load_authorities, load_chain, openssl_reason, read_certificates
+from api.process.pem_files import count_certificates, load_authorities, load_chain, openssl_reason, read_certificates
 from broker.configuration.config_values import ConfigError
 from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles

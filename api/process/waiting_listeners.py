@@ -11,8 +11,8 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Final
 
-from api.exit_messages import StartError, cannot_listen
 from api.http.protocol.errors import RETRIABLE
+from api.process.exit_messages import StartError, cannot_listen
 from broker.configuration.config_values import Listener
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
