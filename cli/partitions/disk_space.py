@@ -5,8 +5,8 @@ from collections.abc import Hashable, Mapping, Sequence
 from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.partitions.balance_plan import BrokerSpace
 from kraft_log.api_types import BrokerData
-from metadata.balance_plan import BrokerSpace
 from metadata.broker_settings import DISK_PERCENT_MAX, DYNAMIC_SETTINGS
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move

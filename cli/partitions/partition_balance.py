@@ -1,6 +1,6 @@
 """`kraft partition balance`: measure the load of each partition, and even it out over the brokers.
 
-`metadata/balance_plan.py` computes the moves, and `partition_move.py` carries them out. The command refuses a cluster
+`balance_plan.py` computes the moves, and `partition_move.py` carries them out. The command refuses a cluster
 that is changing, or whose load it can't see whole, because a plan from such figures could make things worse.
 """
 
@@ -14,6 +14,7 @@ import click
 from cli.client.cluster_partitions import brokers_text, in_service, key_of, list_brokers, list_partitions, name_of
 from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient
+from cli.partitions.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from cli.partitions.disk_space import fits, read_spaces
 from cli.partitions.partition_move import run_moves, throttle_option
 from cli.terminal.durations import Duration
@@ -22,7 +23,6 @@ from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, size, table_lines
 from kraft_log.api_types import BrokerData, PartitionData
 from metadata import features
-from metadata.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.reassignment_plan import Move
 

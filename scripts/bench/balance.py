@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from confluent_kafka import Producer
 
-from metadata.balance_plan import BrokerSpace, PartitionLoad, plan_balance
+from cli.partitions.balance_plan import BrokerSpace, PartitionLoad, plan_balance
 from metadata.deciding.placement import spread
 from metadata.locations import Location
 from scripts.bench.nodes import KRAFT, cluster

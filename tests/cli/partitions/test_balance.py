@@ -5,9 +5,8 @@ import re
 
 import pytest
 
-from cli.partitions import disk_space, partition_balance
+from cli.partitions import balance_plan, disk_space, partition_balance
 from kraft_log import Client, Message
-from metadata import balance_plan
 from metadata.requests import CreateTopicRequest
 from tests.cli.backups.conftest import folder, kraft
 from tests.cli.backups.sites import running_site

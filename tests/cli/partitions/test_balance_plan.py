@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metadata.balance_plan import BrokerSpace, PartitionLoad, plan_balance
+from cli.partitions.balance_plan import BrokerSpace, PartitionLoad, plan_balance
 from metadata.locations import Location, spread_of
 
 MB = 10**6
