@@ -99,4 +99,4 @@ OF_JAVA_ONLY = {
     "any use": (Kind([issue("node-1", ROOT, NAMES, (_ANY_USE, False))], [ROOT]), "certificate purpose"),
     "the second root of a name": (Kind([issue("node-1", ROOT, NAMES)], [_NAMESAKE, ROOT]), "signature failure"),
 }
-"""Java 17 accepts each of these; docs/reference/security-rules.md names them as limits."""
+"""Java 17 accepts each of these; docs/operate/security.md names them as limits."""
