@@ -7,6 +7,7 @@ import click
 
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
+from cli.client.queue_retention import CLEANUP_POLICY, RETENTION_QUEUE, warn_if_only_compacted
 from cli.client.setting_losses import confirm_topic_changes
 from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
 from cli.terminal.invocation import current
@@ -45,6 +46,8 @@ def change_or_show(
         if kind == "topic":
             confirm_topic_changes(client, name, changes)
         alter_configs(client, kind, name, changes)
+        if any(change["name"] in (RETENTION_QUEUE, CLEANUP_POLICY) for change in changes):
+            warn_if_only_compacted(client, name)
         if not invocation.is_machine_readable:
             click.echo(f"Changed {count(len(changes), 'setting')} of {kind} {printable(name)}.")
             return

@@ -1,15 +1,20 @@
 """Counts what `retention.queue` would delete, for the question before it is set and before its queue seeks forward."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from cli.client.deletion_losses import find_queue
 from cli.client.http_client import HttpClient
 from cli.client.questions import ask_or_warn, warn_of_losses
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import current
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
 from kraft_log.api_types import ResetOffsetData, ShareGroupData
 
 RETENTION_QUEUE: Final = "retention.queue"
+CLEANUP_POLICY: Final = "cleanup.policy"
 DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 GROUPS_NAMED_MAX: Final = 10
@@ -31,6 +36,20 @@ def queue_setting_losses(client: HttpClient, topic: str, group: str) -> Iterator
 def warn_of_failed_jobs(client: HttpClient, topic: str, group: str) -> None:
     """Warn if a new topic names a queue that has no dead letters, or may get none."""
     warn_of_losses(lambda: _failed_job_losses(topic, group, find_queue(client, group)))
+
+
+def warn_if_only_compacted(client: HttpClient, topic: str) -> None:
+    """Warn if the topic names a queue, but its `cleanup.policy` lets no finished job be deleted.
+
+    Call it after a change, because the policy can also come from the cluster's defaults.
+    """
+    with suppress(Failure):  # the change has succeeded, even if this user may not read the settings
+        settings = {row["name"]: row["value"] or "" for row in client.api.list_topic_configs(topic)["data"]}
+        if settings.get(RETENTION_QUEUE) and "delete" not in settings[CLEANUP_POLICY]:
+            current().notice(
+                f"Warning: {RETENTION_QUEUE} deletes no finished jobs of topic {printable(topic)} while its "
+                f"{CLEANUP_POLICY} lacks delete. Set {CLEANUP_POLICY}=compact,delete, or remove {RETENTION_QUEUE}."
+            )
 
 
 def _failed_job_losses(topic: str, group: str, queue: ShareGroupData | None) -> Iterator[str]:

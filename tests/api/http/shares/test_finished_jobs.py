@@ -370,6 +370,19 @@ async def test_the_setting_warns_of_a_queue_that_is_missing_or_has_no_dead_lette
     assert "Warning" not in await name_queue("config", queue.name, queue.name)
 
 
+async def test_the_setting_warns_that_it_deletes_nothing_from_a_topic_that_is_only_compacted(nodes, capfd):
+    async def warns(action, *options):
+        errors = (await run_command(nodes, capfd, "topic", action, "compacted-jobs", "-y", *options))[1]
+        return "deletes no finished jobs of topic compacted-jobs while its cleanup.policy lacks delete" in errors
+
+    assert await warns("create", "-c", "cleanup.policy=compact", "-c", "retention.queue=workers")
+    assert not await warns("config", "-d", "retention.queue")
+    assert await warns("config", "-c", "retention.queue=workers")
+    assert not await warns("config", "-c", "cleanup.policy=compact,delete")
+    assert await warns("config", "-c", "cleanup.policy=compact")
+    assert not await warns("config", "-d", "cleanup.policy")
+
+
 async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_it_could_not(nodes, monkeypatch):
     monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 60)
     queue = await HttpQueue(nodes).create(*"abcde", share_retry_delays_ms=3_600_000)
