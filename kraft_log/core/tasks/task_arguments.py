@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import datetime as dt
 import inspect
+import math
 import warnings
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
@@ -23,6 +24,7 @@ from kraft_log.core.tasks.task_calls import bind_arguments
 from kraft_log.records import real_type, unfrozen
 
 _CONVERSION_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
+_NOT_FINITE: Final = "JSON can't store NaN or infinity: pass None or a text instead"
 
 
 class Parameters:
@@ -92,7 +94,8 @@ class Parameters:
                 stored[name] = msgspec.Raw(_encode(value))
                 _check_equal(value, decoders[name](stored[name]))
             except _CONVERSION_ERRORS as error:
-                raise self._unfitting(name, error) from None
+                # The encoder writes such a number as null, so the error would name a null that the caller never passed.
+                raise self._unfitting(name, _NOT_FINITE if _has_non_finite_float(value) else error) from None
         return stored
 
     def from_json(self, args: Sequence[msgspec.Raw], kwargs: Mapping[str, msgspec.Raw]) -> dict[str, Any]:
@@ -108,7 +111,7 @@ class Parameters:
                 raise self._unfitting(name, error) from None
         return values
 
-    def _unfitting(self, name: str, error: Exception) -> TypeError:
+    def _unfitting(self, name: str, error: Exception | str) -> TypeError:
         return TypeError(f"the argument {name} of the task {self._task_name} does not fit: {error}")
 
 
@@ -174,6 +177,21 @@ def _check_equal(given: Any, arrived: Any) -> None:
     if not is_equal:
         change = "changed" if kind is type(arrived) else f"as a {type(arrived).__name__}"
         raise ValueError(f"a {kind.__name__} would arrive {change}: annotate its exact type, or convert it")
+
+
+def _has_non_finite_float(value: object) -> bool:
+    """Return whether the value is NaN or infinite, or has such a part. The value may contain itself."""
+    pending = [value]
+    seen = {}  # keeps the parts alive, so that their ids stay unique
+    while pending:
+        part = pending.pop()
+        if isinstance(part, float) and not math.isfinite(part):
+            return True
+        if id(part) not in seen and not isinstance(part, type):
+            seen[id(part)] = part
+            parts = _parts_of(part) or {}
+            pending += [*parts.keys(), *parts.values()]
+    return False
 
 
 def _parts_of(value: Any) -> Mapping[Any, Any] | None:

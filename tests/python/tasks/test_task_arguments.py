@@ -107,7 +107,10 @@ def test_a_time_in_the_repeated_hour_keeps_its_offset():
         (dict, {Colour.RED: 1}, "a Colour would arrive as a str"),
         (set, {Colour.RED}, "a Colour would arrive as a str"),
         (Buyer, {"secret": "never shown"}, "fit: Buyer.bornOn: Field required$"),
-        (float | None, float("nan"), "a float would arrive as a NoneType"),
+        (float, float("nan"), "can't store NaN or infinity: pass None"),
+        (float | None, float("nan"), "can't store NaN or infinity"),
+        (dict[str, list[float]], {"limits": [1.0, float("inf")]}, "can't store NaN or infinity"),
+        (set[float], {float("-inf")}, "can't store NaN or infinity"),
         (str, "\ud800", "surrogates"),
         (Order, GiftOrder(ORDER.id, ORDER.total, "hi"), "a GiftOrder would arrive as"),
         (Buyer, Buyer(bornOn=DAY, secret=SecretStr("s")), "a SecretStr would arrive changed"),
@@ -121,6 +124,13 @@ def test_a_time_in_the_repeated_hour_keeps_its_offset():
 def test_an_argument_that_would_arrive_changed_is_refused(annotation, value, words):
     with pytest.raises(TypeError, match=words):
         echo_of(annotation).message(value)
+
+
+def test_an_argument_that_contains_itself_is_refused():
+    value = []
+    value.append(value)
+    with pytest.raises(TypeError, match="recursion"):
+        echo_of(Any).message(value)
 
 
 @settings(max_examples=30)
