@@ -111,7 +111,7 @@ def java_tools() -> list[str]:
 
 def java_applications() -> list[str]:
     """Java with the class path of Kafka Streams, Kafka Connect and our own WordCount."""
-    files = ["pom.xml", "WordCount.java"]
+    files = ["pom.xml", "AppInfoParser.java", "WordCount.java"]
     folder = _installed("java-applications", files, _maven_copy, needs=("java", "javac", "mvn"))
     return [*JAVA, "-Xmx512m", "-cp", f"{folder / 'lib/*'}:{folder}"]
 
@@ -123,9 +123,15 @@ def java_printers() -> list[str]:
 
 
 def kafka_servers() -> list[str]:
-    """Java with the class path of Kafka's broker and MirrorMaker 2."""
+    """Java with the class path of Kafka's broker."""
     folder = _installed("kafka-servers", ["pom.xml"], _maven_jars, needs=("java", "mvn"))
     return [*JAVA, "-Xmx512m", "-cp", str(folder / "lib/*")]
+
+
+def mirror_maker() -> list[str]:
+    """The command that runs MirrorMaker 2."""
+    folder = _installed("mirror-maker", ["pom.xml"], _maven_jars, needs=("java", "mvn"))
+    return [*JAVA, "-Xmx512m", "-cp", str(folder / "lib/*"), "org.apache.kafka.connect.mirror.MirrorMaker"]
 
 
 def kafka_tests() -> list[str]:
@@ -172,7 +178,7 @@ def _maven_jars(folder: Path) -> None:
 
 def _maven_copy(folder: Path) -> None:
     _maven_jars(folder)
-    _run(["javac", "-nowarn", "-cp", "lib/*", *(file.name for file in folder.glob("*.java"))], folder)
+    _run(["javac", "-nowarn", "-cp", "lib/*", "-d", ".", *(file.name for file in folder.glob("*.java"))], folder)
 
 
 _COMMANDS: dict[str, Callable[[], list[str]]] = {

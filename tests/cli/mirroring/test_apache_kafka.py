@@ -20,7 +20,7 @@ from tests.cli.mirroring.apache_kafka import NODE_IDS, TIMEOUT_S, ApacheKafka
 from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_4_3
 from tests.clients.application import Application
 from tests.clients.conversation import RealClient
-from tests.clients.installation import MissingError, command_of, environment_of, kafka_servers
+from tests.clients.installation import MissingError, command_of, environment_of, kafka_servers, mirror_maker
 from tests.faults.harness.cluster import KRAFT, Cluster
 from tests.waiting import wait_until
 from wire.messages import ApiKey
@@ -42,6 +42,7 @@ def soon(condition, what):
 def java():
     try:
         command_of("java")
+        mirror_maker()
         return kafka_servers()
     except MissingError as error:
         pytest.skip(str(error))
@@ -251,7 +252,7 @@ def last_values(records):
     return {key: value for key, value in dict(one[:2] for _, one in sorted(records.items())).items() if value}
 
 
-def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, java, cluster, tmp_path):
+def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, cluster, tmp_path):
     kafka.create("orders", PARTITIONS)
     kafka.create("table", 1, cleanup_policy="compact", segment_ms="2000", min_cleanable_dirty_ratio="0.01")
     groups, mirror = (
@@ -297,7 +298,7 @@ def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, j
             soon(lambda group=group: expected.keys() <= {*group.read, *group.poll()}, "the group has read all")
             group.stop()
             assert sorted(one for one in group.read if one >= (0, 5)) == sorted(expected)
-    move_back(kafka, java, cluster, expected, tmp_path)
+    move_back(kafka, cluster, expected, tmp_path)
 
 
 def settings_of(kafka, resource_type, name):
@@ -311,7 +312,7 @@ def test_m5_kafka_has_no_setting_for_which_the_mirror_lacks_a_rule(kafka):
     assert settings_of(kafka, "group", "any").keys() - GROUP_KEYS_4_3 == set()
 
 
-def move_back(kafka, java, cluster, expected, folder):
+def move_back(kafka, cluster, expected, folder):
     """With the page's settings, records arrive once and in order, and a group misses none."""
     (text,) = re.findall(r"```properties\n(clusters.*?)```", PAGE, re.DOTALL)
     text = text.replace("kraft-1:9092", cluster.kafka_servers).replace("kafka-1:9092", kafka.servers)
@@ -334,7 +335,7 @@ def move_back(kafka, java, cluster, expected, folder):
             kafka.partition("orders")
             return len(read_all(kafka.servers, "orders", PARTITIONS)[0]) >= len(expected)
 
-    with Application([*java, "org.apache.kafka.connect.mirror.MirrorMaker"], folder, settings):
+    with Application(mirror_maker(), folder, settings):
         soon(has_all, "MirrorMaker has copied the records")
         soon(lambda: committed(kafka.servers, "late")[0] >= 0, "MirrorMaker has translated the group's offset")
         soon(lambda: read_all(kafka.servers, "dlq.large", 1)[0], "MirrorMaker has copied the large record")
