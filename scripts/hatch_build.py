@@ -36,6 +36,7 @@ class PackagesInBundle(BuildHookInterface[WheelBuilderConfig]):
             build_data["force_include"][str(folder)] = f"kraft_bundle/{package}"
         # `kraft status` and the console lead to its runbooks, which `runtime/manual.py` looks for beside the packages.
         build_data["force_include"][str(Path(self.root, "docs"))] = "kraft_bundle/docs"
+        build_data["force_include"][str(Path(self.root, "CHANGELOG.md"))] = "kraft_bundle/CHANGELOG.md"
         self._workshop = tempfile.TemporaryDirectory(prefix="kraft-wheel-")
         compiled = Path(self._workshop.name, "compiled")
         if not compilation.compile_modules(compiled):

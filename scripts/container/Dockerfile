@@ -15,7 +15,7 @@ RUN pip install --no-cache-dir --require-hashes --only-binary :all: -r build-req
     && pip install --no-index locked/*.whl \
     && python -m venv --without-pip /opt/kraft \
     && pip --python /opt/kraft/bin/python install --no-index locked/*.whl
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml README.md CHANGELOG.md LICENSE ./
 COPY scripts/hatch_build.py scripts/compilation.py scripts/constructors.py scripts/
 COPY api api
 COPY archive archive

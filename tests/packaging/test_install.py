@@ -94,6 +94,7 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tm
         assert "a reader can continue." in fetch(f"{status['nodes'][0]['http']}/openapi.json"), "from the source"
         runbook = fetch(f"{status['nodes'][0]['http']}/console/manual/operate/node-failures.md")
         assert "<h1 id=" in runbook
+        assert "To upgrade" in fetch(f"{status['nodes'][0]['http']}/console/manual/CHANGELOG.md")
         shims = Path(run(kraft, "shims", cwd=application, **around).strip())
         assert environment in shims.parents
         listing = [shims / "kafka-topics.sh", "--list", "--exclude-internal"]

@@ -22,7 +22,7 @@ from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
 from api.http.routing.declaration import route
-from runtime.manual import MANUAL
+from runtime.manual import CHANGELOG, MANUAL
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -79,8 +79,9 @@ async def get_manual_file(request: web.Request) -> web.Response:
 
 @cache
 def _files() -> dict[str, Path]:
-    """Return the manual's files by their paths below `docs`. A request can only choose among these."""
-    return {path.relative_to(MANUAL).as_posix(): path for path in MANUAL.rglob("*") if path.suffix in SERVED_AS}
+    """Return the manual's files by their paths below `/console/manual/`. A request can only choose among these."""
+    files = {path.relative_to(MANUAL).as_posix(): path for path in MANUAL.rglob("*") if path.suffix in SERVED_AS}
+    return {**files, CHANGELOG.name: CHANGELOG}
 
 
 def _reply(name: str) -> KeptReply:
@@ -129,8 +130,11 @@ def render(name: str, markdown: str) -> str:
         if token.type == "heading_open":
             token.attrs["id"] = _next_anchor(tokens[index + 1].content, used_anchors)
         for part in token.children or ():
-            if part.type == "link_open" and not _leads_somewhere(name, str(part.attrs["href"])):
-                del part.attrs["href"]
+            if part.type != "link_open":
+                continue
+            address = _served_link(name, str(part.attrs.pop("href")))
+            if address is not None:
+                part.attrs["href"] = address
     return FRAME.format(
         title=escape(markdown.partition("\n")[0].removeprefix("# ")),
         root="../" * (name.count("/") + 2),
@@ -138,8 +142,22 @@ def render(name: str, markdown: str) -> str:
     )
 
 
-def _leads_somewhere(page: str, link: str) -> bool:
-    """Return whether a link on this page works. Links to examples and sources do not, because a wheel lacks those."""
+def _served_link(page: str, link: str) -> str | None:
+    """Return the address that a link on this page has in the served manual.
+
+    Returns None for a link to an example or a source, because a wheel lacks those. The changelog lies beside `docs`,
+    but is served among the pages, so the links from it and to it change.
+    """
     if link.startswith(("#", "https://")):
-        return True
-    return posixpath.normpath(posixpath.join(posixpath.dirname(page), link.partition("#")[0])) in _files()
+        return link
+    path, mark, anchor = link.partition("#")
+    folder = "" if page == CHANGELOG.name else posixpath.join(MANUAL.name, posixpath.dirname(page))
+    in_project = posixpath.normpath(posixpath.join(folder, path))
+    target = in_project.removeprefix(f"{MANUAL.name}/")
+    if _files().get(target) != MANUAL.parent / in_project:
+        return None
+    return _relative_address(page, target) + mark + anchor
+
+
+def _relative_address(page: str, target: str) -> str:
+    return posixpath.relpath(f"/{target}", posixpath.dirname(f"/{page}"))

@@ -58,11 +58,19 @@ async def test_the_manual_serves_no_other_files(api, name):
         ("[a](../guides/queues.md#b)", '<p><a href="../guides/queues.md#b">a</a></p>'),
         ("[a](../../examples/celery_tasks.py)", "<p><a>a</a></p>"),
         ("[a](../../README.md)", "<p><a>a</a></p>"),
+        ("[a](../../CHANGELOG.md#b)", '<p><a href="../CHANGELOG.md#b">a</a></p>'),
         ("[a](javascript:x)", "<p>[a](javascript:x)</p>"),
     ],
 )
 def test_markup_stays_text_and_a_link_that_leaves_the_manual_is_plain(markdown, html):
     assert article(markdown) == html
+
+
+async def test_the_changelog_is_served_and_links_to_the_pages(api):
+    html = (await api("GET", "/console/manual/CHANGELOG.md")).body.decode()
+    assert '<h3 id="to-upgrade">' in html
+    assert '<a href="operate/upgrade.md">' in html
+    assert 'href="docs/' not in html
 
 
 def test_a_table_has_no_inline_styles():
