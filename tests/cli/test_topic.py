@@ -45,7 +45,7 @@ def test_internal_topics_are_hidden_unless_asked_for(kraft, cluster):
         ("segment.bytes=64MiB", "segment.bytes=67108864"),
         ("retention.ms=-1", "retention.ms=-1"),
         ("flush.ms=9223372036854775807", "flush.ms=9223372036854775807"),
-        ("cleanup.policy=delete", "cleanup.policy=delete"),
+        ("message.timestamp.type=CreateTime", "message.timestamp.type=CreateTime"),
         ("flush.messages=1k", "flush.messages=1k"),
     ],
 )
