@@ -120,7 +120,9 @@ async def test_a_message_without_a_handshake_gets_no_further(connect):
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("password", ["secret", "wrong"])
-async def test_old_clients_send_bare_tokens_after_the_handshake(connect, password):
+async def test_old_clients_send_bare_tokens_after_the_handshake(connect, password, monkeypatch):
+    # Python 3.12.3 and 3.13.0 would spin on the empty token that ends a login.
+    monkeypatch.setattr("asyncio.selector_events._SelectorSocketTransport.writelines", None)
     client = await connect()
     assert (await client.ask(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest("PLAIN"), 0)).error_code == ErrorCode.NONE
     token = b"\0alice\0" + password.encode()
