@@ -54,7 +54,12 @@ def _keep(text: str) -> Keep:
     help="After a complete backup, delete old checkpoints. Keep those that are younger than AGE, such as 30d, or the "
     "newest N complete checkpoints.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what --keep would delete.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show what --keep would delete. The real run also keeps a checkpoint if it finds that the cluster has "
+    "lost records of it.",
+)
 @click.option(
     *("--wait", "wait_s"),
     type=Duration(seconds_min=0),
@@ -66,13 +71,14 @@ def _keep(text: str) -> Keep:
     type=Duration(seconds_min=0),
     metavar="AGE",
     help="Make no backup, but check that the newest complete checkpoint is at most AGE old, such as 26h, and that "
-    "the bucket has not archived its files. This needs no cluster.",
+    "the bucket has not archived its files. This needs no cluster. With --topics, a checkpoint of the same pattern "
+    "counts too.",
 )
 @click.option(
     *("--check-cluster", "checks_cluster"),
     is_flag=True,
     help="With --check-age, also check that the checkpoint is of the running cluster, and that the release which wrote "
-    "it can back up everything the cluster stores.",
+    "it can back up everything the cluster stores. The exit code is 4 if the cluster's next backup would be refused.",
 )
 @click.option(
     *("--take-over", "takes_over"),
@@ -90,7 +96,8 @@ def _keep(text: str) -> Keep:
     *("--verify/--no-verify", "verifies"),
     default=None,
     help="Whether to read a share of the backup's older files, so that all are checked once a month, and to copy "
-    "damaged files again.  [default: yes for a folder, no for S3]",
+    "damaged files again. A partition's copy of up to 1 MiB is read in every run, and files that only older "
+    "checkpoints need are never read.  [default: yes for a folder, no for S3]",
 )
 def backup(
     *,
