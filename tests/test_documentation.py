@@ -98,6 +98,14 @@ def test_the_tables_list_every_route_once_and_say_what_is_declared():
         assert page.read_text() == route_tables.filled(page), "run scripts/check --fix, which fills the tables"
 
 
+def test_the_tables_of_parameters_say_what_is_declared():
+    from scripts import parameter_tables  # noqa: PLC0415 - as above
+
+    page = parameter_tables.PAGE.read_text()
+    assert page == parameter_tables.filled(), "run scripts/check --fix, which fills the tables"
+    assert "| `timeout` | How long to wait for the acknowledgement, in ms. Default: `30000`. | 1 to 120000 |" in page
+
+
 def test_every_address_in_an_example_is_a_route():
     patterns = [
         (method, re.compile(re.sub(r"\\\{\w+\\\}", r"[^/]+", re.escape(path)) + r"$"))

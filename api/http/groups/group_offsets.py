@@ -106,8 +106,11 @@ class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, k
     topics: Annotated[list[str], Meta(max_length=OFFSETS_MAX)] | None = None
     """Reset all partitions of these topics."""
     partitions: Annotated[list[GroupPartition], Meta(max_length=OFFSETS_MAX)] | None = None
+    """Reset these partitions, each given by its `topic_name` and `partition_id`."""
     to: Literal["earliest", "latest"] | None = None
+    """Reset to the beginning or the end of each partition."""
     offset: OffsetField | None = None
+    """Reset to this offset."""
     timestamp: TimestampField | dt.datetime | None = None
     """Reset to the first record at or after this time, given in milliseconds since 1970 or as a date."""
     shift: ShiftField | None = None

@@ -70,7 +70,9 @@ class ConsumeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Where to read and how much. Without `offsets`, every partition is read from its start, its end or a time."""
 
     offsets: Annotated[list[ConsumePosition], Meta(max_length=MAX_PARTITIONS_PER_TOPIC)] | None = None
+    """The partitions to read, each with the offset at which to start."""
     from_beginning: bool = False
+    """Start each partition at its first record."""
     timestamp: TimestampField | None = None
     """Start each partition at its first record with this timestamp or a later one, in ms since the epoch."""
     max_poll_records: CountField = 500
