@@ -27,7 +27,7 @@ OF_STORAGE: Final = {
             Kind.GAUGE,
             "Time since the last pass of the scrub has ended, or since the first has begun. It is 0 before that.",
             ["path"],
-            page="docs/reference/repair.md#the-scrub",
+            page="docs/operate/damage.md#the-scrub",
         ),
         Metric(
             "kraft_log_directory_set_aside_bytes",
@@ -41,7 +41,7 @@ OF_STORAGE: Final = {
             Kind.GAUGE,
             "Memory of the idempotent producers, whose budget is `log.dir.producer.memory.bytes`.",
             ["path"],
-            page="docs/reference/write-rules.md#how-long-producers-are-remembered",
+            page="docs/reference/guarantees.md#how-long-producers-are-remembered",
         ),
         Metric(
             "kraft_log_directory_forgotten_producer_age_seconds",
@@ -49,7 +49,7 @@ OF_STORAGE: Final = {
             "How long the producers that were last forgotten for lack of memory had been idle. Absent while none is "
             "forgotten early.",
             ["path"],
-            page="docs/reference/write-rules.md#how-long-producers-are-remembered",
+            page="docs/reference/guarantees.md#how-long-producers-are-remembered",
         ),
         Metric("kraft_log_sync_seconds", Kind.HISTOGRAM, "Latency of fsyncs and of redo log writes."),
         Metric(
@@ -57,7 +57,7 @@ OF_STORAGE: Final = {
             Kind.GAUGE,
             "Size of the redo log, or 0 while the log directory uses none.",
             ["path"],
-            page="docs/reference/write-rules.md#the-redo-log",
+            page="docs/reference/node-files.md#the-redo-log",
         ),
         Metric(
             "kraft_redo_log_used_bytes",
