@@ -4,7 +4,8 @@ A schedule takes about 60 bytes here. Its id and its record stay in the log.
 
 A schedule whose record could not be written waits at an *obstacle*, together with all others that have failed for the
 same reason. Only a few of them are retried from time to time, so waiting costs the same however many they are. When one
-of these succeeds, or the cause may be gone, all are retried.
+of these succeeds, or the cause may be gone, all are retried. Such a full attempt takes about 80 s of CPU time
+for a million records.
 """
 
 import heapq
