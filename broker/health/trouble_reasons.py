@@ -389,7 +389,8 @@ def _span(span_ms: int) -> str:
 def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[Finding]:
     for disk in disks:
         refused = "records, offsets of groups or transactions" if disk.refuses_coordinators else "records"
-        problem = f"and accepts no {refused} (log.dir.reserved.bytes): free space, or lower retention"
+        advice = "free space, or lower retention, which deletes the oldest records"
+        problem = f"and accepts no {refused} (log.dir.reserved.bytes): {advice}"
         if disk.lacks_inodes:
             problem = "but no free inodes, so it can't create files: delete files on that disk, or unused topics"
         yield Finding(
@@ -403,7 +404,7 @@ def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[Finding]:
                 Condition.DISK_FULL,
                 f"node {disk.broker_id} can't free {_size(log.deletable_bytes)} of {log.topic}-{log.partition}{others}"
                 f": the records that must stay do not fit, their copy needs {_size(log.needed_bytes)} free in "
-                f"{disk.path}: free that much, lower retention further, or trim more",
+                f"{disk.path}: free that much, or delete more records with a lower retention or a trim",
             )
 
 

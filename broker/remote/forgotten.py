@@ -172,9 +172,10 @@ class ForgottenRecords:
         if log.config.is_tiered:
             return None  # the next upload finds the forgotten manifest
         policy = " -c cleanup.policy=delete" if log.config.compacts else ""
+        consequence = ", after which retention deletes its old records" if log.config.compacts else ""
         return (
             "they are only in remote storage, and the recovered metadata does not know that the topic is tiered: run "
-            f"`kraft topic config {shlex.quote(log.topic_name)} -c remote.storage.enable=true{policy}`"
+            f"`kraft topic config {shlex.quote(log.topic_name)} -c remote.storage.enable=true{policy}`{consequence}"
         )
 
     @property

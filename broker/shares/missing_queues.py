@@ -60,5 +60,6 @@ def _notice(topic: str, group_id: str) -> Finding:
     return Finding(
         Condition.FINISHED_JOBS_KEPT,
         f"topic {topic} keeps its records for the queue {group_id!r}, which has been missing from it for over an hour: "
-        f"start the queue's workers, or correct the name with `kraft topic config {topic} -c {RETENTION_QUEUE}=NAME`",
+        f"start the queue's workers, or correct the name with `kraft topic config {topic} -c {RETENTION_QUEUE}=NAME`, "
+        "which deletes the records that this queue has finished",
     )

@@ -68,7 +68,8 @@ def space_finding(directory: object, free: float, total: float, *, reserved_byte
     return Finding(
         "disks",
         f"{directory} has {size(free)} of {size(total)} left",
-        f"{consequence}lower retention.ms or retention.bytes of large topics (kraft log dirs), or add space",
+        f"{consequence}add space, or lower retention.ms or retention.bytes of large topics (kraft log dirs), which "
+        "deletes their oldest records",
         node_id,
     )
 
