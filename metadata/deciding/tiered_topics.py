@@ -17,10 +17,13 @@ from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
 
 
+def is_tiered_by_default(context: DecisionContext) -> bool:
+    return context.policy.stores_new_topics and context.image.cluster_metadata_version >= features.TIERED_STORAGE
+
+
 def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionContext) -> Mapping[str, str]:
     """Check and return the settings of a new topic, adding `remote.storage.enable=true` if that is the default."""
-    may_store = name not in INTERNAL_TOPICS and context.image.cluster_metadata_version >= features.TIERED_STORAGE
-    if may_store and context.policy.stores_new_topics and STORAGE_ENABLE not in configs:
+    if name not in INTERNAL_TOPICS and is_tiered_by_default(context) and STORAGE_ENABLE not in configs:
         configs = {**configs, STORAGE_ENABLE: "true"}
     _check(name, {}, configs, context)
     return configs

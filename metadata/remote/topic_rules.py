@@ -40,8 +40,10 @@ def check_settings(before: Mapping[str, str], after: Mapping[str, str], defaults
             _check_local_retention(total_key, after, defaults)
     elif has_remote_storage(before) and after.get(DELETE_ON_DISABLE) != "true":
         raise _invalid(
-            f"{STORAGE_ENABLE}=false deletes the topic's records in remote storage: set {DELETE_ON_DISABLE}=true with "
-            f"it, or keep them and stop copying with {COPY_DISABLE}=true"
+            f"switching off or deleting {STORAGE_ENABLE} deletes the topic's records in remote storage, also those "
+            f"that no disk has: to keep them, leave {STORAGE_ENABLE}=true (declare it in any tool that manages the "
+            f"topic), and stop uploads with {COPY_DISABLE}=true if you like; to delete them for good, also set "
+            f"{DELETE_ON_DISABLE}=true"
         )
 
 

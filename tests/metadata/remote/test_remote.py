@@ -13,8 +13,8 @@ from wire.errors import ErrorCode, RefusedError
 class TieredWorld(World):
     """Its topic `t` is tiered, on two of three brokers."""
 
-    def __init__(self):
-        super().__init__(brokers=3, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=True))
+    def __init__(self, **policy):
+        super().__init__(brokers=3, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=True, **policy))
         self.upgrade()
         self.create("t", (1, 2), remote_storage_enable="true")
 
@@ -74,7 +74,7 @@ def test_r3_an_upload_from_before_a_switch_off_and_on_does_not_count(world):
 @pytest.mark.parametrize(
     ("configs", "message"),
     [
-        ({"remote_storage_enable": "false"}, "set remote.log.delete.on.disable=true with it"),
+        ({"remote_storage_enable": "false"}, "to delete them for good, also set remote.log.delete.on.disable=true"),
         ({"local_retention_ms": "-1"}, "is above retention.ms"),
         ({"retention_bytes": "5", "local_retention_bytes": "6"}, "is above retention.bytes"),
         ({"remote_log_copy_disable": "true", "local_retention_ms": "1"}, "set local.retention.ms=-2"),
@@ -106,3 +106,30 @@ def test_a_tiered_topic_needs_a_store_and_metadata_version_4(has_store, message)
     world = World(brokers=1, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=has_store))
     with pytest.raises(RefusedError, match=message):
         world.create("t", (1,), remote_storage_enable="true")
+
+
+@pytest.mark.parametrize("replaces", [False, True])
+@pytest.mark.parametrize("may_delete", ["false", "true"])
+def test_a_tool_that_deletes_the_tiering_setting_keeps_the_records_where_new_topics_are_tiered(replaces, may_delete):
+    world = TieredWorld(stores_new_topics=True)
+    world.upload(1, 10)
+    declared = {"retention.ms": "5000", "remote.log.delete.on.disable": may_delete}
+    changes = [ConfigChange(name=name, value=value) for name, value in declared.items()]
+    changes.append(ConfigChange(name="remote.storage.enable", operation="DELETE"))
+    world.ask(AlterConfigsRequest(name="t", changes=tuple(changes), replaces=replaces))
+    assert world.image.topic("t").configs == declared | {"remote.storage.enable": "true"}
+    assert world.upload(2, 20) == 20
+
+
+def test_deleting_the_tiering_setting_gives_a_topic_the_default_of_new_topics():
+    world = TieredWorld(stores_new_topics=True)
+    world.configure(remote_storage_enable="false", remote_log_delete_on_disable="true")
+    world.configure(remote_storage_enable=None)
+    assert world.image.topic("t").configs["remote.storage.enable"] == "true"
+
+
+def test_deleting_the_tiering_setting_warns_of_the_loss_where_new_topics_are_not_tiered(world):
+    with pytest.raises(RefusedError, match=r"deletes the topic's records .* leave remote\.storage\.enable=true"):
+        world.configure(remote_storage_enable=None)
+    world.configure(remote_storage_enable=None, remote_log_delete_on_disable="true")
+    assert "remote.storage.enable" not in world.image.topic("t").configs
