@@ -18,7 +18,7 @@ from broker.event_log import logger
 from metadata.access.acls import ANY_NAME, Acl, PatternType
 from metadata.access.client_quotas import QuotaEntity
 from metadata.broker_settings import DYNAMIC_SETTINGS
-from metadata.group_configs import GROUP_CONFIGS
+from metadata.group_configs import GROUP_CONFIGS, STREAMS_CONFIGS
 from metadata.image import Image
 from metadata.requests import (
     BARRIER,
@@ -131,7 +131,7 @@ def _old_settings(request: AdminRequest, image: Image) -> Fields:
             own = {} if (topic := image.topic(request.name)) is None else topic.configs
         case AlterGroupConfigsRequest():
             own = image.group_configs.get(request.group_id, {})
-            declared = GROUP_CONFIGS
+            declared = {**GROUP_CONFIGS, **STREAMS_CONFIGS}
         case AlterBrokerConfigsRequest():
             own = image.broker_configs.get(request.broker_id, {})
             declared = {name: setting.config for name, setting in DYNAMIC_SETTINGS.items()}

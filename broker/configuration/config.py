@@ -19,6 +19,7 @@ from broker.configuration.config_keys import (
     KAFKA_SCRIPT_VARIABLES,
     KEYS,
     PATH_KEYS,
+    is_kafka_only,
 )
 from broker.configuration.config_rules import assemble
 from broker.configuration.config_values import ConfigError, Listener, split_list
@@ -32,6 +33,7 @@ from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
 from broker.configuration.units import AmbiguousUnitError, without_unit
 from kraft_log.core.access.properties import unescaped
+from metadata.setting_hints import similar_name
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
 
@@ -191,7 +193,7 @@ def _from_override(text: str) -> Setting:
 def _is_known(setting: Setting, warnings: list[str]) -> bool:
     if setting.key in KEYS or listener_key(setting.key) is not None:
         return True
-    if setting.key in KAFKA_ONLY_KEYS or setting.key.startswith(KAFKA_ONLY_PREFIXES):
+    if is_kafka_only(setting.key):
         warnings.append(f"{setting.key} ({setting.source}) is a setting of Kafka that has no effect here")
         return False
     meant = _did_you_mean(setting.key, KEYS)
@@ -199,10 +201,8 @@ def _is_known(setting: Setting, warnings: list[str]) -> bool:
 
 
 def _did_you_mean(name: str, known: Iterable[str]) -> str:
-    import difflib  # noqa: PLC0415 - only a typo pays for it
-
-    close = difflib.get_close_matches(name, known, n=1, cutoff=0.75)
-    return f"; did you mean {close[0]}?" if close else ""
+    meant = similar_name(name, known, similarity_min=0.75)
+    return "" if meant is None else f"; did you mean {meant}?"
 
 
 def _parse(settings: Mapping[str, Setting]) -> tuple[dict[str, Any], dict[str, str]]:

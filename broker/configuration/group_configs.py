@@ -7,7 +7,7 @@ from broker.configuration.broker_configs import describe_setting
 from broker.configuration.config_keys import KEYS
 from broker.configuration.node_config import NodeConfig
 from broker.configuration.stated_defaults import overruled_defaults
-from metadata.group_configs import GROUP_CONFIGS, LAST_DECLARATION
+from metadata.group_configs import GROUP_CONFIGS, LAST_DECLARATION, STREAMS_CONFIGS
 from metadata.image import Image
 from metadata.topic_configs import ConfigEntry, ConfigSource, ConfigSynonym, TopicConfig
 
@@ -20,8 +20,8 @@ def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig
     own = image.group_configs.get(group_id, {})
     entries = []
     overruled = overruled_defaults(config, image)
-    internal = [LAST_DECLARATION] if LAST_DECLARATION.name in own else []
-    for setting in (*GROUP_CONFIGS.values(), *internal):
+    unlisted = [setting for setting in (*STREAMS_CONFIGS.values(), LAST_DECLARATION) if setting.name in own]
+    for setting in (*GROUP_CONFIGS.values(), *unlisted):
         synonyms = _defaults(setting, config, overruled)
         if (preset := presets.get(setting.name)) is not None:
             name = PRESET_PREFIX + setting.name

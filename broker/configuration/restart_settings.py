@@ -11,13 +11,16 @@ from typing import Final
 from msgspec import structs
 
 from broker.configuration.broker_configs import describe_setting
-from broker.configuration.config_keys import KEYS
+from broker.configuration.config_keys import KEYS, is_kafka_only
 from broker.configuration.listener_keys import is_secret, split_listener_key
 from broker.configuration.node_config import NodeConfig
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
 from metadata.image import Configs
 from metadata.integers import MAX_INT32
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
+from metadata.setting_hints import similar_name
+from metadata.topic_configs import TOPIC_CONFIGS
+from wire.errors import ErrorCode, RefusedError
 
 _DEFAULTS: Final = {
     "config.providers": "",
@@ -56,7 +59,11 @@ _OF_JAVA_STORES: Final = ("ssl.keystore.password", "ssl.truststore.password")
 def without_settled(
     request: AlterBrokerConfigsRequest, config: NodeConfig, broker_configs: Mapping[int, Configs]
 ) -> AlterBrokerConfigsRequest:
-    """Return the request without the changes that need a restart but ask for the value that is already in force."""
+    """Return the request without the changes that need a restart but ask for the value that is already in force.
+
+    Raises RefusedError(INVALID_REQUEST) for a key that would stop a node. The controller does not know the keys of
+    files, so it would advise putting such a key there.
+    """
 
     def is_settled(change: ConfigChange) -> bool:
         at = split_listener_key(change.name)
@@ -75,4 +82,24 @@ def without_settled(
             value = describe_setting(key, config, broker_configs).value
         return (change.value or "").strip() == (_DEFAULTS.get(key) if value is None else value)
 
-    return structs.replace(request, changes=tuple(change for change in request.changes if not is_settled(change)))
+    changes = tuple(change for change in request.changes if not is_settled(change))
+    stored = broker_configs.get(request.broker_id, {})
+    for change in changes:
+        if change.name not in stored:  # a setting of another release can be deleted
+            _check_is_known(change.name)
+    return structs.replace(request, changes=changes)
+
+
+def _check_is_known(name: str) -> None:
+    if name in KEYS or name in _DEFAULTS or is_kafka_only(name):
+        return
+    topic_config = TOPIC_CONFIGS.get(name)
+    if topic_config is not None and topic_config.has_broker_default:
+        hint = f"it is a setting of topics, whose default is {topic_config.broker_key!r}"
+    elif topic_config is not None:
+        hint = "it is a setting of topics, so set it with `kraft topic config`"
+    elif meant := similar_name(name, {*KEYS, *DYNAMIC_SETTINGS}, similarity_min=0.75):
+        hint = f"did you mean {meant!r}?"
+    else:
+        hint = "`GET /v3/clusters/-/brokers/ID/configs` lists the settings"
+    raise RefusedError(ErrorCode.INVALID_REQUEST, f"config {name[:100]!r} is no setting of brokers: {hint}")

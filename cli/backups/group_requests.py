@@ -44,6 +44,11 @@ def configs_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object
     return CALLS.update_named_group_configs({"group_id": group_id, "data": changes})
 
 
+def any_prefix_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object]:
+    """The call that restores settings of a group whose dead-letter topic lacks the cluster's prefix."""
+    return CALLS.update_named_group_configs({"group_id": group_id, "data": changes, "allow_any_prefix": True})
+
+
 def without_declaration(changes: Sequence[AlteredConfig], failure: Failure) -> list[AlteredConfig]:
     """Return the changes for a cluster that is too old to remember a declaration. Raise any other `failure` again."""
     if SHARE_DECLARED not in failure.message:

@@ -18,6 +18,7 @@ from archive.group_offsets import GroupOffset
 from broker.steps import runs
 from cli.backups.checkpoint_texts import lines_text, names_text
 from cli.backups.group_requests import (
+    any_prefix_call,
     commit_call,
     configs_call,
     group_text,
@@ -39,6 +40,7 @@ from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, Permission
 from metadata.access.credentials import Credentials
 from metadata.access.quota_rules import ANY
+from metadata.group_configs import DEAD_LETTER_NAME_PREFIX
 
 KNOWN_SECTIONS: Final = frozenset({SCHEMAS, SCHEDULES, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
@@ -183,7 +185,9 @@ async def restore_settings(
             try:
                 own.ask(configs_call(group_id, changes))
             except RequestFailure as failure:
-                if rest := without_declaration(changes, failure):
+                if DEAD_LETTER_NAME_PREFIX in failure.message:  # the group got its topic under another prefix
+                    own.ask(any_prefix_call(group_id, changes))
+                elif rest := without_declaration(changes, failure):
                     own.ask(configs_call(group_id, rest))
 
     await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)

@@ -246,6 +246,9 @@ def promote(
     of two seconds. Otherwise it copies the last records and the groups' offsets. You can run it while `kraft mirror`
     is running, and you can repeat it.
 
+    It also refuses while a share group would lose its dead-letter queue. To accept that, give the group an empty
+    errors.deadletterqueue.topic.name here.
+
     \b
       kraft mirror promote --from kafka:9092 orders payments
       kraft mirror promote --force orders

@@ -5,10 +5,13 @@ itself at the source. So a group without special settings keeps following this c
 
 A value that a group already has in this cluster is not replaced, because an operator may have chosen it. The exception
 is the value that this run last saw at the source, so that changes at the source are followed.
+
+A share group without its dead-letter topic would drop its failed jobs here, so that is a trouble, and not a warning.
 """
 
+import shlex
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.steps import runs
@@ -18,9 +21,10 @@ from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.plain_text import printable
 from kraft_log.core.requests.session import CALLS
-from metadata.group_configs import SHARE_START, find_config
-from metadata.topic_configs import ConfigSource
+from metadata.group_configs import CREATE_DEAD_LETTER_TOPICS, DEAD_LETTER_TOPIC, SHARE_START, find_config
+from metadata.topic_configs import TAKES_DEAD_LETTERS, ConfigSource
 from wire.errors import ErrorCode
 from wire.messages import ApiKey, config_resources
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult
@@ -49,6 +53,8 @@ class GroupSettingsFollower:
     def __init__(
         self, source: Source, target: Target, troubles: Troubles, is_selected: Callable[[str], object]
     ) -> None:
+        self.dropping: dict[str, Failure] = {}
+        """The share groups that would drop their failed jobs here, because their dead-letter topic was refused."""
         self._source = source
         self._target = target
         self._troubles = troubles
@@ -56,17 +62,20 @@ class GroupSettingsFollower:
         self._followed: dict[str, dict[str, str]] = {}
         """The source's settings of each group, as they were when this run last copied or reported them."""
         self._share_ids: set[str] = set()
+        self._awaited_topics: dict[str, str] = {}
+        """The dead-letter topic of each group, from when its name is copied until it is looked for here."""
         self._due_s = 0.0
 
     def start_of(self, group_id: str) -> str | None:
         """The `share.auto.offset.reset` of a share group at the source; None if its settings were not copied."""
         return self._followed.get(group_id, {}).get(SHARE_START)
 
-    async def follow(self, share_ids: Collection[str]) -> None:
+    async def follow(self, share_ids: Collection[str], *, is_last: bool) -> None:
         """Copy the settings of these share groups, and of all selected groups that have settings at the source.
 
         It does nothing if it has run within the last `ROUND_S`, unless a share group is new. It raises Failure for a
-        temporary problem, and prints a warning for a group whose settings are refused.
+        temporary problem, and prints a warning for a group whose settings are refused. With `is_last`, the mirror
+        creates no further topics.
         """
         if time.monotonic() < self._due_s and self._share_ids.issuperset(share_ids):
             return
@@ -81,6 +90,8 @@ class GroupSettingsFollower:
                         raise
                     name = group_text(result.resource_name)
                     self._troubles.warn_once(f"the settings of group {name} are not copied: {failure.message}")
+        self.dropping = {group_id: failure for group_id, failure in self.dropping.items() if group_id in share_ids}
+        await self._name_missing_topics(is_last=is_last)
         self._share_ids = set(share_ids)
         self._due_s = time.monotonic() + ROUND_S
 
@@ -107,15 +118,79 @@ class GroupSettingsFollower:
         wanted = followed_group_settings(result.configs, is_share=is_share)
         for key in wanted.left_out:
             self._troubles.warn_once(f"the setting {key} of group {group_text(group_id)} is not copied")
-        if wanted.values != self._followed.get(group_id, {}):
-            if changes := self._changes(group_id, wanted, await self._read_here(group_id)):
-                rows: list[AlteredConfig] = [{"name": key, "value": value} for key, value in changes.items()]
-                try:
-                    await self._target.change(configs_call(group_id, rows))
-                except Failure as failure:
-                    if rest := without_declaration(rows, failure):
-                        await self._target.change(configs_call(group_id, rest))
-            self._followed[group_id] = wanted.values
+        if wanted.values == self._followed.get(group_id, {}):
+            self.dropping.pop(group_id, None)
+            return
+        values_here = await self._read_here(group_id)
+        changes = self._changes(group_id, wanted, values_here)
+        followed = dict(wanted.values)
+        # A group's first dead-letter topic has a request of its own, so that its refusal holds up no other setting.
+        topic_here = values_here[DEAD_LETTER_TOPIC].value if DEAD_LETTER_TOPIC in values_here else ""
+        topic = changes.get(DEAD_LETTER_TOPIC, topic_here)
+        if topic_here or not topic:
+            self.dropping.pop(group_id, None)
+        elif not await self._copy_dead_letter_topic(group_id, changes.pop(DEAD_LETTER_TOPIC), is_share=is_share):
+            del followed[DEAD_LETTER_TOPIC]  # so the next round tries again
+        await self._write(group_id, changes)
+        self._followed[group_id] = followed
+        if topic and DEAD_LETTER_TOPIC in followed:
+            self._awaited_topics[group_id] = topic
+
+    async def _write(self, group_id: str, changes: Mapping[str, str]) -> None:
+        rows: list[AlteredConfig] = [{"name": key, "value": value} for key, value in changes.items()]
+        try:
+            if rows:
+                await self._target.change(configs_call(group_id, rows))
+        except Failure as failure:
+            if rest := without_declaration(rows, failure):
+                await self._target.change(configs_call(group_id, rest))
+
+    async def _copy_dead_letter_topic(self, group_id: str, topic: str, *, is_share: bool) -> bool:
+        """Give a group that has no dead-letter topic here the source's, and return whether this cluster accepts it."""
+        try:
+            await self._write(group_id, {DEAD_LETTER_TOPIC: topic})
+        except Failure as failure:
+            if failure.exit_code is ExitCode.UNAVAILABLE:
+                raise
+            command = printable(shlex.join(["kraft", "group", "config", "-c", f"{DEAD_LETTER_TOPIC}=", "--", group_id]))
+            text = (
+                f"failed jobs would be dropped here, because the dead-letter topic is refused: {failure.message}. To "
+                f"accept that loss, run `{command}`"
+            )
+            if is_share:
+                self.dropping[group_id] = Failure(text)
+            else:  # it reads none of this run's topics
+                self._troubles.warn_once(f"group {group_text(group_id)}: {text}")
+            return False
+        self.dropping.pop(group_id, None)
+        return True
+
+    async def _name_missing_topics(self, *, is_last: bool) -> None:
+        """Warn of each dead-letter topic that this cluster lacks and would not create. Its group's jobs would wait."""
+        for group_id, topic in list(self._awaited_topics.items()):
+            if topic in self._source.topics and not is_last:
+                continue  # the mirror may be about to create it
+            if not await self._has_topic(topic) and not await self._creates_topics():
+                self._troubles.warn_once(
+                    f"group {group_text(group_id)} would stop at its failed jobs, because its dead-letter topic is "
+                    f"missing here: set the brokers' {CREATE_DEAD_LETTER_TOPICS}=true, or mirror the topic, or run "
+                    f"`kraft topic create {topic} -c {TAKES_DEAD_LETTERS}=true -c retention.ms=-1`"
+                )
+            del self._awaited_topics[group_id]
+
+    async def _creates_topics(self) -> bool:
+        values = await self._target.broker_settings([CREATE_DEAD_LETTER_TOPICS])
+        return values.get(CREATE_DEAD_LETTER_TOPICS) == "true"
+
+    async def _has_topic(self, name: str) -> bool:
+        """Whether this cluster has the topic. One that the mirror's user may not describe is assumed to exist."""
+        try:
+            await self._target.read(CALLS.get_topic(name))
+        except Failure as failure:
+            if failure.exit_code is ExitCode.UNAVAILABLE:
+                raise
+            return failure.exit_code is not ExitCode.NOT_FOUND
+        return True
 
     def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
         """Return the settings to write for a group, and warn of each different value that the group keeps instead."""

@@ -124,9 +124,13 @@ class GroupCopier:
         # A group that this round skips keeps its failure, which would otherwise be reported as ended.
         self._failures |= {subject: earlier[subject] for name in self._due_s if (subject := _subject(name)) in earlier}
         try:
-            await self._settings.follow({name for name, group in self.groups.items() if group.is_share})
+            await self._settings.follow(
+                {name for name, group in self.groups.items() if group.is_share}, is_last=is_last
+            )
         except Failure as failure:
             self._failures[ALL_SETTINGS] = failure
+        for name, dropping in self._settings.dropping.items():
+            self._failures[f"the dead letters of {_subject(name)}"] = dropping
         try:
             await self._commit_all([group for name, group in self.groups.items() if name not in self._due_s])
         except Failure as failure:

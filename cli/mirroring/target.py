@@ -6,18 +6,20 @@ later. So a partition without a leader, or a node that is down, takes no client 
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from typing import Final, TypeVar
 
 from cli.backups.partition_routes import SingleAttempts
 from cli.client.bootstrap import Server
-from cli.client.cluster_partitions import endpoint_text, list_brokers
+from cli.client.cluster_partitions import endpoint_text, in_service, list_brokers
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.client.smaller_requests import ask_in_parts
 from cli.cluster import read_version
+from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests.session import CALLS
 
 CLIENTS: Final = 6
 """The number of HTTP clients in each pool, and so the number of requests that a pool sends at the same time."""
@@ -96,6 +98,14 @@ class Target:
     async def read(self, call: Call[T]) -> T:
         """Make a call that changes nothing."""
         return await self.call(lambda client: client.ask(call))
+
+    async def broker_settings(self, names: Collection[str]) -> dict[str, str]:
+        """Return the values of these settings at one broker, or nothing if they can't be read."""
+        with contextlib.suppress(Failure):
+            for broker in filter(in_service, await self.call(list_brokers)):
+                rows = (await self.read(CALLS.list_broker_configs(broker["broker_id"])))["data"]
+                return {row["name"]: str(row["value"]) for row in rows if row["name"] in names}
+        return {}
 
     async def change(self, call: Call[T]) -> T:
         """Make a call that changes something and is safe to repeat.

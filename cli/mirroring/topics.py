@@ -26,7 +26,7 @@ from cli.terminal.rendering import count
 from kraft_log.api_types import AlteredConfig, NewTopic, PartitionData, TopicData
 from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
-from metadata.topic_configs import MIRROR_SOURCE
+from metadata.topic_configs import MIRROR_SOURCE, TOPIC_CONFIGS
 from wire.identifiers import uuid_to_text
 from wire.messages import ApiKey, config_resources
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -249,7 +249,9 @@ class TopicFollower:
         mirrored = mirrored or MirroredTopic(source=topic, topic_id=str(row["topic_id"]))
         if settings is not None and settings.values != mirrored.settings:
             changes: list[AlteredConfig] = [{"name": key, "value": value} for key, value in settings.values.items()]
-            gone = {*(mirrored.settings or ()), *settings.switched_off} - settings.values.keys()
+            version = self.target.metadata_version  # an older release refuses to delete a key that it does not know
+            switched_off = [key for key in settings.switched_off if TOPIC_CONFIGS[key].metadata_version <= version]
+            gone = {*(mirrored.settings or ()), *switched_off} - settings.values.keys()
             changes += [{"name": key, "operation": "DELETE"} for key in sorted(gone)]
             await self.target.change(CALLS.update_topic_config_batch(topic.name, {"data": changes}))
             mirrored.settings = settings.values

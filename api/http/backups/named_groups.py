@@ -5,8 +5,16 @@ The answers are empty, because the answers of the usual routes repeat the name f
 """
 
 from aiohttp import web
+from msgspec import structs
 
-from api.http.access.needs import NAME_DEAD_LETTERS, READ_IN_NAMED_GROUP, NamedIn, on_group
+from api.http.access.needs import (
+    CREATE_DEAD_LETTERS,
+    NAME_DEAD_LETTERS,
+    READ_IN_NAMED_GROUP,
+    NamedIn,
+    on_cluster,
+    on_group,
+)
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups import group_configs
@@ -21,7 +29,9 @@ from api.http.routing.declared_input import parse_json_body
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import SecondCopy
 from api.http.shares.restore import ShareGroupRestore, restore_wanted
-from metadata.access.acls import Operation, ResourceType
+from metadata import features
+from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
+from metadata.versions import check_version
 from wire.decoding import TEXT_BYTES_MAX
 
 
@@ -35,6 +45,8 @@ class NamedShareGroupRestore(ShareGroupRestore, kw_only=True):
 
 class NamedConfigChanges(AlteredConfigs, kw_only=True):
     group_id: str
+    allow_any_prefix: bool = False
+    """For a restore: accept a dead-letter topic with any prefix. It needs `ALTER_CONFIGS` on the cluster."""
 
 
 @route(
@@ -94,14 +106,19 @@ async def post_restore(request: web.Request, context: Context) -> web.StreamResp
     "POST",
     CLUSTER + "/group-configs:alter",
     "updateKraftNamedGroupConfigs",
-    needs=(on_group(Operation.ALTER_CONFIGS, NamedIn.BODY), NAME_DEAD_LETTERS),
+    needs=(on_group(Operation.ALTER_CONFIGS, NamedIn.BODY), NAME_DEAD_LETTERS, CREATE_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
     example={"group_id": "billing", "data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
 )
-async def post_configs(request: web.Request, body: NamedConfigChanges) -> None:
+async def post_configs(context: Context, body: NamedConfigChanges) -> None:
     """Like `configs:alter`, but the body names the group, so the name may be very long."""
     _check_group(body.group_id)
-    await group_configs.of_group.apply(request, body.group_id, alteration_of(body))
+    wanted = group_configs.of_group.admin_request(context.node, body.group_id, alteration_of(body))
+    if body.allow_any_prefix:
+        client_rights().require(on_cluster(Operation.ALTER_CONFIGS), CLUSTER_NAME)  # who may also change the prefix
+        check_version(context.node.image, features.DEAD_LETTER_SETTINGS, "allow_any_prefix")
+        wanted = structs.replace(wanted, allows_any_prefix=True)
+    await context.admin(wanted)
 
 
 def named_group_request(request: web.Request, group_id: str, body: bytes) -> GroupRequest:

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from api.http.access.needs import NAME_DEAD_LETTERS, on_group
+from api.http.access.needs import CREATE_DEAD_LETTERS, NAME_DEAD_LETTERS, on_group
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import group_of
 from api.http.protocol.answers import Listing
@@ -30,7 +30,8 @@ from broker.groups.share.settings import safe_presets
 from broker.node import Node
 from broker.shares.presets import UndecidedPresets
 from metadata.access.acls import Operation
-from metadata.group_configs import LAST_DECLARATION, find_config, topic_to_write
+from metadata.dead_letter_topics import newly_named, would_be_created
+from metadata.group_configs import LAST_DECLARATION, find_config
 from metadata.requests import AlterGroupConfigsRequest
 
 _DESCRIBE: Final = (on_group(Operation.DESCRIBE_CONFIGS),)
@@ -75,12 +76,13 @@ class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
 
     def admin_request(self, node: Node, /, owner: str, alteration: Alteration) -> AlterGroupConfigsRequest:
         changes, validate_only = alteration
-        own = node.image.group_configs.get(owner, {})
-        # Brokers write dead letters without a client, so the right to write is checked when their topic is named.
+        # Brokers write dead letters without a client, so the permissions are checked when their topic is named.
         for change in changes:
             text = None if change.operation == "DELETE" else change.value
-            if (topic := topic_to_write(owner, own, change.name, text)) is not None:
+            if (topic := newly_named(node.image, owner, change.name, text)) is not None:
                 client_rights().require(NAME_DEAD_LETTERS, topic)
+                if would_be_created(node.image, topic):
+                    client_rights().require(CREATE_DEAD_LETTERS, topic)
         return AlterGroupConfigsRequest(group_id=owner, changes=changes, validate_only=validate_only)
 
 
@@ -97,7 +99,7 @@ async def list_configs(request: web.Request) -> GroupConfigDataList:
     "POST",
     CONFIGS + ":alter",
     "updateKafkaGroupConfigBatch",
-    needs=(*_ALTER, NAME_DEAD_LETTERS),
+    needs=(*_ALTER, NAME_DEAD_LETTERS, CREATE_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
     example={"data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
 )
@@ -116,7 +118,7 @@ async def get_config(request: web.Request) -> GroupConfigData:
     "PUT",
     CONFIGS + "/{config}",
     "updateKafkaGroupConfig",
-    needs=(*_ALTER, NAME_DEAD_LETTERS),
+    needs=(*_ALTER, NAME_DEAD_LETTERS, CREATE_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
     example={"value": "10000"},
     path_values=_A_SETTING,

@@ -11,10 +11,13 @@ CAUTIOUS = {
     "unclean.leader.election.enable": "true",
     "offsets.retention.minutes": "5",
     "group.share.delivery.count.limit": "7",
+    "errors.deadletterqueue.auto.create.topics.enable": "true",
 }
 """The most cautious file wins. Each key has a value other than its default."""
 REPORTED = {
+    "errors.deadletterqueue.topic.name.prefix": "failed.",
     "http.proxy.dialect": "strimzi",
+    "max.decompressed.message.bytes": "5",
     "log.cleaner.enable": "false",
     "log.message.timestamp.type": "LogAppendTime",
     "message.max.bytes": "5",

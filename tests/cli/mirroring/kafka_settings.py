@@ -1,6 +1,6 @@
 """The settings that Apache Kafka has, as the `ConfigDef` of its `LogConfig` and `GroupConfig` lists them.
 
-When the tests move to a newer Kafka, `test_apache_kafka.py` fails until its new settings are here and have a rule.
+`tests/clients/test_kafka_settings.py` checks the settings of the newest Kafka, which it reads from its jars.
 """
 
 _OF_ALL = """

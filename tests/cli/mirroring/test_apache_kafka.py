@@ -14,10 +14,10 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from confluent_kafka.admin import ConfigResource
 
 from cli.mirroring.commands import source_addresses
+from cli.mirroring.followed_settings import GROUP_RULES, TOPIC_RULES
 from cli.mirroring.source import Source
 from cli.mirroring.source_login import SourceLogin
 from tests.cli.mirroring.apache_kafka import NODE_IDS, TIMEOUT_S, ApacheKafka
-from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_4_3
 from tests.clients.application import Application
 from tests.clients.conversation import RealClient
 from tests.clients.installation import MissingError, command_of, environment_of, kafka_servers, mirror_maker
@@ -308,8 +308,8 @@ def settings_of(kafka, resource_type, name):
 
 def test_m5_kafka_has_no_setting_for_which_the_mirror_lacks_a_rule(kafka):
     kafka.create("plain", 1)
-    assert settings_of(kafka, "topic", "plain").keys() - TOPIC_KEYS_4_3 == set()
-    assert settings_of(kafka, "group", "any").keys() - GROUP_KEYS_4_3 == set()
+    assert settings_of(kafka, "topic", "plain").keys() - TOPIC_RULES.keys() == set()
+    assert settings_of(kafka, "group", "any").keys() - GROUP_RULES.keys() == set()
 
 
 def move_back(kafka, cluster, expected, folder):

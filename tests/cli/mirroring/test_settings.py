@@ -14,7 +14,7 @@ from cli.mirroring.followed_settings import (
 )
 from metadata.access.acls import Operation, ResourceType
 from metadata.broker_settings import PRESETS_FOR_ALL
-from metadata.group_configs import GROUP_CONFIGS
+from metadata.group_configs import GROUP_CONFIGS, STREAMS_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS, validate
 from tests.api.kafka.harness.rights import allow, set_acls
 from tests.cli.backups.sites import records, running_site
@@ -35,7 +35,7 @@ def described(values, config_source):
 def test_m5_every_setting_of_kafka_and_of_kraft_has_a_rule():
     """For a new setting, decide in `followed_settings.py` whether it changes which records are kept, taken or got."""
     assert TOPIC_RULES.keys() == TOPIC_KEYS_2_8 | TOPIC_KEYS_4_3 | TOPIC_CONFIGS.keys()
-    assert GROUP_RULES.keys() == GROUP_KEYS_4_3 | GROUP_CONFIGS.keys()
+    assert GROUP_RULES.keys() == GROUP_KEYS_4_3 | GROUP_CONFIGS.keys() | STREAMS_CONFIGS.keys()
     for rules, configs in ((TOPIC_RULES, TOPIC_CONFIGS), (GROUP_RULES, GROUP_CONFIGS)):
         assert all(configs[key].has_effect for key, rule in rules.items() if rule in (Rule.IN_FORCE, Rule.SWITCH))
 
@@ -69,7 +69,7 @@ def test_m5_a_setting_that_is_not_copied_is_named_if_the_topic_or_the_brokers_ha
 
 
 def test_m5_only_a_share_group_gets_the_brokers_defaults_and_what_it_cannot_get_is_named():
-    refused = {"streams.num.standby.replicas": "1", "errors.deadletterqueue.topic.name": "failed"}
+    refused = {"streams.num.standby.replicas": "1", "errors.deadletterqueue.topic.name": "no name"}
     entries = [
         *described({LOCK: "60000", "share.session.timeout.ms": "50000", "share.of.a.later.kafka": "1"}, OF_BROKERS),
         *described({START: "by_duration:P1D", **refused}, OF_GROUP),

@@ -14,7 +14,7 @@ from api.kafka.rights.rights import Rights
 from broker.configuration.restart_settings import without_settled
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.group_configs import topic_to_write
+from metadata.dead_letter_topics import newly_named, would_be_created
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.config_resources import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
@@ -159,12 +159,19 @@ def for_configs(operation: Operation, answers: str, answer: Callable[[int, str |
 
 
 def _dead_letters_refusal(rights: Rights, group_id: str, changes: Iterable[Any]) -> RefusedError | None:
-    """Return a refusal if the changes give the group a topic for dead letters that the client may not write to."""
-    own = rights.image.group_configs.get(group_id, {})
+    """Return a refusal if the changes give the group a topic for dead letters that the client may not write to.
+
+    If a dead letter would create that topic, the client must also be allowed to create it.
+    """
     for change in changes:
         is_deleted = isinstance(change, AlterableConfig) and change.config_operation == DELETE
-        topic = topic_to_write(group_id, own, change.name, None if is_deleted else change.value)
-        if topic is not None and (refused := rights.refusal(Operation.WRITE, ResourceType.TOPIC, topic)) is not None:
+        topic = newly_named(rights.image, group_id, change.name, None if is_deleted else change.value)
+        if topic is None:
+            continue
+        refused = rights.refusal(Operation.WRITE, ResourceType.TOPIC, topic)
+        if refused is None and would_be_created(rights.image, topic):
+            refused = rights.creation_refusal(topic)
+        if refused is not None:
             return refused
     return None
 

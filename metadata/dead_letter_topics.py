@@ -1,0 +1,75 @@
+"""The rules for the topic that a share group names for its dead letters (pure, KIP-1191).
+
+Brokers write dead letters, and may create their topic, without a client. So the prefix and the client's permissions are
+checked once, when the name is set. A stored name keeps working whatever changes later.
+"""
+
+from typing import Final
+
+from metadata import features
+from metadata.broker_settings import CLUSTER_WIDE
+from metadata.file_defaults import most_cautious
+from metadata.group_configs import (
+    CREATE_DEAD_LETTER_TOPICS,
+    DEAD_LETTER_NAME_PREFIX,
+    DEAD_LETTER_PREFIX,
+    DEAD_LETTER_TOPIC,
+)
+from metadata.image import Image
+from metadata.topic_names import check_name
+from metadata.versions import check_version
+from wire.errors import ErrorCode, RefusedError
+
+INTERNAL_PREFIX: Final = "__"
+"""As in Kafka, dead letters go to no topic whose name begins like that of an internal topic."""
+
+
+def newly_named(image: Image, group_id: str, setting: str, text: str | None) -> str | None:
+    """Return the topic that this value of a group's setting names for dead letters, if that name must be checked.
+
+    `dlq.GROUP` needs no check under any prefix, because it belongs to the group. Nor does the topic that the group has
+    already, because tools send all settings again to change one.
+    """
+    if setting != DEAD_LETTER_TOPIC or text is None:
+        return None
+    name = text.strip()  # as it is stored
+    stored = image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC)
+    return None if name in ("", DEAD_LETTER_PREFIX + group_id, stored) else name
+
+
+def prefix_in_force(image: Image, of_file: str) -> str:
+    """Return the prefix that new names need: the dynamic value, or else the value in this node's file."""
+    return image.broker_configs.get(CLUSTER_WIDE, {}).get(DEAD_LETTER_NAME_PREFIX, of_file)
+
+
+def check_new_name(image: Image, name: str, *, prefix: str) -> None:
+    """Raise RefusedError unless a group may send its dead letters to a topic with this name."""
+    refusal = f"config {DEAD_LETTER_TOPIC!r} can't be {name!r}"
+    if not name.startswith(prefix):
+        raise RefusedError(
+            ErrorCode.INVALID_CONFIG,
+            f"{refusal}: it must be the name of a topic that begins with {prefix!r}, or empty; to allow other names, "
+            f"change the brokers' {DEAD_LETTER_NAME_PREFIX}, in the nodes' files or with kafka-configs",
+        )
+    if name.startswith(INTERNAL_PREFIX):
+        reason = f"names that begin with {INTERNAL_PREFIX!r} are for internal topics"
+        raise RefusedError(ErrorCode.INVALID_CONFIG, f"{refusal}: {reason}")
+    try:
+        check_name(name)
+    except RefusedError as invalid:
+        raise RefusedError(ErrorCode.INVALID_CONFIG, f"{refusal}: {invalid.message}") from None
+    if not name.startswith(DEAD_LETTER_PREFIX):
+        check_version(image, features.DEAD_LETTER_SETTINGS, f"a dead-letter topic without {DEAD_LETTER_PREFIX!r}")
+
+
+def would_be_created(image: Image, name: str) -> bool:
+    """Whether a dead letter for this topic would create it now.
+
+    Only the image decides, so that the node which checks a client's permission agrees with the node which creates.
+    """
+    if image.topic(name) is not None or image.cluster_metadata_version < features.DEAD_LETTER_SETTINGS:
+        return False
+    value = image.broker_configs.get(CLUSTER_WIDE, {}).get(CREATE_DEAD_LETTER_TOPICS)
+    if value is None and image.file_defaults:
+        value = most_cautious(CREATE_DEAD_LETTER_TOPICS, image.file_defaults.values())
+    return value == "true"
