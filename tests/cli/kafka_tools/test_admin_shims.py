@@ -39,11 +39,12 @@ async def test_health_checks_answer_at_a_port_without_a_host_and_fail_without_a_
     port = node.nodes[0].listener.port
     for server in (f":{port}", node.url("")):
         assert await run("kafka-cluster cluster-id", server) == [f"Cluster ID: {node.cluster_id}"]
-        title, *apis = await run("kafka-broker-api-versions", server)
-        assert title.endswith("(id: 1 rack: null isFenced: false) -> (")
-        assert "\tMetadata(3): 0 to 13," in apis
+        for line in ("kafka-cluster api-versions", "kafka-broker-api-versions"):
+            title, *apis = await run(line, server)
+            assert title.endswith("(id: 1 rack: null isFenced: false) -> (")
+            assert "\tMetadata(3): 0 to 13," in apis
     assert "LeaderId:       1" in await run("kafka-metadata-quorum describe")
-    for line in ("kafka-cluster cluster-id", "kafka-broker-api-versions"):
+    for line in ("kafka-cluster cluster-id", "kafka-cluster api-versions", "kafka-broker-api-versions"):
         with pytest.raises(Failure, match="no broker responds"):
             await run(line, f"127.0.0.1:{free_ports(1)[0]}")
 
