@@ -34,6 +34,7 @@ from tests.faults.harness.clients.client import Client
 from tests.faults.harness.cluster import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 from tests.ports import free_ports
+from tests.tar_files import extract_all
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
@@ -62,7 +63,7 @@ class Released:
     def __init__(self, folder: Path, number: int, *, new_cluster: bool = False, store: str | None = None) -> None:
         """`new_cluster`: start an empty cluster beside the release's files instead, with its `store` in that folder."""
         with tarfile.open(Path(__file__).with_name(f"format-{number}.tar.xz")) as archive:
-            archive.extractall(folder, filter="data")
+            extract_all(archive, folder)
         self.manifest: dict[str, Any] = json.loads((folder / "manifest.json").read_text(encoding="utf-8"))
         self.data = folder / "kraft-data"
         self.next_in_orders = NEXT_IN_ORDERS[number]

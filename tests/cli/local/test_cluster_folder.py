@@ -21,6 +21,7 @@ from kraft.files.disk import PosixDisk
 from runtime.system.processes import process_identity
 from tests.cli.harness.real_cluster import PROJECT, Cluster
 from tests.programs import skip_without
+from tests.tar_files import extract_all
 from tests.waiting import wait_until
 
 SPLIT_BY_070 = PROJECT / "tests/released/comma-in-path.tar.xz"
@@ -96,8 +97,7 @@ def test_a_split_node_without_its_own_directory_finds_its_metadata(away):
 @pytest.mark.ci
 def test_a_cluster_that_070_has_split_keeps_both_folders(kraft, away):
     with tarfile.open(SPLIT_BY_070) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(away)
+        extract_all(archive, away)
     project = Cluster(away / "Acme, Inc/shop")
     data = project.folder / "kraft-data"
     (node,) = formation.with_free_ports(read_cluster(data)).nodes

@@ -15,6 +15,7 @@ from tests.faults.harness.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.harness.rolling_restarts import RollingRestarts, ask
 from tests.faults.harness.wiped_voters import WITH_LEAVE, counts_in_quorum
 from tests.programs import skip_without
+from tests.tar_files import extract_all
 from tests.waiting import wait_until
 
 RELEASE_OF_VERSION_1 = "12978a2"
@@ -68,7 +69,7 @@ def unpack(commit: str, folder: Path) -> str:
     if made.returncode != 0:
         pytest.skip(f"git does not have the commit {commit}")
     with tarfile.open(fileobj=BytesIO(made.stdout)) as archive:
-        archive.extractall(folder, filter="data")
+        extract_all(archive, folder)
     # Releases up to 0.3.0 have `kraft_bundle` in a folder of its own.
     return str(folder if (folder / "kraft_bundle").is_dir() else folder / "scripts/bundle")
 
