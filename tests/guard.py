@@ -8,6 +8,7 @@ kills the processes with that number, xdist's workers among them.
 
 import contextlib
 import os
+import re
 import resource
 import secrets
 import select
@@ -60,12 +61,18 @@ def _kill_marked(mark: int, is_chosen: Callable[[int], bool]) -> None:
         has_killed = False
         for pid in (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()):
             with contextlib.suppress(OSError):  # it has ended, or it belongs to another user
-                if mark == resource.prlimit(pid, RLIMIT_LOCKS)[0] and _is_alive(pid) and is_chosen(pid):
+                if _has_mark(pid, mark) and _is_alive(pid) and is_chosen(pid):
                     os.kill(pid, signal.SIGKILL)
                     has_killed = True
         if not has_killed:
             return
         time.sleep(0.02)  # sleeps: only a parent can wait for a process
+
+
+def _has_mark(pid: int, mark: int) -> bool:
+    """Read the limit from /proc, because some builds of Python lack `resource.prlimit`."""
+    limits = Path(f"/proc/{pid}/limits").read_bytes()
+    return re.search(rb"^Max file locks +%d " % mark, limits, re.MULTILINE) is not None
 
 
 def _is_alive(pid: int) -> bool:

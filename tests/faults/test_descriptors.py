@@ -12,6 +12,7 @@ from tests.faults.conftest import Form
 from tests.faults.harness.checkers.checker import check
 from tests.faults.harness.checkers.history import Operation, Outcome
 from tests.faults.harness.cluster import Cluster, Node
+from tests.process_limits import prlimit
 from tests.waiting import wait_until
 
 SPARE_DESCRIPTORS = 12
@@ -27,7 +28,7 @@ def descriptors(node: Node) -> int:
 def crowded(node: Node) -> Iterator[None]:
     """So many idle connections that no descriptor is left for anything else."""
     limit = descriptors(node) + SPARE_DESCRIPTORS
-    resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (limit, resource.prlimit(node.pid, resource.RLIMIT_NOFILE)[1]))
+    prlimit(node.pid, resource.RLIMIT_NOFILE, (limit, prlimit(node.pid, resource.RLIMIT_NOFILE)[1]))
     with contextlib.ExitStack() as connections:
         for _ in range(CONNECTIONS):
             connections.enter_context(contextlib.closing(socket.create_connection((node.host, node.port))))

@@ -14,6 +14,7 @@ from tests.faults.harness.checkers.checker import check, check_topics
 from tests.faults.harness.checkers.history import Creation, counts
 from tests.faults.harness.clients.workload import Workload
 from tests.faults.harness.cluster import Cluster
+from tests.process_limits import prlimit
 from tests.waiting import wait_until
 
 PARTITIONS = 4
@@ -130,7 +131,7 @@ def test_a_run_without_faults_loses_nothing(form: Form, chance: random.Random):
 @pytest.mark.long
 def test_a_node_that_crashes_writes_the_stacks_of_its_threads_to_its_log(form: Form):
     node = form(1)[1]
-    resource.prlimit(node.pid, resource.RLIMIT_CORE, (0, 0))
+    prlimit(node.pid, resource.RLIMIT_CORE, (0, 0))
     node.signal(signal.SIGSEGV)
     wait_until(lambda: not node.is_running(), "the node has ended")
     assert "Fatal Python error: Segmentation fault" in node.log_file.read_text()

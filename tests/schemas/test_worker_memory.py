@@ -8,6 +8,7 @@ from broker.schemas import worker_memory, worker_process
 from broker.schemas.worker_process import WorkerProcess
 from runtime.background.tasks import Tasks
 from schemas.model import Definition, SchemaFile
+from tests.process_limits import prlimit
 from tests.schemas.examples import ORDERS, text_of
 
 MIB = 1024 * 1024
@@ -30,7 +31,7 @@ async def test_the_smallest_worker_serves_all_formats_and_refuses_what_does_not_
             encoded = await convert("encode", kind, schema, b'{"id": 1, "item": "%s"}' % (b"t" * MIB))
             assert isinstance(encoded, bytes), encoded
             assert len(await convert("decode", kind, schema, encoded)) > MIB
-        assert resource.prlimit(worker._process.pid, resource.RLIMIT_DATA) == (128 * MIB,) * 2
+        assert prlimit(worker._process.pid, resource.RLIMIT_DATA) == (128 * MIB,) * 2
         many_maps = {"type": "array", "items": {"type": "map", "values": "int"}}, b"[%s{}]" % (b"{}," * 3 * MIB)
         assert await convert("encode", "AVRO", *many_maps) == worker_process.TOO_COSTLY
         assert isinstance(await convert("encode", "AVRO", ORDERS["AVRO"], b'{"id": 1, "item": "tea"}'), bytes)

@@ -36,6 +36,7 @@ from tests.faults.harness.network import bad_links, partial_partitions
 from tests.faults.harness.wiped_voters import WITH_LEAVE
 from tests.faults.operator import backups
 from tests.faults.transactions.workload import TransactionWorkload
+from tests.process_limits import prlimit
 from tests.progress_checks.http_clients import Topics
 from tests.progress_checks.standstills import PROGRESS_WITHIN_S
 from tests.waiting import wait_until
@@ -140,10 +141,10 @@ def rolling_restart(strike: Strike) -> Iterator[None]:
 def descriptors(strike: Strike) -> Iterator[None]:
     """Open connections until the victim has no file descriptor left."""
     pid = strike.victim.pid
-    before = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    before = prlimit(pid, resource.RLIMIT_NOFILE)
     with contextlib.ExitStack() as connections:
         in_use = len(list(Path(f"/proc/{pid}/fd").iterdir()))
-        resource.prlimit(pid, resource.RLIMIT_NOFILE, (in_use + SPARE_DESCRIPTORS, before[1]))
+        prlimit(pid, resource.RLIMIT_NOFILE, (in_use + SPARE_DESCRIPTORS, before[1]))
         for _ in range(CONNECTIONS):
             with contextlib.suppress(OSError):
                 one = socket.create_connection((strike.victim.host, strike.victim.port), timeout=1)
@@ -152,7 +153,7 @@ def descriptors(strike: Strike) -> Iterator[None]:
             yield
         finally:
             with contextlib.suppress(ProcessLookupError):
-                resource.prlimit(pid, resource.RLIMIT_NOFILE, before)
+                prlimit(pid, resource.RLIMIT_NOFILE, before)
 
 
 # --- network ---------------------------------------------------------------------------------------------------------
