@@ -27,11 +27,15 @@ _DISK: Final = PosixStorage()
 _NO_HARD_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS})
 _WRITE_ATTEMPTS: Final = 3
 _THREADS: Final = 8
+_PRIVATE_FILE: Final = 0o600
 
 
 class FolderStore:
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, *, is_private: bool = False) -> None:
+        """With `is_private`, only their owner can read new files and folders. `create` always makes a private file."""
         self._root = Path(path).absolute()
+        self._file_mode = _PRIVATE_FILE if is_private else 0o644
+        self._folder_mode = 0o700 if is_private else 0o777
         self._threads = ThreadPool(_THREADS, "folder-store")
 
     @property
@@ -42,7 +46,7 @@ class FolderStore:
         """Create the store's folder durably, unless it exists. Its parent must exist. Raises StoreError."""
         try:
             if not self._root.is_dir():
-                self._root.mkdir()
+                self._root.mkdir(self._folder_mode)
                 _DISK.fsync_directory(str(self._root.parent))
         except OSError as error:
             raise StoreError(f"cannot create the folder {self.url}: {error.strerror}") from error
@@ -51,12 +55,12 @@ class FolderStore:
         return await self._run("list", "the files", self._root.is_dir)
 
     async def put(self, key: str, data: Buffer) -> None:
-        await self._run("write", key, lambda: self._write(key, data, mode=0o644, publish=Path.replace))
+        await self._run("write", key, lambda: self._write(key, data, mode=self._file_mode, publish=Path.replace))
 
     async def create(self, key: str, data: Buffer) -> bool:
         def create() -> bool:
             try:
-                self._write(key, data, mode=0o600, publish=_link)
+                self._write(key, data, mode=_PRIVATE_FILE, publish=_link)
             except FileExistsError:
                 return (self._root / key).read_bytes() == data
             return True
@@ -177,7 +181,7 @@ class FolderStore:
             self._check_root()
             with contextlib.suppress(FileNotFoundError):
                 for folder in reversed(path.relative_to(self._root).parents[:-1]):
-                    (self._root / folder).mkdir(exist_ok=True)
+                    (self._root / folder).mkdir(self._folder_mode, exist_ok=True)
         return os.open(path, flags, mode)
 
 

@@ -21,6 +21,12 @@ def open_store(
     environment: Mapping[str, str] = os.environ,
     *,
     retry_limits: RetryLimits = NODE_RETRY_LIMITS,
+    is_private: bool = False,
 ) -> Store:
-    """Return the store at a URL, without sending a request. Raises StoreError if S3's library or keys are missing."""
-    return FolderStore(url.path) if isinstance(url, FolderUrl) else S3Store(url, environment, retry_limits)
+    """Return the store at a URL, without sending a request. Raises StoreError if S3's library or keys are missing.
+
+    With `is_private`, only their owner can read the new files of a folder.
+    """
+    if isinstance(url, FolderUrl):
+        return FolderStore(url.path, is_private=is_private)
+    return S3Store(url, environment, retry_limits)

@@ -49,7 +49,7 @@ def open_store(url: FolderUrl | S3Url) -> Store:
     def on_delay(error: StoreError) -> None:
         notice(f"Retrying for up to {RETRY_MINUTES} minutes: {error}")
 
-    return opening.open_store(url, retry_limits=RetryLimits(RETRY_MINUTES * 60, on_delay))
+    return opening.open_store(url, retry_limits=RetryLimits(RETRY_MINUTES * 60, on_delay), is_private=True)
 
 
 class CheckpointChoice(NamedTuple):

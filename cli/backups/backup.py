@@ -1,6 +1,8 @@
 """`kraft backup`: copy a running cluster to a folder or to S3, delete old checkpoints, or check their age."""
 
 import re
+import shlex
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -9,6 +11,7 @@ from msgspec.structs import replace
 from archive.archived_files import find_archived_file
 from archive.checkpoints import GapCause, checkpoint_key
 from archive.completeness import UPGRADE_ADVICE, has_older_writer, is_complete, lack_lines, state_unknown_to_writer
+from archive.readable_files import find_readable_file
 from archive.store_url import FolderUrl, S3Url
 from cli.backups.arguments import open_store, run_with_store, store_url, topic_pattern
 from cli.backups.backup_run import BackupChoices, copy_cluster, prepare, publish
@@ -179,6 +182,8 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
     lines = [text, *_deletion_lines(deletion, choices, is_done=True)]
     print_document(invocation, facts | _deletion_facts(deletion), lines)
     warn_if_groups_do_not_fit(client, checkpoint)
+    if isinstance(url, FolderUrl):
+        _warn_if_others_can_read(store.url)
     # This is printed even with --quiet, because the operator must learn that the backup keeps growing.
     if deletion.failure is not None:
         click.echo(f"kraft: the backup succeeded, but --keep could not delete everything: {deletion.failure}", err=True)
@@ -197,6 +202,15 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
         raise Failure("\nkraft: ".join([lines_text(heading, lacks), *hints]))
     if result.lost_objects:
         raise Failure("\nkraft: ".join([*lost, f"checkpoint {checkpoint.number} is complete, and needs none of them"]))
+
+
+def _warn_if_others_can_read(folder: str) -> None:
+    """Warn, even with --quiet, if a user other than the owner can read a file of the backup."""
+    if (file := find_readable_file(Path(folder))) is not None:
+        advice = f"run `chmod -R go-rwx {shlex.quote(folder)}`"
+        click.echo(
+            f"kraft: warning: other users can read older files of this backup, such as {file}: {advice}", err=True
+        )
 
 
 async def _show_deletion(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep) -> None:
