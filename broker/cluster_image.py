@@ -14,6 +14,7 @@ from broker.configuration.config_values import ConfigError
 from broker.errors import ForeignMetadataError
 from kraft.errors import OtherHistoryError
 from metadata import codec
+from metadata.access.file_access import access_files
 from metadata.applying.apply import apply
 from metadata.delta import Delta
 from metadata.directory_proofs import has_passed, position_of
@@ -37,6 +38,8 @@ class ClusterImage:
         """The latest image that the loop has observed."""
         self.on_advance: Callable[[Image], None] = lambda _: None
         """Called on the loop with each new image, before the observers and also if its delta is empty."""
+        self.recovery_index = 0
+        """The last entry that changed who may do what. A node that restarts alone must not have forgotten it (S35)."""
         self._post = post
         self._on_bug = on_bug
         self._observers: list[OnImage] = []
@@ -63,6 +66,8 @@ class ClusterImage:
         if (version := applied.image.cluster_metadata_version) > LATEST_METADATA_VERSION:
             # This release might read the next entries, but apply them differently from the other nodes.
             raise ForeignMetadataError.of_later_version(version)
+        if _changes_access(self._applied, applied.image):
+            self.recovery_index = index
         self._publish(applied.image, applied.delta)
         return applied.answer
 
@@ -111,3 +116,14 @@ class ClusterImage:
                     observer(image, delta)
         except Exception as error:  # noqa: BLE001 - whatever the reason, this node no longer follows the metadata
             self._on_bug(error)
+
+
+def _changes_access(before: Image, after: Image) -> bool:
+    """Whether the users, the ACLs, the mode of access control or a node's access settings have changed."""
+    old = before.access
+    new = after.access
+    if (old.control, old.users, old.acls) != (new.control, new.users, new.acls):
+        return True
+    if before.file_defaults is after.file_defaults:
+        return False
+    return access_files(before.file_defaults) != access_files(after.file_defaults)

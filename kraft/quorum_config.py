@@ -16,6 +16,12 @@ VOTER_COUNTS = (1, 3, 5)
 class StateMachine(Protocol):
     """Applies the committed commands, on the quorum's thread only. Any exception is fatal for the node."""
 
+    recovery_index: int
+    """The last applied entry that a restart must apply again even without a quorum, or 0.
+
+    The core fsyncs its commit index after such an entry. Otherwise the commit index waits for the next fsync.
+    """
+
     def apply(self, index: int, command: bytes) -> object:
         """Apply one committed command and return the answer of `propose`.
 

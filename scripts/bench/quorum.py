@@ -42,6 +42,7 @@ class CountingMachine:
 
     def __init__(self) -> None:
         self.count = 0
+        self.recovery_index = 0
 
     def apply(self, _index: int, _command: bytes) -> object:
         self.count += 1

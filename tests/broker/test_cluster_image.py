@@ -4,11 +4,30 @@ import uuid
 from typing import TYPE_CHECKING
 
 import pytest
+from msgspec import structs
 
 from broker.cluster_image import ClusterImage
 from metadata import codec
+from metadata.access.access_state import AccessControl
+from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
+from metadata.access.client_quotas import QuotaEntity, QuotaKey
+from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.answers import Refused
-from metadata.commands import CreateTopic, DeleteTopic, PartitionAssignment, Proposal, RegisterBroker
+from metadata.commands import (
+    AlterAcls,
+    AlterClientQuotas,
+    AlterUser,
+    Command,
+    CreateTopic,
+    DeleteTopic,
+    PartitionAssignment,
+    Proposal,
+    RegisterBroker,
+    SetAccessControl,
+    SetMetadataVersion,
+    StatedDefaults,
+    StoreFileDefaults,
+)
 from metadata.delta import Delta
 from metadata.image import Endpoint, Image
 
@@ -28,7 +47,7 @@ class Loop:
             self.posted.pop(0)()
 
 
-def proposal(command: RegisterBroker | CreateTopic | DeleteTopic) -> bytes:
+def proposal(command: Command) -> bytes:
     return codec.encode_proposal(Proposal(command=command))
 
 
@@ -114,3 +133,29 @@ def test_observers_get_the_difference_to_a_snapshot(loop: Loop, cluster_image: C
     assert set(delta.deleted_topics) == {gone.topic_id}
     assert delta.created_topics == {kept.topic_id}
     assert delta.changed_brokers == set()
+
+
+def test_only_changes_of_access_must_be_applied_again_after_a_restart(cluster_image: ClusterImage) -> None:
+    def stated(**file: str) -> StoreFileDefaults:
+        return StoreFileDefaults(files=(StatedDefaults(broker_id=1, broker_epoch=1, values=tuple(file.items())),))
+
+    orders = ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, "orders")
+    acl = Acl(orders, AclEntry("User:alice", "*", Operation.WRITE, Permission.ALLOW))
+    credential = ScramCredential(b"salt", 4096, bytes(32), bytes(32))
+    quota = QuotaEntity(user="alice"), {QuotaKey.PRODUCER_BYTE_RATE: 1000.0}
+    authorizer = {"access:authorizer.class.name": "true"}
+    steps = [
+        (structs.replace(REGISTER, metadata_version_max=13), False),
+        (SetMetadataVersion(expected_version=1, version=13, secret=bytes(32)), False),
+        (AlterUser(name="alice", credentials={ScramMechanism.SHA_256: credential}), True),
+        (create("pay"), False),
+        (AlterAcls(added=(acl,)), True),
+        (AlterClientQuotas(quotas=(quota,)), False),
+        (SetAccessControl(control=AccessControl.ON), True),
+        (stated(**authorizer), True),
+        (stated(**authorizer, **{"retention.ms": "1000"}), False),
+        (AlterAcls(removed=(acl,)), True),
+    ]
+    for index, (command, is_access) in enumerate(steps, start=1):
+        assert not isinstance(cluster_image.apply(index, proposal(command)), Refused), command
+        assert (cluster_image.recovery_index == index) == is_access, command

@@ -49,6 +49,7 @@ class RecordingMachine:
         self.commands: list[bytes] = []
         self.indexes: list[int] = []
         self.restores = 0
+        self.recovery_index = 0
 
     def apply(self, index: int, command: bytes) -> object:
         if command == b"raise":

@@ -29,6 +29,7 @@ class LedgerMachine:
 
     def __init__(self) -> None:
         self.count = 0
+        self.recovery_index = 0
         self.digest = b""
         self.ranges: dict[str, list[list[int]]] = {}
         self.twice: list[str] = []

@@ -63,6 +63,7 @@ class RecordingMachine:
         self._history = history
         self.applied: list[bytes] = []
         self.last_index = 0
+        self.recovery_index = 0
         self.raises: Exception | None = None
 
     def apply(self, index: int, command: bytes) -> int:
@@ -73,6 +74,8 @@ class RecordingMachine:
         if self._history.setdefault(index, command) != command:
             raise CommittedIsLostError(f"{index}: {name_of(command)!r} and {name_of(self._history[index])!r}")
         self.last_index = index
+        if command.startswith(b"access"):
+            self.recovery_index = index
         self.applied.append(name_of(command))
         return len(self.applied)
 
