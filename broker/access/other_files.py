@@ -2,7 +2,14 @@
 
 from collections.abc import Callable, Mapping
 
-from metadata.access.file_access import AccessFile, AclSettings, access_files, acl_settings, shared_issuers
+from metadata.access.file_access import (
+    AccessFile,
+    AclSettings,
+    access_files,
+    acl_settings,
+    nodes_with_authorizer,
+    shared_issuers,
+)
 from metadata.image import Image
 
 
@@ -15,11 +22,17 @@ class OtherFiles:
         self._image = image
         self._statements: Mapping[int, Mapping[str, str]] = {}
         self._acl_settings: tuple[AclSettings, ...] = ()
+        self._authorizer_ids: tuple[int, ...] = ()
         self._issuers: frozenset[str] = frozenset()
 
     def acl_settings(self) -> tuple[AclSettings, ...]:
         self._refresh()
         return self._acl_settings
+
+    def authorizer_ids(self) -> tuple[int, ...]:
+        """Return the ids of the other nodes that have the authorizer."""
+        self._refresh()
+        return self._authorizer_ids
 
     def issuers(self) -> frozenset[str]:
         """Return the issuers of the nodes that check tokens with the same keys as this node."""
@@ -31,6 +44,8 @@ class OtherFiles:
         if statements is self._statements:
             return
         self._statements = statements
-        files = [file for node_id, file in access_files(statements).items() if node_id != self._node_id]
-        self._acl_settings = tuple(map(acl_settings, files))
-        self._issuers = shared_issuers(self._own, files)
+        files = access_files(statements)
+        files.pop(self._node_id, None)
+        self._acl_settings = tuple(map(acl_settings, files.values()))
+        self._authorizer_ids = tuple(nodes_with_authorizer(files))
+        self._issuers = shared_issuers(self._own, files.values())

@@ -19,16 +19,15 @@ from metadata.access.file_access import (
     access_files,
     acl_settings,
     allows_everyone,
+    nodes_with_authorizer,
     shared_issuers,
     shares_authorizer,
 )
 from metadata.image import Image
 
 MAKE_EQUAL: Final = "make the files equal, and restart the changed nodes"
-NOT_ENFORCED: Final = (
-    "the cluster has ACLs, but no node enforces them: run `kraft acl enforce on`, or `kraft acl enforce off` if it is "
-    "meant to be open"
-)
+CHOOSE_MODE: Final = "run `kraft acl enforce on`, or `kraft acl enforce off` if the cluster is meant to be open"
+NOT_ENFORCED: Final = f"the cluster has ACLs, but no node enforces them: {CHOOSE_MODE}"
 _SHOWN_CHARACTERS_MAX: Final = 200
 
 
@@ -43,8 +42,21 @@ def access_notices(image: Image) -> Iterator[Finding]:
         broker.fenced or broker.broker_id in files for broker in image.brokers.values()
     )
     has_undecided_acls = image.access.control is None and len(image.access.acls) > 0
-    if has_undecided_acls and all_have_stated and not _with_authorizer(files):
+    if not files or nodes_with_authorizer(files):
+        return
+    # A node of 0.11.0 states its defaults, but no access settings. So a rollback withdraws that node's authorizer.
+    older_ids = sorted(image.file_defaults.keys() - files.keys())
+    if older_ids and shares_authorizer(image.access):
+        yield Finding(Condition.ACLS_NOT_ENFORCED, _open_beside_older(list(files), older_ids))
+    elif has_undecided_acls and all_have_stated:
         yield Finding(Condition.ACLS_NOT_ENFORCED, NOT_ENFORCED)
+
+
+def _open_beside_older(open_ids: list[int], older_ids: list[int]) -> str:
+    return (
+        f"every client may do everything at {name_nodes(open_ids)}, even if {AUTHORIZER} is set on "
+        f"{name_nodes(older_ids)}, because the settings of release 0.11.0 do not count for other nodes: {CHOOSE_MODE}"
+    )
 
 
 def access_differences(files: Mapping[int, AccessFile]) -> dict[str, str]:
@@ -79,7 +91,7 @@ def _result(name: str, files: Mapping[int, AccessFile], image: Image) -> str:
     if name == AUTHORIZER and stored is not None:
         return f"`kraft acl enforce {stored.value}` overrides them"
     if name == AUTHORIZER and shares_authorizer(image.access):
-        return f"the others enforce ACLs by the file of {_followed(_with_authorizer(files), image)}"
+        return f"the others enforce ACLs by the file of {_followed(nodes_with_authorizer(files), image)}"
     if name == AUTHORIZER:
         return "the others will enforce ACLs too as soon as the cluster has a user or an ACL"
     if name == ALLOW_EVERYONE:
@@ -90,10 +102,6 @@ def _result(name: str, files: Mapping[int, AccessFile], image: Image) -> str:
     if name == ISSUER and (lender_ids := _issuer_lenders(files)):
         return f"the others take the issuer from the file of {_followed(lender_ids, image)}"
     return ""
-
-
-def _with_authorizer(files: Mapping[int, AccessFile]) -> list[int]:
-    return [node_id for node_id, file in files.items() if acl_settings(file).has_authorizer]
 
 
 def _issuer_lenders(files: Mapping[int, AccessFile]) -> list[int]:

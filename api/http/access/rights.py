@@ -186,7 +186,7 @@ class Rights:
         message = f"{self.identity.principal} needs {_needed(need.operation, need.resource_type, name)}"
         if self.identity.principal == ANONYMOUS and self._login.challenge:
             return not_authenticated(f"{message}: log in", self._login.challenge)
-        return ApiError(403, NOT_AUTHORIZED, message)
+        return ApiError(403, NOT_AUTHORIZED, message + self._authorizer.refusal_note(self.identity, need.resource_type))
 
 
 def _needed(operation: Operation, resource_type: ResourceType, name: str) -> str:

@@ -68,9 +68,9 @@ class Rights:
     def _refused(self, operation: Operation, resource_type: ResourceType, name: str) -> RefusedError:
         kind = resource_type.name.lower().replace("_", " ")
         resource = "the cluster" if resource_type is ResourceType.CLUSTER else f"{kind} {name[:NAME_SHOWN_MAX]!r}"
-        return RefusedError(
-            CODES[resource_type], f"{self.caller.identity.principal} needs {operation.name} on {resource}"
-        )
+        identity = self.caller.identity
+        note = self._authorizer.refusal_note(identity, resource_type)
+        return RefusedError(CODES[resource_type], f"{identity.principal} needs {operation.name} on {resource}{note}")
 
     def require(self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME) -> None:
         """Raise RefusedError unless the client may do the operation on the resource."""

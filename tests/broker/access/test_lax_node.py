@@ -9,9 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from api.http.settings import HttpSettings
+from api.kafka.rights.rights import Rights as KafkaRights
+from broker.access.identity import Identity
 from broker.controller.registration import Registration
 from cli.membership.join import prepare
 from cli.terminal.invocation import Invocation
+from metadata.access.acls import Operation, ResourceType
 from metadata.access.file_access import access_files
 from metadata.deciding import controller
 from tests.api.http.harness.logins import basic
@@ -82,6 +85,29 @@ async def test_a_node_without_the_authorizer_refuses_what_the_others_refuse(tmp_
         await cluster.start_node(1)  # it has no quorum, and only its stored metadata
         assert await status(cluster, 1, "GET", "/acls") == 401
         assert await status(cluster, 1, "GET", "/health", login=ADMIN) == 200
+
+
+async def test_a_refused_cluster_operation_names_the_borrowed_file_only_to_a_user(tmp_path):
+    async with nodes_with(tmp_path, (), (), (ON,)) as cluster:
+        await all_have_stated(cluster)
+        await create_admin(cluster, through=1)
+
+        async def refusal(node_id, path, login):
+            url = cluster.url(f"/v3/clusters/-{path}", node=node_id)
+            async with cluster.client.get(url, headers=login) as response:
+                assert response.status in (401, 403)
+                return (await response.json())["message"]
+
+        named = "the file of node 3 sets authorizer.class.name"
+        assert named in await refusal(1, "/health", ADMIN)
+        assert "authorizer" not in await refusal(1, "/health", None)
+        assert "authorizer" not in await refusal(1, "/topics/payroll", ADMIN)
+        assert "authorizer" not in await refusal(3, "/health", ADMIN)
+
+        listener = SimpleNamespace(context=SimpleNamespace(node=cluster.members[1].node))
+        for principal, is_told in (("User:admin", True), ("User:ANONYMOUS", False)):
+            rights = KafkaRights(SimpleNamespace(listener=listener, identity=Identity(principal, "127.0.0.1")))
+            assert (named in str(rights.refusal(Operation.DESCRIBE, ResourceType.CLUSTER))) == is_told
 
 
 @pytest.mark.ci

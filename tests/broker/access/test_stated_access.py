@@ -5,7 +5,9 @@ import itertools
 import msgspec
 import pytest
 from msgspec import structs
+from structlog.testing import capture_logs
 
+from broker.access.authorizer import Authorizer
 from broker.access.other_files import OtherFiles
 from broker.configuration.stated_access import digest, stated_access
 from broker.health.differing_access import access_notices
@@ -176,8 +178,45 @@ def test_unenforced_acls_are_reported_unless_that_was_chosen_or_is_unknown():
     assert "the cluster has ACLs, but no node enforces them" in notice
     assert notices((), (), state=structs.replace(WITH_ACL, control=AccessControl.OFF)) == []
     assert notices((), (), state=AccessState()) == []
-    assert notices((), None) == []
     assert notices((ON,), (ON,), None) == []
+    assert notices(None, None) == []
+
+
+@pytest.mark.parametrize("state", [WITH_ACL, AccessState(users={"alice": ()})])
+def test_the_nodes_that_a_rollback_of_the_only_authorizer_opens_are_reported(state):
+    (notice,) = notices((), (), None, state=state)
+    assert "everything at nodes 1 and 2, even if authorizer.class.name is set on node 3" in notice
+    assert notices((), (), None, state=structs.replace(state, control=AccessControl.OFF)) == []
+    assert notices((), (), None, state=AccessState()) == []
+
+
+def test_a_new_node_that_has_stated_nothing_yet_is_not_taken_for_an_older_release():
+    image = cluster_of((), (), ())
+    image = structs.replace(image, file_defaults={node_id: image.file_defaults[node_id] for node_id in (1, 2)})
+    assert list(access_notices(image)) == []
+
+
+def test_a_node_logs_whose_authorizer_it_begins_and_ends_to_borrow():
+    image = cluster_of((), (), ())
+    others = OtherFiles(1, stated(), lambda: image)
+    authorizer = Authorizer(
+        lambda: image.access, audit=None, other_files=others.acl_settings, authorizer_ids=others.authorizer_ids
+    )
+    steps = [
+        (cluster_of((), (), (ON,), state=AccessState()), []),
+        (cluster_of((), (), (ON,)), [("authorizer borrowed", [3])]),
+        (cluster_of((), (), (ON,)), []),
+        (cluster_of((), (ON,), (ON,)), [("authorizer borrowed", [2, 3])]),
+        (cluster_of((), (ON,), (ON,), state=STORED), [("authorizer no longer borrowed", [2, 3])]),
+        (cluster_of((), (ON,), ()), [("authorizer borrowed", [2])]),
+        (cluster_of((), None, ()), [("authorizer no longer borrowed", [2])]),
+    ]
+    for next_image, expected in steps:
+        image = next_image
+        with capture_logs() as events:
+            authorizer.on_image_change()
+        assert [(event["event"], event["from_nodes"]) for event in events] == expected
+        assert all("authorizer.class.name" in event["reason"] for event in events)
 
 
 def test_a_new_node_copies_the_same_access_settings_through_any_node():

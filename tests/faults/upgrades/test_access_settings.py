@@ -75,6 +75,8 @@ def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(
     restart(1, STRICT, open_ids=[3])
     assert "access control is on at nodes 1 and 2, but off at node 3" in cluster.kraft("acl", "enforce")
     restart(1, old | STRICT, open_ids=[2, 3])  # after a rollback, each file decides
+    notice = "everything at node 2, even if authorizer.class.name is set on nodes 1 and 3"
+    assert notice in str(ask(cluster[2], "GET", "/health"))
     restart(1, STRICT, open_ids=[3])
     restart(3, STRICT, open_ids=[])
     restart(2, STRICT | EVERYONE, open_ids=[])
