@@ -103,6 +103,8 @@ class _Context:
         numbers = CALL_NUMBERS.get(os.uname().machine) if IS_LINUX and sys.maxsize > 2**32 else None
         if numbers is None:
             raise OSError("only 64-bit Linux on x86 and ARM is known to run them itself")
+        if not hasattr(os, "eventfd"):
+            raise OSError("this Python lacks os.eventfd")
         import ctypes  # noqa: PLC0415 - not needed for a start
 
         set_up, self._destroy, self._submit, self._get_events = numbers

@@ -22,6 +22,7 @@ from cli.terminal.installation import uncompiled_text
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import count, print_document, table_lines
 from kraft_log.core.access.search import usual_http_port
+from runtime.system.linux_calls import OTHER_PYTHON, missing_calls
 
 if TYPE_CHECKING:
     from broker.configuration.node_config import NodeConfig
@@ -71,7 +72,10 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
 
 def _notices() -> list[str]:
     """Return what is worth knowing about this installation but is no problem, and so leaves the exit code at 0."""
-    return [f"this installation is {text}"] if (text := uncompiled_text()) else []
+    notices = [f"this installation is {text}"] if (text := uncompiled_text()) else []
+    for name, result in missing_calls().items():
+        notices.append(f"this Python lacks {name}, so {result}: {OTHER_PYTHON}")
+    return notices
 
 
 def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> list[Path]:

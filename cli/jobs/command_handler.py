@@ -22,6 +22,7 @@ from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_a
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.errors import DELAY_S_MAX
 from kraft_log.records import Job
+from runtime.system.linux_calls import memfd_create
 
 REJECT_CODE: Final = 65
 """The exit code with which a command rejects its job. It is EX_DATAERR of sysexits.h."""
@@ -136,8 +137,8 @@ def _delay_ms(job: Job, text: str | None) -> int | None:
 def _input_file() -> BinaryIO:
     """Return a nameless file for a job's value. A pipe would block the worker if the command did not read it."""
     try:
-        return os.fdopen(os.memfd_create("job"), "w+b")  # in memory, so it needs no folder that we may write
-    except (AttributeError, OSError):  # a Python that was built for an old C library, as conda-forge's is, lacks it
+        return os.fdopen(memfd_create("job"), "w+b")  # in memory, so it needs no folder that we may write
+    except OSError:  # macOS lacks the call
         return tempfile.TemporaryFile()
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 from unittest.mock import patch
 
+from runtime.system.linux_calls import memfd_create
 from scripts.bench.nodes import KRAFT
 from scripts.bench.partitions.sides import Side, running_side
 from scripts.bench.peers import kafka_servers
@@ -74,7 +75,7 @@ class Event:
 @contextmanager
 def traced_side(kraft: str, directory: str | None) -> Iterator[tuple[Side, mmap.mmap]]:
     """Start three nodes with `stages.c`. Their trace lies in memory, so that it does not keep the disk busy."""
-    with tempfile.TemporaryDirectory() as folder, os.fdopen(os.memfd_create("trace"), "r+b") as file:
+    with tempfile.TemporaryDirectory() as folder, os.fdopen(memfd_create("trace"), "r+b") as file:
         library = f"{folder}/stages.so"
         source = Path(__file__).with_suffix(".c")
         subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)

@@ -73,8 +73,9 @@ def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
 
 
 @pytest.mark.ci
-def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
+def test_a_system_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr("runtime.system.linux_calls.c_function", lambda _name: None)
     assert run_job("cat >&2; exit 3") == JobOutcome("release", "exit code 3: the value", is_ordinary_failure=True)
 
 

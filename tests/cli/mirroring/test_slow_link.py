@@ -7,7 +7,9 @@ import pytest
 from cli.mirroring.source_connection import Address, _DistantConnection
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
+from runtime.system import IS_LINUX
 from tests.cli.backups.sites import records
+from tests.simulation.harness.machines.transport import TCP_USER_TIMEOUT
 from tests.slow_network.slow_proxy import SlowProxy
 
 pytestmark = pytest.mark.ci
@@ -76,14 +78,14 @@ async def test_a_mirror_waits_for_a_slow_fetch_and_a_slow_write(source, target, 
     assert SIZE_BYTES < back.passed_bytes < 1.7 * SIZE_BYTES  # with the responses about topics and settings
 
 
-@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="not applicable: only Linux has this option")
+@pytest.mark.skipif(not IS_LINUX, reason="not applicable: only Linux has this option")
 @pytest.mark.usefixtures("mirror")
 async def test_a_mirror_has_the_kernel_end_a_dead_connection(source, target, kraft, monkeypatch):
     made, limits_ms = _DistantConnection.connection_made, []
 
     def note_limit(connection, transport):
         made(connection, transport)
-        limits_ms.append(transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT))
+        limits_ms.append(transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT))
 
     monkeypatch.setattr(_DistantConnection, "connection_made", note_limit)
     await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once", "--timeout", 30)

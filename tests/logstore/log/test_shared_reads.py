@@ -1,6 +1,5 @@
 """Readers at the end of a log share one checked read, and never get bytes that a read of the file would not give."""
 
-import os
 import random
 
 import pytest
@@ -166,12 +165,11 @@ def test_the_first_search_by_time_after_a_start_never_waits():
     assert storage.waits == []
 
 
-@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="only Linux can test its page cache")
 @pytest.mark.parametrize(("error", "is_cached"), [(BlockingIOError(), False), (OSError(95, "not supported"), True)])
 def test_a_file_system_that_cannot_test_its_cache_is_read_directly(monkeypatch, error, is_cached):
     def preadv(_handle, _buffers, position, _flags):
         if position == 1 << 19:
             raise error
 
-    monkeypatch.setattr(os, "preadv", preadv)
+    monkeypatch.setattr("logstore.storage.preadv2", preadv)
     assert PosixStorage().is_cached(0, 1 << 20, 0) == is_cached
