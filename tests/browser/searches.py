@@ -50,7 +50,7 @@ SEARCHES = {
     ],
     "guides/schedules": ["delayed message", "cron", "periodic task"],
     "guides/schemas": ["Avro", "schema evolution"],
-    "guides/streams": ["server-sent events"],
+    "guides/http-reading": ["server-sent events"],
     "guides/testing": ["pytest"],
     "guides/transactions": ["exactly once"],
     "operate/access-control": ["permissions", "ACL", "RBAC"],
@@ -74,7 +74,7 @@ SEARCHES = {
     "operate/troubleshooting": ["runbook"],
     "operate/upgrade": ["downgrade"],
     "operate/zones": ["availability zone", "client.rack"],
-    "reference/durability": ["fsync", "data loss"],
+    "reference/guarantees": ["fsync", "data loss"],
     "reference/limits": ["max message size"],
 }
 FIRST_RESULTS = {
