@@ -30,9 +30,7 @@ MOVED: Final = {
     "reference/backup-rules.md#what-a-restore-brings-back": "operate/restore.md#what-a-restore-brings-back",
     "reference/backup-rules.md#what-readers-see": "operate/tiered-storage.md#local-and-total-retention",
     "reference/backup-rules.md#when-a-partition-is-copied-again": "operate/backup.md#limits",
-    "reference/backup-rules.md#why-a-checkpoint-is-incomplete": (
-        "operate/backup.md#complete-and-incomplete-checkpoints"
-    ),
+    "reference/backup-rules.md#why-a-checkpoint-is-incomplete": "operate/backup.md#complete-and-incomplete-checkpoints",
     "reference/csv.md": "guides/files.md",
     "reference/durability.md": "reference/guarantees.md",
     "reference/durability.md#the-redo-log": "reference/node-files.md#the-redo-log",
@@ -55,15 +53,26 @@ MOVED: Final = {
     "reference/group-rules.md#commits-during-a-rebalance": "guides/consumer-groups.md#commit-only-your-own-partitions",
     "reference/group-rules.md#compaction": "guides/compaction.md#limits",
     "reference/group-rules.md#compaction-and-replicas": "guides/compaction.md#limits",
+    "reference/group-rules.md#compaction-and-transactions": "guides/compaction.md#limits",
     "reference/group-rules.md#during-failures": "guides/transactions.md#during-failures",
+    "reference/group-rules.md#guarantees": "guides/transactions.md#during-failures",
     "reference/group-rules.md#transactions": "guides/transactions.md#during-failures",
     "reference/group-rules.md#what-the-cluster-corrects": "guides/consumer-groups.md#when-a-log-loses-records",
+    "reference/http-parameters.md#avro-as-json": "reference/schema-registry.md#avro-as-json",
     "reference/http-parameters.md#how-refusals-are-reported": "guides/webhooks.md#refused-webhooks",
+    "reference/http-parameters.md#json-schema": "reference/schema-registry.md#json-schema-as-json",
     "reference/http-parameters.md#parameters-that-the-sender-adds": (
         "guides/webhooks.md#parameters-that-the-sender-adds"
     ),
+    "reference/http-parameters.md#protobuf-as-json": "reference/schema-registry.md#protobuf-as-json",
+    "reference/http-parameters.md#rules-for-offsets": "guides/atomic-batches.md#limits",
     "reference/http-parameters.md#schemas": "reference/schema-registry.md#records-as-json",
+    "reference/http-parameters.md#senders-that-check-the-url": "guides/webhooks.md#limits",
     "reference/http-parameters.md#uncommitted-records": "reference/http-parameters.md#parameters-of-a-fetch",
+    "reference/http-parameters.md#version-2-of-the-api": "reference/schema-registry.md#version-2-of-the-api",
+    "reference/http-parameters.md#webhooks": "guides/webhooks.md",
+    "reference/http-parameters.md#what-a-node-decodes": "reference/schema-registry.md#what-a-node-decodes",
+    "reference/http-parameters.md#when-a-record-cant-be-delivered": "guides/http-groups.md#limits",
     "reference/mirror.md": "guides/moving-in.md#what-the-mirror-copies",
     "reference/mirror.md#problems-during-a-copy": "guides/moving-in.md#when-something-goes-wrong",
     "reference/monitoring-details.md": "operate/monitoring.md",
@@ -71,6 +80,16 @@ MOVED: Final = {
         "operate/monitoring.md#check-machines-with-kraft-doctor"
     ),
     "reference/older-releases.md": "CHANGELOG.md",
+    "reference/older-releases.md#from-010": "CHANGELOG.md#020---2026-12-26",
+    "reference/older-releases.md#from-0100-or-earlier": "CHANGELOG.md#0110---2027-01-02",
+    "reference/older-releases.md#from-020-or-earlier": "CHANGELOG.md#030---2026-12-27",
+    "reference/older-releases.md#from-030-or-earlier": "CHANGELOG.md#040---2026-12-29",
+    "reference/older-releases.md#from-040-or-earlier": "CHANGELOG.md#050---2026-12-30",
+    "reference/older-releases.md#from-050-or-earlier": "CHANGELOG.md#060---2026-12-31",
+    "reference/older-releases.md#from-060-or-earlier": "CHANGELOG.md#070---2026-12-31",
+    "reference/older-releases.md#from-070-or-earlier": "CHANGELOG.md#080---2027-01-01",
+    "reference/older-releases.md#from-080-or-earlier": "CHANGELOG.md#090---2027-01-01",
+    "reference/older-releases.md#from-090-or-earlier": "CHANGELOG.md#0100---2027-01-02",
     "reference/queue-rules.md": "guides/operating-queues.md",
     "reference/queue-rules.md#deletion-of-finished-jobs": "guides/operating-queues.md#delete-finished-jobs",
     "reference/queue-rules.md#headers-of-a-dead-letter": "guides/dead-letters.md#what-a-dead-letter-contains",
@@ -92,6 +111,7 @@ MOVED: Final = {
     "reference/repair.md#how-a-replica-is-repaired": "internals/failure-handling.md#how-a-replica-is-repaired",
     "reference/repair.md#limits": "reference/guarantees.md#limits",
     "reference/repair.md#what-a-repair-cant-bring-back": "reference/guarantees.md#what-a-repair-cant-bring-back",
+    "reference/repair.md#when-a-gap-stops-writes": "internals/failure-handling.md#how-a-replica-is-repaired",
     "reference/schema-registry.md#schemas-that-cant-be-copied": (
         "guides/schemas.md#migrate-from-another-schema-registry"
     ),
@@ -109,9 +129,7 @@ MOVED: Final = {
     "reference/write-rules.md": "reference/guarantees.md",
     "reference/write-rules.md#stored-batches-without-a-max-timestamp": "reference/guarantees.md#timestamps",
     "reference/write-rules.md#the-redo-log": "reference/node-files.md#the-redo-log",
-    "reference/write-rules.md#what-fsync-costs": (
-        "reference/guarantees.md#what-an-acknowledgement-means-acks-and-fsync"
-    ),
+    "reference/write-rules.md#what-fsync-costs": "reference/guarantees.md#what-an-acknowledgement-means-acks-and-fsync",
 }
 """Each old address below `docs`, with the current one. A section needs no row if the successor has its heading."""
 
