@@ -11,7 +11,8 @@ from operator import attrgetter
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
-from broker.refused_webhooks import WebhookRefusals
+from broker.refusals.lines import LineRefusals
+from broker.refusals.webhooks import WebhookRefusals
 from logstore.log_answers import AppendResult
 
 if TYPE_CHECKING:
@@ -138,6 +139,7 @@ class BrokerCounts:
         self.http_requests = 0
         """The number of HTTP requests from clients. Requests between nodes do not count."""
         self.refused_webhooks: Final = WebhookRefusals()
+        self.refused_lines: Final = LineRefusals()
         self.unclean_elections = 0
         """The number of unclean elections that this node has decided as the active controller."""
         self.log_syncs = Histogram()

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from broker.node import Node
+    from broker.refusals.lines import LineRefusals
     from broker.steps import Pace
 
 QUANTILES: Final = (0.5, 0.95, 0.99, 0.999)
@@ -36,7 +37,17 @@ async def request_families(node: Node, pace: Pace) -> list[Family]:
     webhooks = Family("kraft_webhooks_refused_total")
     for (topic, status), total in node.counts.refused_webhooks.totals().items():
         webhooks.add(total, labels_of(topic=topic, status=str(status)))
-    return [calls, times, errors, connections, over_http, webhooks]
+    return [calls, times, errors, connections, over_http, webhooks, *_line_families(node.counts.refused_lines)]
+
+
+def _line_families(refusals: LineRefusals) -> list[Family]:
+    left_out = Family("kraft_lines_left_out_total")
+    for topic, total in refusals.left_out_totals().items():
+        left_out.add(total, labels_of(topic=topic))
+    refused = Family("kraft_line_requests_refused_total")
+    for (topic, status), total in refusals.refused_totals().items():
+        refused.add(total, labels_of(topic=topic, status=str(status)))
+    return [left_out, refused]
 
 
 def _by_name(requests: Mapping[int, RequestTimes]) -> dict[str, RequestTimes]:

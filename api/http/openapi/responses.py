@@ -29,6 +29,7 @@ ERROR_HEADERS: Final = {
     503: RETRY_AFTER,
     507: RETRY_AFTER,
 }
+SHIPPERS_GET_503: Final = (408, 429, 500, 507)
 COMMON_ERRORS: Final = {
     400: CommonError("BadRequest", "The request is malformed: the message names the field or parameter, and the fix."),
     401: CommonError("NotAuthenticated", "Authentication failed: the credentials are wrong or missing."),
@@ -61,6 +62,8 @@ def responses_of(route: Route, schemas: Schemas) -> dict[str, Any]:
         headers = {LOCATION: "The request's address at the leader."}
         responses[307] = _response("With `redirect`: another node leads the partition.", None, headers, schemas)
     for status in _common_errors(route):
+        if route.is_for_shippers and status in SHIPPERS_GET_503:
+            continue
         responses.setdefault(status, {"$ref": f"#/components/responses/{COMMON_ERRORS[status].name}"})
     for status, cause in route.errors.items():
         responses[status] = _error_response(status, f"{cause[0].upper()}{cause[1:]}.", schemas)

@@ -109,6 +109,13 @@ class ApiError(Exception):
             self.status, self.error_code, self.message, outcome=self.outcome, headers=headers, details=details
         )
 
+    @classmethod
+    def from_body(cls, body: dict[str, Any]) -> ApiError:
+        """Return an error with the code, message and outcome of a `body`. The status is the code's first digits."""
+        code = body["error_code"]
+        outcome = Outcome(body["outcome"]) if "outcome" in body else None
+        return cls(int(str(code)[:3]), code, body["message"], outcome=outcome)
+
     def body(self) -> dict[str, Any]:
         body: dict[str, Any] = {"error_code": self.error_code, "message": self.message, **self.details}
         if self.outcome is not None:

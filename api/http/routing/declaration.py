@@ -90,6 +90,7 @@ class Details(TypedDict, total=False):
     quota: QuotaKey
     changes_state: bool
     is_stream: bool
+    is_for_shippers: bool
 
 
 def route(

@@ -96,6 +96,8 @@ class Route(NamedTuple):
     """Whether the route changes something although its method is GET, so that it is treated as a write."""
     is_stream: bool = False
     """Whether the answer is an endless stream. Its handler must itself end the stream when the client's rights end."""
+    is_for_shippers: bool = False
+    """Whether every temporary error is 503 (`writes/shippers.py`), and the handler itself applies the quota."""
     second_copy: SecondCopy | None = None
     """What the request does if it arrives twice. Every write must declare this, and a read has None."""
 

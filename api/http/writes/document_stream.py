@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from api.http.protocol.errors import ApiError, bad_request, too_large_error
+from api.http.protocol.errors import BAD_REQUEST, ApiError, bad_request, too_large_error
 from api.http.protocol.json_guard import BYTE_ORDER_MARK, too_deep_error
 from broker.steps import Pace
 
@@ -27,10 +27,16 @@ _OPEN = b"{["
 _BACKSLASH = ord("\\")
 
 
+class NoObjectError(ApiError):
+    """The stream has something else where a JSON object must begin."""
+
+
 class DocumentStream:
     """Collects the pieces of a byte stream, and returns each JSON document as soon as it is complete."""
 
     def __init__(self, *, document_bytes_max: int) -> None:
+        self.divided_bytes = 0
+        """How many bytes of the stream lie before the end of its last complete document."""
         self._document_bytes_max = document_bytes_max
         self._buffer = bytearray()
         self._at_start = True
@@ -72,6 +78,7 @@ class DocumentStream:
         if start:
             del self._buffer[:start]
             self._scanned -= start
+            self.divided_bytes += start
         return documents
 
     async def feed_in_steps(self, piece: bytes, *, count_max: int | None = None) -> list[bytes]:
@@ -124,7 +131,8 @@ class DocumentStream:
                 return None
             if buffer[content.start()] != ord("{"):
                 shown = bytes(buffer[content.start() : content.start() + 20]).decode(errors="replace")
-                raise bad_request(f"a record must be a JSON object, but the stream continues with {shown!r}")
+                message = f"a record must be a JSON object, but the stream continues with {shown!r}"
+                raise NoObjectError(400, BAD_REQUEST, message)
             self._scanned = content.start()
         return self._scan()
 

@@ -200,6 +200,17 @@ class Routes:
         )
 
     @route
+    def check_lines(
+        self, topic: str, *, key: str | None = None, key_header: str | None = None
+    ) -> Call[api_types.LinesCheck]:
+        """Check the URL of a log shipper. Nothing is stored."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/lines",
+            {"key": key, "key_header": key_header},
+            shapes=("topic_name",),
+        )
+
+    @route
     def check_share_group_letter_copy(self, group: str, body: api_types.LetterCopy) -> Call[api_types.CopyCheck]:
         """Check that a record is a true copy of a dead letter's expired job, before you write it again.
 
@@ -1735,6 +1746,20 @@ class Routes:
     def preview_trim(self, body: api_types.PlannedTrims) -> Call[api_types.JobLosses]:
         """Count the unfinished jobs that a trim or the deletion of topics would delete."""
         return build("POST /v3/clusters/-/trim-preview", body=body, shapes=("lost_jobs_count is_complete warning",))
+
+    @route
+    def produce_lines(
+        self, topic: str, body: bytes, *, key: str | None = None, key_header: str | None = None
+    ) -> Call[api_types.LinesReceipt]:
+        """Store each line of a body as a record, in one partition and in order."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/lines",
+            {"key": key, "key_header": key_header},
+            body=body,
+            content_type="application/octet-stream",
+            is_repeatable=False,
+            shapes=("stored left_out",),
+        )
 
     @route
     def produce_record(

@@ -103,7 +103,8 @@ async def test_lines_of_json_without_their_content_type_get_an_error_status(api)
     for data in (b"".join(lines), chunked(*lines), chunked(b"".join(lines))):
         answer = await api("POST", RECORDS, data=data, headers=JSON)
         assert (answer.status, answer.body["outcome"]) == (400, "not_written")
-        assert "Content-Type: application/x-ndjson. In the first document, lamps is not" in answer.body["message"]
+        assert "Content-Type: application/x-ndjson" in answer.body["message"]
+        assert "/lines. In the first document, lamps is not" in answer.body["message"]
     lines.append(document("a"))
     for data in (b"".join(lines), chunked(*lines)):
         answer = await api("POST", RECORDS, data=data, headers=JSON)

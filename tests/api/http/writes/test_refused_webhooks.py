@@ -12,7 +12,8 @@ from structlog.testing import capture_logs
 
 from api.http.settings import HttpSettings
 from broker.health.cluster_health import refused_webhook_notices
-from broker.refused_webhooks import KINDS_MAX, LOG_GAP_MS, MISSING_TOPICS_MAX, NOTICE_MS, OTHER_TOPICS, WebhookRefusals
+from broker.refusals.tallies import KINDS_MAX, LOG_GAP_MS, MISSING_TOPICS_MAX, NOTICE_MS, OTHER_TOPICS
+from broker.refusals.webhooks import WebhookRefusals
 from kraft_log.records import Header, Record
 from metadata.broker_reports import WEBHOOKS_NAMED_MAX, BrokerReport, ClusterTroubles
 from tests.clusters import RealCluster
