@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.harness.cluster import Cluster
-from tests.faults.harness.upgrades import METADATA_VERSIONS, SNAPSHOT_ENTRIES, Release, unpack
+from tests.faults.harness.upgrades import LAST_RELEASE, METADATA_VERSIONS, SNAPSHOT_ENTRIES, Release, unpack
 
 Form = Callable[..., Cluster]
 CLUSTERS = pytest.StashKey[list[Cluster]]()
@@ -31,8 +31,7 @@ def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
 
 @pytest.fixture(
     params=[
-        pytest.param(commit, marks=[pytest.mark.ci] if version == max(METADATA_VERSIONS.values()) else [])
-        for commit, version in METADATA_VERSIONS.items()
+        pytest.param(commit, marks=[pytest.mark.ci] if commit == LAST_RELEASE else []) for commit in METADATA_VERSIONS
     ]
 )
 def older(tmp_path: Path, request: pytest.FixtureRequest) -> Release:
