@@ -34,7 +34,7 @@ class Coordinators:
         self.producer_ids = ProducerIds(node)
         self.groups = GroupHost(node, node.config.groups, has_transactions=lambda: self.transactions.has_topic)
         self.calls = BrokerCalls(node)
-        self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
+        self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups), is_for_client=True)
         self.record_counter = RecordCounter(node, self.calls)
         self.expiry_watch = ExpiryWatch(node, self.record_counter)
         self.groups.on_expired = self.expiry_watch.on_expired

@@ -165,15 +165,16 @@ class Purgatory:
 
     @staticmethod
     def _complete(waiters: list[Waiter], completion: Completion) -> None:
-        """Complete all these waiters, even if callbacks raise. Then raise the first error, or a broken assertion."""
-        failure: Exception | None = None
+        """Complete all these waiters, even if callbacks raise. Then raise the error, or a group of them."""
+        failures: list[Exception] = []
         for waiter in waiters:
             complete, waiter.complete = waiter.complete, None
             if complete is not None:
                 try:
                     complete(completion)
                 except Exception as error:  # noqa: BLE001 - raised below
-                    if failure is None or isinstance(error, AssertionError):
-                        failure = error
-        if failure is not None:
-            raise failure
+                    failures.append(error)
+        if len(failures) > 1:
+            raise ExceptionGroup("several waiters have failed", failures)
+        if failures:
+            raise failures[0]

@@ -451,8 +451,9 @@ class ThreadedQuorum:
         except Exception as error:  # noqa: BLE001  # the peer gets an answer after any error
             if isinstance(error, OutcomeUnknown):  # usual when the leader changes, so no traceback alarms the operator
                 _log.warning("peer request has an unknown outcome", peer_id=node_id, reason=str(error))
-            else:
-                _log.exception("peer request handler failed", peer_id=node_id)
+            else:  # most requests come from a client, so the loop's handler decides whether the node stops (L11)
+                context = {"message": f"in a request of node {node_id}", "exception": error}
+                asyncio.get_running_loop().call_exception_handler(context)
             reply(ReplyKind.FAILED, f"its handler raised {type(error).__name__}: {error}".encode())
         else:
             reply(ReplyKind.DONE, answer)

@@ -37,3 +37,8 @@ def claim_port(port: int) -> bool:
     if len(_claims) > CLAIMS_MAX:
         os.close(_claims.popleft())
     return True
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0

@@ -129,10 +129,10 @@ class KafkaListener:
         for connection in list(self._connections):
             try:
                 connection.check_deadlines(now_s)
-            except Exception:
-                # Otherwise the timer's next attempt would fail here again, and never reach the later connections.
+            except Exception as bug:  # noqa: BLE001 - it costs only this connection
+                self._context.node.tasks.on_client_bug(bug)
                 connection.abort()
-                raise
+                self._on_connection_lost(connection)  # the same bug may keep the connection from reporting its loss
         self._check_later()
 
     async def drain(self, timeout_s: float) -> None:

@@ -14,8 +14,7 @@ from broker.access.identity import Identity
 from broker.appends.clock_skew import correct_timestamps
 from broker.appends.host import AppendHost, HeldBytes
 from broker.calls.messages import BrokerCall
-from broker.errors import ExpectedOffsetError, OutcomeUnknownError
-from broker.event_log import logger
+from broker.errors import ExpectedOffsetError
 from broker.schemas.validation import check_at_leader
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Broker, Topic
@@ -95,11 +94,6 @@ async def append_records(
         return _InvalidRecords(refused.code, refused.message, list(refused.records))
     except ExpectedOffsetError as refused:
         return _UnexpectedOffset(refused.expected_offset, refused.log_end_offset)
-    except (RefusedError, OutcomeUnknownError, AssertionError):
-        raise
-    except Exception:  # noqa: BLE001 - as in a client's own request, its bytes cost this append and not the node
-        logger().exception("unhandled error in forwarded append", log=replica.name)
-        raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: see the leader's log") from None
     finally:
         held.change(-size_bytes)
     return Appended(appended.base_offset, appended.last_offset, appended.timestamp_ms, appended.is_duplicate)

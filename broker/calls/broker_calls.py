@@ -56,7 +56,7 @@ class IncomingCalls(CallHandlers):
     """
 
     def __init__(self, buffers: ReceiveBuffers, tasks: Tasks) -> None:
-        super().__init__()
+        super().__init__(tasks.on_client_bug)
         self._buffers = buffers
         self._latest: dict[int, tuple[int, int]] = {}
         """For each calling broker, the broker epoch and the number of its latest call."""

@@ -1,6 +1,7 @@
 """The functions with which this broker answers calls, by the name of the call."""
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -8,18 +9,37 @@ import msgspec
 from broker.calls.messages import BrokerCall, Request
 from broker.errors import OutcomeUnknownError
 from broker.steps import Pace
+from runtime.background.tasks import OnBug, raise_bug
 from wire.errors import ErrorCode, RefusedError
 
 Handler = Callable[[Any], Awaitable[Any]]
 
 
 class CallHandlers:
-    def __init__(self) -> None:
+    def __init__(self, on_client_bug: OnBug = raise_bug) -> None:
+        self._on_client_bug = on_client_bug
         self._handlers: dict[str, tuple[msgspec.msgpack.Decoder[Any], Handler]] = {}
 
-    def serve(self, call_type: type[BrokerCall[Any]], handler: Handler) -> None:
-        """Register `handler` for calls of `call_type`. It may raise RefusedError and OutcomeUnknownError."""
+    def serve(self, call_type: type[BrokerCall[Any]], handler: Handler, *, is_for_client: bool = False) -> None:
+        """Register `handler` for calls of `call_type`. It may raise RefusedError and OutcomeUnknownError.
+
+        Any other exception in another broker's call stops the node. With `is_for_client` it counts as a bug in a
+        client's request instead (L11), which is right if the handler changes nothing but a log.
+        """
+        if is_for_client:
+            handler = partial(self._run_for_client, handler)
         self._handlers[call_type.__name__] = msgspec.msgpack.Decoder(call_type), handler
+
+    async def _run_for_client(self, handler: Handler, call: BrokerCall[Any]) -> Any:
+        try:
+            return await handler(call)
+        except (RefusedError, OutcomeUnknownError):
+            raise
+        except Exception as bug:  # noqa: BLE001 - the caller must get a response
+            bug.add_note(f"in the call {type(call).__name__}")
+            self._on_client_bug(bug)
+        reason = "internal error: `kraft status` names the node whose log has it"
+        raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, reason)
 
     async def handle(self, call: BrokerCall[Any]) -> Any:
         """Run the handler for a call that this broker makes to itself, and return its answer.

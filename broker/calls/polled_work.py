@@ -4,7 +4,9 @@ import asyncio
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final, Generic, TypeVar
 
+from broker.errors import OutcomeUnknownError
 from runtime.background.tasks import Tasks
+from wire.errors import ErrorCode
 
 WAIT_S: Final = 2.0
 ABANDONED_S: Final = 30.0
@@ -14,23 +16,31 @@ Result = TypeVar("Result")
 
 
 class PolledWork(Generic[Result]):
-    """The running pieces of one kind of work, by key. An exception in the work stops the node."""
+    """The running pieces of one kind of work, by key."""
 
-    def __init__(self, tasks: Tasks, name: str) -> None:
+    def __init__(self, tasks: Tasks, name: str, *, is_for_client: bool = False) -> None:
+        """An exception in the work stops the node, unless `is_for_client`, as in `Tasks.start`."""
+        self._is_for_client = is_for_client
         self._tasks = tasks
         self._name = name
         self._running: dict[Hashable, tuple[asyncio.Task[Any], list[Result], asyncio.TimerHandle]] = {}
 
     async def poll(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, Result]]) -> Result | None:
-        """Start `work` unless it runs for this key. Return its result, or None if it has not ended within `WAIT_S`."""
+        """Start `work` unless it runs for this key. Return its result, or None if it has not ended within `WAIT_S`.
+
+        Raise OutcomeUnknownError if a bug has ended the work.
+        """
         if (known := self._running.get(key)) is None:
             results: list[Result] = []
-            task = self._tasks.start(_keep_result(work, results), self._name)
+            task = self._tasks.start(_keep_result(work, results), self._name, is_for_client=self._is_for_client)
         else:
             task, results, timer = known
             timer.cancel()
         self._running[key] = task, results, asyncio.get_running_loop().call_later(ABANDONED_S, self._drop, key, task)
         await asyncio.wait([task], timeout=WAIT_S)
+        if task.done() and not task.cancelled() and task.exception() is not None:
+            self._drop(key, task)
+            raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, f"a bug has ended the {self._name}")
         if not results:
             return None
         self._drop(key, task)

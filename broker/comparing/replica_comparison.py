@@ -82,12 +82,12 @@ class ReplicaComparison:
     def __init__(self, node: NodeContext, calls: BrokerCalls) -> None:
         self._node = node
         self._calls = calls
-        self._comparisons = PolledWork[Comparison](node.tasks, "comparison of replicas")
-        self._digests = PolledWork[Digest | RefusedError](node.tasks, "digest of a log")
+        self._comparisons = PolledWork[Comparison](node.tasks, "comparison of replicas", is_for_client=True)
+        self._digests = PolledWork[Digest | RefusedError](node.tasks, "digest of a log", is_for_client=True)
         self._lock = asyncio.Lock()
         """Lets one log be read at a time, which limits the memory for keys and the delay for clients."""
-        calls.incoming.serve(DescribeExtent, self._describe_extent)
-        calls.incoming.serve(DigestLog, self._digest_log)
+        calls.incoming.serve(DescribeExtent, self._describe_extent, is_for_client=True)
+        calls.incoming.serve(DigestLog, self._digest_log, is_for_client=True)
 
     async def compare(self, topic_id: UUID, partition: int) -> Comparison | None:
         """Begin or continue a comparison, and return its result. Return None if it needs more time."""

@@ -56,6 +56,7 @@ class Leaves:
         self._groups = groups
         self._calls = calls
         self._passing_count = 0
+        # A bug stops the node, because a group changes in memory before it writes to its log.
         calls.incoming.serve(PassLeave, self._on_passed)
 
     def leave(self, group_id: str, members: Sequence[tuple[str, str | None]]) -> NowOrLater[Codes]:
@@ -70,7 +71,7 @@ class Leaves:
 
         if isinstance(first, list):
             return first
-        return asyncio.shield(self._node.tasks.start(finish(), "leave of a member"))
+        return asyncio.shield(self._node.tasks.start(finish(), "leave of a member", is_for_client=True))
 
     def follow_heartbeat(
         self, first: NowOrLater[Response], group_id: str, member: tuple[str, str | None], *, epoch: int
@@ -85,7 +86,7 @@ class Leaves:
                 return type(answer)(member_id=member[0], member_epoch=epoch)
             return answer
 
-        return asyncio.shield(self._node.tasks.start(finish(), "leave of a member"))
+        return asyncio.shield(self._node.tasks.start(finish(), "leave of a member", is_for_client=True))
 
     async def _pass_on(self, leave: PassLeave) -> list[ErrorCode] | None:
         """Return the coordinator's answer, or None if the leave may not be passed on or no coordinator took it."""

@@ -128,7 +128,7 @@ class Membership:
         self.topics = topics
         self._must_rejoin.set()
         if self._task is None:
-            self._task = self._node.tasks.start(self._run(), f"member of {self._identity.group_id}")
+            self._task = self._node.tasks.start(self._run(), f"member of {self._identity.group_id}", is_for_client=True)
 
     def resume(self, stored: StoredMember, topics: frozenset[str]) -> None:
         """Go on as this member of the group, without a rebalance. Call it in place of the first `subscribe`."""
@@ -174,12 +174,10 @@ class Membership:
     async def _run(self) -> None:
         try:
             await self._take_part()
-        except AssertionError:
-            raise
-        except Exception as error:  # noqa: BLE001 - what other members send must not stop the node: it costs this member
-            logger().error("group member failed", group=self._identity.group_id, exc_info=error)
+        except Exception:  # a bug costs this member, whose session then runs out
             self.is_over = True
             self._clear_assignment()
+            raise
 
     async def _take_part(self) -> None:
         while not self.is_over:

@@ -194,6 +194,7 @@ class TieredReads:
 
     def _start(self, source: Source, offset: int, download: _Download) -> _Download:
         self._downloads[source, offset] = download
+        # A bug stops the node, because all readers share the download, the cache and its budget of memory.
         self._tasks.start(self._run(source, offset, download), "download")
         return download
 

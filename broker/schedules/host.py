@@ -106,7 +106,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
 
         for incoming in (self._calls.incoming, self._calls.records.incoming):
             for call_type in COORDINATOR_CALLS:
-                incoming.serve(call_type, self._answer)
+                incoming.serve(call_type, self._answer, is_for_client=True)  # each change has a task of its own
             for target_type in TARGET_CALLS:
                 incoming.serve(target_type, lambda call: self._target.answer(call))  # noqa: PLW0108 - it is made late
 

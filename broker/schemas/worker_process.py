@@ -60,6 +60,7 @@ class WorkerProcess:
         """
         with counted_wait(f"its process for schemas ({self._name})"):
             await self._fair_lock.acquire()
+        # A bug stops the node, because another client's job could read the result of a broken exchange.
         running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
         running.add_done_callback(self._on_done)
         # The exchange goes on if the caller is cancelled. Otherwise the next job would read this job's answer.

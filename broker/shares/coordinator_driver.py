@@ -126,6 +126,7 @@ class ShareCoordinatorDriver:
         request = heartbeat.request
         try:
             if self._groups.shard(request.group_id).core.shares.would_get_presets(request):
+                # A bug stops the node, because it could leave the group with only a part of its presets.
                 return self._context.tasks.start(self._begin_with_presets(heartbeat), "start of a share group")
             return self._pass_heartbeat(heartbeat)
         except RefusedError as refused:

@@ -118,7 +118,7 @@ class HangingWatch:
         self._hanging: list[Hanging] = []
         self._since_ms: dict[_Suspect, float] = {}
         self._has_topic = asyncio.Event()
-        calls.incoming.serve(ListHanging, self._list_here)
+        calls.incoming.serve(ListHanging, self._list_here, is_for_client=True)
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         if image.topic(TRANSACTIONS_TOPIC) is not None:

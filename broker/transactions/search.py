@@ -120,9 +120,9 @@ class TransactionSearch:
         self._authorizer = authorizer
         self._unfinished: WeakKeyDictionary[TransactionShard, tuple[int, list[Transaction]]] = WeakKeyDictionary()
         """The cached result of `unfinished_in` for each shard, with the log end offset at which it was computed."""
-        calls.incoming.serve(ListIds, self._list_here)
-        calls.incoming.serve(FindUnfinished, self._find_here)
-        calls.incoming.serve(DescribeId, self._describe_here)
+        calls.incoming.serve(ListIds, self._list_here, is_for_client=True)
+        calls.incoming.serve(FindUnfinished, self._find_here, is_for_client=True)
+        calls.incoming.serve(DescribeId, self._describe_here, is_for_client=True)
 
     # ---- of the cluster
 

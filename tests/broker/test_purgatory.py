@@ -189,7 +189,8 @@ def test_callbacks_that_raise_keep_no_other_waiter_from_completing(end: Callable
     for error in (ValueError(), AssertionError(), KeyError()):
         purgatory.wait("pay-0", 10, deadline_ms=1000, complete=Mock(side_effect=error))
     asker = Asker(purgatory, "pay-0", 10)
-    with pytest.raises(AssertionError):  # which stops a node, and so must not hide behind another error
+    with pytest.raises(ExceptionGroup) as raised:  # an error that stops a node must not hide behind another one
         end(purgatory)
+    assert [type(error) for error in raised.value.exceptions] == [ValueError, AssertionError, KeyError]
     assert len(asker.answers) == 1
     assert not purgatory._by_key

@@ -4,6 +4,7 @@ Everything happens in a copy of the checkout and in virtual environments of its 
 dependencies are those that run this test, lent by one `.pth` line.
 """
 
+import contextlib
 import json
 import re
 import shutil
@@ -15,6 +16,8 @@ from pathlib import Path
 import pytest
 
 from scripts.compilation import PROJECT, copy_sources, obstacle
+from tests.faults.connections.planted_bugs import check_planted_bugs
+from tests.faults.harness.cluster import Cluster
 from tests.packaging.wheels import (
     PACKAGES,
     build_wheel,
@@ -158,6 +161,11 @@ def test_with_a_compiler_the_wheel_belongs_to_this_machine_and_nodes_run_it(chec
         assert '"code": "compiled"' in (tmp_path / "kraft-data/node-1/kraft.log").read_text()
     finally:
         run(kraft, "down", *data, cwd=tmp_path)
+    # The frames of a compiled wheel must tell as well as those of a checkout which bugs stop a node (L11).
+    with contextlib.closing(Cluster(tmp_path / "planted", 1)) as cluster:
+        cluster[1].environment = {"KRAFT_COMPILED": "yes"}
+        check_planted_bugs(cluster[1], environment / "bin/python")
+        assert '"code": "compiled"' in cluster[1].log_file.read_text()
 
 
 @pytest.mark.long

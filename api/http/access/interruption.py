@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from api.http.protocol.errors import ApiError
-
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from types import TracebackType
@@ -30,7 +28,7 @@ class _Interruptible:
         self._rights = rights
         self._waits = waits
         self._timer: asyncio.TimerHandle | None = None
-        self._refusal: ApiError | None = None
+        self._refusal: Exception | None = None
 
     def __enter__(self) -> None:
         task = asyncio.current_task()
@@ -58,7 +56,7 @@ class _Interruptible:
         if self._refusal is None:
             try:
                 self._rights.recheck()
-            except ApiError as refusal:
+            except Exception as refusal:  # noqa: BLE001 - a bug in the check refuses too, and the request reports it
                 self._refusal = refusal
                 self._task.cancel()
 

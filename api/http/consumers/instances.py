@@ -72,6 +72,7 @@ class Instances:
         self._by_name[group_id, instance_id] = made
         if there is not None and not there.is_over:  # the sweep no longer finds it, and its member would stay for ever
             self._report_missing_commit(there)
+            # A bug stops the node, because a member that stays would keep its partitions from the whole group.
             self._context.tasks.start(there.abandon(), "end of a lost consumer instance")
         if self._sweeping is None:
             self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")

@@ -79,7 +79,9 @@ class GroupSeries:
         self._scraped_s = loop.time()
         if self._gathering is None or self._gathering.done():
             # An empty context, so that the task does not inherit the identity of the client that scrapes.
-            self._gathering = self._context.tasks.start(self._gather(), "consumer lags", context=TaskContext())
+            self._gathering = self._context.tasks.start(
+                self._gather(), "consumer lags", context=TaskContext(), is_for_client=True
+            )
         offsets = Family("kafka_consumergroup_current_offset")
         lags = Family("kafka_consumergroup_lag")
         found = self._found
@@ -126,14 +128,16 @@ class GroupSeries:
 
     async def _gather(self) -> None:
         now_s = asyncio.get_running_loop().time
-        while now_s() - self._scraped_s < IDLE_S:
-            began_s = now_s()
-            # While a coordinator is still loading, keep the result of the previous round.
-            with suppress(RefusedError):
-                self._found = await self._find()
-            await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)))
-        self._found = []
-        self._omitted_count = 0
+        try:
+            while now_s() - self._scraped_s < IDLE_S:
+                began_s = now_s()
+                # While a coordinator is still loading, keep the result of the previous round.
+                with suppress(RefusedError):
+                    self._found = await self._find()
+                await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)))
+        finally:  # also after a bug, so that old lags do not pass for current ones
+            self._found = []
+            self._omitted_count = 0
 
     async def _find(self) -> list[_Found]:
         pace = Pace(SLICE_S)

@@ -253,6 +253,14 @@ def from_unknown_outcome(error: OutcomeUnknownError) -> ApiError:
     return ApiError(503, RETRIABLE, error.message, outcome=Outcome.UNKNOWN)
 
 
+def bug_error(*, may_have_written: bool) -> ApiError:
+    """Return the error (500) for a request that has met a bug. It does not quote the exception."""
+    outcome = Outcome.UNKNOWN if may_have_written else None
+    return ApiError(
+        500, SERVER_ERROR, "internal error: `kraft status` names the node whose log has it", outcome=outcome
+    )
+
+
 def damaged_range_error(message: str, offset: int, next_offset: int) -> ApiError:
     """Return the error (500) for records that can't be read from `offset` on. A reader continues at `next_offset`."""
     return ApiError(500, DAMAGED, message, details={"offset": offset, "next_offset": next_offset})

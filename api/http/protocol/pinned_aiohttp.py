@@ -4,6 +4,7 @@
 """
 # ruff: noqa: SLF001 - private names are the purpose of this module
 
+import asyncio
 from typing import Any, Final, TypeVar
 
 from aiohttp import ClientSession, hdrs, web
@@ -21,6 +22,12 @@ class PinnedConnection(web.RequestHandler):
     """A connection of aiohttp that exposes the state of its parser and handler, and can send an answer quickly."""
 
     __slots__ = ()
+
+    @property
+    def handler_task(self) -> asyncio.Task[None]:
+        """The task that takes the connection's requests, which exists from `connection_made` on."""
+        assert self._task_handler is not None
+        return self._task_handler
 
     @property
     def is_answering(self) -> bool:

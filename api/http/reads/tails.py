@@ -109,7 +109,9 @@ class Tails:
                     break
                 if found.withheld_bytes:
                     break  # each stream reads that batch in its own turn
-        except ApiError:
+        except Exception as error:  # noqa: BLE001 - a bug costs only this wait
+            if not isinstance(error, ApiError):
+                self._context.tasks.on_client_bug(error)
             # The error is not passed on. After the pause each stream reads for itself, and so gets its own error or
             # waits here again.
             await self._context.node.leader_changes.sleep(FAILED_PAUSE_S)

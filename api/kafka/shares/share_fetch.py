@@ -222,6 +222,10 @@ class _ShareFetch:
         except RefusedError as refused:
             self._errors[queue.partition] = refused
             return False
+        except Exception as bug:  # noqa: BLE001 - the caller may be the queue's own work, which a bug would make fatal
+            self._caller.listener.context.node.tasks.on_client_bug(bug)
+            self._errors[queue.partition] = RefusedError(ErrorCode.UNKNOWN_SERVER_ERROR, "see the node's log")
+            return False
         return True
 
     def _budget(self) -> AcquireBudget | None:
@@ -290,6 +294,15 @@ class _ShareFetch:
         self.stop_waiting()
 
     def _answer(self) -> None:
+        """Give the future its response. A bug fails only this fetch, and the locks of its jobs then run out."""
+        try:
+            self._set_answer()
+        except Exception as bug:
+            if self._future.done():
+                raise
+            self._future.set_exception(bug)
+
+    def _set_answer(self) -> None:
         del self._session.fetches[self]
         if self._held_bytes:  # the connection counts the answer in the next iteration
             answers = self._caller.listener.context.bytes_in_flight.answers

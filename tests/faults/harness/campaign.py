@@ -291,6 +291,7 @@ def main() -> int:
             say(f"{name:18} {summary}")
         return 0
     bring_loopback_up()
+    os.environ["STOP_KRAFT_AT_ANY_BUG"] = "yes"  # also a bug that would cost a user only a request is a finding (L11)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # even if the parent process ignores it
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     seed = random.randrange(2**32) if options.seed is None else options.seed
