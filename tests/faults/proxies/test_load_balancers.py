@@ -5,8 +5,8 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -17,7 +17,7 @@ from tests.faults.harness.cluster import KRAFT
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
-from tests.ports import free_ports
+from tests.ports import free_ports, is_listening
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
@@ -31,11 +31,6 @@ def program(request):
     if (path := shutil.which(request.param, path=f"{os.environ['PATH']}:/usr/sbin")) is None:
         pytest.skip(f"needs {request.param}")
     return Path(path)
-
-
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextlib.contextmanager
@@ -102,3 +97,44 @@ def test_one_address_outlasts_a_node(program, form, blow):
         command = [KRAFT, "-b", url, "--user", "admin", "--password-file", password_file, "topic", "list"]
         trusting = os.environ | {"SSL_CERT_FILE": str(public_ca)}
         assert b"ledger" in subprocess.check_output(command, env=trusting, timeout=TIMEOUT_S)
+
+
+PLAIN_CHECKS = """
+global
+    log stdout format raw local0
+defaults
+    mode tcp
+    log global
+    timeout connect 30s
+    timeout client 30s
+    timeout server 30s
+frontend unused
+    bind 127.0.0.1:{port}
+    default_backend nodes
+backend nodes
+    option log-health-checks
+    default-server check inter 20ms rise 1 fall 1 {options}
+"""
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("program", ["haproxy"], indirect=True)
+@pytest.mark.parametrize("options", ["", "ssl verify none"], ids=["tcp", "ssl"])
+def test_haproxys_checks_without_httpchk_stop_no_node(program, form, options):
+    """HAProxy resets the connection of such a check as soon as it is open, or has finished its handshake."""
+    cluster = form(3, secure=True)
+    ports = [port for node in cluster.nodes.values() for port in (node.port, node.kafka_port)]
+    servers = "".join(f"    server port{port} 127.0.0.1:{port}\n" for port in ports)
+    file = cluster.directory / "checks.conf"
+    file.write_text(PLAIN_CHECKS.format(port=free_ports(1)[0], options=options) + servers)
+    printed = cluster.directory / "haproxy.log"
+    with printed.open("w") as log, subprocess.Popen([program, "-db", "-f", file], stdout=log) as process:
+        try:
+            wait_until(lambda: printed.read_text().count("succeeded") == len(ports), "all ports have passed a check")
+            time.sleep(5)  # sleeps: HAProxy reports no single checks, and makes about 1,500 in this time
+        finally:
+            process.kill()
+    assert "failed" not in printed.read_text()
+    for node in cluster.nodes.values():
+        assert node.is_running()
+        assert "Traceback" not in node.log_file.read_text()
