@@ -12,6 +12,7 @@ from msgspec import structs
 
 from broker.configuration.broker_configs import describe_setting
 from broker.configuration.config_keys import KEYS, is_kafka_only
+from broker.configuration.from_kafka.config_providers import is_of_providers
 from broker.configuration.listener_keys import is_secret, split_listener_key
 from broker.configuration.node_config import NodeConfig
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
@@ -91,7 +92,7 @@ def without_settled(
 
 
 def _check_is_known(name: str) -> None:
-    if name in KEYS or name in _DEFAULTS or is_kafka_only(name):
+    if name in KEYS or name in _DEFAULTS or is_kafka_only(name) or is_of_providers(name):
         return
     topic_config = TOPIC_CONFIGS.get(name)
     if topic_config is not None and topic_config.has_broker_default:
