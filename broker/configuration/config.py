@@ -34,6 +34,7 @@ from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
 from broker.configuration.units import AmbiguousUnitError, without_unit
 from kraft_log.core.access.properties import unescaped
 from metadata.setting_hints import similar_name
+from metadata.topic_configs import TOPIC_CONFIGS
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
 
@@ -197,6 +198,8 @@ def _is_known(setting: Setting, warnings: list[str]) -> bool:
         warnings.append(f"{setting.key} ({setting.source}) is a setting of Kafka that has no effect here")
         return False
     meant = _did_you_mean(setting.key, KEYS)
+    if setting.key in TOPIC_CONFIGS and (of_brokers := TOPIC_CONFIGS[setting.key].broker_key) in KEYS:
+        meant = f"; the default for all topics is {of_brokers}"
     raise ConfigError(f"{setting.key} ({setting.source}): no such setting{meant}")
 
 
