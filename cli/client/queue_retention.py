@@ -48,7 +48,8 @@ def warn_if_only_compacted(client: HttpClient, topic: str) -> None:
         if settings.get(RETENTION_QUEUE) and "delete" not in settings[CLEANUP_POLICY]:
             current().notice(
                 f"Warning: {RETENTION_QUEUE} deletes no finished jobs of topic {printable(topic)} while its "
-                f"{CLEANUP_POLICY} lacks delete. Set {CLEANUP_POLICY}=compact,delete, or remove {RETENTION_QUEUE}."
+                f"{CLEANUP_POLICY} lacks delete. Remove {RETENTION_QUEUE}, or set {CLEANUP_POLICY}=compact,delete, "
+                "after which retention.ms and retention.bytes also delete old records."
             )
 
 
