@@ -8,7 +8,7 @@ import pytest
 from broker.shares import service
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
-from metadata.requests import AlterUserRequest
+from metadata.requests import AlterBrokerConfigsRequest, AlterUserRequest, ConfigChange
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.api.kafka.harness.raw_client import RawClient
@@ -27,6 +27,7 @@ from wire.messages.list_config_resources import ListConfigResourcesRequest
 
 SESSION, INTERVAL = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
 DEAD_LETTERS = "errors.deadletterqueue.topic.name"
+CREATES_TOPICS = "errors.deadletterqueue.auto.create.topics.enable"
 CONFIGS = f"{C}/groups/a%2Fb/configs"
 
 
@@ -123,3 +124,16 @@ async def test_naming_a_topic_for_dead_letters_needs_the_right_to_write_it_on_ev
             await set_acls(node, configures)
             assert await outcomes("dlq.billing") == allowed, "it is stored already"
             assert await outcomes("dlq.other") == refused
+
+            cluster_wide = {"errors.deadletterqueue.topic.name.prefix": "", CREATES_TOPICS: "true"}
+            changes = tuple(ConfigChange(name=name, value=value) for name, value in cluster_wide.items())
+            await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=changes), timeout_s=30)
+            assert await outcomes("own") == refused, "the group's own name is not free with an empty prefix"
+            assert await outcomes("dlq.own") == allowed
+            writes = allow("eve", Operation.WRITE, ResourceType.TOPIC, "*")
+            await set_acls(node, configures, writes)
+            assert await outcomes("missing") == refused, "its first dead letter would create it"
+            await api.cluster.create("present")
+            assert await outcomes("present") == allowed
+            await set_acls(node, configures, writes, allow("eve", Operation.CREATE, ResourceType.TOPIC, "missing"))
+            assert await outcomes("missing") == allowed
