@@ -21,6 +21,7 @@ from tests.cli.backups.sites import records, running_site
 from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_2_8, TOPIC_KEYS_4_3
 from tests.waiting import until
 from wire.messages.describe_configs import DescribeConfigsResourceResult
+from wire.record_batch import Compression
 
 OF_TOPIC, OF_BROKERS, BUILT_IN, OF_GROUP = 1, 4, 5, 8
 FOREVER = str(2**63 - 1)
@@ -158,6 +159,20 @@ async def test_a_mirror_gets_the_protection_of_its_source_only_when_it_is_promot
     assert "deletion.protection" not in target.node.image.topic("t").configs
     await promote("t", "plain")
     assert [target.node.image.topic(one).configs.get("deletion.protection") for one in ("t", "plain")] == ["true", None]
+
+
+@pytest.mark.ci
+async def test_m5_a_mirror_follows_the_decompressed_limit_and_copies_older_records_above_it(source, target, mirror):
+    limit = "max.decompressed.message.bytes"
+    await source.create("t")
+    await source.write(records(bytes(5_000)), compression=Compression.GZIP)
+    await source.http("PUT", f"/topics/t/configs/{limit}", json={"value": "1000"})
+    await mirror()
+    assert target.node.image.topic("t").configs[limit] == "1000"
+    assert await target.read() == await source.read()
+    await source.http("DELETE", f"/topics/t/configs/{limit}")
+    await mirror()
+    assert limit not in target.node.image.topic("t").configs
 
 
 @pytest.mark.ci
