@@ -1,5 +1,6 @@
 """Builds the requests that set a group's offsets or settings, for any group name, even one that a URL can't hold."""
 
+import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -54,6 +55,13 @@ def without_declaration(changes: Sequence[AlteredConfig], failure: Failure) -> l
     if SHARE_DECLARED not in failure.message:
         raise failure
     return [change for change in changes if change["name"] != SHARE_DECLARED]
+
+
+def config_command(group_id: str, settings: dict[str, str]) -> str:
+    """Return the command line with which an operator gives a group these settings."""
+    options = [word for key, value in sorted(settings.items()) for word in ("-c", f"{key}={value}")]
+    words = [*options, "--", group_id] if group_id.startswith("-") else [group_id, *options]
+    return printable(shlex.join(["kraft", "group", "config", *words]))
 
 
 def fits_into_path(group_id: str) -> bool:

@@ -4,13 +4,12 @@ Such a restore changes no group setting, because the group may be working on oth
 pause, its rate limit or its dead-letter topic behaves differently, so the restore must not be silent about them.
 """
 
-import shlex
-
 import click
 
 from archive.checkpoints import GROUP_SETTINGS, Checkpoint, group_settings_of, read_checkpoint
 from archive.store import Store
 from cli.backups.checkpoint_texts import names_text
+from cli.backups.group_requests import config_command
 from cli.terminal.plain_text import printable
 
 
@@ -33,12 +32,6 @@ async def note_left_out_settings(store: Store, restored: Checkpoint, *, is_selec
             )
     elif is_selection:
         settings = group_settings_of(stored)
-        if commands := [_command(name, settings[name]) for name in sorted(restored.groups) if settings.get(name)]:
+        if commands := [config_command(name, settings[name]) for name in sorted(restored.groups) if settings.get(name)]:
             heading = "kraft: --topics changes no settings of groups and queues. To restore those of the backup, run:"
             click.echo("\n  ".join([heading, *commands]), err=True)
-
-
-def _command(group_id: str, settings: dict[str, str]) -> str:
-    options = [word for key, value in sorted(settings.items()) for word in ("-c", f"{key}={value}")]
-    words = [*options, "--", group_id] if group_id.startswith("-") else [group_id, *options]
-    return printable(shlex.join(["kraft", "group", "config", *words]))

@@ -9,19 +9,17 @@ is the value that this run last saw at the source, so that changes at the source
 A share group without its dead-letter topic would drop its failed jobs here, so that is a trouble, and not a warning.
 """
 
-import shlex
 import time
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.steps import runs
-from cli.backups.group_requests import configs_call, fits_into_path, group_text, without_declaration
+from cli.backups.group_requests import config_command, configs_call, fits_into_path, group_text, without_declaration
 from cli.mirroring.followed_settings import FollowedSettings, followed_group_settings
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.plain_text import printable
 from kraft_log.core.requests.session import CALLS
 from metadata.group_configs import CREATE_DEAD_LETTER_TOPICS, DEAD_LETTER_TOPIC, SHARE_START, find_config
 from metadata.topic_configs import TAKES_DEAD_LETTERS, ConfigSource
@@ -121,7 +119,12 @@ class GroupSettingsFollower:
         if wanted.values == self._followed.get(group_id, {}):
             self.dropping.pop(group_id, None)
             return
-        values_here = await self._read_here(group_id)
+        try:
+            values_here = await self._read_here(group_id)
+        except Failure as failure:
+            if is_share and wanted.values.get(DEAD_LETTER_TOPIC) and failure.exit_code is not ExitCode.UNAVAILABLE:
+                self.dropping[group_id] = Failure(f"failed jobs may be dropped here, because {failure.message}")
+            raise
         changes = self._changes(group_id, wanted, values_here)
         followed = dict(wanted.values)
         # A group's first dead-letter topic has a request of its own, so that its refusal holds up no other setting.
@@ -152,7 +155,7 @@ class GroupSettingsFollower:
         except Failure as failure:
             if failure.exit_code is ExitCode.UNAVAILABLE:
                 raise
-            command = printable(shlex.join(["kraft", "group", "config", "-c", f"{DEAD_LETTER_TOPIC}=", "--", group_id]))
+            command = config_command(group_id, {DEAD_LETTER_TOPIC: ""})
             text = (
                 f"failed jobs would be dropped here, because the dead-letter topic is refused: {failure.message}. To "
                 f"accept that loss, run `{command}`"
