@@ -66,7 +66,7 @@ def led_replica(caller: Caller, topic: Topic, partition: int, *, current_leader_
     epoch = replica.leader_epoch
     if not replica.is_leader:
         raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker does not lead {name}")
-    if NO_EPOCH != current_leader_epoch < epoch:
+    if current_leader_epoch != NO_EPOCH and current_leader_epoch < epoch:
         raise RefusedError(
             ErrorCode.FENCED_LEADER_EPOCH,
             f"leader epoch {current_leader_epoch} of {name} has ended, epoch {epoch} is current",
