@@ -1,4 +1,6 @@
-"""Damage costs nothing while any replica has the same batch, and otherwise only that batch (S18).
+"""Finds damaged batches in this broker's logs, and repairs them from other replicas.
+
+Damage loses nothing while any replica has the same batch, and otherwise only that batch (S18).
 
 A reader, the cleaner or `scrubber.py` finds a gap. The table in `core.py` names the replica's next step, and
 `repairs.py` takes it:

@@ -1,4 +1,4 @@
-"""Records for later: the coordinators that keep schedules, and write each record to its topic when it is due.
+"""The coordinators of scheduled records, which store schedules and write each record to its topic when it is due.
 
 A node that has never seen a schedule imports only `host.py` and `log_events.py`.
 """
