@@ -288,4 +288,6 @@ class TestLoopLane:
     def test_a_closed_loop_drops_calls(self):
         loop = asyncio.new_event_loop()
         loop.close()
-        LoopCallQueue(loop).call(print, "never")
+        seen = []
+        LoopCallQueue(loop).call(seen.append, "never")
+        assert seen == []
