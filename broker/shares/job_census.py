@@ -19,8 +19,8 @@ from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 256 * 1024
-GAPS_MAX: Final = 10_000
-"""The most gaps that a census keeps, which bounds its memory. It reads on when the workers have passed some gaps."""
+NON_JOB_RANGES_MAX: Final = 10_000
+"""The most ranges that a census keeps, which bounds its memory. It reads on when the workers have passed some."""
 
 
 class _NonJobRange(NamedTuple):
@@ -42,7 +42,7 @@ class JobCensus:
         self._committed_only = committed_only
         # The census covers the offsets from `_first` to below `_end`. It downloads nothing from the store.
         self._first = self._end = replica.log.log_start_offset
-        self._gaps: list[_NonJobRange] = []
+        self._non_jobs: list[_NonJobRange] = []
 
     def look_ahead(self, next_offset: int) -> bool:
         """Forget the offsets before `next_offset`, and extend the census by one read of the log.
@@ -53,13 +53,13 @@ class JobCensus:
         self.loading = None
         if self._extend_without_reading():
             return False
-        del self._gaps[: bisect_right(self._gaps, next_offset, key=lambda gap: gap.end)]
+        del self._non_jobs[: bisect_right(self._non_jobs, next_offset, key=lambda non_jobs: non_jobs.end)]
         self._first = max(self._first, next_offset)
         if self._end < max(next_offset, log.log_start_offset):
             self._first = self._end = max(next_offset, log.log_start_offset)
-            self._gaps.clear()
+            self._non_jobs.clear()
         end_offset = log.last_stable_offset if self._committed_only else log.high_watermark
-        if self._end >= end_offset or len(self._gaps) >= GAPS_MAX:
+        if self._end >= end_offset or len(self._non_jobs) >= NON_JOB_RANGES_MAX:
             return False
         try:
             if (read := self._read(end_offset)) is None:
@@ -72,13 +72,13 @@ class JobCensus:
         fetched = Fetched(read, end_offset, log.log_start_offset, end_offset, aborted=aborted)
         visible = {batch.position for batch in visible_batches(fetched)}
         for batch in iterate_batches(read.data):
-            self._add_gap(batch.base_offset, may_be_jobs=holes_may_be_jobs)
+            self._add_non_jobs(batch.base_offset, may_be_jobs=holes_may_be_jobs)
             if batch.position not in visible:
-                self._add_gap(batch.next_offset, may_be_jobs=False)
+                self._add_non_jobs(batch.next_offset, may_be_jobs=False)
             elif batch.record_count <= batch.last_offset_delta:  # the header does not say which records are left
-                self._add_gap(batch.next_offset, may_be_jobs=True)
+                self._add_non_jobs(batch.next_offset, may_be_jobs=True)
             self._end = batch.next_offset
-        self._add_gap(read.next_offset, may_be_jobs=holes_may_be_jobs)
+        self._add_non_jobs(read.next_offset, may_be_jobs=holes_may_be_jobs)
         return former_end < self._end < end_offset
 
     def _read(self, end_offset: int) -> LogSlice | None:
@@ -96,17 +96,17 @@ class JobCensus:
         Return whether that is so.
         """
         log = self._replica.log
-        if log.producers.has_transactions or log.may_have_holes or log.config.mirror_source or self._gaps:
+        if log.producers.has_transactions or log.may_have_holes or log.config.mirror_source or self._non_jobs:
             return False
         self._end = max(self._end, log.high_watermark)
         return True
 
-    def _add_gap(self, end: int, *, may_be_jobs: bool) -> None:
-        """Extend the census to `end` with a gap."""
+    def _add_non_jobs(self, end: int, *, may_be_jobs: bool) -> None:
+        """Extend the census to `end` with a range of offsets that are not known to be jobs."""
         if end > self._end:
-            gaps = self._gaps
-            joins_last = gaps and gaps[-1].end == self._end and gaps[-1].may_be_jobs == may_be_jobs
-            gaps.append(_NonJobRange(gaps.pop().first if joins_last else self._end, end, may_be_jobs))
+            ranges = self._non_jobs
+            joins_last = ranges and ranges[-1].end == self._end and ranges[-1].may_be_jobs == may_be_jobs
+            ranges.append(_NonJobRange(ranges.pop().first if joins_last else self._end, end, may_be_jobs))
             self._end = end
 
     def count(self, first: int, end: int) -> JobCount:
@@ -119,11 +119,11 @@ class JobCensus:
         self._extend_without_reading()
         at_least = min(end, self._end) - max(first, self._first)
         at_most = end - first
-        for index in range(bisect_right(self._gaps, first, key=lambda gap: gap.end), len(self._gaps)):
-            gap = self._gaps[index]
-            if gap.first >= end:
+        for index in range(bisect_right(self._non_jobs, first, key=lambda non_jobs: non_jobs.end), len(self._non_jobs)):
+            non_jobs = self._non_jobs[index]
+            if non_jobs.first >= end:
                 break
-            overlap = min(gap.end, end) - max(gap.first, first)
+            overlap = min(non_jobs.end, end) - max(non_jobs.first, first)
             at_least -= overlap
-            at_most -= 0 if gap.may_be_jobs else overlap
+            at_most -= 0 if non_jobs.may_be_jobs else overlap
         return JobCount(max(0, at_least), at_most)
