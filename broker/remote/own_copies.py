@@ -21,7 +21,7 @@ from archive.store import DamagedFileError, MissingFileError, Store
 from broker import steps
 from broker.remote.adoption import batch_before
 from broker.remote.context import Key, RemoteContext
-from broker.remote.uploads import with_crc
+from broker.remote.uploads import manifest_change
 from broker.replication.tiered_records import CopyEnd, is_same_batch
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.remote.remote_changes import NewManifest, StorePartitions
@@ -112,19 +112,7 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
         name = await files.put_manifest(draft, writer)
     else:
         return None  # its readers wait, and health names the missing file (R4)
-    change = NewManifest(
-        topic_id=files.topic_id,
-        partition=files.partition,
-        leader_epoch=state.leader_epoch,
-        expected_number=own.number,
-        number=draft.number,
-        manifest=name,
-        start_offset=draft.start_offset,
-        end_offset=draft.end_offset,
-        last_leader_epoch=draft.last_leader_epoch,
-        size_bytes=draft.size_bytes,
-    )
-    return with_crc(change, draft.last_crc, image)
+    return manifest_change(draft, name, image, leader_epoch=state.leader_epoch, expected_number=own.number)
 
 
 async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition, last_crc: int) -> Manifest | None:
