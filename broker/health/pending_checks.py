@@ -8,12 +8,10 @@ from collections.abc import Collection, Iterator
 from enum import StrEnum
 from typing import Final
 
+from broker.health.conditions import PENDING_PREFIX
 from metadata import features
 from metadata.broker_reports import ClusterTroubles
 from metadata.image import Image
-
-NOT_KNOWN_YET: Final = "not known yet: "
-"""The start of each reason that names a pending check. The command line and the console recognize it by these words."""
 
 
 class Check(StrEnum):
@@ -45,19 +43,19 @@ def pending_reasons(
     }
     nodes: dict[str, set[int]] = {check: {node_id} for check in own}
     if troubles is None:
-        yield f"{NOT_KNOWN_YET}what the controller reports to node {node_id}"
+        yield f"{PENDING_PREFIX}what the controller reports to node {node_id}"
     elif image.cluster_metadata_version >= features.DETAILED_REPORTS:
         # A broker that has registered after the summary was made is missing in it too.
         newest_epoch = troubles.newest_broker_epoch or 0
         later = {broker_id for broker_id, broker in others.items() if broker.epoch > newest_epoch}
         if silent := later | (others.keys() & (troubles.unreported or ())):
-            yield f"{NOT_KNOWN_YET}the state of {_nodes(silent)}, of which the controller has sent no report"
+            yield f"{PENDING_PREFIX}the state of {_nodes(silent)}, of which the controller has sent no report"
         for broker_id, check in troubles.pending_checks or ():
             # This node's own entries count too, because some of its findings come back to it only with the summary.
             if broker_id in others or broker_id == node_id:
                 nodes.setdefault(check, set()).add(broker_id)
     for check, node_ids in nodes.items():
-        yield f"{NOT_KNOWN_YET}{_TEXTS.get(check, check)}, on {_nodes(node_ids)}"
+        yield f"{PENDING_PREFIX}{_TEXTS.get(check, check)}, on {_nodes(node_ids)}"
 
 
 def _nodes(node_ids: Collection[int]) -> str:

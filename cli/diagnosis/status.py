@@ -94,7 +94,7 @@ def _report(collect: Callable[[], Status]) -> None:
     invocation = current()
     document = collect()
     deadline_s = time.monotonic() + (invocation.timeout_s or TIMEOUT_S)
-    while verdict_of(document["reasons"]) == NOT_KNOWN and time.monotonic() < deadline_s:
+    while verdict_of(document["reasons"], document["conditions"]) == NOT_KNOWN and time.monotonic() < deadline_s:
         time.sleep(PAUSE_S)
         document = collect()
     print_document(invocation, document, lines(document, wide=invocation.format == "wide"))

@@ -155,7 +155,7 @@ def _verdict(document: Status) -> tuple[str, str]:
         facts.append("no controller")
     counted = [(document[trouble.counted_in], trouble.words) for trouble in TROUBLES]
     facts += [f"{count(number, 'partition')} {words}" for number, words in counted if number]
-    return verdict_of(document["reasons"]), ", ".join(facts)
+    return verdict_of(document["reasons"], document["conditions"]), ", ".join(facts)
 
 
 def _wrap(text: str, *, indent: str) -> list[str]:

@@ -1,9 +1,13 @@
 """The words with which `kraft status` and `kraft top` sum up a cluster's health and size."""
 
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING, Final
 
+from broker.health.conditions import PENDING_PREFIX, Condition
 from cli.terminal.rendering import count
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import ConditionData
 
 WELL: Final = "All well"
 NOT_KNOWN: Final = "NOT KNOWN YET"
@@ -13,11 +17,21 @@ OFFLINE: Final = "offline"
 """The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
 
 
-def verdict_of(reasons: Collection[str]) -> str:
-    """Return the verdict for these reasons. It is `NOT_KNOWN` if they only name checks that have not run yet (H4)."""
+def verdict_of(reasons: Collection[str], conditions: Iterable["ConditionData"] = ()) -> str:
+    """Return the verdict for these reasons. It is `NOT_KNOWN` if they only name checks that have not run yet (H4).
+
+    A reason that is not in `conditions` is judged by its text, because older nodes do not name their conditions.
+    """
     if not reasons:
         return WELL
-    return NOT_KNOWN if all(reason.startswith("not known yet: ") for reason in reasons) else NOT_WELL
+    names = {condition["message"]: condition["name"] for condition in conditions}
+
+    def is_pending(reason: str) -> bool:
+        if reason in names:
+            return names[reason] == Condition.NOT_KNOWN_YET.label
+        return reason.startswith(PENDING_PREFIX)
+
+    return NOT_KNOWN if all(map(is_pending, reasons)) else NOT_WELL
 
 
 def size_text(*, topics_count: int, partitions_count: int, internal_topics: int, internal_partitions: int) -> str:
