@@ -216,11 +216,6 @@ class ClientConnection:
         self._correlation_id = 0
         self._awaited: deque[tuple[int, Api, int]] = deque()  # the server answers in this order
 
-    @property
-    def awaited_count(self) -> int:
-        """The number of sent requests that still wait for their answer."""
-        return len(self._awaited)
-
     def send(self, api_key: int, version: int, request: Message) -> tuple[int, list[Buffer]]:
         """Encode a request, and return its correlation id and the buffers that the caller must send.
 

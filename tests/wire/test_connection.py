@@ -65,7 +65,6 @@ def test_a_conversation_survives_any_splitting_of_its_bytes(seed):
     answered = b"".join(joined(server.respond(f, answers[f.header.correlation_id][0])) for f in frames)
     received = [pair for piece in in_pieces(answered, chance) for pair in client.receive(piece)]
     assert received == [(number, clipped(*answer)) for number, answer in answers.items()]
-    assert client.awaited_count == 0
 
 
 @pytest.mark.sampled(24)

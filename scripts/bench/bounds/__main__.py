@@ -74,12 +74,12 @@ class Target:
         if not outcome.startswith("2"):
             sys.exit(f"bench: {method} {path}: {outcome}")
 
-    def kafka(self, client: ClientConnection, frames: bytes) -> list[Any]:
+    def kafka(self, client: ClientConnection, frames: bytes, *, request_count: int = 1) -> list[Any]:
         """Send the requests that `client` has framed; returns the answers, fewer if the connection closes."""
         answers: list[Any] = []
         with socket.create_connection(("127.0.0.1", self._kafka_port), TIMEOUT_S) as sock, suppress(ConnectionError):
             sock.sendall(frames)
-            while client.awaited_count and (data := sock.recv(MIB)):
+            while len(answers) < request_count and (data := sock.recv(MIB)):
                 answers += [answer for _, answer in client.receive(data)]
         return answers
 
@@ -151,10 +151,11 @@ def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
     committed_topics = build(commit, 8, ("topics", "partitions"), 1).topics
     for start in range(0, groups, 500):
         client = ClientConnection("bench")
-        names = (f"n{number}" for number in range(start, min(start + 500, groups)))
+        names = [f"n{number}" for number in range(start, min(start + 500, groups))]
         target.kafka(
             client,
             b"".join(frame(client, ApiKey.OFFSET_COMMIT, 8, commit(name, topics=committed_topics)) for name in names),
+            request_count=len(names),
         )
     acl = {"pattern_type": "LITERAL", "principal": "User:*", "host": "*", "operation": "ALL", "permission": "ALLOW"}
     resources = {"TOPIC": "*", "GROUP": "*", "TRANSACTIONAL_ID": "*", "CLUSTER": "kafka-cluster"}
