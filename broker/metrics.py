@@ -148,15 +148,8 @@ class BrokerCounts:
 
         Each lasts from the controller's proposal until a majority has synced the command and this node has applied it.
         """
-        self.request_bytes: Callable[[], int] = lambda: 0
-        """Returns how many bytes of memory Kafka requests and answers use.
-
-        The owner of the listeners sets this function, and also fills `connections`.
-        """
-        self.waiting_fetches: Callable[[], int] = lambda: 0
-        self.kept_fetch_partitions: Callable[[], int] = lambda: 0
         self.connections: Final[dict[str, Callable[[], int]]] = {}
-        """For each Kafka listener by name, a function that returns its number of connections."""
+        """For each Kafka listener by name, a function that returns its number of connections. The listeners fill it."""
         self.certificate_lifetimes: Mapping[str, Sequence[Lifetime]] = {}
         """The lifetimes of each link's certificate and of its authorities. The owner of the listeners sets it."""
         self._topics: Final[dict[str, TopicCounts]] = {}

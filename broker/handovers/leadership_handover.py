@@ -15,7 +15,7 @@ A broker that stops while Kafka clients are connected takes these steps (decisio
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from broker.controller.heartbeats import Heartbeats
 from broker.errors import OutcomeUnknownError
@@ -43,25 +43,10 @@ POLL_S: Final = 0.02
 ELECTION_TIMEOUT_S: Final = 10.0
 
 
-class Clients(Protocol):
-    """The Kafka clients of this broker, as a handover controls them.
-
-    HTTP clients are left out, because nodes forward their requests to the next leader.
-    """
-
-    def pause(self) -> None:
-        """Handle no request and send no answer until `resume`."""
-
-    def resume(self) -> None: ...
-
-    def are_connected(self) -> bool: ...
-
-
 class LeadershipHandover:
     """Gives this broker's leaderships to other replicas, after it has answered the writes under way."""
 
     def __init__(self, node: NodeContext, reconciler: Reconciler) -> None:
-        self.clients: Clients | None = None
         self._reconciler = reconciler
         self._node = node
         self._log = logger()
@@ -76,7 +61,7 @@ class LeadershipHandover:
         def is_over() -> bool:
             return heartbeats.may_shut_down.is_set() or self._controller_id is None
 
-        clients = self.clients
+        clients = self._node.listeners.client_pause
         if clients is not None and clients.are_connected() and self._hold_for_stop():
             clients.pause()
             try:

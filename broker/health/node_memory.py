@@ -33,7 +33,6 @@ class NodeMemory:
     def __init__(self, node: NodeContext, state_uses: Callable[[], list[StateUse]]) -> None:
         self.state_uses: Final = state_uses
         self.downloads: Final = SlowDownloads(int(DOWNLOADS_SHARE * own_bytes(node.config)))
-        self.count_connections: Callable[[], int] = lambda: 0
         self._node = node
         self._high_since_s = math.inf
 
@@ -54,7 +53,7 @@ class NodeMemory:
         self._high_since_s = min(self._high_since_s, now_s) if used_bytes > HIGH_RATIO * limit_bytes else math.inf
         if now_s - self._high_since_s >= HIGH_S:
             advice = "give it more memory, or fewer partitions and clients"
-            if 3 * (count := self.count_connections()) * CONNECTION_BYTES >= used_bytes:
+            if 3 * (count := self._node.listeners.connection_count()) * CONNECTION_BYTES >= used_bytes:
                 advice = (
                     f"its {count:,} connections may keep {CONNECTION_BYTES >> 10} KiB each, so give it more memory, "
                     "or spread the clients over more nodes"

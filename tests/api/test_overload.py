@@ -211,7 +211,7 @@ async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_e
 async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path):
     async with group_cluster(tmp_path) as api:
         busy, other = node_of(api, 1), node_of(api, 2)
-        busy.reporter.requests_wait_ms = lambda: 60_000.0
+        busy.listeners.requests_wait_ms = lambda: 60_000.0
         assert busy.reporter.report().requests_wait_ms == 60_000
         report_overload(busy)
         assert busy.reporter.report().requests_wait_ms == 0

@@ -207,7 +207,7 @@ def _replica_counts(node: Node, walk: _Walk, replicas_count: int) -> list[Family
     waiting = Family("kafka_server_delayedoperationpurgatory_purgatorysize")
     waiting.add(walk.waiting_writes, labels_of(delayedOperation="Produce"))
     return [
-        waiting.add(node.counts.waiting_fetches(), labels_of(delayedOperation="Fetch")),
+        waiting.add(node.listeners.waiting_fetch_count(), labels_of(delayedOperation="Fetch")),
         *(Family(name).add(value) for name, value in values.items()),
         Family("kraft_replica_dropouts_total").add(node.counts.replica_dropouts),
     ]

@@ -28,7 +28,7 @@ async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_l
         led_alone = next(partition for partition in range(3) if three.state(alone, partition).leader == waits)
         replica = await three.replica(waits, shared)
         replica.append_now(one(b"b"), acks=1)
-        three.nodes[waits].reporter.requests_wait_ms = lambda: CLIENTS_WAIT_MS
+        three.nodes[waits].listeners.requests_wait_ms = lambda: CLIENTS_WAIT_MS
         await until(lambda: waits not in {three.state(shared, partition).leader for partition in range(3)})
         assert await three.send(shared, b"c") == 2
         assert await values(await three.leading(shared)) == [b"a", b"b", b"c"], "the record with acks=1 is kept"
@@ -37,7 +37,7 @@ async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_l
         assert await three.send(alone, b"a", led_alone) == 0
         for node in three.nodes.values():
             await until(lambda node=node: any(f"requests wait at node {waits}" in one for one in node.health().reasons))
-        three.nodes[waits].reporter.requests_wait_ms = lambda: 0
+        three.nodes[waits].listeners.requests_wait_ms = lambda: 0
         for node in three.nodes.values():
             await until(lambda node=node: node.health().healthy)
 

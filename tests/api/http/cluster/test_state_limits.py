@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.health import node_memory
 from broker.health.conditions import Condition
+from broker.node_context import NoListeners
 from broker.state_limits import limit_bytes
 from metadata.deciding import controller
 from metadata.image import Partition, Topic
@@ -82,6 +83,7 @@ def test_estimate_of_offsets_does_not_depend_on_their_history(changes):
 
 def test_high_memory_is_reported_after_a_minute_without_a_break(monkeypatch):
     node = SimpleNamespace(broker_id=1, config=SimpleNamespace(memory_bytes=300 << 20, memory_share_bytes=100 << 20))
+    node.listeners = NoListeners()
     memory = node_memory.NodeMemory(node, list)
 
     def is_reported(now_s, used_mib):
@@ -98,8 +100,9 @@ def test_high_memory_names_the_connections_only_if_they_can_be_its_cause(count, 
     monkeypatch.setattr(node_memory, "HIGH_S", 0)
     monkeypatch.setattr(node_memory, "anonymous_bytes", lambda: 480 << 20)
     config = SimpleNamespace(memory_bytes=512 << 20, memory_share_bytes=512 << 20)
-    memory = node_memory.NodeMemory(SimpleNamespace(broker_id=1, config=config, loop=SimpleNamespace(time=float)), list)
-    memory.count_connections = lambda: count
+    listeners = SimpleNamespace(connection_count=lambda: count)
+    node = SimpleNamespace(broker_id=1, config=config, loop=SimpleNamespace(time=float), listeners=listeners)
+    memory = node_memory.NodeMemory(node, list)
     assert [f"{count:,} connections" in finding.text for finding in memory.findings()] == [is_named]
 
 

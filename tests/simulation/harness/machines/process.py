@@ -171,7 +171,7 @@ class SimulatedProcess:
         """End the process without running its `finally` blocks."""
         self._cluster.loop.keep_unfinished(self.os_process)
         self.os_process.kill()
-        if self.node is not None and (pause := self.node.handover.clients) is not None:
+        if self.node is not None and (pause := self.node.listeners.client_pause) is not None:
             # The collector closes a killed handover after the run, and its `finally` would serve the paused clients.
             pause._waiting.clear()
         self._cluster.metadata.nodes.pop(self.machine.address, None)
