@@ -48,6 +48,17 @@ def test_the_cheat_sheets_examples_do_what_their_headings_say(tool, follow, tmp_
     assert result.returncode == 0, result.stderr
 
 
+@pytest.mark.regression
+def test_the_examples_for_slow_links_work_as_the_reference_says(follow, tmp_path):
+    reference = (PROJECT / "docs/reference/python-client.md").read_text(encoding="utf-8")
+    section = reference.partition("\n## Slow links and distant clients\n")[2].partition("\n## ")[0]
+    page = tmp_path / "page.md"
+    page.write_text(section)
+    assert {block.language for block in blocks_of(page)} >= set(RUNNABLE_LANGUAGES)
+    result = follow(page)
+    assert result.returncode == 0, result.stderr
+
+
 def test_each_task_of_the_cheat_sheet_has_a_check_and_all_tools():
     tasks = cheat_sheet.tasks()
     assert list(tasks) == list(cheat_sheet.CHECKS)
