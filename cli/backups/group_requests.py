@@ -52,6 +52,7 @@ def any_prefix_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[obj
 
 def without_declaration(changes: Sequence[AlteredConfig], failure: Failure) -> list[AlteredConfig]:
     """Return the changes for a cluster that is too old to remember a declaration. Raise any other `failure` again."""
+    # An older node refuses an unknown setting with the same error code as a wrong value, so only the text tells.
     if SHARE_DECLARED not in failure.message:
         raise failure
     return [change for change in changes if change["name"] != SHARE_DECLARED]
