@@ -218,6 +218,15 @@ async def test_every_failure_of_an_append_gets_503(api, cluster, failure, outcom
     assert (response.body["outcome"], response.body["message"]) == (outcome, failure.message)
 
 
+async def test_a_bug_gets_503_so_that_the_shipper_keeps_its_lines(api, cluster, monkeypatch):
+    await api.topic()
+    monkeypatch.setattr(lines, "json_values", lambda _: 1 / 0)
+    response = await api("POST", LINES, data=b"[1]", headers=AS_JSON)
+    assert is_retry(response)
+    assert response.body["outcome"] == "unknown"
+    assert cluster.nodes[0].counts.refused_lines.refused_totals() == {("t", 503): 1}
+
+
 async def test_a_node_without_memory_for_requests_gives_503(api, cluster):
     await api.topic()
     in_flight = cluster.context(1).in_flight
