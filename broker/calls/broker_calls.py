@@ -86,7 +86,10 @@ class IncomingCalls(CallHandlers):
             answer = await self.handle_request(request)
         except (RefusedError, OutcomeUnknownError) as error:
             return Reply(request.number, raw(None), failure_of(error))
-        return Reply(request.number, raw(answer))
+        try:
+            return Reply(request.number, raw(answer))
+        except Exception as bug:  # noqa: BLE001 - the answer may hold a client's data, and encoding changes no state
+            return Reply(request.number, raw(None), failure_of(self._report_bug(bug, request.name)))
 
     def _admit(self, request: Request) -> None:
         if self._is_overtaken(request):

@@ -36,10 +36,14 @@ class CallHandlers:
         except (RefusedError, OutcomeUnknownError):
             raise
         except Exception as bug:  # noqa: BLE001 - the caller must get a response
-            bug.add_note(f"in the call {type(call).__name__}")
-            self._on_client_bug(bug)
+            raise self._report_bug(bug, type(call).__name__) from None
+
+    def _report_bug(self, bug: Exception, call_name: str) -> OutcomeUnknownError:
+        """Report a bug as one in a client's request (L11), and return the error for the caller."""
+        bug.add_note(f"in the call {call_name}")
+        self._on_client_bug(bug)
         reason = "internal error: `kraft status` names the node whose log has it"
-        raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, reason)
+        return OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, reason)
 
     async def handle(self, call: BrokerCall[Any]) -> Any:
         """Run the handler for a call that this broker makes to itself, and return its answer.

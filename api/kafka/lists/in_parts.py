@@ -6,11 +6,12 @@ its own outcome.
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from msgspec import structs
 
-from api.kafka.context import Caller
+from api.kafka.context import Caller, NoAnswerError
 from api.kafka.lists.list_rule import DECODED_AT_ONCE, Answer, Handler, ListRule
 from broker.now_or_later import result_of
 from broker.steps import Pace
@@ -57,6 +58,8 @@ class InParts(ListRule):
             for part in division.parts(request, asked, ()):
                 if part is not None:
                     answer = handle(caller, header, part[0])
+                    if self._waits_together and isinstance(answer, asyncio.Future):
+                        answer.add_done_callback(partial(_report_bug, caller))
                     answers.append(answer if self._waits_together else await result_of(answer))
                 await pace.pause_if_due()
             joined = _JoinedEntry(answered)
@@ -70,6 +73,13 @@ class InParts(ListRule):
                     answer.exception()  # only the first failure is raised, and asyncio would log the others
         whole: Message | None = joined.entry
         return whole
+
+
+def _report_bug(caller: Caller, answer: asyncio.Future[Any]) -> None:
+    """Report a part's bug at once, because it may have to stop the node while earlier parts still wait (L11)."""
+    error = None if answer.cancelled() else answer.exception()
+    if error is not None and not isinstance(error, NoAnswerError):
+        caller.fail(error)
 
 
 class _Division:

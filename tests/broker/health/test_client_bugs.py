@@ -67,6 +67,8 @@ class Node:
         (KeyError, [CONNECTION, "logstore.append_rules.check_append"], False),
         (KeyError, [CONNECTION, "logstore.partition_log.read"], False),
         (KeyError, [CONNECTION, APPEND, "wire.record_batch.stamp"], True),
+        (KeyError, [CONNECTION, "broker.replication.replica_writes._announce", "broker.purgatory.advance"], True),
+        (KeyError, [CONNECTION, "broker.replication.replica_role._show_high_watermark", "broker.groups.shard.f"], True),
         (MemoryError, [CONNECTION, "logstore.partition_log.truncate_to"], True),
         (SharedBuffersError, ["api.kafka.login.login.authenticate", "runtime.tls.transport.write"], True),
     ],
