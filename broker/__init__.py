@@ -12,6 +12,7 @@ The node and the cluster:
 - `calls/`: calls between brokers, and the links that carry forwarded records.
 - `access/`: authentication by password, token or certificate, and authorization.
 - `health/`: the health of the cluster. `conditions.py` names all that it can report.
+- `refusals/`: the traces of refused webhooks and log lines, whose senders may lose their data.
 
 Partitions:
 - `replication/`: leaders, followers and their fetchers.
