@@ -118,6 +118,7 @@ class BrokerCalls:
         self._links: dict[int, _Link] = {}
         self._unreachable: set[int] = set()
         self.incoming = IncomingCalls(self._buffers, node.tasks)
+        # A bug stops the node, because the relayed call runs in this one, and may be any call.
         self.incoming.serve(Relay, self._relay)
         self.records = RecordLinks(node, self._buffers, partial(self._log_in, mechanism=RECORDS_MECHANISM))
 

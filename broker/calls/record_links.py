@@ -60,7 +60,7 @@ class RecordLinks:
     def __init__(self, node: NodeContext, buffers: ReceiveBuffers, connect: Connect) -> None:
         self.incoming = IncomingRecordCalls(buffers, node.tasks, node.work_queue)
         self._connecting = node.tasks.child()
-        self.incoming.serve(Relay, self._relay)
+        self.incoming.serve(Relay, self._relay, is_for_client=True)  # it only passes a call on
         self._node = node
         self._loop = asyncio.get_running_loop()
         self._broker_id = node.broker_id
