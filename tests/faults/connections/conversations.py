@@ -123,6 +123,12 @@ def chunked_write(link: Link, target: Target) -> None:
     expect(link)
 
 
+def log_lines(link: Link, target: Target) -> None:
+    start = head(target, "POST", f"{CLUSTER}/topics/written/lines", "Transfer-Encoding: chunked")
+    link.send(start, chunk(b"first\nsec"), chunk(b"ond\n") + chunk(b""))
+    expect(link)
+
+
 def refused_upload(link: Link, target: Target) -> None:
     """The node discards the rest of a body after its response, and that rest may be broken."""
     link.send(head(target, "POST", f"{CLUSTER}/no-such-route", *CHUNKED))
@@ -198,6 +204,7 @@ HTTP: tuple[Conversation, ...] = (
     large_forwarded_write,
     gzip_write_with_expect,
     chunked_write,
+    log_lines,
     refused_upload,
     pipeline,
     upgrade_to_http2,
