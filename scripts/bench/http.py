@@ -110,6 +110,13 @@ def produce_whole_cases(topic: str) -> list[Case]:
     ]
 
 
+def lines_case(topic: str) -> Case:
+    """The same values as lines of text, as a log shipper sends them."""
+    body = "".join(f"{value(number)}\n" for number in range(RECORDS_PER_BATCH)).encode()
+    request = encode_request("POST", f"/v3/clusters/-/topics/{topic}/lines", body, "text/plain")
+    return Case("v3 lines", constant(request), 200)
+
+
 def constant(request: bytes) -> Callable[[int], bytes]:
     return lambda _: request
 
@@ -190,6 +197,8 @@ def verify(response: Response, case: Case) -> None:
             found = len(response.json()["records"])
     elif "records:batch" in case.name:
         found = len(response.json()["successes"])
+    elif case.name == "v3 lines":
+        found = response.json()["stored"]
     elif case.name.startswith("v2"):
         found = len(response.json()["offsets"])
     else:

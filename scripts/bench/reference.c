@@ -1,35 +1,24 @@
-/* What append.py and peers compare with: the same work for a record batch, in C.
+/* What append.py compares with: the same work for a record batch, in C.
  *
  *   reference append memory|socket BATCH_BYTES COUNT PATH   for each batch: receive it (a copy from memory, or from file
  *                        descriptor 0), check its CRC32C, stamp offset and leader epoch, pwrite it. Prints nanoseconds.
  *   reference feed BATCH_BYTES COUNT    writes the batch to file descriptor 1 again and again: the sender for both sides.
- *   reference serve PORT PATH   a server on 127.0.0.1 for one connection at a time. A request is a length of four bytes
- *                        and a batch, which it appends as above and answers with four zeros. The length 0 asks for the
- *                        next MiB of the file, and for its first MiB after the last. The length 1, with any byte, empties
- *                        the file. After the length 2, with any two bytes, the connection's batches are answered only
- *                        after an fdatasync, which covers all batches that have arrived by then.
  *
  * append and feed read the batch itself from the file named by BATCH in the environment.
  */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
-#include <signal.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
 #define CRC_AT 17
 #define COVERED_FROM 21
-#define MIB (1 << 20)
-#define KEPT_BYTES (256 * MIB) /* then the server shortens its file, as retention does for the others */
 #define STREAM 1360 /* bytes of each of three CRCs that run at once: 3 x 1360 x 4 is about 16 KiB */
 
 #if defined(__SSE4_2__)
@@ -195,62 +184,12 @@ static void feed(const uint8_t *batch, size_t size, long count)
             return; /* the receiver has had enough */
 }
 
-static void serve(int port, const char *path)
-{
-    static uint8_t buffer[MIB], answers[4096];
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
-    int on = 1, listener = socket(AF_INET, SOCK_STREAM, 0), file = open(path, O_RDWR | O_CREAT | O_TRUNC, 0644);
-    if (file < 0 || bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 8))
-        fail("serve");
-    signal(SIGPIPE, SIG_IGN);
-    uint64_t offset = 0, position = 0, read_position = 0;
-    for (int client; (client = accept(listener, NULL, NULL)) >= 0; close(client)) {
-        setsockopt(client, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-        int syncs = 0, unread_bytes;
-        size_t owed_bytes = 0;
-        for (size_t size; receive(client, buffer, 4) && (size = read_32(buffer)) <= MIB && receive(client, buffer, size);) {
-            if (!size) {
-                if (read_position + MIB > position)
-                    read_position = 0;
-                if (pread(file, buffer, MIB, (off_t)read_position) != MIB)
-                    fail("pread");
-                read_position += MIB;
-                send_fully(client, buffer, MIB);
-                continue;
-            }
-            if (size == 1) {
-                if (ftruncate(file, position = 0))
-                    fail("ftruncate");
-                continue;
-            }
-            if (size == 2) {
-                syncs = 1;
-                continue;
-            }
-            if (position >= KEPT_BYTES && ftruncate(file, position = MIB))
-                fail("ftruncate");
-            offset = store(file, buffer, size, offset, position);
-            position += size;
-            owed_bytes += 4;
-            if (syncs && owed_bytes < sizeof answers && !ioctl(client, FIONREAD, &unread_bytes) && unread_bytes)
-                continue;
-            if (syncs && fdatasync(file))
-                fail("fdatasync");
-            send_fully(client, answers, owed_bytes);
-            owed_bytes = 0;
-        }
-    }
-    fail("accept");
-}
-
 int main(int count, char **words)
 {
     fill_tables();
-    if (count == 4 && !strcmp(words[1], "serve"))
-        serve(atoi(words[2]), words[3]);
     int feeds = count == 4 && !strcmp(words[1], "feed");
     if (!feeds && count != 6) {
-        fprintf(stderr, "usage: reference append memory|socket BATCH_BYTES COUNT PATH | feed BATCH_BYTES COUNT | serve PORT PATH\n");
+        fprintf(stderr, "usage: reference append memory|socket BATCH_BYTES COUNT PATH | feed BATCH_BYTES COUNT\n");
         return 2;
     }
     size_t size = (size_t)atol(words[feeds ? 2 : 3]);

@@ -10,8 +10,7 @@ from hypothesis import strategies as st
 from scripts.bench.peers import comparison
 from scripts.bench.peers.comparison import Measured, Row, Side, compare, markdown, number_text
 from scripts.bench.peers.processes import Server
-from scripts.bench.peers.pump import EqualFrames, Lines
-from scripts.bench.peers.rabbitmq import CONFIRM, DELIVER, PUBLISH_ERROR, Records
+from scripts.bench.peers.pump import EqualFrames
 
 
 def counted(count, data: bytes, splits: list[int]) -> int:
@@ -20,36 +19,19 @@ def counted(count, data: bytes, splits: list[int]) -> int:
     return sum(count(data[one:other]) for one, other in pairwise(positions))
 
 
-def frame(key: int, content: bytes) -> bytes:
-    body = key.to_bytes(2, "big") + b"\0\1" + content
-    return len(body).to_bytes(4, "big") + body
-
-
 FIRST = b"\0\0\0\6\0\1..\0\0"
-CONFIRMED = frame(CONFIRM, b"\0" + (3).to_bytes(4, "big") + bytes(24))
-DELIVERED = frame(DELIVER, b"\0" + b"\x50\0" + (2).to_bytes(2, "big") + (7).to_bytes(4, "big") + bytes(40))
 
 
 @pytest.mark.ci
 @given(st.lists(st.integers(1, 200), max_size=9))
 def test_answers_are_counted_once_wherever_the_stream_is_split(splits):
     assert counted(EqualFrames(FIRST, (0, 1, 2, 3, 8, 9)), b"\0\0\0\6\0\2xy\0\0" * 5, splits) == 5
-    assert counted(Lines(2), b"$15\r\n1766434000000-0\r\n" * 4, splits) == 4
-    assert counted(Records(), (CONFIRMED + DELIVERED) * 2, splits) == 20
 
 
-@pytest.mark.parametrize(
-    ("count", "answer"),
-    [
-        (EqualFrames(FIRST, (8, 9)), b"\0\0\0\6\0\2xy\0\3"),
-        (Lines(2), b"-ERR unknown command\r\n"),
-        (Lines(2), b'MSG _INBOX 1 30\r\n{"error":{"code":503}}\r\n'),
-        (Records(), frame(PUBLISH_ERROR, b"\0" + bytes(14))),
-    ],
-)
-def test_an_error_ends_the_bench(count, answer):
+def test_an_error_ends_the_bench():
+    count = EqualFrames(FIRST, (8, 9))
     with pytest.raises(SystemExit, match="bench: "):
-        count(answer)
+        count(b"\0\0\0\6\0\2xy\0\3")
 
 
 @pytest.mark.parametrize(("lower_is_better", "ratio"), [(False, "**2** (0.5 to 4)"), (True, "**0.5** (0.25 to 2)")])
@@ -103,6 +85,29 @@ def test_a_jvm_gets_the_load_until_it_stops_compiling_or_is_marked(monkeypatch, 
     theirs = Side(server=Jvm(name="Kafka", version="", pids=[], port=0), run=lambda _: loads.append(1) or Measured(1))
     (line,) = compare(Row(title="write", unit="/s", sides=[ours, theirs]), rounds=1, seconds=1, warm_up_s=warm_up_s)
     assert (len(loads), line["beside"]) == (runs, beside)
+
+
+def test_the_cpu_time_of_a_record_leaves_out_the_compiler_and_the_warm_up(monkeypatch):
+    monkeypatch.setattr(comparison, "SETTLE_S", 0)
+    monkeypatch.setattr(os, "sync", lambda: None)
+    loads = []
+
+    class Jvm(Server):
+        def cpu_seconds(self):
+            return 4 * len(loads)
+
+        def exact_cpu_seconds(self, **_):
+            return len(loads)
+
+    def load(name):
+        return lambda _: loads.append(name) or Measured(0, work=10_000)
+
+    server = Jvm(name="Kafka", version="", pids=[], port=0)
+    side = Side(server=server, run=load("paced"), warm_up=load("at full speed"))
+    row = Row(title="write", unit="µs", sides=[side, side], shows_cpu_time=True)
+    (line,) = compare(row, rounds=1, seconds=1, warm_up_s=0)
+    assert (line["the other"], line["beside"]) == ("300 µs", "Kafka (JIT 25%)")
+    assert loads == ["at full speed", "at full speed", "paced", "paced"]
 
 
 def test_numbers_have_three_digits():

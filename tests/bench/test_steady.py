@@ -1,11 +1,8 @@
-"""The steady load counts a stall for every record that it delays, and its table and plot show that."""
-
-import re
+"""The steady load counts a stall for every record that it delays, and its table shows that."""
 
 from scripts.bench.steady import latency
 from scripts.bench.steady.__main__ import ROWS, latency_lines
 from scripts.bench.steady.latency import Run
-from scripts.bench.steady.plot import plot
 
 
 class VirtualTime:
@@ -25,17 +22,10 @@ def test_one_slow_sync_counts_for_all_records_that_were_due_meanwhile(tmp_path, 
     run = latency.through_bare_loop(tmp_path, per_s=1000, seconds=2)
     assert (tmp_path / "bare").stat().st_size == 2000 * 1024
     assert 400 < sum(us > 100_000 for us in run.latencies_us) < 430
-    assert [ms > 20 for ms in run.p99_ms_by_second()] == [True, False]
+    assert max(run.latencies_us[1000:]) < 20_000
 
 
 def test_the_bound_on_one_node_is_relative_to_the_slower_of_kafka_and_the_disk():
     runs = {"Kraft": Run([9000], 1), "Kafka": Run([3000], 1, cpu_s=1, jit_s=0.3), "bare loop": Run([4000], 1)}
     kraft, kafka, _ = latency_lines(ROWS["one-node"], runs)
     assert (kraft["bound"], kafka["side"]) == ("2.25 of bare loop: OVER (<= 2)", "Kafka (JIT 30%)")
-
-
-def test_the_plot_puts_each_value_on_the_line_of_its_label():
-    picture = plot("title", {"Kraft": [1, 100, 10]})
-    heights = {label: y for y, label in re.findall(r'd="M\d+ ([\d.]+)H.*\n.*>(\S+) ms<', picture)}
-    points = re.search(r'points="(.*?)"', picture)[1].split()
-    assert [point.split(",")[1] for point in points] == [heights["1"], heights["100"], heights["10"]]

@@ -248,7 +248,7 @@ class UnsyncedStorage(PosixStorage):
 
 @pytest.mark.ci
 def test_a_thousand_partitions_take_little_memory_and_no_descriptors(tmp_path):
-    """Generous limits; the figures are in scripts/bench/logstore.py."""
+    """The limits are generous."""
     partitions = 1000
     storage = UnsyncedStorage()
     owner = Owner(storage, str(tmp_path)).open()

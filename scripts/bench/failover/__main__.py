@@ -3,7 +3,7 @@
 kills: each node in turn gets `kill -9`, the controller too, while clients of all kinds work. A figure is the longest
 time between two successes, on any partition and with a coordinator on any node. Without a kill it is about 0.05 s.
 partitions: the same for writes over HTTP, with `--partitions` of them.
-kafka, nats: the same kills for these servers, with their defaults, if they are on this machine.
+kafka: the same kills for Apache Kafka with its defaults, if it is on this machine. Its JVMs are warm at each kill.
 rolling: each node in turn is stopped and started, while consumer groups read. Some members stay, and some come and go.
 refill: a stopped broker misses `--missed` GB of writes, then starts. How long until it is in sync, and what does that
 add to the p99 of a steady producer?
@@ -16,12 +16,11 @@ import sys
 from typing import Final
 
 from scripts.bench.failover import clients, kills, refill, rolling
-from scripts.bench.failover.nats_kills import of_nats
 from scripts.bench.failover.overload import count_fences
 from scripts.bench.peers.processes import AbsentError
 from scripts.bench.report import bound, parser, show
 
-PARTS: Final = ("kills", "partitions", "kafka", "nats", "rolling", "refill", "overload")
+PARTS: Final = ("kills", "partitions", "kafka", "rolling", "refill", "overload")
 BOUNDS_S: Final = {
     clients.HTTP: (0.5, 1.2),
     clients.PLAIN: (0.5, 1.5),
@@ -46,7 +45,7 @@ def main() -> None:
     options = parser(__doc__ or "")
     options.add_argument("--only", nargs="+", choices=PARTS, default=PARTS[:-1], help="the parts to run")
     options.add_argument("--rounds", type=int, default=30, help="kills for the part `kills`")
-    options.add_argument("--slow-rounds", type=int, default=3, help="kills for `partitions`, `kafka` and `nats`")
+    options.add_argument("--slow-rounds", type=int, default=3, help="kills for `partitions` and `kafka`")
     options.add_argument("--restarts", type=int, default=3, help="restarts of each node for `rolling`")
     options.add_argument("--partitions", type=int, default=3000)
     options.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of Kraft's nodes")
@@ -67,12 +66,12 @@ def main() -> None:
         )
         rows = rows_of(pauses, {clients.HTTP: (MANY_PARTITIONS_S,)})
         show(f"Kraft with {chosen.partitions:,} partitions", rows, as_json=as_json)
-    for name, measure in (("Kafka", kills.of_kafka), ("NATS", of_nats)):
+    if "kafka" in chosen.only:
         try:
-            if name.lower() in chosen.only:
-                show(name, rows_of(measure(chosen.slow_rounds, directory=directory), {}), as_json=as_json)
+            pauses, jit_share = kills.of_kafka(chosen.slow_rounds, directory=directory)
+            show(f"Kafka (JIT {jit_share:.0%})", rows_of(pauses, {}), as_json=as_json)
         except AbsentError as absent:
-            print(f"{name} is left out; get it {absent}", file=sys.stderr)
+            print(f"Kafka is left out; get it {absent}", file=sys.stderr)
     if "rolling" in chosen.only:
         rows = rolling.measure(chosen.restarts, directory=directory, settings=settings)
         show("consumer groups in a rolling restart", rows, as_json=as_json)

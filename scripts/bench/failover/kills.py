@@ -18,13 +18,17 @@ from scripts.bench.failover import clients
 from scripts.bench.failover.workload import TIMEOUT_S, Workload
 from scripts.bench.nodes import cluster
 from scripts.bench.peers import kafka_servers
-from scripts.bench.peers.processes import running
+from scripts.bench.peers.comparison import Measured, Side, jit_share, warm_up
+from scripts.bench.peers.processes import Server, running
 from scripts.bench.peers.pump import fail
 from scripts.bench.replication import kafka_port
 
 Pauses = dict[str, list[float]]
 """For each row, the pause at each kill."""
 SAMPLED_PARTITIONS: Final = 12
+QUICK_COMPILER: Final = "-XX:TieredStopAtLevel=1"
+"""Each kill is followed by the start of a new JVM, whose optimizing compiler would be busy for many minutes."""
+WARM_UP_S_MAX: Final = 90
 
 
 def kill_in_turn(
@@ -116,6 +120,9 @@ class Servers:
         self._processes[index].kill()
         self._processes[index].wait()
 
+    def pids(self) -> list[int]:
+        return [process.pid for process in self._processes]
+
     def start_killed(self) -> None:
         for index, process in enumerate(self._processes):
             if process.poll() is not None:
@@ -129,9 +136,16 @@ def scratch(directory: str | None) -> Iterator[tuple[Path, contextlib.ExitStack]
         yield Path(folder), stack
 
 
-def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
+def _wait(seconds: float) -> Measured:
+    time.sleep(seconds)
+    return Measured(0)
+
+
+def of_kafka(rounds: int, *, directory: str | None, warm_up_s: float = WARM_UP_S_MAX) -> tuple[Pauses, float]:
+    """Return the pauses, and the highest share of their CPU time that the JVMs spent on compiling before a kill."""
+    jit_shares = []
     with scratch(directory) as (folder, stack), Workload() as workload:
-        folders, ports, command = kafka_servers.prepared_kafka(folder, nodes=3)
+        folders, ports, command = kafka_servers.prepared_kafka(folder, QUICK_COMPILER, nodes=3)
         servers = Servers(stack, [command] * 3, folders)
         client = client_settings(ports)
         admin = AdminClient(client)
@@ -142,8 +156,16 @@ def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
         clients.start_producers(workload, client)
         clients.start_coordinated(workload, client)
 
+        def wait_until_warm() -> None:
+            workload.wait_until_steady(for_s=0)
+            kafka = Server(name="Kafka", version="", pids=servers.pids(), port=ports[0])
+            jit_shares.append(jit_share(warm_up(Side(server=kafka, run=_wait), 1, warm_up_s)))
+
         def restore() -> None:
             servers.start_killed()
             settle(client)
+            wait_until_warm()
 
-        return kill_in_turn(workload, rounds, kill=servers.kill, restore=restore)
+        settle(client)
+        wait_until_warm()
+        return kill_in_turn(workload, rounds, kill=servers.kill, restore=restore), max(jit_shares)

@@ -1,9 +1,8 @@
-"""Kraft beside Apache Kafka, NATS JetStream, Redis streams, RabbitMQ streams and a loop in C: ratios, CPU, memory.
+"""Kraft beside Apache Kafka under the same load: ratios, CPU time and memory.
 
-Starts each server that is on this machine in a temporary folder on 127.0.0.1, and names those that are not, with the
-way to get them. All sides of a row get the same load in short alternating rounds. Kraft and Kafka have the same client
-library, settings and bytes. The servers and the load share the machine: run it on a quiet one. It prints Markdown.
-With `--against`, another checkout of Kraft takes the place of all other servers.
+Starts both servers in a temporary folder on 127.0.0.1. They get the same client library, settings and bytes, in short
+alternating rounds. The servers and the load share the machine: run it on a quiet one. It prints Markdown.
+With `--against`, another checkout of Kraft takes the place of Kafka.
 
 Rows: {rows}.
 """
@@ -12,21 +11,18 @@ import argparse
 import datetime as dt
 import os
 import platform
-import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import textwrap
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 from scripts.bench.nodes import KRAFT
-from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, Row, compare, markdown
-from scripts.bench.peers.rows import ONE_NODE, ROW_NAMES, SECURE_NODES, THREE_NODES
-from scripts.bench.peers.servers import SERVERS, Servers
+from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, compare, markdown
+from scripts.bench.peers.processes import AbsentError
+from scripts.bench.peers.rows import ONE_NODE, ROW_NAMES, SECURE_NODES, Rows
+from scripts.bench.peers.servers import temporary_servers
 
 LEGEND: Final = """\
 The figures are medians of {rounds} rounds. Above 1 their ratio favours Kraft; the extremes of single rounds follow it.
@@ -40,8 +36,7 @@ def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m scripts.bench.peers", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rows", help="only these, such as 16k,single (default: all)")
-    parser.add_argument("--servers", help=f"beside Kraft only these of {', '.join(SERVERS)} (default: all)")
+    parser.add_argument("--rows", help="only these, such as idle,java-writes (default: all)")
     parser.add_argument("--seconds", type=float, default=1.0, help="of one measurement (default: 1)")
     parser.add_argument("--rounds", type=int, default=3, help="of each row, after the warm-up (default: 3)")
     parser.add_argument(
@@ -57,44 +52,31 @@ def options() -> argparse.Namespace:
     chosen.rows = ROW_NAMES if chosen.rows is None else chosen.rows.split(",")
     if unknown := [name for name in chosen.rows if name not in ROW_NAMES]:
         parser.error(f"there is no row {unknown[0]!r}: there are {', '.join(ROW_NAMES)}")
-    chosen.servers = SERVERS if chosen.servers is None else chosen.servers.split(",")
-    if unknown := [name for name in chosen.servers if name not in SERVERS]:
-        parser.error(f"there is no server {unknown[0]!r}: there are {', '.join(SERVERS)}")
     return chosen
 
 
-def measure(
-    rows: Mapping[str, Callable[[Servers], Row]], nodes: int, chosen: argparse.Namespace, absent: dict[str, str]
-) -> list[Line]:
+def measure(rows: Rows, chosen: argparse.Namespace) -> list[Line]:
     """The lines of the chosen rows among these."""
     wanted = [name for name in rows if name in chosen.rows]
     lines: list[Line] = []
-    folder = Path(tempfile.mkdtemp(prefix="kraft-bench-", dir=chosen.directory))
-    try:
-        with ExitStack() as stack:
-            servers = Servers(folder, nodes, stack, absent, against=chosen.against, wanted=chosen.servers)
-            for name in wanted:
-                print(f"bench: {name} ...", file=sys.stderr, flush=True)
-                with servers.of_row:
-                    row = rows[name](servers)
-                    for line in compare(row, rounds=chosen.rounds, seconds=chosen.seconds, warm_up_s=chosen.warm_up):
-                        print(f"bench: | {' | '.join(line.values())} |", file=sys.stderr, flush=True)
-                        lines.append(line)
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
+    with temporary_servers(chosen.directory, against=chosen.against) as servers:
+        for name in wanted:
+            print(f"bench: {name} ...", file=sys.stderr, flush=True)
+            with servers.of_row:
+                row = rows[name](servers)
+                for line in compare(row, rounds=chosen.rounds, seconds=chosen.seconds, warm_up_s=chosen.warm_up):
+                    print(f"bench: | {' | '.join(line.values())} |", file=sys.stderr, flush=True)
+                    lines.append(line)
     return lines
 
 
 def main() -> None:
     chosen = options()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: ended by a signal"))  # so that the servers end too
-    absent: dict[str, str] = {}
-    lines = measure(ONE_NODE, 1, chosen, absent) + measure(THREE_NODES, 3, chosen, absent)
-    lines += measure(SECURE_NODES, 3, chosen, absent)
-    for name, way in absent.items():
-        print(f"bench: {name} is not on this machine. To get it: {way}", file=sys.stderr)
-    if not lines:
-        raise SystemExit("bench: there is nothing to compare Kraft with")
+    try:
+        lines = measure(ONE_NODE, chosen) + measure(SECURE_NODES, chosen)
+    except AbsentError as absent:
+        sys.exit(f"bench: Kafka's jars are missing; get them {absent}")
     today = dt.datetime.now(tz=dt.UTC).date()
     print(f"Measured on {today} on {os.cpu_count()} cores ({platform.machine()}, Python {platform.python_version()}):")
     version = subprocess.run([KRAFT, "--version"], capture_output=True, text=True, check=True, timeout=60).stdout

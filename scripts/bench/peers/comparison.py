@@ -8,7 +8,7 @@ import os
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from scripts.bench.peers.processes import Server
@@ -39,15 +39,17 @@ class Side:
     server: Server
     run: Callable[[float], Measured]
     """Runs the load for so many seconds."""
-    prepare: Callable[[], None] | None = None
-    """Runs before each load, and is not measured."""
+    warm_up: Callable[[float], Measured] | None = None
+    """Takes the place of `run` during the warm-up: a JVM compiles sooner if a paced load runs at full speed."""
     finish: Callable[[], None] = lambda: None
     """Waits for the work that a load has left to the server. Its CPU time counts, and it can't slow the next side."""
     syncs: bool = False
     """Whether records are on disk (`fdatasync`, `fsync`) before they are acknowledged."""
 
 
-class _Taken(NamedTuple):
+class Taken(NamedTuple):
+    """One run of a side's load."""
+
     measured: Measured
     cpu_s: float
     jit_s: float
@@ -65,6 +67,8 @@ class Row:
     lower_is_better: bool = False
     warms_up: bool = True
     is_write: bool = True
+    shows_cpu_time: bool = False
+    """Whether the value is the servers' CPU time for a unit of work in µs, without that of a JVM's compilers."""
     judge: Callable[[float], str] | None = None
     """Compares Kraft's value, divided by the other side's, with the project's bound for it."""
 
@@ -75,37 +79,50 @@ Line = dict[str, str]
 
 def compare(row: Row, *, rounds: int, seconds: float, warm_up_s: float = WARM_UP_S_MAX) -> Iterator[Line]:
     """The table's lines: Kraft beside each other side."""
+    taken = take_rounds(row, rounds=rounds, seconds=seconds, warm_up_s=warm_up_s)
+    for index, side in enumerate(row.sides[1:], start=1):
+        pairs = [(samples[0], samples[index]) for samples in taken]
+        yield line_of(row, side, pairs)
+
+
+def take_rounds(row: Row, *, rounds: int, seconds: float, warm_up_s: float) -> list[list[Taken]]:
+    """Warm the sides up, for at most `warm_up_s` for each process. Then return each round's sample of each side."""
     os.sync()  # What an earlier row has left unsynced would be written during this row, and delay its syncs.
     if row.warms_up:
         for side in row.sides:
-            _warm_up(side, min(seconds, 1), warm_up_s * max(1, len(side.server.pids)))
+            warm_up(side, min(seconds, 1), warm_up_s * max(1, len(side.server.pids)))
     taken = [[_take(side, seconds, settle_s=SETTLE_S) for side in row.sides] for _ in range(rounds)]
-    for index, side in enumerate(row.sides[1:], start=1):
-        pairs = [(samples[0], samples[index]) for samples in taken]
-        yield _line(row, side, pairs)
+    if row.shows_cpu_time:
+        return [[_as_cpu_time(sample) for sample in samples] for samples in taken]
+    return taken
 
 
-def _warm_up(side: Side, seconds: float, limit_s: float) -> None:
+def _as_cpu_time(sample: Taken) -> Taken:
+    cpu_us = 1e6 * (sample.cpu_s - sample.jit_s) / sample.measured.work
+    return sample._replace(measured=Measured(cpu_us))
+
+
+def warm_up(side: Side, seconds: float, limit_s: float) -> list[Taken]:
+    """Run the load until the side is warm or `limit_s` have passed, and return the last samples."""
+    side = replace(side, run=side.warm_up or side.run)
     deadline_s = time.monotonic() + limit_s
     taken = [_take(side, seconds, settle_s=0)]
-    while time.monotonic() < deadline_s and not all(_is_warm([sample]) for sample in taken[-WARM_LOADS:]):
+    while time.monotonic() < deadline_s and not all(is_warm([sample]) for sample in taken[-WARM_LOADS:]):
         taken.append(_take(side, seconds, settle_s=0))
     side.finish()
+    return taken[-WARM_LOADS:]
 
 
-def _is_warm(taken: Sequence[_Taken]) -> bool:
-    return _jit_share(taken) <= JIT_SHARE_MAX
+def is_warm(taken: Sequence[Taken]) -> bool:
+    return jit_share(taken) <= JIT_SHARE_MAX
 
 
-def _jit_share(taken: Sequence[_Taken]) -> float:
+def jit_share(taken: Sequence[Taken]) -> float:
     return statistics.median(sample.jit_s / sample.cpu_s if sample.cpu_s else 0 for sample in taken)
 
 
-def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:
+def _take(side: Side, seconds: float, *, settle_s: float) -> Taken:
     server = side.server
-    if side.prepare is not None:
-        side.prepare()
-        time.sleep(SETTLE_S)
     before_s = server.cpu_seconds()
     jit_before_s = server.exact_cpu_seconds(named=JIT_THREADS)
     measured = side.run(seconds)
@@ -113,10 +130,10 @@ def _take(side: Side, seconds: float, *, settle_s: float) -> _Taken:
         time.sleep(settle_s)
         side.finish()
     jit_s = server.exact_cpu_seconds(named=JIT_THREADS) - jit_before_s
-    return _Taken(measured, server.cpu_seconds() - before_s, jit_s, server.memory_bytes())
+    return Taken(measured, server.cpu_seconds() - before_s, jit_s, server.memory_bytes())
 
 
-def _line(row: Row, side: Side, pairs: Sequence[tuple[_Taken, _Taken]]) -> Line:
+def line_of(row: Row, side: Side, pairs: Sequence[tuple[Taken, Taken]]) -> Line:
     ratios = []
     for ours, theirs in pairs:
         better, worse = (theirs, ours) if row.lower_is_better else (ours, theirs)
@@ -130,7 +147,7 @@ def _line(row: Row, side: Side, pairs: Sequence[tuple[_Taken, _Taken]]) -> Line:
     memory = [max(pair[position].memory_bytes for pair in pairs) / MIB for position in (0, 1)]
     syncs = {(True, True): "both", (False, False): "neither", (True, False): "Kraft"}
     others = [theirs for _, theirs in pairs]
-    remark = f" (JIT {_jit_share(others):.0%})" if row.warms_up and not _is_warm(others) else ""
+    remark = f" (JIT {jit_share(others):.0%})" if row.warms_up and not is_warm(others) else ""
     quotient = values[0] / values[1]
     verdict = "" if row.judge is None else f"; Kraft / the other is {quotient:.2f}, {row.judge(quotient)}"
     return {

@@ -1,4 +1,4 @@
-<!-- The jars of a Kafka server and its tools, for scripts.bench.peers and scripts.bench.steady. -->
+<!-- The jars of a Kafka server and its clients, for the benchmarks that compare Kraft with Kafka. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>kraft.bench</groupId>
@@ -9,11 +9,6 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
-      <version>4.4.0</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>kafka-tools</artifactId>
       <version>4.4.0</version>
     </dependency>
     <!-- Kafka's archive has these beside it; its package does not depend on them. -->

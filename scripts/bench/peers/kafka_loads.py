@@ -1,11 +1,8 @@
 """The loads for Kraft and Kafka: the same topics, bytes, client library and settings for both."""
 
 import contextlib
-import itertools
 import os
-import random
 import socket
-import ssl
 import time
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -15,13 +12,13 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartit
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-from scripts.bench.kafka_producer import PRODUCE_VERSION, Leaders, check, latencies_s, produce_request
+from scripts.bench.kafka_producer import PRODUCE_VERSION, Leaders, check, produce_request
 from scripts.bench.peers.processes import Server
 from scripts.bench.peers.pump import TIMEOUT_S, EqualFrames, Work, connect, fail, pump, receive
 from wire.connection import ClientConnection
 from wire.messages import ApiKey
-from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from wire.record_batch import Compression, RecordBatch, build_batch, iterate_batches
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from wire.record_batch import RecordBatch, build_batch, iterate_batches
 from wire.schema import Message as WireMessage
 
 MIB: Final = 1 << 20
@@ -29,11 +26,8 @@ FETCH_WAIT_MS: Final = 20_000
 KEPT_BYTES: Final = 1 << 28
 NEVER: Final = 2**63 - 1
 FETCH_VERSION: Final = 17
-FIELD_NAMES: Final = (b"customer_id", b"order_number", b"amount_in_cents", b"warehouse", b"quantity", b"status_code")
 PRODUCE_POSITIONS: Final = (0, 1, 2, 3, 31, 32)
 """The size of the answer and the error code of its partition."""
-FETCH_POSITIONS: Final = (0, 1, 2, 3, 13, 14)
-"""The size of the answer and its error code."""
 
 
 def create_topic(server: Server, name: str, *, partitions: int = 1, replicas: int = 1, **configs: int) -> str:
@@ -58,26 +52,6 @@ def batch_of(records: int, value_bytes: int) -> bytes:
     return bytes(build_batch([(None, os.urandom(value_bytes), (), now_ms) for _ in range(records)]))
 
 
-def compressed_batch_of(records: int, value_bytes: int, compression: Compression) -> bytes:
-    """Return a batch of values that compress about as well as JSON documents do."""
-    chance = random.Random(0)  # noqa: S311 - the same bytes in every run
-    now_ms = time.time_ns() // 1_000_000
-
-    def document() -> bytes:
-        fields = (b'"%b":%d,' % (chance.choice(FIELD_NAMES), chance.randrange(10_000)) for _ in range(value_bytes // 8))
-        return b"".join(fields)[:value_bytes]
-
-    return bytes(build_batch([(None, document(), (), now_ms) for _ in range(records)], compression=compression))
-
-
-def connect_to(server: Server) -> socket.socket:
-    """Connect to the server's Kafka listener, with TLS if it has such a listener."""
-    if server.authority is None:
-        return connect(server.port)
-    context = ssl.create_default_context(cafile=server.authority)
-    return context.wrap_socket(connect(server.tls_port), server_hostname="127.0.0.1")
-
-
 def produce(
     server: Server,
     topic: str,
@@ -92,27 +66,12 @@ def produce(
     """Write the batch to partition 0, at most `most` times; returns the records."""
     topic_id = Leaders(("127.0.0.1", server.port), topic).topic_id
     request = _encoded(ApiKey.PRODUCE, PRODUCE_VERSION, produce_request(topic_id, [0], batch, acks))
-    with connect_to(server) as connection:
+    with connect(server.port) as connection:
         first, answer = ask(connection, ApiKey.PRODUCE, PRODUCE_VERSION, produce_request(topic_id, [0], batch, acks))
         check(answer)
         count = EqualFrames(first, PRODUCE_POSITIONS)
         done = pump(connection, request, count, in_flight=in_flight, seconds=seconds, requests_max=most)
     return Work(done.amount * records, done.seconds)
-
-
-def fetch(server: Server, topic: str, *, end_offset: int, seconds: float) -> Work:
-    """Read partition 0 MiB by MiB, and again from its start; returns the records.
-
-    All batches must have the same size and lie in one segment, so that all answers have the same size.
-    """
-    topic_id = Leaders(("127.0.0.1", server.port), topic).topic_id
-    with connect_to(server) as connection:
-        first, answer = ask(connection, ApiKey.FETCH, FETCH_VERSION, fetch_request(topic_id, {0: 0}))
-        assert isinstance(answer, FetchResponse), answer
-        step = sum(batch.record_count for batch in whole_batches(answer.responses[0].partitions[0].records))
-        requests = [encoded_fetch(topic_id, {0: offset}) for offset in range(0, end_offset - 2 * step, step)]
-        done = pump(connection, requests, EqualFrames(first, FETCH_POSITIONS), in_flight=2, seconds=seconds)
-    return Work(done.amount * step, done.seconds)
 
 
 def fetch_request(topic_id: UUID, offsets: Mapping[int, int], *, max_bytes: int = MIB) -> FetchRequest:
@@ -145,15 +104,8 @@ def ask(connection: socket.socket, api: ApiKey, version: int, request: WireMessa
     return received, answer
 
 
-def batch_settings(batch_bytes: int, *, acks: int) -> dict[str, int]:
-    """Return librdkafka's settings for batches of this size."""
-    return {"acks": acks, "linger.ms": 5, "batch.size": batch_bytes, "queue.buffering.max.kbytes": 16 * 1024}
-
-
-def produce_by_library(
-    server: Server, topic: str, settings: Mapping[str, int], *, partitions: int = 1, producers: int = 1, seconds: float
-) -> Work:
-    """Write records of 1 KiB with librdkafka, through each of its `producers` in turn; returns the records."""
+def produce_by_library(server: Server, topic: str, *, seconds: float) -> Work:
+    """Write records of 1 KiB to partition 0 with librdkafka's default settings; returns the records."""
     failures: list[KafkaError] = []
 
     def on_delivery(error: KafkaError | None, _: Message) -> None:
@@ -161,23 +113,19 @@ def produce_by_library(
             failures.append(error)
 
     reports = {"delivery.report.only.error": True, "on_delivery": on_delivery}
-    clients = [
-        Producer({"bootstrap.servers": f"127.0.0.1:{server.port}", **reports, **settings}) for _ in range(producers)
-    ]
-    for producer in clients:
-        producer.list_topics(topic, timeout=TIMEOUT_S)  # so that the time does not include connecting
+    producer = Producer({"bootstrap.servers": f"127.0.0.1:{server.port}", **reports})
+    producer.list_topics(topic, timeout=TIMEOUT_S)  # so that the time does not include connecting
     value = os.urandom(1024)
     sent = 0
     began_s = time.perf_counter()
     while time.perf_counter() - began_s < seconds:
-        for producer, partition in itertools.product(clients, range(partitions)):
-            for _ in range(50):
-                try:
-                    producer.produce(topic, value, partition=partition)
-                    sent += 1
-                except BufferError:  # the queue is full: the server is the slower one
-                    producer.poll(0.001)
-    left = sum(producer.flush(60) for producer in clients)
+        for _ in range(50):
+            try:
+                producer.produce(topic, value, partition=0)
+                sent += 1
+            except BufferError:  # the queue is full: the server is the slower one
+                producer.poll(0.001)
+    left = producer.flush(60)
     if left or failures:
         fail(f"{server.name} did not take {left or len(failures)} records: {failures[:1]}")
     return Work(sent, time.perf_counter() - began_s)
@@ -216,10 +164,3 @@ def consume_by_library(server: Server, topic: str, *, seconds: float) -> Work:
     done = Work(count, time.perf_counter() - began_s)
     consumer.close()
     return done
-
-
-def latency_ms(server: Server, topic: str, *, quantile: float, per_s: float, seconds: float) -> float:
-    """The latency of single records of 1 KiB with acks=all at a steady rate, rotating through the partitions."""
-    leaders = Leaders(("127.0.0.1", server.port), topic)
-    found = sorted(latencies_s(leaders, batch_of(1, 1024), acks=-1, per_s=per_s, seconds=seconds))
-    return 1000 * found[int(len(found) * quantile)]

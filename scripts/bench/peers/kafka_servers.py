@@ -5,7 +5,6 @@ import os
 import re
 import secrets
 import subprocess
-import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -29,6 +28,13 @@ JVM_OPTIONS: Final = (
     *("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"),
 )
 """Those of Kafka's own start script."""
+KEEP_COMPILERS: Final = "-XX:-UseDynamicNumberOfCompilerThreads"
+"""The CPU time of a compiler's thread can't be read after the thread has ended."""
+CLIENT_OPTIONS: Final = (
+    *("-Xms512m", "-Xmx512m", "-Xmn256m", "-XX:+UseSerialGC", "-XX:MaxTenuringThreshold=1", "-XX:+AlwaysPreTouch"),
+    *("-XX:-UsePerfData", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=OFF"),
+)
+"""With these a Java client has few pauses of its own, and compiles nothing after its first seconds."""
 RETENTION_CHECK_MS: Final = 5000
 """For both. With the default of five minutes a run would leave tens of gigabytes on the disk."""
 CLEANER_BACKOFF_MS: Final = 200
@@ -45,43 +51,6 @@ def kraft(folder: Path, *, nodes: int, checkout: Path | None = None) -> Iterator
         first = made.nodes[0]
         location = "" if checkout is None else f"in {checkout}"
         yield Server(name="Kraft", version=location, pids=pids, port=kafka_port(first.directory), other_port=first.port)
-
-
-@contextmanager
-def kraft_with_tls(folder: Path, *, checkout: Path | None = None) -> Iterator[Server]:
-    """Start one node that has a second Kafka listener, with TLS."""
-    settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}"]
-    authority, chain = _write_certificates(folder)
-    (tls_port,) = free_ports(1)
-    with cluster(directory=str(folder), settings=settings, kraft=_command(checkout)) as made:
-        file = made.nodes[0].directory / "server.properties"
-        port = kafka_port(made.nodes[0].directory)
-        made.stop()
-        text = re.sub(r"(?m)^listeners=.*", rf"\g<0>,SSL://127.0.0.1:{tls_port}", file.read_text(encoding="utf-8"))
-        text += f"\nkafka.ssl.certificate={chain}\nkafka.ssl.key={chain}\nkafka.ssl.authorities={authority}\n"
-        file.write_text(text, encoding="utf-8")
-        made.start()
-        location = "" if checkout is None else f"in {checkout}"
-        pids = [made.nodes[0].pid]
-        yield Server(name="Kraft", version=location, pids=pids, port=port, tls_port=tls_port, authority=authority)
-
-
-@contextmanager
-def kafka_with_tls(folder: Path) -> Iterator[Server]:
-    """Start one node of Kafka that has a second listener, with TLS."""
-    authority, chain = _write_certificates(folder)
-    (node_folder,) = _formatted(folder, 1)
-    (tls_port,) = free_ports(1)
-    file = node_folder / "server.properties"
-    text = file.read_text(encoding="utf-8")
-    text = re.sub(r"(?m)^(advertised\.)?listeners=.*", rf"\g<0>,SSL://127.0.0.1:{tls_port}", text)
-    text += "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL\n"
-    file.write_text(f"{text}ssl.keystore.type=PEM\nssl.keystore.location={chain}\n", encoding="utf-8")
-    with running(_java("kafka.Kafka", "server.properties"), node_folder) as process:
-        wait_for_port(tls_port, process, node_folder)
-        pids = [process.pid]
-        port = _port(node_folder)
-        yield Server(name="Kafka", version=version(), pids=pids, port=port, tls_port=tls_port, authority=authority)
 
 
 @contextmanager
@@ -139,13 +108,6 @@ def _write_certificates(folder: Path) -> tuple[Path, Path]:
     return authority_file, chain_file
 
 
-def kraft_start_s(folder: Path, checkout: Path | None = None) -> float:
-    """The seconds from the start of a formatted node to its readiness."""
-    with cluster(directory=str(folder), kraft=_command(checkout)) as made:
-        made.stop()
-        return made.start_node_alone()
-
-
 def _command(checkout: Path | None) -> str:
     return KRAFT if checkout is None else str(checkout.resolve() / ".venv/bin/kraft")
 
@@ -171,19 +133,11 @@ def kafka(
         yield Server(name="Kafka", version=version(), pids=pids, port=ports[0])
 
 
-def prepared_kafka(folder: Path, *, nodes: int) -> tuple[list[Path], list[int], Sequence[str]]:
+def prepared_kafka(folder: Path, *jvm_options: str, nodes: int) -> tuple[list[Path], list[int], Sequence[str]]:
     """Return the folders of formatted nodes, their ports for clients, and the command that starts one in its folder."""
     folders = _formatted(folder, nodes)
-    return folders, [_port(node_folder) for node_folder in folders], _java("kafka.Kafka", "server.properties")
-
-
-def kafka_start_s(folder: Path) -> float:
-    """The seconds from the start of a formatted node until it listens for clients."""
-    (node_folder,) = _formatted(folder, 1)
-    began_s = time.perf_counter()
-    with running(_java("kafka.Kafka", "server.properties"), node_folder) as process:
-        wait_for_port(_port(node_folder), process, node_folder)
-        return time.perf_counter() - began_s
+    ports = [_port(node_folder) for node_folder in folders]
+    return folders, ports, _java(*jvm_options, "kafka.Kafka", "server.properties")
 
 
 def _formatted(folder: Path, nodes: int, options: Sequence[str] = ()) -> list[Path]:
@@ -234,7 +188,7 @@ def _port(folder: Path) -> int:
 
 def _java(*arguments: str) -> Sequence[str]:
     logging = "-Dlog4j2.configurationFile=log4j2.properties"
-    return [os.environ.get("JAVA", "java"), *JVM_OPTIONS, logging, "-cp", f"{JARS}/*", *arguments]
+    return [os.environ.get("JAVA", "java"), *JVM_OPTIONS, KEEP_COMPILERS, logging, "-cp", f"{JARS}/*", *arguments]
 
 
 def version() -> str:

@@ -33,11 +33,9 @@ class Server:
     port: int
     """That of the first node for clients."""
     other_port: int = 0
-    """For Kraft that of HTTP, for RabbitMQ that of AMQP."""
-    tls_port: int = 0
-    """The port of a Kafka listener with TLS, which the minimal client then uses."""
+    """Kraft's port for HTTP."""
     authority: Path | None = None
-    """The file with the certificate that a client must trust for that listener."""
+    """The file with the certificate that a client of a secure cluster must trust."""
     admin_password: str = field(default="", repr=False)
     """If set, `port` needs TLS and a login, and this is the password of the superuser `admin`."""
 

@@ -8,7 +8,6 @@ import itertools
 import socket
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple, NoReturn
 
 READ_BYTES: Final = 1 << 18
@@ -74,22 +73,6 @@ def pump(
     return Work(done, ended_s - began_s)
 
 
-def repeat(one_pass: Callable[[], Work], seconds: float) -> Work:
-    """Repeat a pass over a backlog until the time is over."""
-    done = Work(0, 0)
-    while done.seconds < seconds:
-        amount, took_s = one_pass()
-        done = Work(done.amount + amount, done.seconds + took_s)
-    return done
-
-
-def side_by_side(load: Callable[..., Work], count: int, *, seconds: float) -> Work:
-    """Run the load `count` times at once, each in a thread, and return the work of all."""
-    with ThreadPoolExecutor(count) as threads:
-        done = list(threads.map(lambda _: load(seconds=seconds), range(count)))
-    return Work(sum(work.amount for work in done), max(work.seconds for work in done))
-
-
 class EqualFrames:
     """Counts answers that are as long as the first and have the same bytes at some positions, such as an error code."""
 
@@ -105,22 +88,6 @@ class EqualFrames:
             if data[(position - self._begun_bytes) % self._size :: self._size].strip(byte):
                 fail(f"an answer differs from the first one, at byte {position}: {data[:100]!r}")
         count, self._begun_bytes = divmod(self._begun_bytes + len(data), self._size)
-        return count
-
-
-class Lines:
-    """Counts answers of so many lines each, of NATS and Redis; a line that begins with `-` is an error."""
-
-    def __init__(self, lines: int) -> None:
-        self._lines = lines
-        self._left = 0
-        self._last = b"\n"
-
-    def __call__(self, data: bytes) -> int:
-        if b"\n-" in self._last + data or b'"error"' in data:
-            fail(f"the server answered {data[:300]!r}")
-        self._last = data[-1:]
-        count, self._left = divmod(self._left + data.count(b"\n"), self._lines)
         return count
 
 

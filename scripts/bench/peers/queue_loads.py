@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import struct
 import time
 import uuid
 from abc import ABC, abstractmethod
@@ -13,7 +12,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.admin._config import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from scripts.bench.kafka_producer import Leaders
-from scripts.bench.peers import kafka_loads, nats
+from scripts.bench.peers import kafka_loads
 from scripts.bench.peers.processes import Server
 from scripts.bench.peers.pump import Work, connect, fail
 from wire.connection import ClientConnection
@@ -33,7 +32,6 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def _value() -> bytes:
-    """Text, as for NATS."""
     return os.urandom(VALUE_BYTES // 2).hex().encode()
 
 
@@ -170,104 +168,3 @@ class HttpQueue(ShareQueue):
             receipts = [job["receipt"] for job in (await self.post((reader, writer), "acquire", wanted))["records"]]
             await self.post((reader, writer), "acknowledge", {"accept": receipts})
             self._left -= len(receipts)
-
-
-class NatsQueue(JobQueue):
-    """A stream with the retention of a work queue, and a pull consumer. NATS syncs its files every two minutes."""
-
-    backlog = 100_000
-
-    def __init__(self, server: Server) -> None:
-        super().__init__(server, server.port)
-        nats.create_work_queue(server, "jobs", pending_max=2 * WORKERS * HELD)
-
-    def _add(self, count: int) -> None:
-        nats.publish(self.server, "jobs", VALUE_BYTES, seconds=600, most=count)
-
-    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        inbox = f"_INBOX.{uuid.uuid4().hex}"
-        wanted = json.dumps({"batch": HELD})
-        writer.write(f'CONNECT {{"verbose":false}}\r\nSUB {inbox} 1\r\n'.encode())
-        while self._goes_on():
-            writer.write(f"PUB $JS.API.CONSUMER.MSG.NEXT.jobs.workers {inbox} {len(wanted)}\r\n{wanted}\r\n".encode())
-            subjects: list[bytes] = []
-            while len(subjects) < HELD:
-                if (line := await reader.readline()).startswith(b"MSG jobs "):
-                    subjects.append(line.split()[3])
-            writer.write(b"".join(b"PUB %b 0\r\n\r\n" % subject for subject in subjects))
-            self._left -= HELD
-        writer.write(b"PING\r\n")
-        await reader.readuntil(b"PONG\r\n")
-
-
-class RabbitQueue(JobQueue):
-    """A quorum queue over AMQP 0-9-1. One frame acknowledges 50 messages; it is synced, but has no answer."""
-
-    backlog = 50_000
-    _NAME: Final = b"\x04jobs"
-
-    def __init__(self, server: Server) -> None:
-        super().__init__(server, server.other_port)
-
-    @staticmethod
-    def _frame(kind: int, content: bytes, channel: int = 1) -> bytes:
-        return struct.pack(">BHI", kind, channel, len(content)) + content + b"\xce"
-
-    def _method(self, ids: tuple[int, int], content: bytes = b"") -> bytes:
-        return self._frame(1, struct.pack(">HH", *ids) + content, channel=int(ids[0] != 10))
-
-    @staticmethod
-    async def _receive(reader: asyncio.StreamReader, *ids: int) -> bytes:
-        """The arguments of the next method with these ids."""
-        while True:
-            kind, _, size = struct.unpack(">BHI", await reader.readexactly(7))
-            content = await reader.readexactly(size + 1)
-            if kind == 1 and (found := struct.unpack_from(">HH", content)) == ids:
-                return content[4:]
-            if kind == 1 and found in {(10, 50), (20, 40)}:
-                fail(f"RabbitMQ closed the channel: {content!r}")
-
-    async def _open(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        login = b"\0guest\0guest"
-        kind = b"\x0cx-queue-typeS\0\0\0\x06quorum"
-        steps = (
-            (b"AMQP\0\0\x09\x01", (10, 10)),
-            (self._method((10, 11), b"\0\0\0\0\x05PLAIN" + struct.pack(">I", 12) + login + b"\x05en_US"), (10, 30)),
-            (
-                self._method((10, 31), struct.pack(">HIH", 1, 131072, 0)) + self._method((10, 40), b"\x01/\0\0"),
-                (10, 41),
-            ),
-            (self._method((20, 10), b"\0"), (20, 11)),
-            (self._method((50, 10), b"\0\0" + self._NAME + b"\x02" + struct.pack(">I", len(kind)) + kind), (50, 11)),
-        )
-        for request, ids in steps:
-            writer.write(request)
-            await self._receive(reader, *ids)
-
-    def _add(self, count: int) -> None:
-        async def publish() -> None:
-            reader, writer = await asyncio.open_connection("127.0.0.1", self._port)
-            await self._open(reader, writer)
-            head = self._frame(2, struct.pack(">HHQHB", 60, 0, VALUE_BYTES, 0x1000, 2))
-            message = self._method((60, 40), b"\0\0\0" + self._NAME + b"\0") + head + self._frame(3, _value())
-            writer.write(self._method((85, 10), b"\0") + message * count)
-            while int.from_bytes((await self._receive(reader, 60, 80))[:8]) < count:
-                pass
-            writer.close()
-
-        asyncio.run(publish())
-
-    async def _work(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await self._open(reader, writer)
-        writer.write(self._method((60, 10), struct.pack(">IHB", 0, HELD, 0)))
-        writer.write(self._method((60, 20), b"\0\0" + self._NAME + b"\x01w\0\0\0\0\0"))
-        goes_on = True
-        while goes_on:
-            tags = [(await self._receive(reader, 60, 60))[2:10] for _ in range(HELD)]
-            if not (goes_on := self._goes_on()):
-                writer.write(self._method((60, 30), b"\x01w\0"))
-                await self._receive(reader, 60, 31)
-            writer.write(self._method((60, 80), tags[-1] + b"\x01"))
-            self._left -= HELD
-        writer.write(self._method((10, 50), b"\0\xc8\0\0\0\0\0"))
-        await self._receive(reader, 10, 51)

@@ -1,4 +1,4 @@
-"""The load for secure clusters: a user with an ACL writes keyed log lines, with librdkafka's idempotent producer."""
+"""Users and topics on secure clusters, and librdkafka's idempotent producer that writes keyed log lines to them."""
 
 import itertools
 import random
@@ -24,7 +24,7 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]  # the library
 from confluent_kafka.cimpl import NewTopic
 
 from scripts.bench.peers.comparison import JIT_THREADS
-from scripts.bench.peers.kafka_loads import KEPT_BYTES, MIB
+from scripts.bench.peers.kafka_loads import MIB
 from scripts.bench.peers.kafka_servers import MECHANISM
 from scripts.bench.peers.processes import START_S_MAX, Server
 from scripts.bench.peers.pump import TIMEOUT_S, Work, fail
@@ -34,6 +34,12 @@ KEYS: Final = 50_000
 LINES: Final = 100_000
 COMPACTED_SEGMENT_BYTES: Final = 8 * MIB
 """Small enough for the cleaners to work during a round of a few seconds."""
+PERMISSIONS: Final = (
+    (ResourceType.TOPIC, AclOperation.WRITE),
+    (ResourceType.TOPIC, AclOperation.READ),
+    (ResourceType.GROUP, AclOperation.READ),
+    (ResourceType.TRANSACTIONAL_ID, AclOperation.WRITE),
+)
 IDLE_CORES_MAX: Final = 0.5
 """A cluster that uses less than this for a second has no cleaner at work."""
 
@@ -93,41 +99,52 @@ class LogWriter:
 
 
 @contextmanager
-def log_writer(server: Server, *, is_compacted: bool) -> Iterator[LogWriter]:
-    """Create a topic with a leader on each node, and a user of the same name who may only write to it."""
-    name = "compacted-lines" if is_compacted else "lines"
+def log_writer(server: Server) -> Iterator[LogWriter]:
+    """Return a writer to a compacted topic that has a leader on each node."""
+    name = "compacted-lines"
+    configs = {
+        "cleanup.policy": "compact",
+        "segment.bytes": str(COMPACTED_SEGMENT_BYTES),
+        "file.delete.delay.ms": "1000",
+    }
+    with own_topic(server, name, partitions=NODES, configs=configs) as password:
+        writer = LogWriter(_login(server, name, password), name)
+        try:
+            yield writer
+        finally:
+            writer.close()
+
+
+@contextmanager
+def own_topic(server: Server, name: str, *, partitions: int, configs: dict[str, str]) -> Iterator[str]:
+    """Create a topic with three replicas and a user of the same name, and return the user's password."""
     admin = AdminClient(_login(server, "admin", server.admin_password))
     deadline_s = time.monotonic() + START_S_MAX
     while len(admin.list_topics(timeout=START_S_MAX).brokers) < NODES and time.monotonic() < deadline_s:
         time.sleep(0.2)
     password = _create_user(admin, name)
-    configs = {"retention.bytes": str(KEPT_BYTES), "segment.bytes": str(KEPT_BYTES // 4)}
-    if is_compacted:
-        configs = {"cleanup.policy": "compact", "segment.bytes": str(COMPACTED_SEGMENT_BYTES)}
-    configs["file.delete.delay.ms"] = "1000"
-    topic = NewTopic(name, num_partitions=NODES, replication_factor=NODES, config=configs)
+    topic = NewTopic(name, num_partitions=partitions, replication_factor=NODES, config=configs)
     admin.create_topics([topic])[name].result(TIMEOUT_S)
-    time.sleep(2)  # until all nodes know the ACL, because a refusal would end an idempotent producer
-    writer = LogWriter(_login(server, name, password), name)
-    try:
-        yield writer
-    finally:
-        writer.close()
-    partitions = admin.list_topics(name, timeout=TIMEOUT_S).topics[name].partitions.values()
-    if any(len(partition.isrs) < NODES for partition in partitions):
+    time.sleep(2)  # until all nodes know the ACLs, because a refusal would end an idempotent producer
+    yield password
+    states = admin.list_topics(name, timeout=TIMEOUT_S).topics[name].partitions.values()
+    if any(len(state.isrs) < NODES for state in states):
         fail(f"a replica of {server.name} has fallen out of sync, which spared the cluster a part of the work")
 
 
 def _create_user(admin: AdminClient, name: str) -> str:
-    """Create a user who may write to the topic of the same name, and return the password."""
+    """Create a user who has the `PERMISSIONS` for everything that begins with its name, and return the password."""
     password = secrets.token_hex(16)
     user = UserScramCredentialUpsertion(
         name, ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096), password.encode()
     )
     admin.alter_user_scram_credentials([user])[name].result(TIMEOUT_S)
-    topic = (ResourceType.TOPIC, name, ResourcePatternType.LITERAL)
-    acl = AclBinding(*topic, f"User:{name}", "*", AclOperation.WRITE, AclPermissionType.ALLOW)
-    admin.create_acls([acl])[acl].result(TIMEOUT_S)
+    acls = [
+        AclBinding(kind, name, ResourcePatternType.PREFIXED, f"User:{name}", "*", operation, AclPermissionType.ALLOW)
+        for kind, operation in PERMISSIONS
+    ]
+    for creation in admin.create_acls(acls).values():
+        creation.result(TIMEOUT_S)
     return password
 
 

@@ -1,128 +1,74 @@
 """Starts the servers that the rows of a comparison share."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Final
 
-from scripts.bench.peers import (
-    c_loop,
-    kafka_servers,
-    keyed_loads,
-    nats,
-    rabbitmq,
-    reader_loads,
-    redis,
-)
-from scripts.bench.peers.processes import AbsentError, Server
+from scripts.bench.peers import kafka_servers, keyed_loads, reader_loads
+from scripts.bench.peers.processes import Server
+from scripts.bench.peers.secure_loads import NODES
 
 Starter = Callable[[Path], AbstractContextManager[Server]]
-OTHERS: Final[Mapping[str, Starter]] = {
-    "NATS": nats.nats,
-    "Redis": redis.redis,
-    "RabbitMQ": rabbitmq.rabbitmq,
-    "C loop": c_loop.c_loop,
-}
-SERVERS: Final = ["Kafka", *OTHERS]
-"""The servers beside which Kraft can be measured."""
 
 
 class Servers:
-    """The servers of some rows, started when the first row needs them; those that are absent are left out."""
+    """The servers of some rows, each started when the first row needs it. A missing Kafka raises AbsentError."""
 
-    def __init__(
-        self,
-        folder: Path,
-        nodes: int,
-        stack: ExitStack,
-        absent: dict[str, str],
-        *,
-        against: Path | None,
-        wanted: Collection[str],
-    ) -> None:
-        """`against`: another checkout of Kraft, which takes the place of all other servers.
-
-        `wanted` has the names of those `SERVERS` that may be started.
-        """
-        self._unwanted = set(SERVERS) - set(wanted)
+    def __init__(self, folder: Path, stack: ExitStack, *, against: Path | None = None) -> None:
+        """`against`: another checkout of Kraft, which takes the place of Kafka."""
         self.against = against
-        self.folder = folder
-        self.nodes = nodes
+        self._folder = folder
         self._stack = stack
-        self._absent = absent
-        self._running: dict[str, Server] = {}
         self.of_row = ExitStack()
         """What ends with the current row, so that it does not burden the next one."""
-        self._keyed_topics: dict[int, list[str]] = {}
-        self._of_keyed_topics = ExitStack()
-        """Deletes the keyed topics when a row needs others. The last ones go with the servers' folders."""
 
     @cached_property
-    def java_client(self) -> keyed_loads.JavaClient | None:
-        """Java's producer, which comes from Kafka's jars; None without them."""
-        try:
-            kafka_servers.version()
-        except AbsentError as error:
-            self._absent["Kafka"] = str(error)
-            return None
+    def java_client(self) -> keyed_loads.JavaClient:
+        """Java's producer, which comes from Kafka's jars."""
+        kafka_servers.version()
         return self._stack.enter_context(keyed_loads.java_client())
 
-    def kafka_protocol(self) -> list[Server]:
-        """Kraft, and the other checkout, or else Kafka if it is here."""
-        starters: dict[str, Starter] = {"Kraft": partial(kafka_servers.kraft, nodes=self.nodes)}
-        if self.against is None:
-            starters["Kafka"] = partial(kafka_servers.kafka, nodes=self.nodes)
-        else:
-            starters["Checkout"] = partial(kafka_servers.kraft, nodes=self.nodes, checkout=self.against)
-        return list(self._started(starters))
+    @cached_property
+    def kraft(self) -> Server:
+        return self._start("kraft", partial(kafka_servers.kraft, nodes=1))
 
-    def with_tls(self) -> list[Server]:
-        """Return the same servers as `kafka_protocol` does, but as further single nodes with a listener for TLS."""
-        starters: dict[str, Starter] = {"Kraft": kafka_servers.kraft_with_tls}
+    @cached_property
+    def single(self) -> list[Server]:
+        """One node of Kraft, and one of the other side."""
         if self.against is None:
-            starters["Kafka"] = kafka_servers.kafka_with_tls
-        else:
-            starters["Checkout"] = partial(kafka_servers.kraft_with_tls, checkout=self.against)
-        return list(self._started(starters, kind="-tls"))
+            return [self.kraft, self._start("other", partial(kafka_servers.kafka, nodes=1))]
+        return [self.kraft, self._start("other", partial(kafka_servers.kraft, nodes=1, checkout=self.against))]
 
+    @cached_property
+    def secure_kraft(self) -> Server:
+        return self._start("secure-kraft", partial(kafka_servers.secure_kraft, nodes=NODES))
+
+    @cached_property
     def secure(self) -> list[Server]:
-        """Return the same servers as `kafka_protocol` does, but as further clusters with TLS, logins and ACLs."""
-        starters: dict[str, Starter] = {"Kraft": partial(kafka_servers.secure_kraft, nodes=self.nodes)}
-        if self.against is None:
-            starters["Kafka"] = partial(kafka_servers.secure_kafka, nodes=self.nodes)
-        else:
-            starters["Checkout"] = partial(kafka_servers.secure_kraft, nodes=self.nodes, checkout=self.against)
-        return list(self._started(starters, kind="-secure"))
+        """Three nodes of Kraft and three of the other side, with TLS, logins and ACLs."""
+        other: Starter = partial(kafka_servers.secure_kafka, nodes=NODES)
+        if self.against is not None:
+            other = partial(kafka_servers.secure_kraft, nodes=NODES, checkout=self.against)
+        return [self.secure_kraft, self._start("secure-other", other)]
 
     @cached_property
     def backlogs(self) -> list[reader_loads.Backlog]:
-        """A backlog on each server of `kafka_protocol`. Rows share them, because each has half a GB."""
-        return [reader_loads.Backlog(server) for server in self.kafka_protocol()]
+        """A backlog on each single node. Rows share them, because each has half a GB."""
+        return [reader_loads.Backlog(server) for server in self.single]
 
-    def others(self, *names: str) -> list[Server]:
-        return [] if self.against else list(self._started({name: OTHERS[name] for name in names}))
+    def _start(self, name: str, start: Starter) -> Server:
+        folder = self._folder / name
+        folder.mkdir()
+        return self._stack.enter_context(start(folder))
 
-    def keyed_topics(self, partitions: int) -> list[str]:
-        """Return a topic for each server of `kafka_protocol`, and delete those with another number of partitions.
 
-        Rows share them, because Kafka is busy for a long time with creating or deleting a thousand partitions.
-        """
-        if partitions not in self._keyed_topics:
-            self._of_keyed_topics.close()
-            topics = [keyed_loads.keyed_topic(server, partitions) for server in self.kafka_protocol()]
-            self._keyed_topics = {partitions: [self._of_keyed_topics.enter_context(topic) for topic in topics]}
-        return self._keyed_topics[partitions]
-
-    def _started(self, starters: Mapping[str, Starter], kind: str = "") -> Iterator[Server]:
-        for name, start in starters.items():
-            key = name + kind
-            if key not in self._running and name not in self._absent and name not in self._unwanted:
-                folder = self.folder / f"{key.lower()}-{self.nodes}"
-                folder.mkdir()
-                try:
-                    self._running[key] = self._stack.enter_context(start(folder))
-                except AbsentError as error:
-                    self._absent[name] = str(error)
-            if key in self._running:
-                yield self._running[key]
+@contextmanager
+def temporary_servers(directory: str | None, *, against: Path | None = None) -> Iterator[Servers]:
+    """Give the servers a temporary folder within `directory`. Stop them and remove the folder at the end."""
+    with (
+        tempfile.TemporaryDirectory(prefix="kraft-bench-", dir=directory, ignore_cleanup_errors=True) as folder,
+        ExitStack() as stack,
+    ):
+        yield Servers(Path(folder), stack, against=against)

@@ -8,14 +8,12 @@ fdatasync, and so shows the stalls of the disk itself. The sides run one after t
 - `one-node`: 10,000 records a second. Kraft's p99 is at most twice Kafka's, or twice the bare loop's if that is slower.
 - `gp3`: the same on a simulated cloud volume, which needs root. The p99 is at most three times the bare loop's.
 - `three-nodes`: 3,000 records a second with three replicas. The aim is 1.5 times Kafka's p99.
-- `tools`: the rates of Kafka's `ProducerPerformance` and `ConsumerPerformance` on one node, in alternating rounds.
 
 It needs a JDK and Kafka's jars, and prints Markdown.
 """
 
 import argparse
 import os
-import statistics
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
@@ -29,9 +27,8 @@ from scripts.bench.peers.comparison import Line, markdown
 from scripts.bench.peers.kafka_servers import FETCH_ADVICE, JARS
 from scripts.bench.peers.processes import Server
 from scripts.bench.report import bound, parser, show
-from scripts.bench.steady import kafka_tools, servers
+from scripts.bench.steady import servers
 from scripts.bench.steady.latency import Run, percentiles_ms, through_bare_loop, through_server
-from scripts.bench.steady.plot import plot
 
 BARE: Final = "bare loop"
 OTHER: Final = "other Kraft"
@@ -109,34 +106,7 @@ def _latency_row(name: str, chosen: argparse.Namespace) -> list[Line]:
     for side in chosen.sides:
         runs[side] = _measure(row, side, chosen)
         print("bench:", *latency_lines(row, {side: runs[side]})[0].values(), sep=" | ", file=sys.stderr, flush=True)
-    if chosen.plots is not None:
-        series = {side: run.p99_ms_by_second() for side, run in runs.items()}
-        picture = plot(f"The p99 latency of each second: {row.title}", series)
-        (chosen.plots / f"steady-{name}.svg").write_text(picture, encoding="utf-8")
     return latency_lines(row, runs)
-
-
-def _tools_row(chosen: argparse.Namespace) -> list[Line]:
-    rounds: dict[str, list[tuple[float, ...]]] = {side: [] for side in chosen.sides if side != BARE}
-    with _data_folder(chosen.directory) as folder, ExitStack() as stack:
-        rotation = [(side, stack.enter_context(_start(side, folder, 1, chosen.against))) for side in rounds]
-        for side, server in rotation:  # a JVM must compile, and Kraft must only create its redo log
-            kafka_tools.round_of_rates(server, folder, 2 * chosen.records if side == "Kafka" else 50_000)
-        for _ in range(chosen.rounds):
-            for side, server in rotation:
-                rounds[side].append(kafka_tools.round_of_rates(server, folder, chosen.records))
-                print(f"bench: tools: {side}:", *map(round, rounds[side][-1]), "MB/s", file=sys.stderr, flush=True)
-            rotation.reverse()
-    lines = []
-    for index, load in enumerate(kafka_tools.LOADS):
-        rates = {side: [round_rates[index] for round_rates in own] for side, own in rounds.items()}
-        medians = {side: statistics.median(own) for side, own in rates.items()}
-        lines.append({"load": load, **{side: f"{median:,.0f} MB/s" for side, median in medians.items()}})
-        for side in list(rates)[1:]:
-            ratios = [this / other for this, other in zip(rates["Kraft"], rates[side], strict=True)]
-            spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-            lines[-1][f"ratio to {side}"] = f"**{medians['Kraft'] / medians[side]:.2f}** ({spread})"
-    return lines
 
 
 def _some_of(*choices: str) -> Callable[[str], list[str]]:
@@ -151,7 +121,7 @@ def _some_of(*choices: str) -> Callable[[str], list[str]]:
 
 def parse() -> argparse.Namespace:
     options = parser(__doc__)
-    rows = [*ROWS, "tools"]
+    rows = list(ROWS)
     others = ["Kafka", BARE]
     options.add_argument("--rows", type=_some_of(*rows), default=rows, help="with commas (default: all)")
     options.add_argument("--beside", type=_some_of(*others), default=others, help="(default: 'Kafka,bare loop')")
@@ -159,21 +129,16 @@ def parse() -> argparse.Namespace:
     options.add_argument("--seconds", type=int, default=360, help="of each side's run (default: 360)")
     options.add_argument("--bare-seconds", type=int, help="of the bare loop's run (default: the same)")
     options.add_argument("--warm-up", type=float, default=180, help="most seconds for Kafka's JVMs (default: 180)")
-    options.add_argument("--records", type=int, default=1_000_000, help="in a round of `tools` (default: a million)")
-    options.add_argument("--rounds", type=int, default=3, help="of `tools` (default: 3)")
-    options.add_argument("--plots", metavar="FOLDER", type=Path, help="write steady-ROW.svg for each row there")
     chosen = options.parse_args()
     chosen.sides = ["Kraft", *([OTHER] if chosen.against else []), *chosen.beside]
-    if min(chosen.seconds, chosen.bare_seconds or 1, chosen.records, chosen.rounds) < 1:
-        options.error("--seconds, --bare-seconds, --records and --rounds must be above 0")
+    if min(chosen.seconds, chosen.bare_seconds or 1) < 1:
+        options.error("--seconds and --bare-seconds must be above 0")
     if chosen.against and not (chosen.against / ".venv/bin/kraft").is_file():
         options.error(f"{chosen.against} has no .venv/bin/kraft: run scripts/build there")
-    if chosen.plots and not chosen.plots.is_dir():
-        options.error(f"--plots: {chosen.plots} is not a folder")
     if "gp3" in chosen.rows and (lacking := missing_requirement()):
         options.error(f"the row gp3 needs {lacking}: leave it out with --rows")
-    if not any(JARS.glob("kafka-tools-[0-9]*.jar")):
-        options.error(f"Kafka's jars and tools are missing; get them {FETCH_ADVICE}")
+    if not any(JARS.glob("kafka-clients-*.jar")):
+        options.error(f"Kafka's jars are missing; get them {FETCH_ADVICE}")
     return chosen
 
 
@@ -181,7 +146,7 @@ def main() -> None:
     chosen = parse()
     end_at_signals()
     for name in chosen.rows:
-        lines = _tools_row(chosen) if name == "tools" else _latency_row(name, chosen)
+        lines = _latency_row(name, chosen)
         if chosen.json:
             show(name, lines, as_json=True)
         else:

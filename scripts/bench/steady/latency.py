@@ -10,17 +10,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from scripts.bench.peers.comparison import JIT_SHARE_MAX, JIT_THREADS
-from scripts.bench.peers.kafka_servers import JARS
+from scripts.bench.peers.kafka_servers import CLIENT_OPTIONS, JARS
 from scripts.bench.peers.processes import Server
 from scripts.bench.peers.pump import fail
 from scripts.bench.steady.servers import default_topic
 
 JAVA_SOURCE: Final = Path(__file__).with_name("SteadyLoad.java")
-CLIENT_OPTIONS: Final = (
-    *("-Xms512m", "-Xmx512m", "-Xmn256m", "-XX:+UseSerialGC", "-XX:MaxTenuringThreshold=1", "-XX:+AlwaysPreTouch"),
-    *("-XX:-UsePerfData", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=OFF"),
-)
-"""With these the client has few pauses of its own, and compiles nothing after its first seconds."""
 WARM_UP_STEP_S: Final = 5
 RECORD_BYTES: Final = 1024
 BATCH_RECORDS: Final = 15
@@ -42,10 +37,6 @@ class Run(NamedTuple):
     @property
     def is_warm(self) -> bool:
         return self.jit_s <= JIT_SHARE_MAX * self.cpu_s
-
-    def p99_ms_by_second(self) -> list[float]:
-        starts = range(0, len(self.latencies_us), self.per_s)
-        return [percentiles_ms(self.latencies_us[at : at + self.per_s], 0.99)[0] for at in starts]
 
 
 def percentiles_ms(latencies_us: Sequence[int], *shares: float) -> list[float]:

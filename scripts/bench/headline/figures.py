@@ -1,0 +1,62 @@
+"""What a row has measured, and the file that keeps the finished rows of a run."""
+
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from scripts.bench.peers.comparison import JIT_SHARE_MAX
+
+TableName = Literal["readme", "details", "failover", "request-sizes"]
+SAVED_FILE: Final = Path("build/bench/headline.json")
+
+
+class Figure(msgspec.Struct, frozen=True, kw_only=True):
+    """A line of a table. The results also have the lines of `readme`, and are the only page with those of `details`."""
+
+    table: TableName = "readme"
+    measure: str
+    kraft: str
+    kafka: str = ""
+    ratio: str = ""
+    for_same_cpu: str = ""
+    jit_share: float | None = None
+    """The share of Kafka's CPU time that its compilers took during the measurement."""
+    leaves_compiler_out: bool = False
+
+    @property
+    def flatters_kraft(self) -> bool:
+        """Whether Kafka was not warm, and its figure includes the compilers' work."""
+        return not self.leaves_compiler_out and (self.jit_share or 0) > JIT_SHARE_MAX
+
+
+class FinishedRow(msgspec.Struct, frozen=True):
+    figures: list[Figure]
+    commit: str
+    took_s: float
+
+
+class Results(msgspec.Struct, kw_only=True):
+    """The finished rows of one release on one machine."""
+
+    release: str
+    machine: str
+    kafka_version: str
+    rows: dict[str, FinishedRow] = {}
+
+    def resume(self, file: Path) -> None:
+        """Take the rows of an earlier run from the file, unless they are of another release, machine or Kafka."""
+        if not file.exists():
+            return
+        try:
+            saved = msgspec.json.decode(file.read_bytes(), type=Results)
+        except msgspec.DecodeError as error:
+            raise SystemExit(f"bench: {file} is damaged ({error}): delete it, and measure all rows again") from None
+        if (saved.release, saved.machine, saved.kafka_version) == (self.release, self.machine, self.kafka_version):
+            self.rows = saved.rows
+
+    def save(self, file: Path) -> None:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        unfinished = file.with_suffix(".new")
+        unfinished.write_bytes(msgspec.json.format(msgspec.json.encode(self)))
+        unfinished.replace(file)

@@ -1,0 +1,260 @@
+"""The rows of the README's table. Each starts its own servers, and takes its load from another benchmark."""
+
+import statistics
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Final, NamedTuple
+
+from scripts.bench import http, small_requests, wrk
+from scripts.bench.failover import clients, kills
+from scripts.bench.headline.figures import Figure
+from scripts.bench.nodes import KRAFT, Node
+from scripts.bench.peers import rows as peers
+from scripts.bench.peers.comparison import MIB, Row, Taken, jit_share, line_of, number_text, take_rounds
+from scripts.bench.peers.pump import fail
+from scripts.bench.peers.servers import Servers, temporary_servers
+from scripts.bench.raw_http import create_topic
+from scripts.bench.steady import servers as steady_servers
+from scripts.bench.steady.latency import Run, percentiles_ms, through_server
+
+BATCHES_IN_FLIGHT: Final = 4
+READ_BATCHES: Final = 200
+STEADY_PER_S: Final = 10_000
+PAUSING_CLIENTS: Final = {
+    clients.HTTP: "writes over HTTP, through a surviving node",
+    clients.PLAIN: "writes with librdkafka",
+    clients.IDEMPOTENT: "idempotent writes with librdkafka",
+    clients.GROUP: "the records of a consumer group",
+    clients.COMMIT: "a group's commits",
+    clients.QUEUE: "the jobs of a queue",
+    clients.TRANSACTION: "transactions with three partitions",
+}
+
+
+class Plan(NamedTuple):
+    """How long the rows measure."""
+
+    rounds: int = 9
+    round_s: float = 3
+    warm_up_s: float = 240
+    """The longest warm-up of a Kafka whose figure includes its compilers. It ends as soon as Kafka is warm."""
+    cpu_warm_up_s: float = 80
+    """The longest warm-up for each of three JVMs, in the rows that leave the compilers' CPU time out."""
+    steady_s: int = 120
+    idle_s: float = 15
+    kraft_kills: int = 9
+    kafka_kills: int = 3
+    directory: str | None = None
+
+
+TRIAL: Final = Plan(
+    rounds=1, round_s=0.5, warm_up_s=1, cpu_warm_up_s=0.3, steady_s=1, idle_s=1, kraft_kills=1, kafka_kills=2
+)
+"""The second kill of Kafka follows a restart, which the first does not try."""
+
+
+# --- HTTP, which Kafka does not have ---------------------------------------------------------------------------------
+
+
+def _single_rate(checkout: small_requests.Checkout, name: str, plan: Plan) -> str:
+    load = checkout.load(name, small_requests.ROWS[name])
+    rates = [1000.0]
+    for _ in range(1 + plan.rounds):
+        count = max(round(rates[-1] * plan.round_s / 2), small_requests.COUNT_MIN)
+        rates.append(wrk.send(load, count=count, connections=small_requests.CONNECTIONS).per_s)
+    return number_text(statistics.median(rates[2:]))  # the first round has warmed up
+
+
+def _batch_rate(node: Node, case: http.Case, plan: Plan) -> str:
+    with ExitStack() as stack:
+        connections = [stack.enter_context(node.connect()) for _ in range(BATCHES_IN_FLIGHT)]
+        rounds = [http.measure(node, connections, case, plan.round_s / 3) for _ in range(plan.rounds)]
+    return number_text(statistics.median(float(str(figures["records_per_s"])) for figures in rounds))
+
+
+def _case(cases: Sequence[http.Case], name: str) -> http.Case:
+    return next(case for case in cases if case.name == name)
+
+
+def _http_node(stack: ExitStack, plan: Plan) -> small_requests.Checkout:
+    """Start a node with the topic `batches`."""
+    checkout = small_requests.Checkout(stack, KRAFT, plan.directory)
+    with checkout.one[0].connect() as connection:
+        create_topic(connection, "batches")
+    return checkout
+
+
+def http_writes(plan: Plan) -> list[Figure]:
+    with ExitStack() as stack:
+        checkout = _http_node(stack, plan)
+        singly = _single_rate(checkout, "write", plan)
+        case = _case(http.produce_cases("batches"), "v3 records:batch STRING acks=all")
+        in_batches = _batch_rate(checkout.one[0], case, plan)
+    return [Figure(measure="writes over HTTP", kraft=f"{singly} /s singly, {in_batches} /s in batches of 1,000")]
+
+
+def http_reads(plan: Plan) -> list[Figure]:
+    with ExitStack() as stack:
+        checkout = _http_node(stack, plan)
+        singly = _single_rate(checkout, "read-1", plan)
+        with checkout.one[0].connect() as connection:
+            http.fill(connection, "batches", READ_BATCHES)
+        case = _case(http.fetch_cases("batches", READ_BATCHES), "v3 fetch JSON auto")
+        in_batches = _batch_rate(checkout.one[0], case, plan)
+    return [Figure(measure="reads over HTTP", kraft=f"{singly} /s singly, {in_batches} /s in batches of 1,000")]
+
+
+def log_lines(plan: Plan) -> list[Figure]:
+    with ExitStack() as stack:
+        rate = _batch_rate(_http_node(stack, plan).one[0], http.lines_case("batches"), plan)
+    return [Figure(measure="log lines on `/lines`, 1,000 in a request", kraft=f"{rate} /s")]
+
+
+# --- Rounds in turns with Kafka --------------------------------------------------------------------------------------
+
+
+def _rounds(row: Row, plan: Plan) -> list[tuple[Taken, Taken]]:
+    warm_up_s = plan.cpu_warm_up_s if row.shows_cpu_time else plan.warm_up_s
+    taken = take_rounds(row, rounds=plan.rounds, seconds=plan.round_s, warm_up_s=warm_up_s)
+    return [(ours, theirs) for ours, theirs in taken]
+
+
+def beside_kafka(make_row: Callable[[Servers], Row], measure: str, plan: Plan) -> list[Figure]:
+    with temporary_servers(plan.directory) as servers, servers.of_row:
+        row = make_row(servers)
+        pairs = _rounds(row, plan)
+    line = line_of(row, row.sides[1], pairs)
+    figure = Figure(
+        measure=measure,
+        kraft=line["Kraft"],
+        kafka=line["the other"],
+        ratio=line["ratio"],
+        for_same_cpu=line["for the same CPU"],
+        jit_share=jit_share([theirs for _, theirs in pairs]),
+        leaves_compiler_out=row.shows_cpu_time,
+    )
+    return [figure]
+
+
+def compacted(plan: Plan) -> list[Figure]:
+    """It has fewer rounds, because each also waits for the cleaners."""
+    measure = "CPU time of a keyed log line on a compacted topic, on three secure nodes"
+    return beside_kafka(peers.compacted, measure, plan._replace(rounds=min(plan.rounds, 5)))
+
+
+def request_sizes(plan: Plan) -> list[Figure]:
+    with temporary_servers(plan.directory) as servers, servers.of_row:
+        row = peers.request_sizes(servers)
+        line = line_of(row, row.sides[1], _rounds(row, plan))
+    return [
+        Figure(table="request-sizes", measure="8", kraft=line["Kraft"]),
+        Figure(table="request-sizes", measure="64", kraft=line["the other"]),
+    ]
+
+
+def memory(plan: Plan) -> list[Figure]:
+    with temporary_servers(plan.directory) as servers:
+        both = servers.single
+        time.sleep(plan.idle_s)
+        idle_bytes = [server.memory_bytes() for server in both]
+        kraft_samples, kafka_samples = zip(
+            *_rounds(peers.library_writes(servers), plan._replace(rounds=3)), strict=True
+        )
+
+    def text(idle: int, samples: Sequence[Taken]) -> str:
+        busy = max(sample.memory_bytes for sample in samples)
+        return f"{idle / MIB:,.0f} and {busy / MIB:,.0f} MiB"
+
+    figure = Figure(
+        measure="memory of a node, when it is new and under that librdkafka producer",
+        kraft=text(idle_bytes[0], kraft_samples),
+        kafka=text(idle_bytes[1], kafka_samples),
+        jit_share=jit_share(kafka_samples),
+    )
+    return [figure]
+
+
+# --- One server after the other --------------------------------------------------------------------------------------
+
+
+def latency(plan: Plan) -> list[Figure]:
+    runs = []
+    for start in (steady_servers.kraft, steady_servers.kafka):
+        with kills.scratch(plan.directory) as (folder, stack):
+            server = stack.enter_context(start(folder, 1))
+            runs.append(through_server(server, per_s=STEADY_PER_S, seconds=plan.steady_s, warm_up_s=plan.warm_up_s))
+    kraft, kafka = runs
+    share = kafka.jit_s / kafka.cpu_s
+
+    def text(run: Run, *shares: float) -> str:
+        return " and ".join(f"{ms:,.1f}" for ms in percentiles_ms(run.latencies_us, *shares)) + " ms"
+
+    usual = Figure(
+        measure="median and p99 from Java's producer to its consumer, at 10 MB/s",
+        kraft=text(kraft, 0.5, 0.99),
+        kafka=text(kafka, 0.5, 0.99),
+        jit_share=share,
+    )
+    worst = Figure(
+        table="details",
+        measure="p99.9 and the highest latency of that load",
+        kraft=text(kraft, 0.999, 1),
+        kafka=text(kafka, 0.999, 1),
+        jit_share=share,
+    )
+    return [usual, worst]
+
+
+def failover(plan: Plan) -> list[Figure]:
+    kraft = kills.of_kraft(plan.kraft_kills, directory=plan.directory, settings=())
+    kafka, share = kills.of_kafka(plan.kafka_kills, directory=plan.directory, warm_up_s=plan.warm_up_s)
+    if missing := PAUSING_CLIENTS.keys() - kraft.keys():
+        fail(f"no pause was measured for {', '.join(missing)}")
+
+    def median(pauses_s: Sequence[float]) -> str:
+        return f"{statistics.median(pauses_s):.2f} s"
+
+    def with_worst(pauses_s: Sequence[float]) -> str:
+        return f"{median(pauses_s)}, at worst {max(pauses_s):.2f} s"
+
+    headline = Figure(
+        measure="pause of an idempotent librdkafka producer after `kill -9` of one node of three",
+        kraft=median(kraft[clients.IDEMPOTENT]),
+        kafka=median(kafka[clients.IDEMPOTENT]),
+        jit_share=share,
+    )
+    figures = [headline]
+    for client, measure in PAUSING_CLIENTS.items():
+        figure = Figure(
+            table="failover",
+            measure=measure,
+            kraft=with_worst(kraft[client]),
+            kafka=with_worst(kafka[client]) if client in kafka else "",
+            jit_share=share if client in kafka else None,
+        )
+        figures.append(figure)
+    return figures
+
+
+ROWS: Final[Mapping[str, Callable[[Plan], list[Figure]]]] = {
+    "http-writes": http_writes,
+    "http-reads": http_reads,
+    "lines": log_lines,
+    "library-writes": partial(beside_kafka, peers.library_writes, "one librdkafka producer"),
+    "library-reads": partial(beside_kafka, peers.library_reads, "one librdkafka consumer"),
+    "java-writes": partial(beside_kafka, peers.java_writes, "one Java producer"),
+    "backlog": partial(beside_kafka, peers.backlog_reader, "the read of a backlog in 32 partitions"),
+    "keyed-groups": partial(
+        beside_kafka,
+        peers.keyed_groups,
+        "CPU time of a record on three secure nodes, with four keyed producers, transactions and two groups",
+    ),
+    "compacted": compacted,
+    "latency": latency,
+    "failover": failover,
+    "memory": memory,
+    "request-sizes": request_sizes,
+}
+"""In the order of the tables' lines."""
