@@ -69,7 +69,10 @@ def _stat(pid: int) -> list[str]:
 def running(
     command: Sequence[str], folder: Path, environment: Mapping[str, str] | None = None
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a server in the folder, with its output in `output.log` there."""
+    """Run a server in the folder, with its output in `output.log` there.
+
+    Like a node of Kraft, it gets its own session, because Linux may share the cores equally between sessions.
+    """
     with (folder / "output.log").open("ab") as log:
         process = subprocess.Popen(
             command,
@@ -77,6 +80,7 @@ def running(
             stdout=log,
             stderr=log,
             cwd=folder,
+            start_new_session=True,
             env={**os.environ, **(environment or {})},
         )
     try:
