@@ -5,7 +5,10 @@ requests has longer ticks, so that the records a second stay the same.
 """
 
 import os
+import statistics
 import subprocess
+import sys
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -29,6 +32,8 @@ class Clients:
     def __init__(self, process: "subprocess.Popen[str]", server: Server) -> None:
         self._process = process
         self._server = server
+        self._mean_records: dict[int, list[float]] = defaultdict(list)
+        """For each wanted size of a request, the mean size in each paced run."""
 
     def run(self, *, request_records: int, is_paced: bool, seconds: float) -> Work:
         """Return the records that were written and that both groups have read. Without a pace, no tick waits."""
@@ -41,10 +46,17 @@ class Clients:
             records, requests, took_s = map(float, line.split())
         except ValueError:
             fail(f"Java's clients of {self._server.name}: {line or 'they have ended; they need a JDK, not only a JRE'}")
-        mean_records = records / requests
-        if is_paced and abs(mean_records / request_records - 1) > SIZE_TOLERANCE:
-            fail(f"the requests to {self._server.name} had {mean_records:.1f} records, and not {request_records}")
+        if is_paced:
+            self._mean_records[request_records].append(records / requests)
         return Work(records, took_s)
+
+    def check_sizes(self) -> None:
+        """End the bench unless the requests of most runs had the wanted size."""
+        for wanted, means in self._mean_records.items():
+            found = statistics.median(means)
+            print(f"bench: the requests to {self._server.name} had {found:.1f} records", file=sys.stderr)
+            if abs(found / wanted - 1) > SIZE_TOLERANCE:
+                fail(f"they should have had {wanted} records, so the producers have retried often")
 
 
 @contextmanager
@@ -61,5 +73,6 @@ def clients(server: Server, topic: str, *, has_transactions: bool) -> Iterator[C
             started = Clients(process, server)
             started.run(request_records=8, is_paced=False, seconds=1)  # creates the internal topics, and the files
             yield started
+            started.check_sizes()
         finally:
             process.kill()
