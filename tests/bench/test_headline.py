@@ -61,7 +61,7 @@ def bench(tmp_path, monkeypatch):
 def test_a_run_replaces_only_the_table_and_names_the_release_and_the_machine(bench):
     bench.run()
     assert bench.readme() == (
-        f"before\n\n{pages.BEGIN}\n"
+        f"before\n\n{pages.BEGIN}\n\n"
         "Release 1.2.3 on 2 cores of a chip:\n\n"
         "| measure | Kraft | Kafka 4.4.0 |\n"
         "| --- | --- | --- |\n"

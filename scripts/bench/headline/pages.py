@@ -67,4 +67,4 @@ def write(project: Path, texts: Mapping[TableName, str]) -> None:
     for name, text in texts.items():
         page = project / PAGES[name]
         before, after = BLOCK.split(page.read_text(encoding="utf-8"))
-        page.write_text(f"{before}{BEGIN}\n{text}\n\n{END}{after}", encoding="utf-8")
+        page.write_text(f"{before}{BEGIN}\n\n{text}\n\n{END}{after}", encoding="utf-8")

@@ -17,6 +17,8 @@ from scripts.bench.steady.servers import default_topic
 
 JAVA_SOURCE: Final = Path(__file__).with_name("SteadyLoad.java")
 WARM_UP_STEP_S: Final = 5
+WARM_STEPS: Final = 2
+"""A JVM compiles in bursts, so it must be warm for so many steps in a row."""
 RECORD_BYTES: Final = 1024
 BATCH_RECORDS: Final = 15
 """As many records as fit into a batch of Java's producer."""
@@ -66,9 +68,9 @@ def through_server(server: Server, *, per_s: int, seconds: int, warm_up_s: float
 
         try:
             deadline_s = time.monotonic() + warm_up_s
-            run(WARM_UP_STEP_S)
-            while not run(WARM_UP_STEP_S).is_warm and time.monotonic() < deadline_s:
-                pass
+            steps = [run(WARM_UP_STEP_S) for _ in range(WARM_STEPS)]
+            while time.monotonic() < deadline_s and not all(step.is_warm for step in steps[-WARM_STEPS:]):
+                steps.append(run(WARM_UP_STEP_S))
             return run(seconds)
         finally:
             client.kill()
