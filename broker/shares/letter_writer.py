@@ -159,7 +159,8 @@ class LetterWriter:
                         letters[offset] = letter_of(
                             record, origin, facts, copies_record=copies_record, resent_bytes_max=bytes_max
                         )
-                        size_bytes += len(letters[offset].fields)
+                        # A letter may omit headers that took long to parse, so its record's size counts too.
+                        size_bytes += max(len(letters[offset].fields), len(record[1]))
                     except RefusedError as unreadable:
                         jobs.drop(offset, offset + 1, unreadable)
         return letters

@@ -1,13 +1,13 @@
 """Converts acquired records to the structs of the JSON answer, each with its receipt.
 
 The records are locked already, so no single record may fail the answer. A key or value that does not fit the format is
-written as with `auto`. A record that can't be parsed is left out. Its lock then expires at each delivery, until the
-record goes to the dead letters.
+written as with `auto`. A record that can't be parsed is listed apart with its reason, and the caller rejects it.
 """
 
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from msgspec import Struct
 
@@ -21,11 +21,14 @@ from api.http.reads.record_rendering import (
     as_auto,
 )
 from api.http.shares.receipts import ReceiptLock, receipt_prefix
-from broker.event_log import logger
 from broker.shares.calls import AcquiredJobs
+from broker.shares.job_batch import JobBatch
 from wire.errors import RefusedError
 from wire.record_batch import Record, iterate_batches
-from wire.records import TooManyHeadersError
+from wire.records import RUN_HEADERS_MAX, TooManyHeadersError
+
+TOO_MANY_HEADERS: Final = f"the record has more than {RUN_HEADERS_MAX:,} headers, so no HTTP worker can read it"
+MALFORMED: Final = "the record or its batch is malformed, so no worker can read it"
 
 
 class AcquiredRecord(FetchedRecord, gc=False, forbid_unknown_fields=True):
@@ -38,6 +41,13 @@ class AcquiredRecord(FetchedRecord, gc=False, forbid_unknown_fields=True):
     """Whether the job gets no further delivery if it fails."""
     receipt: str
     """The text that identifies this delivery. Send it to `records:acknowledge`."""
+
+
+class UnreadableJob(Struct, gc=False, forbid_unknown_fields=True):
+    topic_name: str
+    partition_id: int
+    offset: int
+    reason: str
 
 
 class AcquiredRecords(Struct, forbid_unknown_fields=True):
@@ -55,14 +65,20 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
     traceback_bytes_max: int
     """How much of an acknowledgement's `traceback` the dead letters of these records would keep. If 0, send none."""
+    unreadable: list[UnreadableJob]
+    """The jobs that the node rejects in the worker's place, because their records can't be read. Log them."""
 
 
-def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:
+def acquired_records(
+    group_id: str, topic: str, jobs: AcquiredJobs, form: Form
+) -> tuple[list[AcquiredRecord], list[UnreadableJob]]:
+    """Return the locked jobs, each either as its record or as unreadable."""
     prefix = receipt_prefix(group_id, ReceiptLock(jobs.partition, jobs.lock_id))
     partition = jobs.partition.partition
     counts = {offset: count for first, end, count in jobs.spans for offset in range(first, end)}
     render = form if form is as_auto else partial(_or_auto, form)
-    return [
+    reasons: dict[int, str] = {}
+    readable = [
         AcquiredRecord(
             partition,
             offset,
@@ -76,11 +92,12 @@ def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) 
             count >= jobs.deliveries_max,
             f"{prefix}{offset}",
         )
-        for timestamp_type, records in _parse(topic, jobs)
+        for timestamp_type, records in _parse(jobs, reasons)
         for offset, timestamp, key, value, headers in records
         # The batches may have records that are not locked, and `_parse` may repeat records. `pop` skips both.
         if (count := counts.pop(offset, 0))
     ]
+    return readable, [UnreadableJob(topic, partition, offset, reasons.get(offset, MALFORMED)) for offset in counts]
 
 
 def _or_auto(form: Form, content: bytes, offset: int) -> FetchedData:
@@ -89,25 +106,32 @@ def _or_auto(form: Form, content: bytes, offset: int) -> FetchedData:
     return as_auto(content, offset)
 
 
-def _parse(topic: str, jobs: AcquiredJobs) -> Iterator[tuple[TimestampType, list[Record]]]:
-    """Yield the records of the acquired batches. Records that can't be parsed are logged and skipped.
-
-    After a record with too many headers the batch is parsed again, so earlier records may be yielded a second time.
-    """
+def _parse(jobs: AcquiredJobs, reasons: dict[int, str]) -> Iterator[tuple[TimestampType, list[Record]]]:
+    """Yield the records of the acquired batches, some possibly twice. `reasons` gets why an offset was left out."""
     for batch in iterate_batches(jobs.batches):
-        offset = batch.base_offset
-        while offset < batch.next_offset:
-            first = offset
-            offset = batch.next_offset
+        timestamp_type: TimestampType = LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME
+        try:
+            for records in batch.record_runs(batch.base_offset):
+                yield timestamp_type, records
+        except (TooManyHeadersError, RefusedError):
+            yield timestamp_type, list(_parse_singly(JobBatch(batch), reasons))
+
+
+def _parse_singly(batch: JobBatch, reasons: dict[int, str]) -> Iterator[Record]:
+    """Yield each record that can be parsed by itself, so that an unreadable record takes no other job with it."""
+    offset = batch.first
+    while offset < batch.end:
+        try:
+            offset, end = batch.records_from(offset, batch.end)
+            parts = {own: batch.part([(own, own + 1)], is_plain=True) for own in range(offset, end)}
+        except RefusedError:
+            return  # it is unknown where the records begin
+        for own, part in parts.items():
+            (single,) = iterate_batches(part)
             try:
-                for records in batch.record_runs(first):
-                    yield (LOG_APPEND_TIME if batch.is_log_append_time else CREATE_TIME), records
-            except TooManyHeadersError as error:
-                offset = batch.base_offset + error.offset_delta + 1
-                _log_unreadable(topic, jobs, offset - 1, "too many headers")
-            except RefusedError as error:
-                _log_unreadable(topic, jobs, first, error.message)
-
-
-def _log_unreadable(topic: str, jobs: AcquiredJobs, offset: int, reason: str) -> None:
-    logger(api="http").error("jobs unreadable", log=f"{topic}-{jobs.partition.partition}", offset=offset, reason=reason)
+                yield from (record for run in single.record_runs(batch.first) for record in run if record.offset == own)
+            except TooManyHeadersError:
+                reasons[own] = TOO_MANY_HEADERS
+            except RefusedError:
+                reasons[own] = MALFORMED
+        offset = end
