@@ -1,12 +1,14 @@
 """The tests of Kafka that the suite runs, and the adjustments that some of them get.
 
-inventory.txt has each class, followed by its methods with the numbers of their variants, so that pytest collects the
-tests without Java. To add a class, add its name there and run `python -m tests.apache_kafka.inventory`.
+inventory.txt has each class with its version of Kafka, followed by its methods with the numbers of their variants, so
+that pytest collects the tests without Java. To add a class, add its line there and run
+`python -m tests.apache_kafka.inventory`.
 """
 
 import subprocess
 import tempfile
 import tomllib
+from collections import defaultdict
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
@@ -23,6 +25,7 @@ ON_LOOPBACK = [*NAMESPACES, "sh", "-c", 'PATH="$PATH:/usr/sbin:/sbin" ip link se
 class KafkaTest(NamedTuple):
     """One variant of a test method. Variants count from 1, and differ in their arguments or in their cluster."""
 
+    version: str
     class_name: str
     method: str
     variant: int
@@ -51,26 +54,37 @@ class KafkaTest(NamedTuple):
 
 def read_inventory() -> list[KafkaTest]:
     tests = []
-    class_name = ""
+    class_name = version = ""
     for line in INVENTORY.read_text().splitlines():
         if not line.startswith(" "):
-            class_name = line
+            class_name, version = line.split()
             continue
         method, *variants = line.split()
-        tests += [KafkaTest(class_name, method, int(variant)) for variant in variants]
+        tests += [KafkaTest(version, class_name, method, int(variant)) for variant in variants]
     return tests
 
 
 def inventory_of_jars() -> str:
     """Return what inventory.txt should contain for the classes that it names."""
-    class_names = sorted(line for line in INVENTORY.read_text().splitlines() if not line.startswith(" "))
+    class_names = defaultdict(list)
+    for line in INVENTORY.read_text().splitlines():
+        if not line.startswith(" "):
+            class_name, version = line.split()
+            class_names[version].append(class_name)
+    return "".join(
+        _inventory_of(version, sorted(class_names[version])) for version in sorted(class_names, reverse=True)
+    )
+
+
+def _inventory_of(version: str, class_names: list[str]) -> str:
     with tempfile.TemporaryDirectory() as folder:
         command = [
             *ON_LOOPBACK,
-            *kafka_tests(),
+            *kafka_tests(version),
             f"-Djava.io.tmpdir={folder}",
             "-XX:-UsePerfData",
             "standin.Inventory",
+            version,
             *class_names,
         ]
         return subprocess.run(command, cwd=folder, stdout=subprocess.PIPE, text=True, check=True).stdout

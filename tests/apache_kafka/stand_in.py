@@ -20,8 +20,9 @@ THREADS_MAX = 30
 class StandIn:
     """Keeps its JVM between tests, because a start costs more than most tests do."""
 
-    def __init__(self, java: list[str], folder: Path) -> None:
-        self._java = java
+    def __init__(self, java_by_version: dict[str, list[str]], folder: Path) -> None:
+        self._java_by_version = java_by_version
+        self._version = ""
         self._folder = folder
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -35,6 +36,9 @@ class StandIn:
             "extraVoter": test.extra_voter(),
             "settings": test.settings(),
         }
+        if test.version != self._version:
+            self.close()
+            self._version = test.version
         output = self._folder / "output.log"
         output.write_bytes(b"")
         self._process = self._process or self._start(output)
@@ -63,7 +67,7 @@ class StandIn:
         starter = [sys.executable, "-m", "tests.apache_kafka.node_starter"]
         with output.open("ab") as errors:
             return subprocess.Popen(
-                [*ON_LOOPBACK, *self._java, *options, "standin.Runner", *starter],
+                [*ON_LOOPBACK, *self._java_by_version[self._version], *options, "standin.Runner", *starter],
                 cwd=self._folder,
                 env=environment_of("kafka-tests") | {"PYTHONPATH": str(PROJECT)},
                 stdin=subprocess.PIPE,

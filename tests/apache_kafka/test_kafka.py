@@ -13,29 +13,30 @@ from tests.clients.installation import MissingError, kafka_tests
 from tests.programs import skip_without
 
 pytestmark = pytest.mark.long
+TESTS = read_inventory()
 EXPECTED = parse_expected_failures(EXPECTED_FAILURES.read_text())
 
 
 @pytest.fixture(scope="module")
-def java():
+def java_by_version():
     skip_without("unshare")
     if subprocess.run([*ON_LOOPBACK, "true"], check=False).returncode:
         pytest.skip("needs the program ip, and a user who may make namespaces with unshare")
     try:
-        return kafka_tests()
+        return {version: kafka_tests(version) for version in {test.version for test in TESTS}}
     except MissingError as error:
         pytest.skip(str(error))
 
 
 @pytest.fixture(scope="module")
-def stand_in(java, tmp_path_factory):
+def stand_in(java_by_version, tmp_path_factory):
     folder = tmp_path_factory.mktemp("jvm")
-    with closing(StandIn(java, folder)) as running:
+    with closing(StandIn(java_by_version, folder)) as running:
         yield running
     shutil.rmtree(folder, ignore_errors=True)
 
 
-@pytest.mark.parametrize("test", read_inventory(), ids=str)
+@pytest.mark.parametrize("test", TESTS, ids=str)
 def test_kafka(test, stand_in, tmp_path):
     outcome = stand_in.run(test, tmp_path)
     expected = EXPECTED.get(str(test))
@@ -46,6 +47,6 @@ def test_kafka(test, stand_in, tmp_path):
         pytest.xfail(f"{expected.kind}: {expected.reason}")
 
 
-@pytest.mark.usefixtures("java")
+@pytest.mark.usefixtures("java_by_version")
 def test_inventory_has_every_test_of_its_classes():
     assert INVENTORY.read_text() == inventory_of_jars(), "run python -m tests.apache_kafka.inventory"

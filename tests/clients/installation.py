@@ -134,25 +134,26 @@ def mirror_maker() -> list[str]:
     return [*JAVA, "-Xmx512m", "-cp", str(folder / "lib/*"), "org.apache.kafka.connect.mirror.MirrorMaker"]
 
 
-def kafka_tests() -> list[str]:
+def kafka_tests(version: str) -> list[str]:
     """Java with the class path of Kafka's integration tests, and of the stand-in that gives them Kraft's nodes."""
     files = sorted(file.name for file in (DRIVERS / "kafka-tests").iterdir())
-    folder = _installed("kafka-tests", files, _patch_kafka_tests, needs=("java", "javac", "mvn"))
+    install = partial(_patch_kafka_tests, version)
+    folder = _installed("kafka-tests", files, install, needs=("java", "javac", "mvn"), variant=version)
     logging = f"-Dlog4j2.configurationFile={folder / 'log4j2.properties'}"
     mockito = f"-javaagent:{next(folder.glob('lib/mockito-core-*.jar'))}"
     return [*JAVA, "-Xmx1g", "-Xmn128m", logging, mockito, "-cp", f"{folder / 'patched'}:{folder}:{folder / 'lib/*'}"]
 
 
-def _patch_kafka_tests(folder: Path) -> None:
+def _patch_kafka_tests(version: str, folder: Path) -> None:
     """Only the download may skip the suite. An error in the stand-in must fail it."""
-    _maven_jars(folder)
+    _maven_jars(folder, "--activate-profiles", version)
     sources = [file.name for file in folder.glob("*.java")]
     subprocess.run(
         ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", "lib/*", "-d", ".", *sources],
         cwd=folder,
         check=True,
     )
-    subprocess.run([*JAVA, "-cp", ".:lib/*", "standin.Patches", "patched"], cwd=folder, check=True)
+    subprocess.run([*JAVA, "-cp", ".:lib/*", "standin.Patches", "patched", version], cwd=folder, check=True)
 
 
 def event_source_libraries() -> Path:
@@ -172,8 +173,8 @@ def java_generator() -> Path:
     return _installed("generated-java", ["pom.xml"], _maven_jars, needs=("java", "javac", "mvn"))
 
 
-def _maven_jars(folder: Path) -> None:
-    _run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder)
+def _maven_jars(folder: Path, *options: str) -> None:
+    _run(["mvn", "-q", "-B", *options, "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder)
 
 
 def _maven_copy(folder: Path) -> None:
@@ -224,13 +225,15 @@ OLD_CLIENTS: dict[str, Callable[[], list[str]]] = {
 """What returns the command of each application in `test_old_clients.py`."""
 
 
-def _installed(name: str, files: list[str], install: Callable[[Path], None], *, needs: tuple[str, ...]) -> Path:
-    """The folder of a client whose driver consists of these files of `drivers/<name>`."""
+def _installed(
+    name: str, files: list[str], install: Callable[[Path], None], *, needs: tuple[str, ...], variant: str = ""
+) -> Path:
+    """The folder of a client whose driver consists of these files of `drivers/<name>`. Each variant has its own."""
     for program in needs:
         if shutil.which(program) is None:
             raise MissingError(f"{name} needs {program}, which is not on PATH")
     source = DRIVERS / name
-    content = hashlib.sha256(b"".join((source / file).read_bytes() for file in files))
+    content = hashlib.sha256(b"".join((source / file).read_bytes() for file in files) + variant.encode())
     base = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kraft-clients")
     folder = base / f"{name}-{content.hexdigest()[:16]}"
     base.mkdir(parents=True, exist_ok=True)

@@ -36,6 +36,7 @@ record AnnotatedTests(ClusterConfig config) implements BeforeEachCallback, Param
             .returns("clientListener", call -> config.brokerListenerName())
             .returns("controllerListenerName", call -> config.controllerListenerName())
             .returns("bootstrapServers", call -> bootstrapServers(cluster))
+            .returns("setClientSslConfig", call -> call.getArgument(0))  // no cluster has TLS
             .returns("brokers", call -> brokers(cluster))
             .returns("controllers", call -> controllers(cluster))
             .returns("controllerIds", call -> controllers(cluster).keySet())

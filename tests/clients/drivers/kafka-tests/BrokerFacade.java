@@ -4,7 +4,6 @@ import java.io.IOException;
 import java.util.*;
 import java.util.concurrent.CompletableFuture;
 import kafka.cluster.Partition;
-import kafka.log.LogManager;
 import kafka.network.SocketServer;
 import kafka.server.*;
 import org.apache.kafka.clients.admin.ConfigEntry.ConfigSource;
@@ -16,7 +15,7 @@ import org.apache.kafka.metadata.*;
 import org.apache.kafka.server.BrokerLifecycleManager;
 import org.mockito.invocation.InvocationOnMock;
 import scala.Option;
-import scala.jdk.javaapi.CollectionConverters;
+import scala.jdk.javaapi.*;
 
 /** Kafka's tests call the objects inside a broker. These look the same, and get their facts from a node. */
 class BrokerFacade {
@@ -44,7 +43,7 @@ class BrokerFacade {
             .returns("groupCoordinator", call -> groupCoordinator())
             .returns("metadataCache", call -> metadataCache())
             .returns("replicaManager", call -> replicaManager())
-            .returns("logManager", call -> logManager())
+            .returns("logManager", this::logManager)
             .create();
     }
 
@@ -144,17 +143,25 @@ class BrokerFacade {
     private ReplicaManager replicaManager() {
         return new Facade<>(ReplicaManager.class)
             .returns("metadataCache", call -> metadataCache())
-            .returns("logManager", call -> logManager())
+            .returns("logManager", this::logManager)
             .returns("getLog", call -> LogFacade.find(node, call.getArgument(0)))
             .returns("localLog", call -> LogFacade.find(node, call.getArgument(0)))
             .returns("onlinePartition", call -> replica(call.getArgument(0)))
             .create();
     }
 
-    private LogManager logManager() {
-        return new Facade<>(LogManager.class)
-            .returns("getLog", call -> LogFacade.find(node, call.getArgument(0)))
-            .returns("liveLogDirs", call -> CollectionConverters.asScala(node.logDirectories()))
+    /** Kafka 4.3 has this class in Scala, and 4.4 has it in Java. */
+    private Object logManager(InvocationOnMock getter) {
+        Class<?> type = getter.getMethod().getReturnType();
+        if (type.getName().equals("kafka.log.LogManager")) {
+            return new Facade<>(type)
+                .returns("getLog", call -> LogFacade.find(node, call.getArgument(0)))
+                .returns("liveLogDirs", call -> CollectionConverters.asScala(node.logDirectories()))
+                .create();
+        }
+        return new Facade<>(type)
+            .returns("getLog", call -> OptionConverters.toJava(LogFacade.find(node, call.getArgument(0))))
+            .returns("liveLogDirs", call -> node.logDirectories())
             .create();
     }
 

@@ -10,7 +10,7 @@ import org.junit.platform.commons.support.AnnotationSupport;
 import org.junit.platform.engine.discovery.DiscoverySelectors;
 import org.junit.platform.launcher.*;
 
-/** Prints tests/apache_kafka/inventory.txt for the classes that the arguments name. */
+/** Prints tests/apache_kafka/inventory.txt for the arguments, which are Kafka's version and the names of classes. */
 public class Inventory implements TestExecutionListener {
     /** The cluster that the next variant asks for, or null if its test has no annotation for that. */
     static ClusterConfig nextConfig;
@@ -18,10 +18,11 @@ public class Inventory implements TestExecutionListener {
     private int number;
     private final List<String> variants = new ArrayList<>();
 
-    public static void main(String[] classNames) throws Exception {
-        for (String className : classNames) {
+    public static void main(String[] arguments) throws Exception {
+        String version = arguments[0];
+        for (String className : Arrays.copyOfRange(arguments, 1, arguments.length)) {
             Class<?> type = Class.forName(className);
-            System.out.println(className);
+            System.out.println(className + " " + version);
             clusterTests(type).forEach((name, method) -> {
                 // Only a run tells the variants. Each fails in its set-up, because no Runner gives it a cluster.
                 var counter = new Inventory();

@@ -11,7 +11,7 @@ import net.bytebuddy.implementation.*;
 import net.bytebuddy.pool.TypePool;
 
 /**
- * All changes to the classes of Kafka's tests. The changed classes go into the folder that the argument names.
+ * All changes to the classes of Kafka's tests. The arguments are the folder for the changed classes, and Kafka's version.
  *
  * The page docs/reference/kafka-compatibility.md tells users about each kind of change, so keep it in step.
  */
@@ -21,17 +21,23 @@ public class Patches {
 
     public static void main(String[] arguments) throws IOException {
         folder = new File(arguments[0]);
+        boolean isOlder = arguments[1].startsWith("4.3.");
 
         // Tests get Kraft's nodes.
         patch("org.apache.kafka.common.test.junit.RaftClusterInvocationContext", Map.of(
             "getAdditionalExtensions", call("extensions").withField("clusterConfig")));
         patch("kafka.server.QuorumTestHarness", Map.of("newKRaftQuorum", call("quorum").withThis().withArgument(0)));
-        patch("kafka.utils.TestUtils$", Map.of(
+        var utilities = new HashMap<String, Implementation>(Map.of(
             "ensureConsistentKRaftMetadata", call("awaitSameMetadata"),
             "createOffsetsTopicWithAdmin", call("createInternalTopic").with("__consumer_offsets"),
-            "createTransactionStateTopicWithAdmin", call("createInternalTopic").with("__transaction_state"),
-            "verifyTopicDeletion", call("awaitDeletion").withArgument(0),
             "shutdownServers", call("killCluster")));
+        if (isOlder) {
+            utilities.put("createTransactionStateTopicWithAdmin", call("createInternalTopic").with("__transaction_state"));
+            utilities.put("verifyTopicDeletion", call("awaitDeletion").withArgument(0));
+        }
+        patch("kafka.utils.TestUtils$", utilities);
+        patch("kafka.server.GroupCoordinatorBaseRequestTest", Map.of(
+            "createTransactionStateTopic", call("createInternalTopic").with("__transaction_state")));
         patch("org.apache.kafka.storage.internals.checkpoint.CleanShutdownFileHandler", Map.of(
             "exists", call("hasCleanShutdownFile").withField("cleanShutdownFile"),
             "delete", call("deleteCleanShutdownFile").withField("cleanShutdownFile")));
@@ -48,9 +54,11 @@ public class Patches {
             "getLeaderElectionCount", call("uncleanElections")));
 
         // Many of these tests end with a look at Kafka's topic __share_group_state, or at a metric in the JVM.
-        patch("org.apache.kafka.clients.consumer.ShareConsumerTest", Map.of(
-            "verifyShareGroupStateTopicRecordsProduced", SKIP,
-            "verifyYammerMetricCount", SKIP));
+        if (isOlder) {
+            patch("org.apache.kafka.clients.consumer.ShareConsumerTest", Map.of(
+                "verifyShareGroupStateTopicRecordsProduced", SKIP,
+                "verifyYammerMetricCount", SKIP));
+        }
 
         patch("org.junit.jupiter.api.AssertEquals", Map.of("failNotEqual", call("onNotEqual").withArgument(0, 1)));
     }

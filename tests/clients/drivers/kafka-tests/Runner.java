@@ -5,6 +5,7 @@ import java.io.*;
 import java.lang.reflect.Method;
 import java.util.*;
 import org.apache.kafka.common.utils.*;
+import org.apache.kafka.common.utils.internals.*;  // has Exit since Kafka 4.4
 import org.junit.jupiter.api.Test;
 import org.junit.platform.engine.*;
 import org.junit.platform.engine.discovery.DiscoverySelectors;
