@@ -22,7 +22,9 @@ class Queue:
         self.group, self.topic, self.count = new_group(), topics.new(partitions=PARTITIONS), 0
         self._cluster = cluster
         self._producer = Producer({"bootstrap.servers": cluster.kafka_servers, "enable.idempotence": True})
-        settings = {"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": LOCK_MS}
+        self.configure({"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": LOCK_MS})
+
+    def configure(self, settings):
         self.ask(f"groups/{self.group}/configs:alter", {"data": [{"name": k, "value": v} for k, v in settings.items()]})
 
     def ask(self, path, document=None):
@@ -32,9 +34,10 @@ class Queue:
         with urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"})) as answer:
             return json.loads(answer.read() or "null")
 
-    def add(self, count):
+    def add(self, count, *, verdicts=("ACCEPT",)):
         for number in range(self.count, self.count + count):
-            self._producer.produce(self.topic, b"%d" % number, partition=number % PARTITIONS)
+            headers = {"verdict": verdicts[number % len(verdicts)]}
+            self._producer.produce(self.topic, b"%d" % number, partition=number % PARTITIONS, headers=headers)
         self.count += count
         assert self._producer.flush(TIMEOUT_S) == 0
 
@@ -101,6 +104,38 @@ def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, 
     print(f"{len(runs())} runs, {dropped_count} dropped")  # noqa: T201 - the figure is of interest with `-s`
     assert (set(runs()), dropped_count) == ({*range(18)}, 0)
     assert len(runs()) <= 19  # as many as Kafka 4.3.1 needs
+
+
+@pytest.mark.parametrize("copies_record", [False, True])
+def test_jobs_that_java_rejects_or_always_releases_become_dead_letters(
+    clients, cluster, topics, observer, tmp_path, copies_record
+):
+    """KIP-1191 names the headers. As in Kafka, a letter's partition is its job's, modulo the number of partitions."""
+    queue = Queue(cluster, topics)
+    letter_topic = f"dlq.other-{queue.group}"
+    configs = [{"name": "errors.deadletterqueue.group.enable", "value": "true"}]
+    topics.ask("", {"topic_name": letter_topic, "partitions_count": 2, "replication_factor": 3, "configs": configs})
+    queue.configure(
+        {
+            "share.delivery.count.limit": 2,
+            "errors.deadletterqueue.topic.name": letter_topic,
+            "errors.deadletterqueue.copy.record.enable": str(copies_record).lower(),
+        }
+    )
+    queue.add(600, verdicts=("REJECT", "RELEASE", "ACCEPT", "REJECT"))
+    file = tmp_path / "events"
+    clients.another("java").call("work", group=queue.group, topic=queue.topic, file=str(file))
+    wait_until(file.read_text, "the worker has got a job", timeout_s=TIMEOUT_S)
+    wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["dead_count"] == 450, "all have failed", timeout_s=240)
+    found = []
+    for letter in observer.read(letter_topic):
+        facts = {name.removeprefix("__dlq.errors."): value.decode() for name, value in letter.headers()}
+        number = int(facts["offset"]) * PARTITIONS + int(facts["partition"])
+        assert (facts["group"], facts["topic"]) == (queue.group, queue.topic)
+        assert letter.partition() == number % PARTITIONS % 2
+        assert letter.value() == (b"%d" % number if copies_record else None)
+        found.append(number)
+    assert sorted(found) == [number for number in range(600) if number % 4 != 2]
 
 
 def test_kafkas_tools_read_describe_reset_and_delete_a_share_group(cluster, topics):

@@ -1,4 +1,4 @@
-// A worker of a share group.
+// A worker of a share group. It accepts each job, unless the job's header `verdict` says RELEASE or REJECT.
 
 import java.io.FileOutputStream;
 import java.io.IOException;
@@ -7,9 +7,11 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
+import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 class Worker {
@@ -36,8 +38,13 @@ class Worker {
         note(file, "got", records);
         Thread.sleep(runMs);
         note(file, "done", records);
-        records.forEach(consumer::acknowledge);
+        records.forEach(job -> consumer.acknowledge(job, verdict(job)));
         if (consumer.commitSync().values().stream().noneMatch(Optional::isPresent)) note(file, "accepted", records);
+    }
+
+    private static AcknowledgeType verdict(ConsumerRecord<String, String> job) {
+        Header header = job.headers().lastHeader("verdict");
+        return header == null ? AcknowledgeType.ACCEPT : AcknowledgeType.valueOf(new String(header.value()));
     }
 
     private static void note(FileOutputStream file, String event, ConsumerRecords<String, String> records) throws IOException {
