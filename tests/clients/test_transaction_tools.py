@@ -84,7 +84,12 @@ async def test_kafkas_formatter_and_decoder_read_the_coordinators_log(tool, tran
     records = json.loads("[" + consumed[consumed.index('{"key"') :].replace("}{", "},{") + "]")
     assert {one["key"]["data"]["transactionalId"] for one in records} == {"billing"}
     values = [one["value"]["data"] for one in records]
-    assert list(dict.fromkeys(one["transactionStatus"] for one in values)) == [0, 1, 2, 4]
+    assert list(dict.fromkeys(one["transactionStatus"] for one in values)) == [
+        "Empty",
+        "Ongoing",
+        "PrepareCommit",
+        "CompleteCommit",
+    ]
     assert values[-2]["transactionPartitions"] == [{"topic": "t", "partitionIds": [0]}]
 
     file = next(tmp_path.rglob("__transaction_state-0*/*.log"))
