@@ -2,6 +2,9 @@
 
 Bounds: no iteration of the event loop takes over 100 ms of CPU time, and no request more memory than 64 MiB and ten
 times its size. The node checks ACLs, and has many topics, partitions, groups and ACLs. Linux with glibc.
+
+A log shipper's request may take 50 MiB, and delay another client by 100 ms. That delay is wall time, so it needs a
+quiet machine. A line may cost no more CPU time than as NDJSON on the route for records.
 """
 
 import http.client
@@ -13,6 +16,8 @@ import signal
 import socket
 import sys
 import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -21,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Final
 from scripts.bench import report
 from scripts.bench.bounds.http_cases import C, HttpCase, http_cases, wide_changes
 from scripts.bench.bounds.kafka_cases import VALUES, WIDE, KafkaCase, build, kafka_cases
+from scripts.bench.bounds.line_cases import TOPIC, line_cases, line_costs
 from scripts.bench.bounds.probe import FIGURES_BYTES, ITERATION, WAITS_SINCE, WHOLE_COLLECTION, WITHOUT_COLLECTOR
 from scripts.bench.nodes import Node, cluster
 from wire.answer_errors import error_codes
@@ -38,6 +44,7 @@ MIB: Final = 1 << 20
 HOLD_MS_MAX: Final = 100
 TIMEOUT_S: Final = 120
 NO_ANSWER: Final = "none in time"
+LINE_COSTS: Final = "POST lines: CPU time of a line"
 QUIET_S: Final = 0.01
 DELETIONS: Final = frozenset({ApiKey.OFFSET_DELETE, ApiKey.DELETE_GROUPS, ApiKey.DELETE_TOPICS, ApiKey.DELETE_ACLS})
 
@@ -63,6 +70,37 @@ class Target:
         size_bytes = len(answer.read())
         connection.close()
         return f"{answer.status}, {size_bytes:,} B"
+
+    def _http_at_once(self, case: HttpCase, body: bytes) -> str:
+        def status(_: int) -> str:
+            try:
+                return self.http(case, body).partition(",")[0]
+            except ConnectionError:  # the node has refused the request before its body was sent
+                return "closed"
+
+        with ThreadPoolExecutor(case.copies) as pool:
+            statuses = Counter(pool.map(status, range(case.copies)))
+        return ", ".join(f"{count} of {status}" for status, count in sorted(statuses.items()))
+
+    def _beside_other_client(self, send: "Callable[[], str]") -> tuple[str, float]:
+        """Return the outcome of `send`, and the longest wait of a client that describes a topic meanwhile, in ms."""
+        wait_s_max = 0.0
+        with ThreadPoolExecutor(1) as pool, self._node.connect() as connection:
+            outcome = pool.submit(send)
+            while not outcome.done():
+                began_s = time.monotonic()
+                connection.get(f"{C}/topics/{TOPIC}")
+                wait_s_max = max(wait_s_max, time.monotonic() - began_s)
+                time.sleep(QUIET_S)
+        return outcome.result(), 1000 * wait_s_max
+
+    def _memory_bytes_max(self, case: HttpCase | KafkaCase, body: bytes) -> int:
+        if isinstance(case, HttpCase) and case.copies > 1:
+            with self._node.connect() as connection:
+                return int(connection.get(f"{C}/brokers/1/configs/queued.max.request.bytes").json()["value"])
+        if isinstance(case, HttpCase) and case.memory_bytes_max is not None:
+            return case.memory_bytes_max
+        return 64 * MIB + 10 * len(body)
 
     def call(self, method: str, path: str, document: object) -> None:
         """Send a request that prepares the node. Retry a 503, which comes while the node opens many partitions."""
@@ -97,7 +135,7 @@ class Target:
         send: Callable[[], str]
         if isinstance(case, HttpCase):
             body = case.body()
-            send = partial(self.http, case, body)
+            send = partial(self.http if case.copies == 1 else self._http_at_once, case, body)
         else:
             client = ClientConnection("bench")
             body = frame(client, case.key, case.version, case.request())
@@ -107,20 +145,26 @@ class Target:
         Path(f"/proc/{self._node.pid}/clear_refs").write_text("5", encoding="ascii")  # forgets the peak
         before = self._peak_bytes()
         self._figures[ITERATION] = self._figures[WITHOUT_COLLECTOR] = 0.0
+        delay_ms = None
         try:
-            outcome = send()
+            if isinstance(case, HttpCase) and case.memory_bytes_max is not None:
+                outcome, delay_ms = self._beside_other_client(send)
+            else:
+                outcome = send()
         except TimeoutError:
             outcome = NO_ANSWER
         self._settle()
         hold_ms = 1000 * self._figures[ITERATION]
         taken = self._peak_bytes() - before
-        is_within = outcome != NO_ANSWER and hold_ms <= HOLD_MS_MAX and taken <= 64 * MIB + 10 * len(body)
+        is_quick = outcome != NO_ANSWER and max(hold_ms, delay_ms or 0) <= HOLD_MS_MAX
+        is_within = is_quick and taken <= self._memory_bytes_max(case, body)
         return {
             "request": case.name,
             "MiB": len(body) / MIB,
             "answer": outcome,
             "hold ms": round(hold_ms),
             "without collector": round(1000 * self._figures[WITHOUT_COLLECTOR]),
+            "other client ms": None if delay_ms is None else round(delay_ms),
             "memory MiB": round(taken / MIB),
             "bound": "ok" if is_within else "OVER",
         }
@@ -143,6 +187,7 @@ def frame(client: ClientConnection, key: ApiKey, version: int, request: Any) -> 
 def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
     """Make what the requests name, and let everyone do everything by ACLs."""
     target.call("POST", f"{C}/topics", {"topic_name": WIDE, "partitions_count": partitions})
+    target.call("POST", f"{C}/topics", {"topic_name": TOPIC, "partitions_count": 1})
     for number in range(topics):
         target.call("POST", f"{C}/topics", {"topic_name": f"n{number}", "partitions_count": 1})
     offsets = [{"topic_name": WIDE, "partition_id": number, "offset": 0} for number in range(partitions)]
@@ -187,7 +232,8 @@ def init_producer(target: Target) -> None:
 
 def all_cases() -> list[HttpCase | KafkaCase]:
     """Return the cases; those that delete what others need come last."""
-    return [*http_cases(), *sorted(kafka_cases(), key=lambda case: case.key in DELETIONS), *wide_changes()]
+    kafka = sorted(kafka_cases(), key=lambda case: case.key in DELETIONS)
+    return [*http_cases(), *line_cases(), *kafka, *wide_changes()]
 
 
 def main() -> None:
@@ -203,12 +249,16 @@ def main() -> None:
         made.start_node_alone(script=Path(__file__).with_name("probe.py"))
         target = Target(made.nodes[0])
         fill(target, partitions=options.partitions, topics=options.topics, groups=options.groups)
+        if re.search(options.only, LINE_COSTS):
+            report.show(LINE_COSTS, line_costs(made.nodes[0]), as_json=options.json)
         rows = []
         for case in all_cases():
             if re.search(options.only, case.name):
                 rows.append(target.measure(case))
                 print(*map(report.cell_text, rows[-1].values()), sep=" | ", file=sys.stderr, flush=True)
         whole_ms = round(1000 * target.whole_collection_s)
+    if not rows:
+        return
     rows.sort(key=lambda row: -row["hold ms"])
     report.show("The worst request of each route and API", rows, as_json=options.json)
     over = sum(row["bound"] != "ok" for row in rows)

@@ -45,6 +45,10 @@ class HttpCase(NamedTuple):
     path: str
     body: Callable[[], bytes] = bytes
     headers: Mapping[str, str] = {}
+    memory_bytes_max: int | None = None
+    """A stricter bound than that of all requests. With it, another client's longest wait is measured too."""
+    copies: int = 1
+    """How many clients send the request at once. Together they must stay within `queued.max.request.bytes`."""
 
 
 def lists_of(content: Content | None) -> dict[tuple[str, ...], inspect.ListType]:
