@@ -10,6 +10,7 @@ import pytest
 
 from tests.faults.conftest import Form
 from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.clients.floods import flooding, is_overloaded
 from tests.faults.harness.clients.log_shippers import (
     LINES_PATH,
     REPLAYS,
@@ -154,6 +155,18 @@ def test_no_line_is_lost_while_other_requests_fill_the_memory(form: Form, tmp_pa
             upload.sendall(head.encode() + bytes(body_bytes - 16_384))
         shipment.grow(60_000)
         shipment.wait_for_503()
+
+
+@SHIPPERS
+def test_no_line_is_lost_in_a_flood(form: Form, tmp_path: Path, shippers: str):
+    cluster = form(3)
+    _, receiver = leader_and_follower(cluster)
+    nodes = list(cluster.nodes.values())
+    with shipping(shippers, receiver, tmp_path) as shipment, flooding(nodes, acks="all"):
+        shipment.grow(30_000)
+        wait_until(lambda: is_overloaded(nodes), "the flood overloads a node")
+        shipment.grow(30_000)
+        shipment.wait_until_stored()
 
 
 def test_a_body_whose_leader_is_killed_halfway_gets_200_only_with_all_its_lines(form: Form, tmp_path: Path):
