@@ -237,6 +237,20 @@ async def test_a_node_without_memory_for_requests_gives_503(api, cluster):
     assert stored(cluster) == []
 
 
+@pytest.mark.parametrize("encoding", ["identity", "zstd"])
+async def test_a_whole_body_needs_memory_for_its_copy_too(api, cluster, encoding):
+    await api.topic()
+    text = b'{"a":1}' + b" " * 1_000_000
+    body = text if encoding == "identity" else bytes(cramjam.zstd.compress(text))
+    headers = AS_JSON | {"Content-Encoding": encoding}
+    in_flight = cluster.context(1).in_flight
+    taken_bytes = in_flight.bytes_max - 1_900_000
+    in_flight.change(taken_bytes)
+    assert is_retry(await api("POST", LINES, data=body, headers=headers))
+    in_flight.change(-taken_bytes)
+    assert (await api("POST", LINES, data=body, headers=headers)).body["stored"] == 1
+
+
 @pytest.mark.parametrize("framing", [CHUNKED, "Content-Length: 1000"])
 async def test_the_unfinished_line_of_a_cut_body_is_not_stored(api, cluster, framing):
     await api.topic()
