@@ -37,6 +37,8 @@ SETTINGS = {
     "offsets.topic.num.partitions": 3,
     "transaction.state.log.num.partitions": 3,
     "share.coordinator.state.topic.num.partitions": 1,
+    "errors.deadletterqueue.topic.name.prefix": "failed.",
+    "errors.deadletterqueue.auto.create.topics.enable": "true",
 }
 
 

@@ -20,7 +20,7 @@ from cli.mirroring.source_login import SourceLogin
 from tests.cli.mirroring.apache_kafka import NODE_IDS, TIMEOUT_S, ApacheKafka
 from tests.clients.application import Application
 from tests.clients.conversation import RealClient
-from tests.clients.installation import MissingError, command_of, environment_of, kafka_servers, mirror_maker
+from tests.clients.installation import MissingError, command_of, environment_of, java_tools, kafka_servers, mirror_maker
 from tests.faults.harness.cluster import KRAFT, Cluster
 from tests.waiting import wait_until
 from wire.messages import ApiKey
@@ -32,6 +32,7 @@ PAGE = (Path(__file__).parents[3] / "docs" / "guides" / "moving-in.md").read_tex
 PARTITIONS = 3
 CLIENTS = ("java", "confluent-kafka")
 QUIET = {"log_level": 0}
+CONFIGS_TOOL = "org.apache.kafka.tools.ConfigCommand"
 
 
 def soon(condition, what):
@@ -310,6 +311,63 @@ def test_m5_kafka_has_no_setting_for_which_the_mirror_lacks_a_rule(kafka):
     kafka.create("plain", 1)
     assert settings_of(kafka, "topic", "plain").keys() - TOPIC_RULES.keys() == set()
     assert settings_of(kafka, "group", "any").keys() - GROUP_RULES.keys() == set()
+
+
+def run_tool(name, servers, *arguments):
+    command = [*java_tools(), name, "--bootstrap-server", servers, *arguments]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False, env=environment_of("java"))
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout
+
+
+def test_m5_a_share_group_with_another_prefix_keeps_its_dead_letter_topic(kafka, tmp_path):
+    """Kafka has created the topic for the first rejected job, and Kraft appends to the topic's copy.
+
+    Kafka stores a group's start offset only with a later change, so the first job runs in Kraft again.
+    """
+
+    def reject(servers, job, *, after=()):
+        producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True, **QUIET})
+        producer.produce("payments", job)
+        assert producer.flush(TIMEOUT_S) == 0
+        options = "--group", "payers", "--topic", "payments", "--reject", "--max-messages", str(len(after) + 1)
+        printed = run_tool("org.apache.kafka.tools.consumer.ConsoleShareConsumer", servers, *options)
+        assert printed.split() == [*after, job]
+
+    def has_letter_at_kafka():
+        return "failed.payments" in kafka.admin.list_topics(timeout=TIMEOUT_S).topics
+
+    def letters():
+        return cluster.kraft("consume", "failed.payments", "--from-beginning").split()
+
+    def has_copied_all():
+        mirror.run("--once", *selection)
+        return letters() == ["first"]
+
+    kafka.create("payments", 1)
+    settings = (
+        "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=failed.payments,"
+        "errors.deadletterqueue.copy.record.enable=true"
+    )
+    run_tool(CONFIGS_TOOL, kafka.servers, "--alter", "--group", "payers", "--add-config", settings)
+    reject(kafka.servers, "first")
+    soon(has_letter_at_kafka, "Kafka has created the dead-letter topic")
+
+    with contextlib.closing(Cluster(tmp_path / "kraft", 1, ["offsets.topic.num.partitions=3"])) as cluster:
+        mirror = Mirror(kafka, cluster, tmp_path)
+        selection = "--topics", "payments|failed.payments", "--groups", "payers"
+        prefix = "errors.deadletterqueue.topic.name.prefix"
+        said = mirror.run("--once", *selection, code=1)
+        assert f"change the brokers' {prefix}" in said
+        assert "the dead letters of group payers: failed jobs would be dropped here" in said
+        assert "nothing was promoted" in mirror.run("promote", "payments", "failed.payments", code=1)
+
+        change = "--alter", "--broker-defaults", "--add-config", f"{prefix}=failed."
+        run_tool(CONFIGS_TOOL, cluster.kafka_servers, *change)
+        soon(has_copied_all, "the first dead letter is copied")
+        mirror.run("promote", "payments", "failed.payments", "--groups", "payers")
+        reject(cluster.kafka_servers, "second", after=["first"])
+        soon(lambda: letters() == ["first", "first", "second"], "the topic has Kraft's dead letters too")
 
 
 def move_back(kafka, cluster, expected, folder):
