@@ -1,6 +1,7 @@
 """Voters whose directories come from a backup use indexes and terms again; no log takes entries of another (S22)."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
@@ -90,5 +91,5 @@ def test_a_voter_does_not_start_with_other_voters_than_its_journal_has(tmp_path)
     open_journal(formed, PosixDisk(str(tmp_path))).close()
     before = {name: (tmp_path / name).read_bytes() for name in ("journal", "term-and-vote")}
     with pytest.raises(WrongVotersError, match=r"names the voters \[1\], but .* \[1, 2, 3\]"):
-        Core(config(1), None, PeerTransport(config(1), wake=lambda: None))
+        Core(config(1), SimpleNamespace(recovery_index=0), PeerTransport(config(1), wake=lambda: None))
     assert {name: (tmp_path / name).read_bytes() for name in before} == before

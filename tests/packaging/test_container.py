@@ -115,6 +115,7 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
         "scripts/container/build-requirements.txt",
         "pyproject.toml",
         "README.md",
+        "CHANGELOG.md",
         "LICENSE",
     }
     assert all((PROJECT / name).exists() for name in copied)

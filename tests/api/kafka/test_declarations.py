@@ -11,9 +11,10 @@ from api.kafka.rights.needs import nothing
 from wire.messages import ApiKey
 
 
-def test_only_the_apis_of_a_login_need_no_permission():
+def test_only_the_apis_of_a_login_and_those_that_refuse_everything_need_no_permission():
     unguarded = {key for key in HANDLERS if load_api(key).needs is nothing}
-    assert unguarded == {ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE}
+    of_tokens = {key for key in ApiKey if key.name.endswith("_DELEGATION_TOKEN")}
+    assert unguarded == {ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE, *of_tokens}
 
 
 def test_a_handler_without_a_declaration_is_never_served(monkeypatch):

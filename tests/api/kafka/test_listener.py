@@ -1,7 +1,5 @@
 """The listener's periodic check, which also ends revoked logins, outlasts a bug."""
 
-import asyncio
-
 from tests.waiting import until
 
 
@@ -20,11 +18,10 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
             listener._on_connection_lost(self)
 
     monkeypatch.setattr("api.kafka.listener.CHECK_S", 0.01)
-    monkeypatch.setattr("runtime.background.timer.RETRY_S", 0.01)
-    monkeypatch.setattr(asyncio.get_running_loop(), "call_exception_handler", errors.append)
+    monkeypatch.setattr(listener._context.node.tasks, "on_client_bug", errors.append)
     failing, healthy = Watched(), Watched()
     listener._on_connection_open(failing)
     listener._on_connection_open(healthy)
     await until(lambda: checked.count(healthy) >= 2)
-    assert (list(listener._connections), [type(one["exception"]) for one in errors]) == ([healthy], [ValueError])
+    assert (list(listener._connections), [type(error) for error in errors]) == ([healthy], [ValueError])
     healthy.abort()

@@ -320,5 +320,9 @@ def test_every_api_that_writes_names_what():
         ApiKey.UPDATE_FEATURES,
         ApiKey.SHARE_FETCH,  # the epoch of their session orders these two
         ApiKey.SHARE_ACKNOWLEDGE,
+        ApiKey.CREATE_DELEGATION_TOKEN,  # these four refuse every request
+        ApiKey.RENEW_DELEGATION_TOKEN,
+        ApiKey.EXPIRE_DELEGATION_TOKEN,
+        ApiKey.DESCRIBE_DELEGATION_TOKEN,
     }
     assert {key for key in HANDLERS if load_api(key).access is None} == without
