@@ -36,7 +36,7 @@ async def test_a_drained_listener_takes_no_more_and_finishes_what_it_has(api, cl
 
 @pytest.mark.ci
 async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still_checked(cluster, monkeypatch):
-    listener, loop, checked, errors = cluster.listeners[0], asyncio.get_running_loop(), [], []
+    listener, checked, errors = cluster.listeners[0], [], []
 
     def check_progress(connection, _now_s):
         checked.append(connection)
@@ -44,13 +44,12 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
         if connection is checked[0] and connection.transport is not None:
             raise ValueError
 
-    monkeypatch.setattr("runtime.background.timer.RETRY_S", 0.01)
-    monkeypatch.setattr(loop, "call_exception_handler", errors.append)
+    monkeypatch.setattr(cluster.nodes[0].tasks, "on_client_bug", errors.append)
     async with RawConnection(listener.port), RawConnection(listener.port):
         await until(lambda: listener._count.total == 2)
         monkeypatch.setattr(GuardedConnection, "check_progress", check_progress)
         await until(lambda: len(set(checked)) == 2)
-        assert (listener._count.total, [type(one["exception"]) for one in errors]) == (1, [ValueError])
+        assert (listener._count.total, [type(error) for error in errors]) == (1, [ValueError])
 
 
 class TestKept:

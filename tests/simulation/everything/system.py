@@ -148,7 +148,7 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (signal, "signal", _in_programs(lambda *_: None, signal.signal)),
             (aiohttp, "TCPConnector", _Connector),
             (async_runtime, "_NotingConnector", _Connector),
-            (opening, "FolderStore", lambda path: store_at(str(path))),
+            (opening, "FolderStore", lambda path, **_: store_at(str(path))),
             # The metadata directories are real ones. No power failure reaches them, so a sync would only cost time.
             (os, "fsync", lambda _descriptor: None),
             (os, "fdatasync", lambda _descriptor: None),
