@@ -193,7 +193,8 @@ async def test_a_restore_changes_no_existing_topic_and_no_default_of_other_topic
     before = target.node.image
     assert "topic t exists already" in (await kraft(target, "restore", folder, code=4)).err
     assert "set it with -r" in (await kraft(target, "restore", folder, "--prefix", "x", "-r", "3", code=1)).err
-    assert "did you mean" in (await kraft(target, "restore", folder, "--prefix", "x", "-c", "retention=1", code=1)).err
+    mistyped = await kraft(target, "restore", folder, "--prefix", "x", "-c", "retension.ms=1", code=1)
+    assert "did you mean" in mistyped.err
     assert (target.node.image.topics, target.node.image.access.users) == (before.topics, before.access.users)
     await kraft(target, "restore", folder, "--prefix", "old-")
     assert (await target.offsets(), target.node.image.access.users) == ({}, {})
