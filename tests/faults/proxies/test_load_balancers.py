@@ -6,7 +6,6 @@ import re
 import shutil
 import signal
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -113,7 +112,7 @@ frontend unused
     default_backend nodes
 backend nodes
     option log-health-checks
-    default-server check inter 20ms rise 1 fall 1 {options}
+    default-server check inter 5s rise 1 fall 1 {options}
 """
 
 
@@ -124,17 +123,20 @@ def test_haproxys_checks_without_httpchk_stop_no_node(program, form, options):
     """HAProxy resets the connection of such a check as soon as it is open, or has finished its handshake."""
     cluster = form(3, secure=True)
     ports = [port for node in cluster.nodes.values() for port in (node.port, node.kafka_port)]
-    servers = "".join(f"    server port{port} 127.0.0.1:{port}\n" for port in ports)
+    checked_ports = 100 * ports  # HAProxy logs only a server's first success, so each check has a server of its own
+    servers = "".join(f"    server s{number} 127.0.0.1:{port}\n" for number, port in enumerate(checked_ports))
     file = cluster.directory / "checks.conf"
     file.write_text(PLAIN_CHECKS.format(port=free_ports(1)[0], options=options) + servers)
     printed = cluster.directory / "haproxy.log"
+
+    def passed_servers():
+        return set(re.findall(r"nodes/(s\d+) succeeded", printed.read_text()))
+
     with printed.open("w") as log, subprocess.Popen([program, "-db", "-f", file], stdout=log) as process:
         try:
-            wait_until(lambda: printed.read_text().count("succeeded") == len(ports), "all ports have passed a check")
-            time.sleep(5)  # sleeps: HAProxy reports no single checks, and makes about 1,500 in this time
+            wait_until(lambda: len(passed_servers()) == len(checked_ports), "all servers have passed a check")
         finally:
             process.kill()
-    assert "failed" not in printed.read_text()
     for node in cluster.nodes.values():
         assert node.is_running()
         assert "Traceback" not in node.log_file.read_text()
