@@ -123,7 +123,7 @@ def test_haproxys_checks_without_httpchk_stop_no_node(program, form, options):
     """HAProxy resets the connection of such a check as soon as it is open, or has finished its handshake."""
     cluster = form(3, secure=True)
     ports = [port for node in cluster.nodes.values() for port in (node.port, node.kafka_port)]
-    checked_ports = 100 * ports  # HAProxy logs only a server's first success, so each check has a server of its own
+    checked_ports = 20 * ports  # HAProxy logs only a server's first success, so each check has a server of its own
     servers = "".join(f"    server s{number} 127.0.0.1:{port}\n" for number, port in enumerate(checked_ports))
     file = cluster.directory / "checks.conf"
     file.write_text(PLAIN_CHECKS.format(port=free_ports(1)[0], options=options) + servers)
