@@ -19,6 +19,8 @@ from api.http.protocol.json_guard import BYTE_ORDER_MARK
 
 SLICE_BYTES: Final = 16 * 1024
 """About how much of a body is divided in one step."""
+_MARK_COST_BYTES: Final = 64
+"""A bracket shortens the scanner's step by this much, because it takes a turn of a loop in Python."""
 
 _Search: TypeAlias = Generator[list[bytes], None, int]
 """Returns a position in the body, and yields an empty list after each slice that it has passed."""
@@ -207,6 +209,7 @@ def _find_end(body: bytes, start: int, outermost: re.Pattern[bytes]) -> _Search:
             position += 1
         elif mark in b"]}" or (mark == b"," and not depth and outermost is _UP_TO_COMMA):
             return position
+        pause_position -= _MARK_COST_BYTES
         if position >= pause_position:
             pause_position = position + SLICE_BYTES
             yield []
