@@ -49,7 +49,8 @@ def check_new_name(image: Image, name: str, *, prefix: str) -> None:
         raise RefusedError(
             ErrorCode.INVALID_CONFIG,
             f"{refusal}: it must be the name of a topic that begins with {prefix!r}, or empty; to allow other names, "
-            f"change the brokers' {DEAD_LETTER_NAME_PREFIX}, in the nodes' files or with kafka-configs",
+            f"change the brokers' {DEAD_LETTER_NAME_PREFIX}, in the nodes' files or with "
+            "PUT /v3/clusters/-/broker-configs/NAME",
         )
     if name.startswith(INTERNAL_PREFIX):
         reason = f"names that begin with {INTERNAL_PREFIX!r} are for internal topics"
