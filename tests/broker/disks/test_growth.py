@@ -122,3 +122,19 @@ def test_a_directory_with_many_logs_is_measured_less_often(monkeypatch):
     disk = Disk(0, history=852, runaway=0, other=0)
     monkeypatch.setattr("broker.disks.growth.LOGS_PER_CALL", 1)
     assert [disk.grow(runaway=60), disk.grow(), disk.grow()] == [[], [], ["runaway"]]
+
+
+def test_2000_logs_on_a_half_full_disk_are_measured_every_ten_seconds():
+    disk = Disk(0, history=600, **{f"idle{number}": 0 for number in range(1999)})
+    for _ in range(8):
+        disk.grow()
+    assert not disk.growth.is_short
+    disk.grow()
+    assert disk.growth.is_short
+
+
+def test_s19_2000_logs_are_measured_at_once_when_the_disk_reaches_or_leaves_its_last_space():
+    disk = Disk(0, history=600, runaway=0, **{f"idle{number}": 0 for number in range(1998)})
+    assert disk.grow(runaway=252) == []
+    assert disk.grow(runaway=50) == ["runaway"]
+    assert disk.grow(history=-300) == []
