@@ -10,10 +10,9 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Final
 
-from scripts.bench.nodes import KRAFT, Node, cluster
+from scripts.bench.nodes import KRAFT, Node, cluster, peak_rss_bytes
 from scripts.bench.raw_http import create_topic, expect, produce_batches
 from scripts.bench.report import bound, parser, show
 from wire.record_batch import build_batch
@@ -67,8 +66,7 @@ def measure(node: Node, what: str, arguments: Sequence[str], size_bytes: int | N
 
 
 def peak_mib(node: Node) -> float:
-    lines = Path(f"/proc/{node.pid}/status").read_text(encoding="utf-8").splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+    return peak_rss_bytes(node.pid) / 2**20
 
 
 def main() -> None:

@@ -1,6 +1,8 @@
 """The comparison with other servers counts each answer once, stops at an error, and says who is better by how much."""
 
 import os
+import subprocess
+import sys
 from itertools import pairwise
 
 import pytest
@@ -118,3 +120,14 @@ def test_numbers_have_three_digits():
         "404",
         "33,800",
     ]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="not applicable: the benchmarks need /proc")
+def test_the_peak_memory_includes_what_a_server_has_freed():
+    program = "import sys; block = b'x' * 40_000_000; del block; print(flush=True); sys.stdin.read()"
+    with subprocess.Popen(
+        [sys.executable, "-S", "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as child:
+        child.stdout.readline()
+        server = Server(name="child", version="1", pids=[child.pid], port=0)
+        assert server.memory_bytes() < 40_000_000 < server.peak_memory_bytes() < 80_000_000

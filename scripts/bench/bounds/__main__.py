@@ -28,7 +28,7 @@ from scripts.bench.bounds.http_cases import C, HttpCase, http_cases, wide_change
 from scripts.bench.bounds.kafka_cases import VALUES, WIDE, KafkaCase, build, kafka_cases
 from scripts.bench.bounds.line_cases import TOPIC, line_cases, line_costs
 from scripts.bench.bounds.probe import FIGURES_BYTES, ITERATION, WAITS_SINCE, WHOLE_COLLECTION, WITHOUT_COLLECTOR
-from scripts.bench.nodes import Node, cluster
+from scripts.bench.nodes import Node, cluster, peak_rss_bytes
 from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
 from wire.connection import ClientConnection
@@ -143,7 +143,7 @@ class Target:
         os.kill(self._node.pid, signal.SIGUSR2)
         self._settle()
         Path(f"/proc/{self._node.pid}/clear_refs").write_text("5", encoding="ascii")  # forgets the peak
-        before = self._peak_bytes()
+        before = peak_rss_bytes(self._node.pid)
         self._figures[ITERATION] = self._figures[WITHOUT_COLLECTOR] = 0.0
         delay_ms = None
         try:
@@ -155,7 +155,7 @@ class Target:
             outcome = NO_ANSWER
         self._settle()
         hold_ms = 1000 * self._figures[ITERATION]
-        taken = self._peak_bytes() - before
+        taken = peak_rss_bytes(self._node.pid) - before
         is_quick = outcome != NO_ANSWER and max(hold_ms, delay_ms or 0) <= HOLD_MS_MAX
         is_within = is_quick and taken <= self._memory_bytes_max(case, body)
         return {
@@ -174,10 +174,6 @@ class Target:
         deadline_s = time.monotonic() + TIMEOUT_S
         while not 0 < self._figures[WAITS_SINCE] < time.monotonic() - QUIET_S and time.monotonic() < deadline_s:
             time.sleep(QUIET_S / 2)
-
-    def _peak_bytes(self) -> int:
-        status = Path(f"/proc/{self._node.pid}/status").read_text(encoding="ascii")
-        return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) * 1024
 
 
 def frame(client: ClientConnection, key: ApiKey, version: int, request: Any) -> bytes:

@@ -159,19 +159,18 @@ def memory(plan: Plan) -> list[Figure]:
         both = servers.single
         time.sleep(plan.idle_s)
         idle_bytes = [server.memory_bytes() for server in both]
-        kraft_samples, kafka_samples = zip(
-            *_rounds(peers.library_writes(servers), plan._replace(rounds=3)), strict=True
-        )
+        pairs = _rounds(peers.library_writes(servers), plan._replace(rounds=3))
+        # A reading between two rounds would miss the buffers that a server has freed by then.
+        peak_bytes = [server.peak_memory_bytes() for server in both]
 
-    def text(idle: int, samples: Sequence[Taken]) -> str:
-        busy = max(sample.memory_bytes for sample in samples)
-        return f"{idle / MIB:,.0f} and {busy / MIB:,.0f} MiB"
+    def text(side: int) -> str:
+        return f"{idle_bytes[side] / MIB:,.0f} and {peak_bytes[side] / MIB:,.0f} MiB"
 
     figure = Figure(
-        measure="memory of a node, when it is new and under that librdkafka producer",
-        kraft=text(idle_bytes[0], kraft_samples),
-        kafka=text(idle_bytes[1], kafka_samples),
-        jit_share=jit_share(kafka_samples),
+        measure="memory of a node, when it is new and at its peak under one librdkafka producer",
+        kraft=text(0),
+        kafka=text(1),
+        jit_share=jit_share([theirs for _, theirs in pairs]),
     )
     return [figure]
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.nodes import PAGE_BYTES, TICKS_PER_S
+from scripts.bench.nodes import PAGE_BYTES, TICKS_PER_S, peak_rss_bytes
 from scripts.bench.peers.pump import fail
 
 START_S_MAX: Final = 300
@@ -59,6 +59,9 @@ class Server:
     def memory_bytes(self) -> int:
         pages = (Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1] for pid in self.pids)
         return sum(map(int, pages)) * PAGE_BYTES
+
+    def peak_memory_bytes(self) -> int:
+        return sum(map(peak_rss_bytes, self.pids))
 
 
 def _stat(pid: int) -> list[str]:

@@ -13,7 +13,7 @@ from typing import Final
 
 from kraft_log import Client
 from scripts.bench.kafka_producer import METADATA_VERSION, KafkaConnection
-from scripts.bench.nodes import Cluster, Node
+from scripts.bench.nodes import Cluster, Node, peak_rss_bytes
 from scripts.bench.raw_http import RECORD_BATCH, encode_request, expect, partition_records
 from scripts.bench.startup import settled
 from wire.messages import ApiKey
@@ -36,8 +36,7 @@ def memory_bytes(node: Node) -> int:
 
 
 def peak_bytes(node: Node) -> int:
-    status = Path(f"/proc/{node.pid}/status").read_text(encoding="utf-8")
-    return int(status.partition("VmHWM:")[2].split()[0]) * KIB
+    return peak_rss_bytes(node.pid)
 
 
 def disk_bytes(node: Node, topic: str) -> int:
