@@ -41,4 +41,4 @@ def uncompiled_text() -> str | None:
         remedy = "unset that variable" + ("" if state.endswith("=no") else f", {remedy}")
     elif "to build them" in state:
         remedy = f"install gcc and Python's headers, {remedy}"
-    return f"{state}. That takes up to 1.8 times the CPU time, so {remedy} and restart the nodes."
+    return f"{state}. That takes up to 3 times the CPU time, so {remedy} and restart the nodes."
