@@ -51,14 +51,16 @@ class LetterSource(Protocol):
 
 
 class LetterWriter:
-    """Writes the dead letters of one queue, and retries until they are committed. Used on the node's loop."""
+    """Writes the dead letters of one queue, and retries until they are committed. Used on the node's loop.
 
-    def __init__(self, context: ShareContext, queue: LetterSource, finder: JobFinder, book: LetterBook) -> None:
+    Only its task refers to the queue. A reference cycle would keep a closed queue in memory until a full collection.
+    """
+
+    def __init__(self, context: ShareContext, finder: JobFinder, book: LetterBook) -> None:
         self.failure: str | None = None
         """Why the last attempt to write dead letters has failed, or None."""
         self._context = context
         self._clock = context.node.clock
-        self._queue = queue
         self._finder = finder
         self._core = finder.core
         self._book = book
@@ -69,19 +71,20 @@ class LetterWriter:
         """The number of jobs that wait for their dead letters."""
         return self._core.counts[REJECTED] + self._core.counts[EXHAUSTED]
 
-    def start(self) -> None:
+    def start(self, queue: LetterSource) -> None:
         """Begin to write, unless that is under way or no job is dying."""
-        if self._copying is None and self._queue.is_open and self.dying_count:
-            self._copying = self._context.tasks.start(self._copy_all(), "dead letters")
+        if self._copying is None and queue.is_open and self.dying_count:
+            self._copying = self._context.tasks.start(self._copy_all(queue), "dead letters")
 
     def cancel(self) -> None:
         if self._copying is not None:
             self._copying.cancel()
+            self._copying = None
 
-    async def _copy_all(self) -> None:
+    async def _copy_all(self, queue: LetterSource) -> None:
         while self.dying_count:
             try:
-                await self._copy_some()
+                await self._copy_some(queue)
                 self.failure = None
             except (RefusedError, OutcomeUnknownError) as error:
                 self.failure = error.message
@@ -89,39 +92,39 @@ class LetterWriter:
                 await asyncio.sleep(COPY_PAUSE_S)
         self._copying = self.failure = None
 
-    async def _copy_some(self) -> None:
+    async def _copy_some(self, queue: LetterSource) -> None:
         """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
         may_seal = self._context.allows(features.DEAD_LETTER_RETRIES)
         if may_seal and self._book.begin_sealing(self._random_number(), self._random_number()):
-            self._queue.changed()  # the key is stored before a letter has its seal
+            queue.changed()  # the key is stored before a letter has its seal
         # Take the list before the wait, so that only records are copied whose failure is in the stored state.
-        sequence = self._queue.sequence
+        sequence = queue.sequence
         dying = self._core.dead_letters()
-        await self._queue.wait_until_stored(sequence)
+        await queue.wait_until_stored(sequence)
         budget = self._context.letter_budget
-        destination = None if self.failure else self._queue.settings.dead_letter_topic
+        destination = None if self.failure else queue.settings.dead_letter_topic
         async with budget.reading(destination):
             if not self._core.limits.has_dead_letters:  # an operator has removed the setting
                 for span, _ in dying:
                     self._core.drop(span.first, span.end)
-                self._queue.changed()
+                queue.changed()
                 return
-            origin = Origin(self._queue.group_id, self._queue.replica.topic, self._queue.partition.partition)
-            letters = self._read_letters(origin, [(*span, state) for span, state in dying])
-            self._queue.store_if_changed()
+            origin = Origin(queue.group_id, queue.replica.topic, queue.partition.partition)
+            letters = self._read_letters(queue, origin, [(*span, state) for span, state in dying])
+            queue.store_if_changed()
             claim = budget.claim(destination, sum(len(letter.fields) for letter in letters.values()))
         if letters:
             try:
-                await send_letters(self._context, self._queue.settings, origin, list(letters.values()))
+                await send_letters(self._context, queue.settings, origin, list(letters.values()))
             finally:
                 claim.release()
             for offset, letter in letters.items():
                 if letter.number is not None and self._core.is_unfinished(offset):
                     has_copy = letter.has_copy and self._context.allows(features.QUEUE_RETENTION)
                     self._book.add(letter.number, offset, has_copy=has_copy)
-                self._context.tracebacks.forget(self._last_delivery(offset))
+                self._context.tracebacks.forget(self._last_delivery(queue, offset))
                 self._core.finish_dead_letters(offset, offset + 1)
-            self._queue.changed()
+            queue.changed()
         elif self._finder.log.loading is not None:
             await wait_for_loads([self._finder.log.loading])
         elif self._finder.failure is not None:
@@ -131,21 +134,23 @@ class LetterWriter:
         """Return a random positive number, made of the low 61 bits of a new UUID, which are all random."""
         return self._context.node.machine.new_id().int % 2**61 + 1
 
-    def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
+    def _read_letters(
+        self, queue: LetterSource, origin: Origin, dying: list[tuple[int, int, int, RecordState]]
+    ) -> dict[int, Letter]:
         """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
         jobs = self._finder
         wall_ms = self._clock.wall_ms()
-        copies_record = self._queue.settings.copies_record
+        copies_record = queue.settings.copies_record
         reads_max = jobs.begin_reads(wall_ms)
         letters: dict[int, Letter] = {}
         size_bytes = 0
         now_ms = self._clock.monotonic_ms()
         bytes_max = resent_bytes_max(
-            message_bytes_max=self._queue.replica.log.config.max_message_bytes,
+            message_bytes_max=queue.replica.log.config.max_message_bytes,
             body_bytes_max=self._context.node.config.http_body_max_bytes,
         )
         for first, end, delivery_count, state in dying:
-            for offset in range(max(first, self._queue.replica.earliest_offset), end):
+            for offset in range(max(first, queue.replica.earliest_offset), end):
                 is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
                 if is_full or jobs.failure is not None or self._finder.log.read_count >= reads_max:
                     return letters
@@ -154,7 +159,7 @@ class LetterWriter:
                         record = found.batch.record(offset)
                         seal = self._book.new_seal(offset, record[1])
                         reason = self._book.reason(offset)
-                        failure = self._last_failure(offset, now_ms, wall_ms)
+                        failure = self._last_failure(queue, offset, now_ms, wall_ms)
                         facts = Facts(offset, delivery_count, state, reason, seal, *failure)
                         letters[offset] = letter_of(
                             record, origin, facts, copies_record=copies_record, resent_bytes_max=bytes_max
@@ -165,7 +170,9 @@ class LetterWriter:
                         jobs.drop(offset, offset + 1, unreadable)
         return letters
 
-    def _last_failure(self, offset: int, now_ms: float, wall_ms: int) -> tuple[str | None, int | None, str | None]:
+    def _last_failure(
+        self, queue: LetterSource, offset: int, now_ms: float, wall_ms: int
+    ) -> tuple[str | None, int | None, str | None]:
         """Return the worker, wall time and traceback of a dying job's last failure.
 
         A later leader knows none of them. It gives the present time, so that a selection by time finds the letter.
@@ -173,11 +180,11 @@ class LetterWriter:
         if (run := self._core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
             return None, wall_ms, None
         age_ms = int(now_ms - run.past.given_up_ms)
-        traceback = self._context.tracebacks.get(self._last_delivery(offset))
-        return self._queue.http_workers.holder_text(run.past.last_lock), wall_ms - age_ms, traceback
+        traceback = self._context.tracebacks.get(self._last_delivery(queue, offset))
+        return queue.http_workers.holder_text(run.past.last_lock), wall_ms - age_ms, traceback
 
-    def _last_delivery(self, offset: int) -> Delivery | None:
+    def _last_delivery(self, queue: LetterSource, offset: int) -> Delivery | None:
         """Name the delivery in which a dying job was given up, if this leader has seen that."""
         if (run := self._core.run_at(offset)) is None or (lock := run.past.last_lock) is None:
             return None
-        return self._queue.group_id, self._queue.partition, offset, (lock.epoch, lock.number)
+        return queue.group_id, queue.partition, offset, (lock.epoch, lock.number)

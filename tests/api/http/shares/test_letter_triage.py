@@ -190,7 +190,7 @@ async def test_a_new_leader_gives_the_letters_of_a_cancelled_key_a_time_and_blam
     await queue.produce_keyed("a0", "a1")
     await queue.acquire(**WAIT)
     with monkeypatch.context() as former:
-        former.setattr(LetterWriter, "start", lambda _: None)
+        former.setattr(LetterWriter, "start", lambda *_: None)
         former.setattr(letter_book, "STORED_REASONS_BYTES_MAX", 0)
         await group("cancel", queue.name, "--key", "a", "-y")
         queue.at_leader().close_as_follower()

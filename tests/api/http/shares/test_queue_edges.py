@@ -1,6 +1,8 @@
 """Queues at their edges: fair rotation, delays across leaders, and the count of lost jobs (Q2, Q5)."""
 
 import asyncio
+import gc
+import weakref
 from collections import Counter
 
 import pytest
@@ -243,3 +245,27 @@ async def test_an_answer_that_is_lost_between_nodes_costs_no_delivery(nodes, mon
     monkeypatch.setattr(ShareLeader, "acquire_jobs", lose_once)
     assert deliveries(await queue.acquire(lock_ms=100, renews_first=True, timeout=30_000)) == [("a", 1)]
     assert lost
+
+
+@pytest.fixture
+def without_garbage_collector():
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.ci
+@pytest.mark.usefixtures("without_garbage_collector")
+@pytest.mark.parametrize("settings", [{}, {"share.order": "key"}], ids=["unordered", "ordered"])
+@pytest.mark.parametrize("end", ["reset", "deletion"])
+async def test_a_closed_queue_is_freed_without_a_garbage_collection(nodes, monkeypatch, settings, end):
+    monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+    queue = await HttpQueue(nodes).create("broken", **settings)
+    assert await queue.acknowledge("reject", await queue.acquire()) == [200]
+    await queue.described(dead_count=1)
+    closed = weakref.ref(open_queue(queue))
+    if end == "reset":
+        assert (await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "earliest"})).status == 200
+    else:
+        assert (await nodes("DELETE", queue.path)).status == 204
+    await until(lambda: closed() is None, "the closed queue is freed")
