@@ -147,7 +147,9 @@ async def test_a_storm_beyond_the_limit_loses_its_own_oldest_connections_with_a_
     await until(lambda: len(port.served) + port.queue.refusals_count == 101)
     close_port(other)
     assert b"GET /healthz" in port.served
-    assert 0 < port.queue.refusals_count == [client.recv(10) for client in storm].count(b"429")
+    # The loop must keep running, because it closes a served connection only in its next iteration.
+    responses = [await asyncio.to_thread(client.recv, 10) for client in storm]
+    assert 0 < port.queue.refusals_count == responses.count(b"429")
 
 
 @pytest.mark.ci

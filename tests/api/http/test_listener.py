@@ -44,11 +44,13 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
         if connection is checked[0] and connection.transport is not None:
             raise ValueError
 
+    monkeypatch.setattr("api.http.listener.CHECK_S", 0.01)
     monkeypatch.setattr(cluster.nodes[0].tasks, "on_client_bug", errors.append)
     async with RawConnection(listener.port), RawConnection(listener.port):
         await until(lambda: listener._count.total == 2)
         monkeypatch.setattr(GuardedConnection, "check_progress", check_progress)
-        await until(lambda: len(set(checked)) == 2)
+        # An aborted connection is counted until the loop's next iteration, so wait for the other one's second check.
+        await until(lambda: sum(connection is not checked[0] for connection in checked) >= 2)
         assert (listener._count.total, [type(error) for error in errors]) == (1, [ValueError])
 
 
