@@ -115,6 +115,9 @@ async def test_the_tools_show_a_node_that_is_down_and_fail_without_a_majority(ap
     assert [line.split()[0] for line in await run("kafka-cluster list-endpoints")] == ["ID", "1", "2"]
     endpoints = await run("kafka-cluster list-endpoints --include-fenced-brokers")
     assert [line.split()[4] for line in endpoints] == ["STATE", "unfenced", "unfenced", "fenced"]
+    # A node's status of the quorum is a periodic copy, which may be older than its image.
+    fenced_index = node.image.applied_index
+    await until(lambda: all(each.quorum.status().commit_index >= fenced_index for each in api.cluster.running_nodes))
     status = dict(line.split(maxsplit=1) for line in await run("kafka-metadata-quorum describe --status"))
     assert int(status["MaxFollowerLag:"]) > 0
     assert [voter["id"] for voter in json.loads(status["CurrentVoters:"])] == [1, 2, 3]
