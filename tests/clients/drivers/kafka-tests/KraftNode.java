@@ -24,6 +24,8 @@ class KraftNode {
         "auto.replica.moves", "off",
         "controller.quorum.wanted.voters", "0",
         "slow.disk.handover.enable", "false",
+        // Tests write records of 1970. A node first checks retention a second after its start, and Kafka after 30 s.
+        "log.retention.check.interval.ms", "9000000000000",
         // Each test has a new cluster, whose start should be cheap.
         "log.redo.bytes", "1048576",
         "offsets.topic.num.partitions", "5",
