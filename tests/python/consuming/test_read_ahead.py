@@ -74,9 +74,6 @@ class ScriptedNode(ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.faults, self.asked, self.cancelled = {}, queue.SimpleQueue(), threading.Event()
 
-    def handle_error(self, *_):
-        """A client that cancels a request resets its connection."""
-
     def next_asked(self, count):
         return [self.asked.get(timeout=WAIT_S) for _ in range(count)]
 

@@ -34,9 +34,6 @@ class Stand(ThreadingHTTPServer):
         if not is_frozen:
             self.may_respond.set()
 
-    def handle_error(self, *_):
-        """A client that has lost its race may have gone."""
-
 
 class Responder(BaseHTTPRequestHandler):
     def do_GET(self):
