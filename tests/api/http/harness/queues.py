@@ -92,11 +92,11 @@ class HttpQueue:
 
 async def run_command(api, capfd, *arguments):
     """Run `kraft` against these nodes. Return its exit code, and its output with single spaces."""
-    capfd.readouterr()
     server = f"127.0.0.1:{api.cluster.nodes[0].http.port}"
     with capture_logs():  # of the nodes, which would mix with the command's output
+        capfd.readouterr()
         code = await asyncio.to_thread(run, [*map(str, arguments), "-b", server])
-    return code, " ".join("".join(capfd.readouterr()).split())
+        return code, " ".join("".join(capfd.readouterr()).split())
 
 
 def refuse_routes_after(monkeypatch, *, version):
