@@ -73,8 +73,9 @@ class LoopStalls:
 
     def _on_alarm(self, _number: int, frame: FrameType | None) -> None:
         now_s = monotonic()
-        self._locations[_location_of(frame)] += round(1000 * (now_s - self._sampled_s))
-        self._sampled_s = now_s
+        elapsed_s = now_s - self._sampled_s
+        self._sampled_s = now_s  # before any call, or an alarm that interrupts it would count this time again
+        self._locations[_location_of(frame)] += round(1000 * elapsed_s)
         if now_s - self._due_s >= HANG_S and not self._is_hang_logged:
             self._is_hang_logged = True  # before the report, because the next alarm can interrupt this handler
             # The interrupted code may hold the log's lock, so this thread must not wait for that lock. An exception
@@ -104,12 +105,17 @@ class LoopStalls:
         return {"late_ms": late_ms, "cpu_ms": cpu_ms, "callback": location.callback, "stack": list(location.stack)}
 
 
+_ON_ALARM: Final = LoopStalls._on_alarm.__code__  # noqa: SLF001 - of this module
+
+
 def _location_of(frame: FrameType | None) -> _Location:
     stack: list[str] = []
     while frame is not None:
         if (code := frame.f_code) is _RUN_CALLBACK:
             return _Location(_name_of(frame.f_locals.get("self")), tuple(stack))
-        if len(stack) < FRAMES_MAX:
+        if code is _ON_ALARM:
+            stack.clear()  # an alarm has interrupted the previous alarm's handler, which is no part of the slow code
+        elif len(stack) < FRAMES_MAX:
             stack.append(f"{frame.f_globals.get('__name__')}:{frame.f_lineno} {code.co_qualname}")
         frame = frame.f_back
     if _RUN_CALLBACK is None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import itertools
 import json
 import runpy
 import subprocess
@@ -105,6 +106,44 @@ def test_repeated_stalls_get_a_line_only_if_they_are_much_longer_or_a_minute_lat
             watch._on_alarm(0, None)
             watch._on_late()
     assert [(event["late_ms"], event["left_out"]) for event in events] == [(200, 0), (500, 2), (200, 1)]
+
+
+@pytest.mark.parametrize(("first_s", "second_s", "longest"), [(0.3, 0.2, "first_step"), (0.2, 0.3, "second_step")])
+def test_a_stall_names_its_longest_step_wherever_an_alarm_interrupts_the_handler(
+    monkeypatch, first_s, second_s, longest
+):
+    clock = Mock()
+    monkeypatch.setattr(loop_stalls, "monotonic", clock)
+
+    def first_step(watch, number):
+        """Let a second alarm ring at the point with this number. Return False if the handler has no such point."""
+        points = itertools.count()
+
+        def ring(frame, event, _):
+            if event in ("call", "c_return") and next(points) == number:
+                watch._on_alarm(0, frame)
+
+        clock.return_value = first_s
+        frame = inspect.currentframe()
+        sys.setprofile(ring)
+        try:
+            watch._on_alarm(0, frame)
+        finally:
+            sys.setprofile(None)
+        return next(points) > number
+
+    def second_step(watch):
+        clock.return_value = first_s + second_s
+        watch._on_alarm(0, inspect.currentframe())
+
+    for number in itertools.count():
+        if not first_step(watch := loop_stalls.LoopStalls(), number):
+            break
+        second_step(watch)
+        with capture_logs() as events:
+            watch._on_late()
+        assert [line.rpartition(".")[2] for line in events[0]["stack"]] == [longest], number
+    assert number > 5
 
 
 def test_a_hang_is_reported_once_if_alarms_interrupt_the_report(monkeypatch):
