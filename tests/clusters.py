@@ -28,10 +28,10 @@ from broker.configuration.meta_properties import (
     read_meta_properties,
 )
 from broker.node import Node
+from cli.local.ports import free_ports
 from metadata.answers import TopicCreated
 from metadata.image import Topic
 from metadata.requests import ConfigChange, CreateTopicRequest
-from tests.ports import free_ports
 from tests.waiting import until
 
 LOOPBACK = "127.0.0.1"

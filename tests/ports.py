@@ -1,42 +1,21 @@
-"""Free ports that no other test chooses too.
+"""The ports of the tests' servers.
 
-A port is unused between the moment at which a test chooses it and the start of its server, and again while the server
-is down. So each chosen port is claimed with a name in Linux's abstract namespace of sockets, which all workers of the
-test run share. The kernel drops the claims of a process that ends.
+`cli.local.ports.free_ports` claims the ports that it chooses, so that neither another test nor its `kraft up` chooses
+them while their server is down.
 """
 
-import os
+import json
 import socket
-from collections import deque
-from typing import Final
+from pathlib import Path
 
-from cli.local import ports
-
-CLAIMS_MAX: Final = 128
-"""Each claim holds a file descriptor, so a worker keeps only its latest claims."""
-_claims: Final[deque[int]] = deque()
+from cli.local.ports import claim_port
 
 
-def free_ports(number: int) -> list[int]:
-    found: list[int] = []
-    for _ in range(100):
-        found += filter(claim_port, ports.free_ports(number - len(found)))
-        if len(found) == number:
-            return found
-    raise OSError(f"{number} free ports could not be claimed")
-
-
-def claim_port(port: int) -> bool:
-    """Keep `free_ports` from choosing this port, or return False if it is claimed already."""
-    with socket.socket(socket.AF_UNIX) as claim:
-        try:
-            claim.bind(f"\0kraft-test-port-{port}")
-        except OSError:
-            return False
-        _claims.append(claim.detach())
-    if len(_claims) > CLAIMS_MAX:
-        os.close(_claims.popleft())
-    return True
+def claim_cluster_ports(data_directory: Path) -> None:
+    """Claim the ports of a cluster that `kraft up` has started, because that command's own claims end with it."""
+    for node in json.loads((data_directory / "cluster.json").read_text(encoding="utf-8"))["nodes"]:
+        for name in ("http_port", "kafka_port", "peer_port"):
+            claim_port(node[name])
 
 
 def is_listening(port: int) -> bool:

@@ -1,17 +1,24 @@
 """Ports of a cluster on this machine: default ports, free ports, and the process that uses a port."""
 
+import errno
+import os
 import secrets
 import socket
+from collections import deque
 from pathlib import Path
 from typing import Final
 
 from cli.local.data_directory import HOST
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT
 from kraft_log.core.access.search import FIRST_KAFKA_PORT, FIRST_PEER_PORT, PORTS_A_NODE, usual_http_port
+from runtime.system import IS_LINUX
 
 _LISTENING: Final = "0A"
 """The state of a listening socket in /proc/net/tcp."""
 _TRIES_A_PORT: Final = 1000
+_CLAIMS_MAX: Final = 150
+"""Each claim holds a file descriptor, so a process keeps only its latest claims. They suffice for 50 nodes."""
+_claims: Final[deque[int]] = deque()
 
 
 def usual_ports(node_id: int) -> tuple[int, int, int]:
@@ -34,8 +41,27 @@ def is_free(port: int, host: str = HOST) -> bool:
     return True
 
 
+def claim_port(port: int) -> bool:
+    """Keep `free_ports` in all processes from choosing this port. Return False if the port is claimed already.
+
+    A chosen port looks free until its node listens. The claim is a name in Linux's abstract namespace of sockets, which
+    the kernel drops when this process ends. Where there is no such namespace, nothing is claimed.
+    """
+    if not IS_LINUX:
+        return True
+    try:
+        with socket.socket(socket.AF_UNIX) as claim:
+            claim.bind(f"\0kraft-port-{port}")
+            _claims.append(claim.detach())
+    except OSError as error:
+        return error.errno != errno.EADDRINUSE  # a sandbox may forbid these sockets
+    if len(_claims) > _CLAIMS_MAX:
+        os.close(_claims.popleft())
+    return True
+
+
 def free_ports(number: int) -> list[int]:
-    """Return `number` free ports, chosen at random.
+    """Return `number` free ports, chosen at random and claimed.
 
     They lie below the range that the kernel uses for outgoing connections, because such a connection could take a
     node's port while the node is down. Default Kafka and peer ports are left out, because commands would take such a
@@ -49,7 +75,7 @@ def free_ports(number: int) -> list[int]:
     found: list[int] = []
     for _ in range(_TRIES_A_PORT * number):
         port = secrets.choice(candidates)
-        if port not in found and usual_http_port(port) is None and is_free(port):
+        if port not in found and usual_http_port(port) is None and is_free(port) and claim_port(port):
             found.append(port)
         if len(found) == number:
             return found

@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from cli.local.ports import free_ports
 from tests.clusters import Directories
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 REPOSITORY = Path(__file__).resolve().parents[2]

@@ -17,9 +17,9 @@ from api.http.routing.dispatch import Dispatcher
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import COORDINATOR_CALLS
 from broker.schemas.coordinator import METHODS
+from cli.local.ports import free_ports
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.api.http.harness.route_requests import may_match_one_path
-from tests.ports import free_ports
 from tests.waiting import until
 
 PROJECT = Path(__file__).resolve().parents[2]

@@ -16,10 +16,10 @@ from uuid import UUID
 
 import pytest
 
+from cli.local.ports import free_ports
 from kraft.entry_kinds import EntryKind
 from kraft.files import journal
 from kraft.files.disk import PosixDisk
-from tests.ports import free_ports
 from wire.connection import ClientConnection
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse

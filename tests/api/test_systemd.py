@@ -9,8 +9,8 @@ import time
 import pytest
 
 from api.process.systemd import Systemd
+from cli.local.ports import free_ports
 from tests.api.secure_cluster import REPOSITORY
-from tests.ports import free_ports
 
 WAIT_S = 60
 

@@ -14,9 +14,9 @@ from api.process.exit_messages import StartError
 from api.process.node_identity import _form_with_others
 from api.process.systemd import Systemd
 from broker.configuration.config import Listener, load_config
+from cli.local.ports import free_ports
 from logstore.log_directory import LogDirectory
 from tests.clusters import RealCluster
-from tests.ports import free_ports
 from tests.waiting import until
 
 

@@ -4,16 +4,17 @@ import contextlib
 import hashlib
 import hmac
 import http.client
+import itertools
 import os
 import random
 import shutil
-import socket
 import subprocess
 import time
 import uuid
 
 import pytest
 
+from cli.local.ports import claim_port, is_free
 from tests.waiting import wait_until
 
 KEYS = {"AWS_ACCESS_KEY_ID": "KRAFTTESTKEYID", "AWS_SECRET_ACCESS_KEY": "made-up-secret-of-the-tests"}
@@ -55,13 +56,9 @@ class Seaweed:
 
 def free_port_pairs(count):
     """SeaweedFS also listens 10,000 above each of its ports. All are below those that the kernel gives out."""
-    ports = []
-    for port in random.SystemRandom().sample(range(11_000, 19_000), 200):
-        with contextlib.suppress(OSError), socket.socket() as low, socket.socket() as high:
-            low.bind(("127.0.0.1", port))
-            high.bind(("127.0.0.1", port + 10_000))
-            ports.append(port)
-    return ports[:count]
+    candidates = random.SystemRandom().sample(range(11_000, 19_000), 200)
+    claimed = (low for low in candidates if all(is_free(port) and claim_port(port) for port in (low, low + 10_000)))
+    return list(itertools.islice(claimed, count))
 
 
 @contextlib.contextmanager

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from confluent_kafka import Producer
 
+from cli.local.ports import free_ports
 from tests.clients.application import CONNECT, FILE_STREAM, Application, connect_settings, put_connector
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

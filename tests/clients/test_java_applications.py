@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from cli.local.ports import free_ports
 from metadata.access.acls import Operation, PatternType, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
@@ -16,7 +17,6 @@ from tests.api.kafka.harness.raw_client import OPENED, RawClient
 from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, set_acls
 from tests.clients.application import CONNECT, CONNECT_TOPICS, FILE_STREAM, Application, connect_settings, put_connector
 from tests.clusters import RealCluster
-from tests.ports import free_ports
 from wire.messages import ApiKey
 from wire.record_batch import iterate_batches
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from cli.local.ports import free_ports
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import LOOPBACK, Cluster, Node
 from tests.faults.harness.replicated_topic import TOPIC, end, made_topic
 from tests.faults.harness.rolling_restarts import RollingRestarts, ask
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 PASSWORD = "open,sesame=1"

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.local.ports import free_ports
 from tests.faults.conftest import Form
 from tests.faults.harness.checkers.history import Outcome, Send
 from tests.faults.harness.clients.replicated_workload import ReplicatedWorkload
@@ -16,7 +17,6 @@ from tests.faults.harness.cluster import KRAFT, Cluster, Node
 from tests.faults.harness.network.network import put_settings, setting
 from tests.faults.harness.replicated_topic import PARTITIONS, TOPIC, end, made_topic
 from tests.faults.harness.wiped_voters import WITH_LEAVE
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long

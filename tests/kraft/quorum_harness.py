@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
+from cli.local.ports import free_ports
 from kraft.quorum_config import PeerTls, QuorumConfig
-from tests.ports import free_ports
 
 CLUSTER_ID = "cluster-of-the-test"
 

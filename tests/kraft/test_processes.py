@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ports import free_ports
+from cli.local.ports import free_ports
 from tests.programs import skip_without
 from tests.waiting import until
 

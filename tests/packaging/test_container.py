@@ -13,9 +13,9 @@ import yaml  # comes with openapi-spec-validator
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
 from broker.configuration.from_kafka.container_settings import container_settings
+from cli.local.ports import free_ports
 from scripts.hatch_build import PACKAGES as WHEEL_PACKAGES
 from tests.packaging.testcontainers_settings import HOST_NAME, TESTCONTAINERS
-from tests.ports import free_ports
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
 IMAGE = PROJECT / "scripts" / "container"

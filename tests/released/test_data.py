@@ -28,12 +28,13 @@ from confluent_kafka.admin import AdminClient, ConfigResource
 from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
 import kraft_log
+from cli.local.ports import free_ports
 from tests.api.http.harness.logins import basic
 from tests.faults.harness.checkers import record_batches
 from tests.faults.harness.clients.client import Client
 from tests.faults.harness.cluster import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
-from tests.ports import free_ports
+from tests.ports import claim_cluster_ports
 from tests.tar_files import extract_all
 from tests.waiting import wait_until
 
@@ -72,6 +73,7 @@ class Released:
         if new_cluster:
             self.data = folder / "new-cluster"
             self.kraft("up", "--any-port", *(("--set", f"remote.storage.url={folder / store}") if store else ()))
+            claim_cluster_ports(self.data)
         else:
             self._use_free_ports()
             self.kraft("up")

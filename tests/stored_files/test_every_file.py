@@ -22,6 +22,7 @@ from tests.broker.remote.recipes import run_advice
 from tests.broker.remote.sites import tiered_site
 from tests.cli.backups.sites import records, running_site
 from tests.faults.harness.cluster import KRAFT
+from tests.ports import claim_cluster_ports
 from tests.stored_files.operator import (
     copy_metadata,
     restore_metadata,
@@ -326,6 +327,7 @@ def test_of_the_files_of_kraft_up_only_the_settings_must_be_put_back(tmp_path, n
     path = tmp_path / "kraft-data/node-1" / name
     try:
         assert [code_of("up", "--any-port"), code_of("topic", "create", "t")] == [0, 0]
+        claim_cluster_ports(tmp_path / "kraft-data")
         intact = b"none" if name == "pid" else path.read_bytes()  # a damaged number could be another process's
         for how in DAMAGES:
             assert code_of("down") == 0

@@ -19,8 +19,8 @@ from broker.configuration.meta_properties import (
 from broker.formation import voter_formation
 from broker.formation.voter_formation import VoterFormation
 from broker.quorum_membership import quorum_config_of
+from cli.local.ports import free_ports
 from kraft.peers.transport import PeerTransport
-from tests.ports import free_ports
 from tests.waiting import until
 
 CLUSTER_ID = "cluster-of-the-test"

@@ -10,9 +10,9 @@ from typing import Any
 from uuid import UUID
 
 from broker.replication.replica import Fetched, Replica
+from cli.local.ports import free_ports
 from logstore.log_answers import OffsetOutOfRangeError
 from metadata.image import Endpoint
-from tests.ports import free_ports
 from wire.connection import RequestFrame, ServerConnection
 from wire.errors import RefusedError
 from wire.messages.fetch import (

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from archive.checkpoints import checkpoint_key, encode_checkpoint, read_checkpoint
 from archive.folder_store import FolderStore
 from broker.configuration.meta_properties import MetaProperties, new_cluster_id, write_meta_properties
+from cli.local.ports import free_ports
 from tests.broker.remote.recipes import copy_directories, recover_from
 from tests.cli.backups.failures import files_in
 from tests.cli.backups.kept_checkpoints import check_all, numbers_in
 from tests.cli.backups.sites import records, running_site
-from tests.ports import free_ports
 from tests.waiting import until
 
 

@@ -1,6 +1,6 @@
 """A port on which nothing listens."""
 
-from tests.ports import free_ports
+from cli.local.ports import free_ports
 
 
 def closed_port() -> int:

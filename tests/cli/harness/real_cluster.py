@@ -9,6 +9,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from tests.ports import claim_cluster_ports
 from wire.record_batch import Record, iterate_batches
 
 PROJECT = Path(__file__).resolve().parents[3]
@@ -29,6 +30,8 @@ class Cluster:
             [*KRAFT, *arguments], input=stdin, capture_output=True, env=self.environment, cwd=self.folder, check=False
         )
         assert ended.returncode == expected, (arguments, ended.stderr.decode(), self.log())
+        if "up" in arguments and expected == 0:
+            claim_cluster_ports(self.folder / "kraft-data")
         return ended.stdout
 
     def open(self, *arguments: str, stdout: int = subprocess.PIPE) -> "subprocess.Popen[bytes]":

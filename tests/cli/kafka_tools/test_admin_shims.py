@@ -8,12 +8,12 @@ import pytest
 
 from api.http.settings import HttpSettings
 from cli.kafka_tools.shims import run_shim
+from cli.local.ports import free_ports
 from cli.main import root
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from metadata.access.scram import is_password
 from tests.clusters import RealCluster
-from tests.ports import free_ports
 from tests.waiting import until
 
 

@@ -14,8 +14,8 @@ from cli.kafka_tools.console import kafka_console_consumer, kafka_console_produc
 from cli.kafka_tools.groups import kafka_consumer_groups
 from cli.kafka_tools.shims import SHIMS, write_shims
 from cli.kafka_tools.topics import kafka_topics
+from cli.local.ports import free_ports
 from cli.terminal.failure import Failure
-from tests.ports import free_ports
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 HTTP = ("--bootstrap-server", "http://127.0.0.1:8082")

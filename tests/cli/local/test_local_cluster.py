@@ -18,11 +18,10 @@ from cli.client.bootstrap import parse_server, servers
 from cli.local import node_process
 from cli.local.data_directory import LocalCluster, LocalNode, exclusive, read_cluster
 from cli.local.formation import voter_count
-from cli.local.ports import free_ports, holder_of, is_free, usual_ports
+from cli.local.ports import free_ports, usual_ports
 from cli.local.startup import exit_cause
 from cli.membership import growth
 from cli.terminal.invocation import Invocation
-from kraft_log.core.access.search import usual_http_port
 
 pytestmark = pytest.mark.usefixtures("fake_nodes")
 FOLDER = ("--data-dir", "kraft-data")
@@ -567,33 +566,3 @@ def test_commands_find_the_local_cluster(kraft):
     kraft("down")
     kraft("purge", "-y")
     assert [str(server) for server in servers(Invocation())] == ["127.0.0.1:8082"]
-
-
-def test_default_ports_are_those_of_kafka_and_ten_apart():
-    assert usual_ports(1) == (8082, 9092, 9093)
-    assert usual_ports(3) == (8102, 9112, 9113)
-    assert usual_http_port(9112) == usual_http_port(9113) == 8102
-    assert usual_http_port(8082) is None
-
-
-def test_a_random_port_is_never_a_default_kafka_or_peer_port(monkeypatch):
-    drawn = iter([10_032, 10_033, 10_034])
-    monkeypatch.setattr("cli.local.ports.secrets.choice", lambda _: next(drawn))
-    monkeypatch.setattr("cli.local.ports.is_free", lambda _: True)
-    assert free_ports(1) == [10_034]
-
-
-def test_the_holder_of_a_port_is_found_although_it_closes_another_file():
-    """The listing of this process's descriptors takes the free number below the listener's, and closes it again."""
-    with socket.socket() as earlier, socket.create_server(("127.0.0.1", 0)) as listener:
-        earlier.close()
-        assert f"(pid {os.getpid()})" in (holder_of(listener.getsockname()[1]) or "")
-
-
-def test_free_ports_are_free_and_different():
-    ports = free_ports(30)
-    assert len(set(ports)) == 30
-    with socket.create_server(("127.0.0.1", ports[0])):
-        assert not is_free(ports[0])
-        assert f"(pid {os.getpid()})" in (holder_of(ports[0]) or "")
-    assert holder_of(ports[1]) is None

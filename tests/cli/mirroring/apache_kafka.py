@@ -7,9 +7,9 @@ import subprocess
 from confluent_kafka import KafkaException, admin
 
 from broker.configuration.meta_properties import new_cluster_id
+from cli.local.ports import free_ports
 from cli.security.authority import Authority
 from tests.clients.installation import environment_of
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 NODE_IDS = (1, 2, 3)

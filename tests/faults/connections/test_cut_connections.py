@@ -17,12 +17,13 @@ from typing import NamedTuple
 
 import pytest
 
+from cli.local.ports import free_ports
 from tests.api.secure_cluster import Authority
 from tests.faults.connections import conversations
 from tests.faults.connections.conversations import CLUSTER, HTTP, KAFKA, LOGINS, STRANGERS, Conversation, Target
 from tests.faults.connections.link import NEVER, TLS_WAYS, WAYS, Cut, LeftError, Link
 from tests.faults.harness.cluster import Cluster, Node
-from tests.ports import free_ports, is_listening
+from tests.ports import is_listening
 from tests.waiting import wait_until
 from wire.messages import ApiKey
 from wire.messages.find_coordinator import FindCoordinatorRequest

@@ -20,7 +20,7 @@ from typing import Any
 
 from cli.local import node_process
 from tests.faults.harness.clients.client import Client, DoubtfulError, NotSentError
-from tests.ports import claim_port
+from tests.ports import claim_cluster_ports
 from tests.waiting import wait_until
 
 KRAFT = Path(sys.executable).parent / "kraft"
@@ -181,8 +181,7 @@ class Cluster:
             node_id, port = node["node_id"], int(node["http"].rsplit(":", 1)[1])
             kafka_port = int(node["kafka"].rsplit(":", 1)[1]) if node["kafka"] else None
             self.nodes[node_id] = Node(node_id, directory / f"node-{node_id}", port, node["pid"], kafka_port=kafka_port)
-            for address in filter(None, (node["http"], node["kafka"], node["peer"])):
-                claim_port(int(address.rsplit(":", 1)[1]))  # it looks free while the node is down
+        claim_cluster_ports(directory)
 
     def __getitem__(self, node_id: int) -> Node:
         return self.nodes[node_id]
@@ -202,6 +201,8 @@ class Cluster:
         command = [str(KRAFT), "-b", self.servers, "--yes", "--timeout", str(int(timeout_s)), *self.login, *arguments]
         answer = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s + 15)
         assert answer.returncode == 0, f"kraft {' '.join(arguments)}: {answer.returncode}: {answer.stderr}"
+        if "up" in arguments:
+            claim_cluster_ports(self.directory)  # those of added nodes
         return answer.stdout
 
     def wait_ready(self, deadline: Deadline | None = None) -> None:

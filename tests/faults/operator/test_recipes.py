@@ -19,6 +19,7 @@ from tests.faults.harness.cluster import KRAFT
 from tests.faults.harness.disks.preload import DATA, METADATA, FailingCalls
 from tests.faults.operator.manual import quoted, recipe, recipes
 from tests.logstore.harness.owner import copied
+from tests.ports import claim_cluster_ports
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.regression, pytest.mark.timeout(400)]
@@ -55,6 +56,8 @@ class Shell:
             subprocess.run(["bash", "-c", f"kill -9 -- -{shell.pid}"], capture_output=True, check=False)
             shell.wait()  # after a timeout, its ResourceWarning would fail a later test
         assert may_fail or shell.returncode == 0, f"{lines}\n{out.read_text()[-2000:]}\n{err.read_text()[-3000:]}"
+        if "--any-port" in script and not may_fail:
+            claim_cluster_ports(self.folder / "kraft-data")
         return out.read_text()
 
     def write(self, topic: str, name: str, options: str = "") -> None:

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from cli.local.ports import free_ports
 from tests.faults.harness.cluster import Cluster, Node
 from tests.faults.harness.upgrades import RELEASE_OF_VERSION_3, unpack
 from tests.faults.operator import advice, backups, checker
 from tests.faults.operator.rounds import OperatorCampaign
 from tests.faults.operator.story import SETTINGS, Story
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(500)]

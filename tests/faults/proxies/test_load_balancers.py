@@ -10,13 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from cli.local.ports import free_ports
 from kraft_log import Client
 from tests.api.secure_cluster import Authority
 from tests.faults.harness.cluster import KRAFT
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
-from tests.ports import free_ports, is_listening
+from tests.ports import is_listening
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from cli.local.ports import free_ports
 from kraft_log import Client, KraftError
 from tests.api.secure_cluster import Authority
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
-from tests.ports import free_ports
 from tests.programs import skip_without
 from tests.waiting import wait_until
 

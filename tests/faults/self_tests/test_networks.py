@@ -17,12 +17,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from cli.local.ports import free_ports
 from tests.faults.harness.cluster import LOOPBACK
 from tests.faults.harness.network.links import Links
 from tests.faults.harness.network.namespaces import Namespaces, has_own_network
 from tests.faults.harness.network.network import setting
 from tests.faults.harness.network.own_namespace import connected
-from tests.ports import free_ports
 from tests.waiting import wait_until
 
 HERE, THERE, ELSEWHERE = 1, 2, 3

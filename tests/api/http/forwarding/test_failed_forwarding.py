@@ -9,8 +9,8 @@ import pytest
 from api.http.forwarding import forwarder
 from broker.health.conditions import Condition
 from broker.replication import unserved_clients
+from cli.local.ports import free_ports
 from tests.api.http.harness.real_groups import C, group_cluster
-from tests.ports import free_ports
 from tests.waiting import until
 
 

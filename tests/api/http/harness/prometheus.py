@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Self
 
 import aiohttp
 
-from tests.ports import free_ports
+from cli.local.ports import free_ports
 
 SCRAPE_S = 2
 """Also the time that a scrape may take, on a busy machine too."""

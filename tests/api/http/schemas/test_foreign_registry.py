@@ -10,10 +10,10 @@ from aiohttp.test_utils import RawTestServer
 
 from api.http.schemas import foreign_registry as reads
 from broker.configuration.config import ConfigError, load_config
+from cli.local.ports import free_ports
 from tests.api.http.conftest import quick
 from tests.api.http.harness.schema_registries import schema_registry
 from tests.api.slow_reader import server_tls
-from tests.ports import free_ports
 
 SCHEMAS = "/v3/clusters/-/topics/t/schemas"
 

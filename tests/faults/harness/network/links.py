@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from cli.local.ports import free_ports
 from tests.faults.harness.cluster import Cluster, Node
 from tests.faults.harness.network.network import Direction, put_settings, setting
-from tests.ports import free_ports
 
 PROJECT = Path(__file__).resolve().parents[4]
 
