@@ -75,7 +75,8 @@ def free_ports(number: int) -> list[int]:
     found: list[int] = []
     for _ in range(_TRIES_A_PORT * number):
         port = secrets.choice(candidates)
-        if port not in found and usual_http_port(port) is None and is_free(port) and claim_port(port):
+        is_suitable = port not in found and usual_http_port(port) is None and is_free(port)
+        if is_suitable and claim_port(port):
             found.append(port)
         if len(found) == number:
             return found

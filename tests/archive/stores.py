@@ -4,7 +4,6 @@ import contextlib
 import hashlib
 import hmac
 import http.client
-import itertools
 import os
 import random
 import shutil
@@ -56,9 +55,16 @@ class Seaweed:
 
 def free_port_pairs(count):
     """SeaweedFS also listens 10,000 above each of its ports. All are below those that the kernel gives out."""
-    candidates = random.SystemRandom().sample(range(11_000, 19_000), 200)
-    claimed = (low for low in candidates if all(is_free(port) and claim_port(port) for port in (low, low + 10_000)))
-    return list(itertools.islice(claimed, count))
+    ports = []
+    for low in random.SystemRandom().sample(range(11_000, 19_000), 200):
+        pair = (low, low + 10_000)
+        if not all(map(is_free, pair)):
+            continue
+        if all(map(claim_port, pair)):
+            ports.append(low)
+        if len(ports) == count:
+            break
+    return ports
 
 
 @contextlib.contextmanager
