@@ -7,7 +7,8 @@ the Python client, which numbered its requests. The seventh adds a paused queue 
 ordered queue with an urgent topic, a deduplication id, and the last run of a schedule. The ninth adds snoozed and
 periodic tasks with their declared settings, and a long backlog of one key. The tenth adds Celery's tasks. The
 eleventh adds a partition with an accepted loss, and the position of the scrub. The twelfth adds a protected topic
-that deletes its finished jobs. The thirteenth has the same as the twelfth.
+that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka 4.4, on a
+topic and on the cluster.
 """
 
 import contextlib
@@ -17,6 +18,7 @@ import re
 import subprocess
 import sys
 import tarfile
+import urllib.request
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -41,7 +43,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -54,6 +56,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     11: record_batches.Producer(237682000, 0, 117),
     12: record_batches.Producer(451891001, 0, 117),
     13: record_batches.Producer(171819001, 0, 117),
+    14: record_batches.Producer(222126000, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -192,6 +195,9 @@ def test_settings_and_committed_offsets_are_there(released):
         (described,) = admin.describe_configs([resource]).values()
         today = {name: entry.value for name, entry in described.result(30).items()}
         assert dict(configs).items() <= today.items()
+    for path, value in released.manifest.get("cluster_settings", {}).items():
+        with urllib.request.urlopen(f"http://127.0.0.1:{released.http_port}{path}", timeout=30) as response:
+            assert json.load(response)["value"] == value
     committed = {(lag["topic_name"], lag["partition_id"]): lag["current_offset"] for lag in released.manifest["group"]}
     wanted = [TopicPartition(topic, partition) for topic, partition in committed]
     (listed,) = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("billing", wanted)]).values()

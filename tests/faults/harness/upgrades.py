@@ -30,8 +30,10 @@ RELEASE_OF_VERSION_10 = "34e5a997"
 RELEASE_OF_VERSION_11 = "e6d42b01"
 RELEASE_OF_VERSION_12 = "178bd1e0"
 RELEASE_OF_VERSION_13 = "530fae85"
-LAST_RELEASE = "53e51d04"
+LAST_RELEASE_OF_VERSION_13 = "53e51d04"
 """0.12.0, which has the same metadata version as 0.11.0."""
+LAST_RELEASE = "1ac2775d"
+"""0.13.0."""
 METADATA_VERSIONS = {
     RELEASE_OF_VERSION_1: 1,
     RELEASE_OF_VERSION_3: 3,
@@ -45,7 +47,8 @@ METADATA_VERSIONS = {
     RELEASE_OF_VERSION_11: 11,
     RELEASE_OF_VERSION_12: 12,
     RELEASE_OF_VERSION_13: 13,
-    LAST_RELEASE: 13,
+    LAST_RELEASE_OF_VERSION_13: 13,
+    LAST_RELEASE: 14,
 }
 """That of a cluster which the release has formed."""
 PROJECT = Path(__file__).resolve().parents[3]

@@ -7,7 +7,7 @@ import pytest
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import LAST_RELEASE, Release
+from tests.faults.harness.upgrades import LAST_RELEASE_OF_VERSION_13, Release
 from tests.waiting import wait_until
 
 NEW_RELEASE = {
@@ -42,7 +42,7 @@ def reject_a_job(node: Node, group: str, letters_topic: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
-@pytest.mark.parametrize("older", [LAST_RELEASE], indirect=True)
+@pytest.mark.parametrize("older", [LAST_RELEASE_OF_VERSION_13], indirect=True)
 def test_new_settings_wait_for_the_upgrade_and_leave_a_rollback_possible(
     form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
 ):
