@@ -46,6 +46,7 @@ from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
 from broker.replication.round_size import GATHER_MS, RoundSize
 from broker.steps import STEP_BYTES
+from logstore.last_space import Rank
 from metadata.image import Endpoint
 from runtime.background.backoff import pause_after_s
 from runtime.background.timer import Timer
@@ -493,7 +494,8 @@ class LeaderFetcher:
         if (followed := self._followed.get(key)) is None:
             return True
         try:
-            followed.replica.log.admit_append(self._settings.bounds.partition_max_bytes, self._settings.clock.wall_ms())
+            size_bytes = self._settings.bounds.partition_max_bytes
+            followed.replica.log.admit_append(size_bytes, self._settings.clock.wall_ms(), Rank.DRAINING)
         except (RefusedError, OSError):
             return False
         followed.takes_records = True

@@ -200,6 +200,8 @@ class AppendDueRecords(BrokerCall[list[InvalidRecord]], frozen=True):
     partition: int
     ticket: Ticket
     batch: bytearray
+    is_draining: bool = False
+    """Whether no schedule of the batch repeats, so that all leave the disk (L12). Release 0.13.0 ignores this."""
 
 
 class TicketUse(Struct, frozen=True):

@@ -337,13 +337,15 @@ class Deliveries:
             )
         records = [delivered_record(some.schedules[due.digest], due.when, now_ms) for due in some.due]
         batch = build_batch(records, producer_id=ticket.producer_id, producer_epoch=0, base_sequence=ticket.sequence)
-        return await self._ask_leader(topic_id, partition, AppendDueRecords(topic_id, partition, ticket, batch))
+        call = AppendDueRecords(topic_id, partition, ticket, batch, is_draining=not _repeating(some.due))
+        return await self._ask_leader(topic_id, partition, call)
 
     async def _append(self, intent: Intent, some: DueRecords, now_ms: int) -> None:
         """Send the batch of a committed intent, and commit its outcome."""
         topic_id = intent.topic_id
         invalid = list[InvalidRecord]()
         failure = None
+        failed = some.due
         is_unknown = False
         try:
             invalid = await self._send(intent, some, now_ms)
@@ -351,6 +353,9 @@ class Deliveries:
             failure = refused.message
             if refused.code in _PRODUCER_ERRORS:
                 self._producer_id = None
+            if refused.code is ErrorCode.KAFKA_STORAGE_ERROR:
+                # The single schedules of a mixed batch stay due, because a full disk may take them alone (L12).
+                failed = _repeating(some.due) or some.due
         except OutcomeUnknownError as unknown:
             failure = unknown.message
             is_unknown = True
@@ -359,7 +364,7 @@ class Deliveries:
             failure = None if await self._was_written(intent) else failure
         await self._settle(intent, some, [] if invalid or failure is not None else some.due, now_ms)
         if failure is not None:
-            await self._postpone(topic_id, some.due, failure)
+            await self._postpone(topic_id, failed, failure)
         # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
         pace = Pace()
         for index, message in invalid:
@@ -439,3 +444,8 @@ class Deliveries:
             reason = f"{topic.name}-{partition} has no leader: start its brokers"
             raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, reason)
         return await self._around.send(leader, call)
+
+
+def _repeating(some: list[Due]) -> list[Due]:
+    """Return the schedules that stay after their delivery. Their runs are new work, which frees no space."""
+    return [due for due in some if due.when.next_ms is not None]

@@ -18,6 +18,7 @@ from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, Revo
 from broker.schemas.client import SchemaClient
 from broker.schemas.validation import check_at_leader
 from logstore.append_rules import check_append
+from logstore.last_space import Rank
 from logstore.log_answers import DamagedRangeError
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
 from wire.record_batch import iterate_batches
@@ -100,7 +101,12 @@ class Target:
         if checked.fault is not None:
             raise checked.fault
         appended = await replica.append(
-            call.batch, acks=ACKS_ALL, timeout_ms=int(ANSWER_S * 1000), checked=checked, admits_any_producer=True
+            call.batch,
+            acks=ACKS_ALL,
+            timeout_ms=int(ANSWER_S * 1000),
+            checked=checked,
+            admits_any_producer=True,
+            rank=Rank.DRAINING if call.is_draining else Rank.NEW_WORK,
         )
         if appended.is_duplicate:
             reason = f"a client of {replica.name} has used the producer id of the schedules"

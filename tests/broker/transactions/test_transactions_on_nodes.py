@@ -261,7 +261,7 @@ async def test_on_a_full_disk_a_decided_transaction_ends_and_offsets_can_be_read
 
     def fill_first(*arguments):
         monkeypatch.setattr(log.disk, "reserved_bytes", 2**62)
-        monkeypatch.setattr("logstore.files.disk.METADATA_BYTES", 2**62)
+        monkeypatch.setattr("logstore.last_space.METADATA_BYTES", 2**62)
         monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)
         return write_markers(*arguments)
 

@@ -1,4 +1,4 @@
-"""The checkers of S19: no use of a disk after a failure, and a reserve that only markers and coordinators use.
+"""The checkers of S19: no use of a disk after a failure, and a reserve that new work does not use (L12).
 
 They read failures and free space from the simulated disk, not from the nodes under test.
 """
@@ -18,6 +18,8 @@ from wire.record_batch import iterate_batches
 NEVER_RETRIED: Final = ("pwrite", "fdatasync", "fsync_directory")
 RESERVED_BYTES: Final = 64 << 20
 """The default of `log.dir.reserved.bytes`."""
+DRAINING_LEAVES_BYTES: Final = 48 << 20
+DRAINING_HEADERS: Final = (b"__dlq.errors.", b"__schedule.due")
 COORDINATORS_LEAVE_BYTES: Final = 16 << 20
 COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state", "__schedules")
 ASKED_WITHIN_S: Final = SPACE_CHECK_MS / 1000 + 0.01
@@ -65,7 +67,7 @@ class DiskCheckers:
         def free_bytes(disk: Disk, path: str) -> int:
             free: int = real(disk, path)
             os_process = CURRENT_PROCESS.get()
-            for limit_bytes in (RESERVED_BYTES, COORDINATORS_LEAVE_BYTES):
+            for limit_bytes in (RESERVED_BYTES, DRAINING_LEAVES_BYTES, COORDINATORS_LEAVE_BYTES):
                 if path and os_process is not None and free >= limit_bytes:
                     self._had_space_s[os_process, limit_bytes] = asyncio.get_running_loop().time()
             return free
@@ -76,7 +78,10 @@ class DiskCheckers:
         def write(log: PartitionLog, buffer: Any, *args: Any) -> None:
             real(log, buffer, *args)
             may_use_the_reserve = all(batch.is_control for batch in iterate_batches(buffer))  # T3
-            self._check(self._has_not_failed if may_use_the_reserve else self._may_be_written, log)
+            if may_use_the_reserve:
+                self._check(self._has_not_failed, log)
+            else:
+                self._check(self._may_be_written, log, _limit_bytes(log, bytes(buffer)))
 
         return write
 
@@ -95,10 +100,9 @@ class DiskCheckers:
         if failed is not None:
             raise ViolationError("S19", f"node {current_process().address} uses {log} after {failed} failed")
 
-    def _may_be_written(self, log: PartitionLog) -> None:
+    def _may_be_written(self, log: PartitionLog, limit_bytes: int) -> None:
         """A process that writes reads the free space once a second, and stops below its part of the reserve."""
         self._has_not_failed(log)
-        limit_bytes = COORDINATORS_LEAVE_BYTES if log.topic_name in COORDINATOR_TOPICS else RESERVED_BYTES
         had_space_s = self._had_space_s.get((current_process(), limit_bytes), float("-inf"))
         ago_s = asyncio.get_running_loop().time() - had_space_s
         if ago_s > ASKED_WITHIN_S:
@@ -106,3 +110,11 @@ class DiskCheckers:
                 "S19",
                 f"node {current_process().address} writes to {log}, having read its free space {ago_s:.3f} s ago",
             )
+
+
+def _limit_bytes(log: PartitionLog, batches: bytes) -> int:
+    """Return the free space below which these batches must not be written."""
+    if log.topic_name in COORDINATOR_TOPICS:
+        return COORDINATORS_LEAVE_BYTES
+    may_drain = log.is_follower or any(header in batches for header in DRAINING_HEADERS)
+    return DRAINING_LEAVES_BYTES if may_drain else RESERVED_BYTES
