@@ -3,7 +3,7 @@
 from typing import Final
 
 from broker.health.conditions import Condition, Finding
-from broker.refusals.lines import LineRefusals
+from broker.refusals.lines import SENDER_LEFT, LineRefusals
 from broker.refusals.tallies import Tally
 
 KINDS_NAMED_MAX: Final = 5
@@ -33,7 +33,11 @@ def _left_out_notice(node_id: int, tally: Tally) -> Finding:
 
 
 def _refusal_notice(node_id: int, tally: Tally) -> Finding:
-    what = f"node {node_id} has refused {_counted(tally.recent, 'request')} with lines for topic {tally.topic}"
+    requests = f"{_counted(tally.recent, 'request')} with lines for topic {tally.topic}"
+    if tally.status == SENDER_LEFT:
+        what = f"node {node_id} could not finish {requests}, which loses lines unless the shipper retries"
+        return Finding(Condition.LINES_REFUSED, f"{what}: {tally.reason}. {_ENDS} such request")
+    what = f"node {node_id} has refused {requests}"
     effect = "which loses lines unless the shipper retries" if tally.status == _RETRY else "so lines may be lost"
     text = f"{what} with status {tally.status}, {effect}: {tally.reason}. {_ENDS} refusal"
     return Finding(Condition.LINES_REFUSED, text)

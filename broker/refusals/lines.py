@@ -9,6 +9,8 @@ from typing import Final
 from broker.event_log import logger
 from broker.refusals.tallies import NOT_LOGGED_IN, Tallies, Tally
 
+SENDER_LEFT: Final = 499
+"""Stands for the status of a request whose sender did not wait for one, as in nginx's log."""
 _ACCEPTED: Final = 200
 _LOGIN_ADVICE: Final = "give the shipper a valid user and password, or a valid token"
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import random
+import select
 import socket
 import ssl
 from contextlib import suppress
@@ -351,3 +352,19 @@ def test_the_loop_of_a_node_uses_the_layer_for_libraries_and_checks_the_host_nam
 
     with asyncio.Runner(loop_factory=NodeLoop) as runner:
         runner.run(scenario())
+
+
+async def test_a_read_brings_at_most_max_size_and_the_rest_of_one_record(connect):
+    near = CopyingEnd()
+    far = CopyingEnd()
+    sizes = []
+    near.on_bytes = lambda data: sizes.append(len(data))
+    link = await connect(ours, near, far)
+    near.transport.max_size = 20_000
+    near.transport.pause_reading()
+    far.transport.write(bytes(1_000_000))
+    await until(lambda: select.select([link.near], [], [], 0)[0])
+    await until(lambda: len(link.near.recv(100_000, socket.MSG_PEEK)) > 50_000)
+    near.transport.resume_reading()
+    await until(lambda: sum(sizes) == 1_000_000)
+    assert max(sizes) <= 20_000 + 16_384

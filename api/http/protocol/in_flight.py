@@ -135,6 +135,14 @@ class RequestBytes:
             self._account.held_bytes -= self.body_bytes - total
             self.body_bytes = total
 
+    def try_body(self, total: int) -> bool:
+        """Set the counted size of the body to `total`, or return False if a growth exceeds the node's limit."""
+        try:
+            self.set_body(total)
+        except ApiError:
+            return False
+        return True
+
     def change_body(self, count: int) -> None:
         """Count bytes of the body that are in memory already, without a check. A negative `count` releases bytes."""
         self._account.held_bytes += count

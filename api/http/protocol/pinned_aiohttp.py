@@ -7,7 +7,7 @@
 import asyncio
 from typing import Any, Final, TypeVar
 
-from aiohttp import ClientSession, hdrs, web
+from aiohttp import ClientSession, StreamReader, hdrs, web
 from aiohttp.helpers import rfc822_formatted_time
 from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 from aiohttp.http_writer import _serialize_headers
@@ -88,6 +88,17 @@ def new_request(
 
 def set_match(request: web.Request, match_info: web.UrlMappingMatchInfo) -> None:
     request._match_info = match_info
+
+
+def set_buffer_limits(content: StreamReader, low_bytes: int, high_bytes: int) -> None:
+    """Make aiohttp stop reading a body above `high_bytes` that wait for the handler, and resume below `low_bytes`."""
+    content._low_water = low_bytes
+    content._high_water = high_bytes
+
+
+def buffered_bytes(content: StreamReader) -> int:
+    """Return how many bytes of a body wait in memory for the handler."""
+    return content._size
 
 
 def send_only_once(session: ClientSession) -> None:

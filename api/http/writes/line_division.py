@@ -15,8 +15,6 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from api.http.protocol.json_guard import BYTE_ORDER_MARK
-
 SLICE_BYTES: Final = 16 * 1024
 """About how much of a body is divided in one step."""
 _MARK_COST_BYTES: Final = 64
@@ -114,7 +112,7 @@ def json_values(body: bytes) -> Iterator[list[bytes]]:
 
     Raises OtherShapeError for any other body, perhaps only at its end.
     """
-    start = yield from _skip_space(body, len(BYTE_ORDER_MARK) if body.startswith(BYTE_ORDER_MARK) else 0)
+    start = yield from _skip_space(body, 0)
     if body.startswith(b"[", start):
         yield from _array_elements(body, start + 1)
     else:

@@ -13,10 +13,11 @@ import re
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
-from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, ApiError, Outcome
+from api.http.protocol.errors import FORBIDDEN, RETRIABLE, TOPIC_NOT_FOUND, ApiError, Outcome
 from api.http.protocol.media import NDJSON, content_type
 from api.http.routing.context import context_of
 from api.http.routing.route import READING_METHODS, route_of
+from broker.refusals.lines import SENDER_LEFT
 from broker.refusals.tallies import OTHER_TOPICS
 
 if TYPE_CHECKING:
@@ -105,6 +106,14 @@ def note_left_out(context: Context, topic_name: str, count: int, reason: str) ->
     node.counts.refused_lines.add_left_out(topic_name, count, reason, now_ms=node.clock.monotonic_ms())
 
 
+def note_sender_left(request: web.Request) -> None:
+    """Leave a trace if the request has lines. Call this if its connection has closed before its handler ended."""
+    path = _LINES_PATH.fullmatch(request.rel_url.raw_path)
+    if path is not None and request.method not in READING_METHODS:
+        reason = "the sender closed its connection before its body was stored: let it wait longer for the response"
+        _note_refusal(request, unquote(path["topic"]), SENDER_LEFT, reason)
+
+
 def _is_temporary(error: ApiError) -> bool:
     return error.status >= 500 or error.status in _TEMPORARY_STATUSES or error.error_code == TOPIC_NOT_FOUND
 
@@ -117,7 +126,8 @@ def _for_fluent_bit(error: ApiError) -> ApiError:
 
 
 def _reason(error: ApiError) -> str:
-    if error.status == 403:  # its message names the user
+    is_foreign_page = error.error_code == FORBIDDEN  # refused for its `Host` or `Origin`
+    if error.status == 403 and not is_foreign_page:  # its message names the user
         return "the sender is not allowed to write: give its user the permission `write` on the topic"
     return error.message
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from cli.terminal.command_line import input_file, shell_line, typed_arguments
 from cli.terminal.failure import Failure
+from wire.file_magics import COMPRESSIONS, ZIP_MAGIC, compression_of, may_become_magic
 
 PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
 _PARQUET: Final = (
@@ -17,21 +18,12 @@ _PARQUET: Final = (
 _WORKBOOK: Final = "save the sheet as CSV, and use kraft produce TOPIC --input csv < FILE"
 _BINARY_KINDS: Final = {
     b"PAR1\x15": ("a Parquet file", _PARQUET),
-    b"PK\x03\x04": ("a workbook or another ZIP file", f"pipe unzip -p FILE into the command, or {_WORKBOOK}"),
+    ZIP_MAGIC: ("a workbook or another ZIP file", f"pipe unzip -p FILE into the command, or {_WORKBOOK}"),
     b"\xd0\xcf\x11\xe0": ("a workbook or another Office file", _WORKBOOK),
     b"Obj\x01": ("an Avro file", "for its records, use fastavro FILE | kraft produce TOPIC --input json"),
 }
 """Maps the first bytes of a binary file to a description of the file, and to advice on how to produce its records."""
-_COMPRESSIONS: Final = {
-    b"\x1f\x8b\x08": "gzip",
-    b"\x28\xb5\x2f\xfd": "zstd",
-    b"\x50\x2a\x4d\x18": "zstd",  # as pzstd writes it
-    b"\xfd7zXZ\0": "xz",
-    b"\x04\x22\x4d\x18": "lz4",
-    **{b"BZh%d1AY&SY" % level: "bzip2" for level in range(1, 10)},
-}
-"""Maps the first bytes of a compressed file to the program that unpacks it with `-dc`."""
-MAGICS: Final = (*_BINARY_KINDS, *_COMPRESSIONS)
+MAGICS: Final = (*_BINARY_KINDS, *COMPRESSIONS)
 _TAR: Final = re.compile(rb"(?s).{256}\0ustar[\0 ]")
 _INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 
@@ -42,7 +34,7 @@ def read_head(descriptor: int, size_bytes: int, *, bytes_min: int = 1) -> bytes:
     It waits for more than `bytes_min` only while the piece may be the start of such a file, which no typed line is.
     """
     head = b""
-    while len(head) < bytes_min or any(magic != head and magic.startswith(head) for magic in MAGICS):
+    while len(head) < bytes_min or may_become_magic(head, MAGICS):
         if not (more := os.read(descriptor, size_bytes)):
             break
         head += more
@@ -50,7 +42,7 @@ def read_head(descriptor: int, size_bytes: int, *, bytes_min: int = 1) -> bytes:
     for magic, (kind, way) in _BINARY_KINDS.items():
         if head.startswith(magic):
             raise Failure(f"the input is {kind}, not text: {way}; {whole}")
-    if program := next((name for magic, name in _COMPRESSIONS.items() if head.startswith(magic)), None):
+    if program := compression_of(head):
         kind = f"compressed with {program}"
         unpacking = f"{program} -dc"
     elif _TAR.match(head):

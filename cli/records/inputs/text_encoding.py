@@ -9,8 +9,9 @@ from typing import Final
 
 import click
 
+from wire.file_magics import UTF_16_MARKS
+
 BYTE_ORDER_MARK: Final = "\ufeff"
-_UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _MARK: Final = "\udfff"
 """Stands for bytes that can't be decoded. It is half of a surrogate pair, so no valid input decodes to it."""
 
@@ -39,7 +40,7 @@ def advice(first: bytes, delimiter: bytes | None, encoding: str | None) -> str |
 
     `delimiter` is the delimiter that ended the record, or None if the record is a whole file.
     """
-    if first.startswith(_UTF_16) and encoding is None:
+    if first.startswith(UTF_16_MARKS) and encoding is None:
         return "the records are pieces of UTF-16: --encoding utf-16 converts them to UTF-8"
     for name, zeros, letters in (("utf-16-le", first[1::2], first[::2]), ("utf-16-be", first[::2], first[1::2])):
         if encoding is None and len(first) >= 4 and not any(zeros) and all(letters):

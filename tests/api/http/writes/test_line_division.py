@@ -93,6 +93,6 @@ def test_a_body_of_another_shape_is_recognized(body):
     ids=["escapes", "depth", "space"],
 )
 def test_a_huge_element_is_passed_in_many_steps(element):
-    steps = list(json_values(b"\xef\xbb\xbf[%b,{}]" % element))
+    steps = list(json_values(b"[%b,{}]" % element))
     assert list(chain.from_iterable(steps)) == [element, b"{}"]
     assert len(steps) > 10

@@ -1,8 +1,13 @@
 """`POST T/lines` stores every line that the topic can take, and gives 503 for whatever a retry could fix."""
 
 import asyncio
+import bz2
+import codecs
 import gzip
+import io
 import json
+import lzma
+import zipfile
 import zlib
 
 import cramjam
@@ -78,6 +83,15 @@ BODIES = {
     "zstd": (bytes(cramjam.zstd.compress(TEXT)), encoded("zstd"), EVENTS),
     "dense zstd": (bytes(cramjam.zstd.compress(b"a" + b"\n" * 1_100_000 + b"b")), encoded("zstd"), [b"a", b"b"]),
     "snappy": (bytes(cramjam.snappy.compress_raw(TEXT)), encoded("snappy"), EVENTS),
+    "unnamed zstd": (bytes(cramjam.zstd.compress(TEXT)), {}, EVENTS),
+    "pzstd": (b"P*M\x18\4\0\0\0size" + bytes(cramjam.zstd.compress(TEXT)), {}, EVENTS),
+    "bom": (b"\xef\xbb\xbfa\n\xef\xbb\xbfb", {}, [b"a", b"\xef\xbb\xbfb"]),
+    "bom in gzip": (gzip.compress(codecs.BOM_UTF8 + TEXT), {}, EVENTS),
+    "bom before an array": (codecs.BOM_UTF8 + b"[1,2]", AS_JSON, [b"1", b"2"]),
+    "only a bom": (codecs.BOM_UTF8, {}, []),
+    "half a magic": (b"BZh9", {}, [b"BZh9"]),
+    "a magic in the second line": (b"a\nPK\3\4\n\xff\xfe", {}, [b"a", b"PK\3\4", b"\xff\xfe"]),
+    "zeros and invalid UTF-8": (b"\xffa\0b\0\n\0\0", {}, [b"\xffa\0b\0", b"\0\0"]),
     "nothing": (b"", encoded("zstd"), []),
     "empty array": (b"[]", AS_JSON, []),
 }
@@ -100,6 +114,38 @@ async def test_gzip_is_recognized_although_its_first_bytes_arrive_singly(api, cl
             await connection.send_chunk(piece)
             await api("GET", LINES)  # the node reads the piece meanwhile
         assert await response_of(connection) == (200, {"stored": 50, "left_out": 0})
+
+
+def zipped(text):
+    archive = io.BytesIO()
+    with zipfile.ZipFile(archive, "w") as files:
+        files.writestr("access.log", text)
+    return archive.getvalue()
+
+
+FILES = [
+    ("bzip2", bz2.compress(TEXT)),
+    ("xz", lzma.compress(TEXT)),
+    ("lz4", bytes(cramjam.lz4.compress(TEXT))),
+    ("ZIP", zipped(TEXT)),
+    ("UTF-16", codecs.BOM_UTF16_LE + TEXT.decode().encode("utf-16-le")),
+    ("UTF-16", codecs.BOM_UTF16_BE + TEXT.decode().encode("utf-16-be")),
+]
+
+
+@pytest.mark.parametrize(("cause", "file"), FILES, ids=[cause for cause, _ in FILES])
+async def test_a_packed_file_or_utf_16_gets_415_with_the_cause(api, cluster, cause, file):
+    await api.topic()
+    for body, headers in ((file, {}), (file, AS_JSON), (gzip.compress(file), encoded("gzip"))):
+        response = await api("POST", LINES, data=body, headers=headers)
+        assert (response.status, cause in response.body["message"]) == (415, True)
+    async with RawConnection(cluster.listeners[0].port) as connection:
+        await connection.send_head("POST", LINES, CHUNKED)
+        for piece in (file[:1], file[1:]):
+            await connection.send_chunk(piece)
+            await api("GET", LINES)  # the node reads the piece meanwhile
+        assert (await response_of(connection))[0] == 415
+    assert stored(cluster) == []
 
 
 @SMALL_BODIES
@@ -326,7 +372,7 @@ async def test_a_quota_counts_the_stored_bytes_and_refuses_the_next_request(api,
     cluster.ask(SetMetadataVersionRequest(version=2))
     await api.topic()
     await limit(api, {"client_id": None}, producer_byte_rate=1_000)
-    assert (await api("POST", LINES, data=b"\n" * 100_000 + b"a")).status == 200
+    assert (await api("POST", LINES, data=b"\n" * 100_000 + b"a", chunked=True)).status == 200
     assert (await api("POST", LINES, data=gzip.compress((b"x" * 992 + b"\n") * 100))).body["stored"] == 100
     refused = await api("POST", LINES, data=b"a")
     assert is_retry(refused)

@@ -117,20 +117,44 @@ async def test_a_loss_leaves_a_trace_that_quotes_no_line_key_or_user(api, cluste
     assert "secret" not in f"{notice.text} {entry}"
 
 
-@pytest.mark.parametrize("settings", [quick(body_deadline_s=0.5)], ids=[""])
-@pytest.mark.long
-async def test_a_broken_chunk_is_not_quoted_and_ends_the_body(api, cluster):
+async def test_a_broken_chunk_gets_400_and_is_not_quoted(api, cluster):
     await api.topic()
     async with RawConnection(cluster.listeners[0].port) as connection:
         await connection.send_head("POST", f"{TOPIC}/lines", "Transfer-Encoding: chunked")
         await connection.send_chunk(b"first\nunfini")
         await until(lambda: cluster.records("t"))
         await connection.send(b"secret\r\n")
-        # aiohttp's compiled parser does not tell the handler, for which the body has then stopped.
-        assert (await connection.read_head()).status in {400, 503}
+        assert (await connection.read_head()).status == 400
     assert [record.value for record in cluster.records("t")] == [b"first"]
     (notice,) = notices(cluster)
     assert "secret" not in notice.text
+
+
+@pytest.mark.parametrize("missing_bytes", [0, 1], ids=["whole", "cut"])
+@pytest.mark.parametrize("media_type", ["text/plain", "application/json"])
+async def test_a_sender_that_leaves_before_its_body_is_stored_leaves_a_trace(api, cluster, media_type, missing_bytes):
+    await api.topic()
+    body = b'{"a":"%b"}\n' % (b"secret" * 1_000) * 300
+    async with RawConnection(cluster.listeners[0].port) as connection:
+        length = f"Content-Length: {len(body) + missing_bytes}"
+        await connection.send_head("POST", f"{TOPIC}/lines", length, f"Content-Type: {media_type}")
+        await connection.send(body)
+    await until(lambda: notices(cluster) or len(cluster.records("t")) == 300)
+    if missing_bytes or len(cluster.records("t")) < 300:
+        (notice,) = notices(cluster)
+        assert "1 request with lines for topic t" in notice.text
+        assert "the sender closed its connection" in notice.text
+        assert cluster.nodes[0].counts.refused_lines.refused_totals() == {("t", 499): 1}
+
+
+@pytest.mark.parametrize("headers", [{"Host": "logs.example.com"}, {"Origin": "https://logs.example.com"}], ids=str)
+async def test_the_notice_for_a_refused_host_or_origin_names_the_setting(api, cluster, headers):
+    await api.topic()
+    assert (await api("POST", f"{TOPIC}/lines", data=b"a", headers=headers)).status == 403
+    (notice,) = notices(cluster)
+    assert "logs.example.com" in notice.text
+    assert "http.allowed.hosts" in notice.text
+    assert "permission" not in notice.text
 
 
 async def test_probes_and_other_clients_leave_no_trace_but_a_wrong_method_does(api, cluster):
