@@ -54,18 +54,26 @@ class RecordConnection(CallConnection[Received]):
         except BaseException:
             del queued[start:]  # half a message would break the link for all calls
             raise
-        queued[start : start + LENGTH_BYTES] = (len(queued) - start - LENGTH_BYTES).to_bytes(LENGTH_BYTES, "big")
-        if len(queued) >= WRITE_BYTES_MAX:
-            self.flush()
-        elif start == 0:
-            self._loop.call_soon(self.flush)
+        try:
+            queued[start : start + LENGTH_BYTES] = (len(queued) - start - LENGTH_BYTES).to_bytes(LENGTH_BYTES, "big")
+            if len(queued) >= WRITE_BYTES_MAX:
+                self.flush()
+            elif start == 0:
+                self._loop.call_soon(self.flush)
+        except Exception:
+            self.close()  # nothing might send the queue any more, so the next call opens a new connection (L11)
+            raise
 
     def flush(self) -> None:
-        queued, self._queued = self._queued, bytearray()
-        if queued and not self._transport.is_closing():
-            self._transport.write(queued)
-            if not self.is_writable.is_set():
-                self._set_backlog(self._transport.get_write_buffer_size())
+        try:
+            queued, self._queued = self._queued, bytearray()
+            if queued and not self._transport.is_closing():
+                self._transport.write(queued)
+                if not self.is_writable.is_set():
+                    self._set_backlog(self._transport.get_write_buffer_size())
+        except Exception:
+            self.close()  # as in `queue`
+            raise
 
     def _set_backlog(self, size_bytes: int) -> None:
         self._on_backlog_change(size_bytes - self._backlog_bytes)

@@ -153,11 +153,15 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         return _not_available_error(reason)
 
     def shard(self, key: str) -> ShardType:
-        """The shard that coordinates the key. Raises RefusedError: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS."""
+        """The shard that coordinates the key. Raises as `shard_at`, or COORDINATOR_NOT_AVAILABLE for a paused key."""
         partition = self.partition_of(key)
         if partition is None:
             raise not_coordinator()
-        return self.shard_at(partition)
+        shard = self.shard_at(partition)
+        if key in shard.paused_keys and self._node.loop.time() < shard.paused_keys[key]:
+            reason = f"a request for this id has met a bug at node {self._node.broker_id}: see its log, and retry"
+            raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
+        return shard
 
     def shard_at(self, partition: int) -> ShardType:
         """Return the shard of a partition. Raises RefusedError: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS."""
@@ -266,20 +270,22 @@ class CoordinatorHost(ABC, Generic[ShardType]):
                 self._log.warning(self._events.not_served, partition=partition, reason=refused.message)
             return
         self._not_served.discard(partition)
-        shard = self._shards.get(partition)
-        if not replica.is_leader or (shard is not None and shard.leads):
+        former = self._shards.get(partition)
+        if not replica.is_leader or (former is not None and former.leads):
             return
-        if shard is not None:
+        if former is not None:
             self._resign(partition)
         shard = self._shards[partition] = self._new_shard(replica)
+        if former is not None and former.is_dropped:
+            shard.succeed(former)
         shard.on_resign = partial(self._on_resign, partition)
         self._tasks.start(self._load(shard), f"load {replica.name}")
 
     def _on_resign(self, partition: int) -> None:
         """Replace a shard that has stopped although the image still names this broker as its partition's leader.
 
-        That happens to a leader that was isolated for a while and not replaced. No request may come to start the next
-        shard, but schedules and the timeouts of transactions need one.
+        That happens after a bug (L11), and to a leader that was isolated for a while and not replaced. No request may
+        come to start the next shard, but schedules and the timeouts of transactions need one.
         """
 
         async def restart() -> None:

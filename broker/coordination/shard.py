@@ -7,14 +7,17 @@ NOT_COORDINATOR, and the next coordinator may or may not find their writes in th
   high watermark has reached the log end that it found at the start of its epoch (as in KIP-207).
 - Writes take effect in the order of the log when they are below the high watermark, even after their timeout.
 - A shard answers only while this broker leads in the shard's epoch (S7).
+- A bug that interrupts the core or its effects ends the shard, and the host loads a new one from the log (L11). So
+  change a loaded core only through `ask` or `execute`.
 """
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from broker.coordination.effects import Answer, Call, Effects, Now, Write
 from broker.disks.page_loader import wait_for_loads
@@ -43,6 +46,10 @@ BATCH_BYTES: Final = 512 * 1024
 WATERMARK_WAIT_MS: Final = 1_000
 LATE_WAIT_MS: Final = 600_000
 """The length of each further wait for a write that has timed out. The shard waits until the write is committed."""
+KEY_PAUSE_S_MIN: Final = 1.0
+KEY_PAUSE_FACTOR: Final = 4
+"""After a reload, the key whose request has met the bug is refused for this many times as long as the loading took.
+Its client may meet the bug at each retry, and the other keys would otherwise find the shard loading all the time."""
 
 _NOT_COORDINATOR: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR})
 _UNANSWERED: Final = object()
@@ -54,6 +61,7 @@ _PASSED_ON: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_PR
 class _PendingWrite:
     last_offset: int
     write: Write
+    key: str
     waiter: Waiter | None = None
 
 
@@ -95,6 +103,12 @@ class Shard(ABC, Generic[Core]):
         self._write_timeout_ms = write_timeout_ms
         self.is_loaded = False
         self.is_over = False
+        self.is_dropped = False
+        """Whether a bug has ended this shard."""
+        self.paused_keys: dict[str, float] = {}
+        """The keys whose requests have met a bug, each with the loop's time until which the host refuses it."""
+        self._key = ""
+        """The key for which the core has last worked, or "" if that work was for no single key."""
         self.on_resign: Callable[[], None] | None = None
         """Called once, when this shard stops."""
         self.has_lost_records = False
@@ -117,11 +131,17 @@ class Shard(ABC, Generic[Core]):
 
     # ---- loading
 
+    def succeed(self, dropped: Self) -> None:
+        """Take over from a shard that a bug has ended, before `load`. Nothing of its core may be used."""
+        now_s = self._node.loop.time()
+        self.paused_keys = {key: until_s for key, until_s in dropped.paused_keys.items() if until_s > now_s}
+
     async def load(self, loading_lock: asyncio.Lock) -> None:
         """Read the log into the core, so that the shard can answer. `loading_lock` lets one shard read at a time.
 
         Raises RefusedError or OutcomeUnknownError if the leadership or the log is lost meanwhile.
         """
+        began_s = self._node.loop.time()
         # A new leader's high watermark may lag behind what its predecessor has committed, so wait for it first.
         end_offset = await self.wait_until_written()
         while True:
@@ -132,9 +152,18 @@ class Shard(ABC, Generic[Core]):
             except AwaitedRepairError:  # it waits without the lock, so that other shards can load
                 await wait_for_loads([self.replica.repair])
         if self.leads:
+            self._time_pauses(began_s)
             self._on_loaded()
             self.is_loaded = True
             self._carry_out()
+
+    def _time_pauses(self, began_s: float) -> None:
+        """Give an end to the pause of the key that has caused this reload."""
+        now_s = self._node.loop.time()
+        pause_s = max(KEY_PAUSE_FACTOR * (now_s - began_s), KEY_PAUSE_S_MIN)
+        for key, until_s in self.paused_keys.items():
+            if until_s == math.inf:
+                self.paused_keys[key] = now_s + pause_s
 
     @abstractmethod
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:
@@ -237,17 +266,18 @@ class Shard(ABC, Generic[Core]):
     ) -> NowOrLater[Answer | ErrorCode]:
         """Give a request to the core, and return the core's answer, or a future if the answer comes later.
 
-        `question` must pass the new `call` to the core. The future's result is ErrorCode.NOT_COORDINATOR if this leader
-        epoch ends first. Cancelling the future cancels the call.
+        `question` must pass the new `call` to the core. The answer is ErrorCode.NOT_COORDINATOR if this shard ends
+        first. Cancelling the future cancels the call.
         """
         self._answers[call] = _UNANSWERED
         try:
-            question(self.core, self.now())
-            self._carry_out()
+            self.execute(question, key)
         finally:
             answer: Answer = self._answers.pop(call)
-        if answer is not _UNANSWERED:
+        if answer is not _UNANSWERED and not self.is_dropped:
             return answer
+        if self.is_over:
+            return ErrorCode.NOT_COORDINATOR
         future: asyncio.Future[Answer | ErrorCode] = self._node.loop.create_future()
         self._futures[call] = future
         future.add_done_callback(lambda done: self._cancel_call(key, call) if done.cancelled() else None)
@@ -258,11 +288,30 @@ class Shard(ABC, Generic[Core]):
         if not (self.leads and await self.replica.is_confirmed()):
             raise not_coordinator()
 
-    def execute(self, event: Callable[[Core, Now], Result]) -> Result:
-        """Run `event` on the core, carry out the effects that it has caused, and return its result."""
-        result = event(self.core, self.now())
-        self._carry_out()
-        return result
+    def execute(self, event: Callable[[Core, Now], Result], key: str = "") -> Result | None:
+        """Run `event` on the core, carry out the effects that it has caused, and return its result.
+
+        Return None if a bug has ended this shard, now or earlier. `key` names the key for which the event happens.
+        """
+        if self.is_dropped:
+            return None
+        self._key = key
+        try:
+            result = event(self.core, self.now())
+            self._carry_out()
+        except (RefusedError, OutcomeUnknownError):
+            raise
+        except Exception as bug:  # noqa: BLE001 - it is reported by `drop`
+            self.drop(bug)
+        return None if self.is_dropped else result
+
+    def drop(self, bug: Exception) -> None:
+        """End this shard as a change of leader does, because the bug may have left half a change in it (L11)."""
+        self.is_dropped = True
+        if self._key:
+            self.paused_keys[self._key] = math.inf
+        self.resign()
+        self._node.client_bugs.report_reload(bug, f"the coordinator of {self.replica.name}", self._key)
 
     def now(self) -> Now:
         return Now(self._node.clock.monotonic_ms(), self._node.clock.wall_ms())
@@ -328,7 +377,7 @@ class Shard(ABC, Generic[Core]):
 
     def _commit_in_order(self, last_offset: int, write: Write) -> None:
         """Queue an appended write, so that it takes effect when the high watermark has passed it."""
-        appended = _PendingWrite(last_offset, write)
+        appended = _PendingWrite(last_offset, write, self._key)
         self._pending.append(appended)
         if self.replica.high_watermark > last_offset:
             self._advance()
@@ -364,25 +413,34 @@ class Shard(ABC, Generic[Core]):
         def complete(completion: Completion) -> None:
             if self.is_over:
                 return
-            if completion is WaitEnd.REACHED:
-                self._advance()
-            elif completion is WaitEnd.EXPIRED:
-                self.replica.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
-                # The records are in the log and may still be committed, and then they must take effect.
-                self._wait(appended, LATE_WAIT_MS)
-                appended.write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now())
-            else:
-                self.resign()
-            self._carry_out()
+            try:
+                self._end_wait(appended, completion, timeout_ms)
+            except Exception as bug:  # noqa: BLE001 - it is reported by `drop`
+                self.drop(bug)
 
         key = self.replica.safe_key
         threshold = appended.last_offset + 1
         appended.waiter = self._node.purgatory.wait(key, threshold, timeout_ms=timeout_ms, complete=complete)
 
+    def _end_wait(self, appended: _PendingWrite, completion: Completion, timeout_ms: float) -> None:
+        if completion is WaitEnd.REACHED:
+            self._advance()
+        elif completion is WaitEnd.EXPIRED:
+            self._key = appended.key
+            self.replica.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
+            # The records are in the log and may still be committed, and then they must take effect.
+            self._wait(appended, LATE_WAIT_MS)
+            appended.write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now())
+        else:
+            self.resign()
+        self._carry_out()
+
     def _advance(self) -> None:
         """Call `committed` for each pending write that is below the high watermark, in the order of the log."""
         while self._pending and self._pending[0].last_offset < self.replica.high_watermark:
-            self._pending.popleft().write.committed(self.now())
+            pending = self._pending.popleft()
+            self._key = pending.key
+            pending.write.committed(self.now())
 
     # ---- time
 

@@ -4,12 +4,13 @@ The coordinator does no I/O itself. This module loads its groups from the partit
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Answer, Call, Now, Write
-from broker.coordination.shard import LOAD_RECORDS, Shard
+from broker.coordination.shard import LOAD_RECORDS, Shard, not_coordinator
 from broker.groups.coordinator import GroupCoordinator
 from broker.groups.log_events import EVENTS
 from broker.groups.offsets import TopicPartition
@@ -131,14 +132,18 @@ class GroupShard(Shard[GroupCoordinator]):
 
         The transaction's pending offsets are applied or dropped when the marker is committed (T5).
         """
-        appended = self.replica.append_marker(marker, bumps_epoch=bumps_epoch)
 
         def committed(_: Now) -> None:
             self.offsets.end_transaction(marker.producer_id, commits=marker.commits)
 
-        self._commit_in_order(appended.last_offset, Write([], committed, lambda _code, _now: None))
-        self._carry_out()
-        return appended
+        def append(*_: object) -> AppendResult:
+            appended = self.replica.append_marker(marker, bumps_epoch=bumps_epoch)
+            self._commit_in_order(appended.last_offset, Write([], committed, lambda _code, _now: None))
+            return appended
+
+        if (result := self.execute(append)) is None:
+            raise not_coordinator()  # the marker is sent again, which does no harm if the log has it already
+        return result
 
     def _deliver(self, call: Call[Any], answer: object) -> None:
         """Send an answer. A final refusal first waits until this broker has confirmed that it still leads (S23)."""
@@ -200,8 +205,7 @@ class GroupShard(Shard[GroupCoordinator]):
         """Delete offsets of deleted topics, a few groups at a time. Raises as `wait_until_written`."""
         for group_ids in runs(list(self.offsets.owed_tombstones), FORGETTING_AT_ONCE):
             if self.leads:
-                self.offsets.repeat_tombstones(group_ids, self.now())
-                self._carry_out()
+                self.execute(partial(_repeat_tombstones, group_ids))
                 await asyncio.sleep(0)  # a refused write is no reason for the next line to wait
                 await self.wait_until_written()
         while self.leads and self.is_loaded:
@@ -213,7 +217,11 @@ class GroupShard(Shard[GroupCoordinator]):
     def _cancel_call(self, group_id: str, call: Call[Any], /) -> None:
         """Forget a waiting call whose client has disconnected, and let its group react to that."""
         if self._futures.pop(call, None) is not None and not self.is_over:
-            self.execute(lambda core, now: core.cancel_call(group_id, call, now))
+            self.execute(lambda core, now: core.cancel_call(group_id, call, now), group_id)
+
+
+def _repeat_tombstones(group_ids: Sequence[str], core: GroupCoordinator, now: Now) -> None:
+    core.offsets.repeat_tombstones(group_ids, now)
 
 
 def _is_final(answer: object) -> bool:

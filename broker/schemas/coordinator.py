@@ -16,6 +16,7 @@ from uuid import UUID
 from msgspec import structs
 
 from broker.calls.messages import Answer, BrokerCall
+from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import ExportedPart, Registered
@@ -67,6 +68,9 @@ class RegistryLog(Protocol):
     async def write(self, changes: Sequence[Change]) -> None:
         """Append the changes, and wait until they are committed and applied to `registry`."""
 
+    def drop(self, bug: Exception) -> None:
+        """Give this coordinator up, so that a new one loads the log."""
+
 
 class RegistryCoordinator:
     """Answers the registry's calls during one leader epoch of the registry's log."""
@@ -89,14 +93,25 @@ class RegistryCoordinator:
 
     @asynccontextmanager
     async def _changing(self) -> AsyncIterator[None]:
-        """Hold the exclusive right to change the registry, after all earlier writes have taken effect (C2)."""
-        await self._fair_lock.acquire()
+        """Hold the exclusive right to change the registry, after all earlier writes have taken effect (C2).
+
+        A bug during a change drops this coordinator with its lock (L11).
+        """
         try:
-            await self._log.settle()  # an earlier write may have outlived its request
-            with working_for(current_owner()._replace(is_urgent=True)):  # all other changes wait for this one
-                yield
-        finally:
-            self._fair_lock.release()
+            await self._fair_lock.acquire()
+            try:
+                await self._log.settle()  # an earlier write may have outlived its request
+                with working_for(current_owner()._replace(is_urgent=True)):  # all other changes wait for this one
+                    yield
+            finally:
+                self._fair_lock.release()
+        except (RegistryError, RefusedError, OutcomeUnknownError):
+            raise
+        except Exception as bug:  # noqa: BLE001 - it is reported by `drop`
+            self._log.drop(bug)
+            self._fair_lock.refuse_waiting()
+            reason = "a bug has interrupted the change: `kraft status` names the node whose log has it"
+            raise OutcomeUnknownError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason) from None
 
     # ---- schemas
 
@@ -348,3 +363,6 @@ class NoLog:
 
     async def write(self, changes: Sequence[Change]) -> None:
         assert not changes, "an empty registry has nothing to delete"
+
+    def drop(self, bug: Exception) -> None:
+        raise bug  # there is nothing to load, so the bug ends only its request

@@ -117,27 +117,56 @@ class FairLock:
 
         Raises RefusedError if the user has too many jobs waiting, or if the client has left.
         """
-        owner = current_owner()
-        user = self._user(owner.user)
-        waiter = _Waiter(owner, asyncio.get_running_loop().create_future())
-        user.served_s = max(user.served_s, self._served_s)
-        user.waiting.insert(0 if owner.is_urgent else len(user.waiting), waiter)
-        self._queued[user] = None
-        self._shorten_queue(user)
-        if self._holder is None:
-            self._hand_on()
+        waiter = _Waiter(current_owner(), asyncio.get_running_loop().create_future())
         try:
+            with self._refusing_at_bug():
+                self._enqueue(waiter)
             refusal = await waiter.outcome
-        except asyncio.CancelledError:
+        except BaseException:
+            waiter.outcome.cancel()
             if not waiter.outcome.cancelled() and waiter.outcome.result() is None:  # it had just got the lock
                 self.release()
             raise
         if refusal is not None:
             raise refusal
 
+    def _enqueue(self, waiter: _Waiter) -> None:
+        owner = waiter.owner
+        user = self._user(owner.user)
+        user.served_s = max(user.served_s, self._served_s)
+        user.waiting.insert(0 if owner.is_urgent else len(user.waiting), waiter)
+        self._queued[user] = None
+        self._shorten_queue(user)
+        if self._holder is None:
+            self._hand_on()
+
     def release(self) -> None:
         user, self._holder = self._holder, None
         assert user is not None
+        with self._refusing_at_bug():
+            self._pass_on_from(user)
+
+    def refuse_waiting(self) -> None:
+        """Refuse all waiting jobs with an error that clients retry. The holder keeps the lock until it releases it."""
+        queued, self._queued = self._queued, {}
+        for user in queued:
+            for waiter in user.waiting:
+                if not waiter.outcome.done():
+                    reason = "this node has reset its queue of jobs with schemas: try again"
+                    waiter.outcome.set_result(RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, reason))
+            user.waiting.clear()
+
+    @contextmanager
+    def _refusing_at_bug(self) -> Iterator[None]:
+        """Empty the queues if a bug interrupts the block, because nobody might pass the lock on to them (L11)."""
+        try:
+            yield
+        except Exception:
+            self.refuse_waiting()
+            raise
+
+    def _pass_on_from(self, user: _User) -> None:
+        """Charge the former holder for its time, and give the lock to the next user."""
         user.last_held_s.append(held_s := self._now_s() - self._began_s)
         user.served_s += held_s
         self._shorten_queue(user)
@@ -166,11 +195,13 @@ class FairLock:
             self._hand_on_timer.cancel()
             self._hand_on_timer = None
         while self._holder is None and (user := self._next_user()) is not None:
-            if user.waiting and _still_waits(waiter := user.waiting.popleft()):
-                self._began_s = self._now_s()
-                self._holder = user
-                self._served_s = user.served_s
-                waiter.outcome.set_result(None)
+            if user.waiting:
+                if _still_waits(waiter := user.waiting[0]):
+                    self._began_s = self._now_s()
+                    waiter.outcome.set_result(None)
+                    self._holder = user
+                    self._served_s = user.served_s
+                user.waiting.popleft()
             if not user.waiting:
                 del self._queued[user]
 

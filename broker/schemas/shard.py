@@ -90,7 +90,9 @@ class RegistryShard(Shard[RegistryCore]):
         if not self.leads:
             raise not_coordinator()
         # The high watermark may have passed writes whose callbacks have not run yet.
-        self._advance()
+        self.execute(lambda *_: self._advance())
+        if self.is_dropped:
+            raise not_coordinator()
 
     async def write(self, changes: Sequence[Change]) -> None:
         if not changes:

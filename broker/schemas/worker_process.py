@@ -58,11 +58,18 @@ class WorkerProcess:
 
         Raises RegistryError if the job is refused, or RefusedError if another attempt may succeed.
         """
-        with counted_wait(f"its process for schemas ({self._name})"):
-            await self._fair_lock.acquire()
-        # A bug stops the node, because another client's job could read the result of a broken exchange.
-        running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
-        running.add_done_callback(self._on_done)
+        must_release = False
+        try:
+            with counted_wait(f"its process for schemas ({self._name})"):
+                await self._fair_lock.acquire()
+                must_release = True
+            # A bug in the task stops the node, because another client's job could read the result of a broken exchange.
+            work = self._exchange_and_release(job)
+            running = self._tasks.start(work, f"{self._name} job", may_raise=(RegistryError, RefusedError))
+            must_release = False
+        finally:
+            if must_release:
+                self._fair_lock.release()
         # The exchange goes on if the caller is cancelled. Otherwise the next job would read this job's answer.
         outcome = await asyncio.shield(running)
         if outcome.code < 0:
@@ -104,6 +111,15 @@ class WorkerProcess:
             size_bytes += sum(map(len, results[-len(converted) :]))
         return results
 
+    async def _exchange_and_release(self, job: Job[Any]) -> JobAnswer:
+        """Run the job, set the timer that stops an idle process by closing its input, and release the lock."""
+        try:
+            return await self._exchange(job)
+        finally:
+            if self._process is not None and self._process.stdin is not None:
+                self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
+            self._fair_lock.release()
+
     async def _exchange(self, job: Job[Any]) -> JobAnswer:
         """Send a job to the process, starting the process if needed, and read the answer."""
         if self._idle is not None:
@@ -142,12 +158,6 @@ class WorkerProcess:
     def _is_ending(process: asyncio.subprocess.Process) -> bool:
         return process.stdin is None or process.stdin.is_closing()
 
-    def _on_done(self, task: asyncio.Task[Any]) -> None:
-        """Release the lock, and set the timer that stops an idle process by closing its input."""
-        if not task.cancelled() and self._process is not None and self._process.stdin is not None:
-            self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
-        self._fair_lock.release()
-
     async def _end(self, *, kills: bool) -> int | None:
         """Close the process's input, kill the process if `kills`, and return its exit status. None if there is none."""
         if (process := self._process) is None:
@@ -162,6 +172,7 @@ class WorkerProcess:
         return process.returncode
 
     async def close(self) -> None:
+        self._fair_lock.refuse_waiting()
         await self._tasks.close()
         if self._idle is not None:
             self._idle.cancel()

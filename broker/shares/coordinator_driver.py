@@ -111,8 +111,8 @@ class ShareCoordinatorDriver:
         answer = shard.ask(group_id, call, lambda _, now: shares.answer_when_committed(call, change, now))
         while shares.unstarted:
             if (unstarted := shares.unstarted.popitem()[0]) not in self._starting:
-                self._starting.add(unstarted)
                 self._context.tasks.start(self._start(shard, unstarted), "start of queues")
+                self._starting.add(unstarted)
         return answer
 
     def _position(self, group_id: str) -> int:
@@ -495,7 +495,7 @@ async def _follow_topics(shard: GroupShard, group: ShareGroup, pace: Pace) -> No
         position = log.log_end_offset
         is_unfinished = shard.execute(lambda core, _: core.shares.follow_topics(group))
         has_written = log.log_end_offset > position
-        has_more = is_unfinished and has_written
+        has_more = bool(is_unfinished) and has_written
         await pace.pause_if_due()
 
 

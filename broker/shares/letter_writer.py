@@ -15,7 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import ShareSettings
 from broker.groups.share.state import RecordState, SharedPartition
 from broker.replication.replica import Replica
-from broker.shares.context import ShareContext
+from broker.shares.context import QueueGuard, ShareContext
 from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, resent_bytes_max, send_letters
 from broker.shares.http_workers import HttpWorkers
 from broker.shares.job_finder import JobFinder
@@ -40,6 +40,7 @@ class LetterSource(Protocol):
     replica: Replica
     settings: ShareSettings
     http_workers: HttpWorkers
+    guard: QueueGuard
     is_open: bool
     sequence: int
 
@@ -82,9 +83,10 @@ class LetterWriter:
             self._copying = None
 
     async def _copy_all(self, queue: LetterSource) -> None:
-        while self.dying_count:
+        while self.dying_count and queue.is_open:
             try:
-                await self._copy_some(queue)
+                with queue.guard:
+                    await self._copy_some(queue)
                 self.failure = None
             except (RefusedError, OutcomeUnknownError) as error:
                 self.failure = error.message

@@ -5,6 +5,7 @@ repeated with the latest states until it succeeds or is fenced, so no change is 
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
@@ -36,6 +37,9 @@ class Saved(Protocol):
 
     @property
     def is_closed(self) -> bool: ...
+
+    @property
+    def is_dropped(self) -> bool: ...
 
     def to_save(self) -> tuple[SavedShare, int | None]:
         """Return the whole state and None, or a change and the sequence of the write that it changes."""
@@ -113,36 +117,37 @@ class StateWriter:
 
     async def _write(self, changed: list[Saved]) -> bool:
         """Send the states and pass each outcome to its queue. Return False if a call itself has failed."""
-        start = 0
-        while start < len(changed):
-            if start:
-                await asyncio.sleep(0)  # a coordinator on this broker may have answered without a pause
-            call = self._next_call(changed[start : start + SAVED_AT_ONCE])
+        unsent = deque(changed)
+        while True:
+            call, sent = self._next_call(unsent)
             try:
-                outcomes = await self._save(call)
+                outcomes = await self._save(call) if sent else []
             except (RefusedError, OutcomeUnknownError) as error:
-                for queue in changed[start:]:
+                for queue in (*sent, *unsent):
                     queue.on_save_failed(error.message)
                 return False
-            for queue, share, is_saved in zip(
-                changed[start : start + len(outcomes)], call.shares, outcomes, strict=True
-            ):
+            for queue, share, is_saved in zip(sent, call.shares, outcomes, strict=True):
                 if is_saved:
                     queue.on_saved(share.state.sequence)
                 else:
                     queue.on_fenced()
-            start += len(outcomes)
-        return True
+            if not unsent:
+                return True
+            await asyncio.sleep(0)  # a coordinator on this broker may have answered without a pause
 
-    def _next_call(self, changed: list[Saved]) -> SaveShares:
-        """Return a call with the states of the first queues in `changed`, up to about `SAVED_BYTES_AT_ONCE`."""
+    def _next_call(self, unsent: deque[Saved]) -> tuple[SaveShares, list[Saved]]:
+        """Take as many queues from `unsent` as fit into one call, and return that call and its queues."""
         call = SaveShares(self._group_id, [], {})
+        sent: list[Saved] = []
         call_bytes = 0
-        for index, queue in enumerate(changed):
+        while unsent and len(sent) < SAVED_AT_ONCE and call_bytes < SAVED_BYTES_AT_ONCE:
+            queue = unsent.popleft()
+            if queue.is_dropped:
+                continue
             share, base = queue.to_save()
-            call.shares.append(share)
             if base is not None:
-                call.bases[index] = base
-            if (call_bytes := call_bytes + size_bytes(share.state)) >= SAVED_BYTES_AT_ONCE:
-                break
-        return call
+                call.bases[len(sent)] = base
+            call.shares.append(share)
+            sent.append(queue)
+            call_bytes += size_bytes(share.state)
+        return call, sent

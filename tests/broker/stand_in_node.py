@@ -6,6 +6,7 @@ from typing import Any
 
 from broker.clock import SystemClock
 from broker.clock_check import ClockCheck
+from broker.health.client_bugs import ClientBugs
 from broker.machine import THIS_MACHINE
 from broker.metrics import BrokerCounts
 from broker.replication.short_disks import ShortDisks
@@ -27,6 +28,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "clock_check": ClockCheck(1, clock, image=lambda: Image.empty("cluster"), is_registered=lambda: True),
         "loop": asyncio.get_running_loop(),
         "tasks": Tasks(raise_bug),
+        "client_bugs": ClientBugs(1, raise_bug, lambda: 0.0),
         "work_queue": WorkQueue(),
         "leader_changes": Alarm(),
         "is_controller_unreachable": False,

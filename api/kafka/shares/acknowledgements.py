@@ -89,7 +89,11 @@ def acknowledge(
     for partition, own_batches in batches.items():
         try:
             spans = _spans(own_batches, may_renew=request.is_renew_ack)
-            outcomes[partition] = _apply(queue_of(caller, session, partition), session.member_id, spans)
+            queue = queue_of(caller, session, partition)
+            with queue.guard:
+                outcomes[partition] = _apply(queue, session.member_id, spans)
+            if queue.is_dropped:
+                outcomes[partition] = queue.unavailable_error()
         except RefusedError as refused:
             outcomes[partition] = refused
     return outcomes

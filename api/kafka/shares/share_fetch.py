@@ -191,9 +191,10 @@ class _ShareFetch:
             if not self._may_read(queue):
                 return False
             self._lock_ms = queue.settings.lock_ms
-            if (acquired := queue.acquire(self._session.member_id, self._lock_ms, budget)) is not None:
-                self._acquired[queue.partition] = queue, acquired, queue.sequence
-                self._session.locked[queue.partition] = queue
+            with queue.guard:
+                if (acquired := queue.acquire(self._session.member_id, self._lock_ms, budget)) is not None:
+                    self._acquired[queue.partition] = queue, acquired, queue.sequence
+                    self._session.locked[queue.partition] = queue
         turn = self._caller.turn
         if budget is not None and budget.withheld_bytes and not self._acquired:
             turn.ask(budget.withheld_bytes, self._session).add_done_callback(self._on_turn)
@@ -360,7 +361,10 @@ class _ShareFetch:
         if not (queue.is_open and queue.is_saved(sequence)):
             queue.give_back(acquired)
             return None
-        queue.deliver(acquired)
+        with queue.guard:
+            queue.deliver(acquired)
+        if queue.is_dropped:
+            return None
         if (usage := self._caller.listener.context.node.quota_usage).is_active:
             client = quota_client(self._caller.identity, self._client_id)
             self._caller.throttle.wait(usage.charge(READS, client, sum(map(len, acquired.batches))))
