@@ -285,6 +285,8 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
             offsets += lags
         else:
             queues += _describe_queue(invocation, name, shares[name])
+    if not members:
+        _explain_missing_rows(invocation, groups, [*offsets, *queues])
     if invocation.is_machine_readable:
         print_rows(invocation, (), [*member_rows, *workers, *offsets, *queues])
     else:
@@ -298,6 +300,24 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         _print_table(invocation, columns, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
+
+
+def _explain_missing_rows(
+    invocation: Invocation, groups: Sequence[ConsumerGroupData], rows: Sequence[ConsumerLagData | _Queue]
+) -> None:
+    """Print a notice for each group that has no row, unless the notice about missing members has named it."""
+    shown = {row["consumer_group_id"] for row in rows}
+    for found in groups:
+        if found["consumer_group_id"] in shown:
+            continue
+        name = printable(found["consumer_group_id"])
+        if found["type"] == SHARE:
+            invocation.notice(f"Queue '{name}' has no partitions to show.")
+        elif found["members_count"]:
+            invocation.notice(
+                f"Consumer group '{name}' has {count(found['members_count'], 'member')}, but no committed offsets or "
+                "assigned partitions to show. --members lists the members."
+            )
 
 
 def _read_group(

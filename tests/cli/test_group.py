@@ -359,6 +359,38 @@ def test_a_member_over_http_reads_beside_one_of_kip_848_and_the_tools_show_both(
         wait_until(lambda: has_partitions(2), "it has all")
 
 
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_describe_says_that_a_group_has_members_but_no_offsets(cluster, protocol):
+    def has_joined():
+        consumer.poll(0.05)
+        return _members_of(cluster, name)
+
+    name = f"idle-{protocol}"
+    make(cluster, name)
+    settings = {"bootstrap.servers": cluster.kafka_servers, "group.id": name, "group.protocol": protocol}
+    with contextlib.closing(Consumer(settings)) as consumer:
+        consumer.subscribe([name])
+        wait_until(has_joined, "the consumer is a member")
+        wait_until(lambda: rows(cluster, "describe", name), "the member has its partition")
+        assert here(cluster, "group", "describe", name)[2] == ""
+        assert here(cluster, "topic", "delete", name, "--yes")[0] == 0
+        notice = (
+            f"Consumer group '{name}' has 1 member, but no committed offsets or assigned partitions to show. "
+            "--members lists the members.\n"
+        )
+        assert here(cluster, "group", "describe", name) == (0, "", notice)
+        assert rows(cluster, "describe", name) == []
+        assert here(cluster, "group", "describe", name, "--members")[2] == ""
+
+
+def test_describe_says_that_a_queue_has_no_partitions(cluster):
+    make(cluster, "chores")
+    assert here(cluster, "group", "seek", "helpers", "--to", "start", "-t", "chores", "--queue")[0] == 0
+    assert here(cluster, "group", "describe", "helpers")[2] == ""
+    assert here(cluster, "topic", "delete", "chores", "--yes")[0] == 0
+    assert here(cluster, "group", "describe", "helpers") == (0, "", "Queue 'helpers' has no partitions to show.\n")
+
+
 def test_describe_marks_the_member_that_a_rebalance_waits_for(cluster):
     make(cluster, "stalled", "-p", "2")
     settings = {"bootstrap.servers": cluster.kafka_servers, "group.id": "stalled"}
