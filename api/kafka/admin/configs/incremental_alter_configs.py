@@ -1,17 +1,20 @@
 """IncrementalAlterConfigs (versions 0-1) changes single configs of topics, brokers or groups (KIP-339).
 
 The changes of one resource are applied all together or not at all. APPEND and SUBTRACT apply to configs that are lists.
-Version 1 is flexible.
+The deletions that a form sends for settings that it does not know are ignored (`unknown_to_forms.py`). Version 1 is
+flexible.
 """
 
 import asyncio
 from typing import Final, Literal
 
 from api.kafka.admin.admin_calls import AdminCall
-from api.kafka.admin.configs.config_resources import alter_each, configured_topics, for_configs
+from api.kafka.admin.configs.config_resources import Resource, alter_each, configured_topics, for_configs
+from api.kafka.admin.configs.unknown_to_forms import kept_settings
 from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from broker.event_log import logger
 from metadata.access.acls import Operation
 from metadata.requests import ConfigChange
 from wire.errors import ErrorCode, RefusedError
@@ -28,6 +31,7 @@ from wire.messages.incremental_alter_configs import (
     IncrementalAlterConfigsResponse,
 )
 
+_log: Final = logger(api="kafka")
 _OPERATIONS: Final[dict[int, Literal["SET", "DELETE", "APPEND", "SUBTRACT"]]] = {
     SET: "SET",
     DELETE: "DELETE",
@@ -48,14 +52,30 @@ def handle(
 
 
 async def _alter(caller: Caller, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse:
-    results = await alter_each(
-        AdminCall(caller), request.resources, _changes, replaces=False, validate_only=request.validate_only
-    )
+    call = AdminCall(caller)
+    kept: dict[Resource, list[str]] = {}
+
+    def changes_of(resource: AlterConfigsResource) -> list[ConfigChange]:
+        names = kept_settings(call.node.image, resource)
+        kept[resource.resource_type, resource.resource_name] = names
+        return [_change(config) for config in resource.configs if config.name not in names]
+
+    results = await alter_each(call, request.resources, changes_of, replaces=False, validate_only=request.validate_only)
+    for code, _, kind, name in results:
+        is_applied = code == ErrorCode.NONE and not request.validate_only
+        if is_applied and kept[kind, name]:
+            _log_kept(name, kept[kind, name])
     return IncrementalAlterConfigsResponse(responses=[AlterConfigsResourceResponse(*result) for result in results])
 
 
-def _changes(resource: AlterConfigsResource) -> list[ConfigChange]:
-    return [_change(config) for config in resource.configs]
+def _log_kept(topic: str, names: list[str]) -> None:
+    _log.warning(
+        "topic settings kept",
+        topic=topic,
+        settings=",".join(names),
+        reason="their deletions carried the current values, as those of a form that does not know the settings do",
+        advice="to delete such a setting, send no value with the deletion, or use kraft topic config -d",
+    )
 
 
 def _change(config: AlterableConfig) -> ConfigChange:
