@@ -3,6 +3,7 @@
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import (
     CleanableLog,
+    cleanable_active_bytes,
     complete,
     find_cleanable,
     is_current,
@@ -13,6 +14,6 @@ from logstore.compaction.cleaner import (
 from logstore.compaction.cleaning import Cleaning, DamagedSegmentError, StepProgress
 
 __all__ = [
-    "CleanableLog", "CleanedSegment", "Cleaning", "DamagedSegmentError", "StepProgress", "complete", "find_cleanable",
-    "is_current", "note_damage_found", "plan_cleaning", "replace_segments",
+    "CleanableLog", "CleanedSegment", "Cleaning", "DamagedSegmentError", "StepProgress", "cleanable_active_bytes",
+    "complete", "find_cleanable", "is_current", "note_damage_found", "plan_cleaning", "replace_segments",
 ]  # fmt: skip
