@@ -25,8 +25,9 @@ from django.utils import timezone
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished
-from kraft_log.core.tasks.task_calls import TaskRecord, send_call
-from kraft_log.records import Message
+from kraft_log.core.tasks.task_calls import TaskRecord
+from kraft_log.core.tasks.task_sends import retry_for_space, schedule_call, send_call
+from kraft_log.records import Message, ScheduledMessage
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}
@@ -125,10 +126,12 @@ class KraftBackend(BaseTaskBackend):
         fields = msgspec.structs.asdict(call) | {"args": result.args, "kwargs": result.kwargs}
         value = json.dumps(fields, allow_nan=False, ensure_ascii=False, default=dt.datetime.isoformat)
         topic = self.topic_prefix + task.queue_name
+        client = self.client
         if (at := task.run_after) is None:
-            send_call(self.client.send, topic, Message(value))
+            retry_for_space(client, lambda: send_call(client, topic, Message(value)))
         else:
-            self.client.schedule(topic, value, id=call.id, at=at if timezone.is_aware(at) else at.astimezone())
+            delayed = ScheduledMessage(value, id=call.id, at=at if timezone.is_aware(at) else at.astimezone())
+            retry_for_space(client, lambda: schedule_call(client, topic, delayed))
         task_enqueued.send(type(self), task_result=result)
         return result
 

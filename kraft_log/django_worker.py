@@ -26,6 +26,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_jobs import call_as_request
 from kraft_log._django_modules import application_modules, declares_tasks
+from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.core.queues.handlers import (
     deciding_error,
     enable_log,
@@ -116,7 +117,9 @@ def _attempt(running: TaskResult, *, is_last: bool) -> None:
         trace = "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]
         # Django logs FAILED as an error. READY is its status for a task that is to run again.
-        runs_again = isinstance(cause := deciding_error(error), Retry) and not (is_last and cause.uses_delivery)
+        cause = deciding_error(error)
+        is_retried = isinstance(cause, Retry) and not (is_last and cause.uses_delivery)
+        runs_again = is_retried or spares_delivery(cause)
         status = TaskResultStatus.READY if runs_again else TaskResultStatus.FAILED
         failed = replace(running, status=status, finished_at=timezone.now(), errors=errors)
         task_finished.send_robust(sender, task_result=failed)

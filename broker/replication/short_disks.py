@@ -1,6 +1,6 @@
 """Knows from the controller's last summary which brokers are short of space, and decides which topics are refused.
 
-Each broker measures its disks (`broker/disks/growth.py`), but only a leader refuses, and only the writes of clients.
+Each broker measures its disks (`broker/disks/growth.py`), but only a leader refuses, and only new work (L12).
 Followers store whatever their leader has accepted, so no topic's share takes a replica out of sync.
 """
 
@@ -43,3 +43,12 @@ class ShortDisks:
             if report.broker_id in in_sync and topic_id in (report.exhausted if is_for_workers else report.outgrown)
         ]
         return short if 2 * (len(in_sync) - len(short)) < replicas_count else []
+
+
+def share_advice(*, is_exhausted: bool) -> str:
+    """Return what ends the refusal of a topic that has outgrown a disk. An exhausted topic refuses running jobs too."""
+    deletion = "delete its oldest records with a trim or a lower retention"
+    if is_exhausted:
+        step = "enlarge the disk or free other topics, because it refuses the sends of running jobs too"
+        return f"{step}; unless it is a queue, you can also {deletion}"
+    return f"let its workers catch up, or {deletion}"

@@ -326,7 +326,8 @@ class _Host:
             )
 
     def _end(self, running: _RunningJob, verdict: JobOutcome) -> None:
-        is_too_late = running.job.is_overdue and not (self._accepts_late and verdict.name == "accept")
+        may_be_late = verdict.awaits_space or (self._accepts_late and verdict.name == "accept")
+        is_too_late = running.job.is_overdue and not may_be_late
         delivery = running.job, "release" if is_too_late else verdict.name, monotonic() - running.started_s
         log_delivery(*delivery)
         has_line = self._sends_lines and not jobs_log.isEnabledFor(logging.INFO)  # a task may have set up logging

@@ -1,20 +1,23 @@
 """Declares the queue of `kraft work --tasks`, or sets up Django's topics, with the command's own login."""
 
+import threading
 from collections.abc import Sequence
 
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
 from kraft_log.core.queues.finished_jobs import set_up_topic
 from kraft_log.core.runtimes.blocking_runtime import run
-from kraft_log.core.tasks.task_declaration import Declaration, declare_for_worker
+from kraft_log.core.tasks.task_declaration import Declaration, declare_for_worker, declare_periodic_later
 
 
-def declare_task_queue(access: ClusterAccess, wanted: Declaration) -> None:
-    """Declare the queue and its periodic tasks. Raises KraftError."""
+def declare_task_queue(access: ClusterAccess, wanted: Declaration, stop: threading.Event) -> None:
+    """Declare the queue and its periodic tasks, which on a full disk continues until `stop`. Raises KraftError."""
     session = WorkerSession(access)
     try:
-        run(declare_for_worker(session, wanted))
+        is_declared = run(declare_for_worker(session, wanted))
     finally:
         run(session.runtime.close())
+    if not is_declared:
+        declare_periodic_later(lambda: WorkerSession(access), wanted, stop)
 
 
 def set_up_topics(access: ClusterAccess, topics: Sequence[str], group: str) -> None:

@@ -3,6 +3,7 @@
 import contextlib
 import math
 import re
+import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -10,7 +11,10 @@ import msgspec
 from kombu.transport.virtual.exchange import TopicExchange
 
 from kraft_log._clock import monotonic
-from kraft_log.celery.application import Application, warn_once
+from kraft_log.celery.application import RETRY_FOR_SPACE_S, Application, may_be_worker, start_thread, warn_once
+from kraft_log.core.protocol.full_disks import lacks_space
+from kraft_log.core.queues.handlers import log
+from kraft_log.errors import KraftError, Refused, Unavailable
 
 CACHE_S: Final = 1.0
 QUEUES_CACHE_S: Final = 30.0
@@ -65,11 +69,13 @@ class Bindings:
         self._topic_id: str | None = None
         self._own: dict[Binding, str | None] = dict(parent._own) if parent else {}  # noqa: SLF001 - the same class
         """The bindings that this process or its parent has declared, each with the id of the topic that had it last."""
+        self._put_off: set[Binding] = set()
+        """The bindings that a full disk has refused. They count in this process, while a thread waits to store them."""
 
     def queues_for(self, exchange: str, routing_key: str) -> set[str]:
         """Return the queues that get a message. An outdated cache never makes a message unroutable."""
         for age_s_max in (CACHE_S, 0):
-            bindings = self._read(age_s_max)
+            bindings = [*self._read(age_s_max), *self._put_off.copy()]
             if queues := {each.queue for each in bindings if each.matches(exchange, routing_key)}:
                 return queues
             if loose := [each for each in bindings if each.matches_loosely(exchange, routing_key)]:
@@ -84,11 +90,38 @@ class Bindings:
         return {each.queue for each in self._read(age_s_max)} - {MAILBOXES}
 
     def add(self, binding: Binding) -> None:
+        """Store a binding. A worker puts that off on a full disk, which may need its work to get space again (L12)."""
+        if binding in self._put_off:
+            return
+        try:
+            self._store(binding)
+        except Unavailable as error:
+            if not (lacks_space(error) and may_be_worker()):
+                raise
+            text = "queue %r is bound to exchange %r only when there is space, and misses its messages until then: %s"
+            log.warning(text, binding.queue, binding.exchange, error)
+            self._put_off.add(binding)
+            start_thread(self._store_later, binding)
+
+    def _store(self, binding: Binding) -> None:
         if binding not in self._read(CACHE_S):
             self._write(binding, "bound")
         self._own[binding] = self._topic_id
 
+    def _store_later(self, binding: Binding) -> None:
+        while binding in self._put_off:
+            try:
+                self._store(binding)
+                log.warning("queue %r is now bound to exchange %r", binding.queue, binding.exchange)
+            except Refused as error:
+                log.error("can't bind queue %r to exchange %r: %s", binding.queue, binding.exchange, error)
+            except KraftError:
+                time.sleep(RETRY_FOR_SPACE_S)
+                continue
+            self._put_off.discard(binding)
+
     def remove(self, is_chosen: Callable[[Binding], bool]) -> None:
+        self._put_off -= {binding for binding in self._put_off.copy() if is_chosen(binding)}
         for binding in filter(is_chosen, self._read(0)):
             self._write(binding, None)
             self._own.pop(binding, None)

@@ -14,6 +14,7 @@ from kombu.transport import virtual
 
 from kraft_log._clock import monotonic
 from kraft_log.celery import worker_hooks
+from kraft_log.celery.application import may_be_worker
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
@@ -53,7 +54,7 @@ class Transport(virtual.Transport):
         _transports.add(self)
         enable_log()
         worker_hooks.install(self.driver_type, has_password=bool(client.password))
-        if worker_hooks.may_be_worker():
+        if may_be_worker():
             # The pool forks before the worker connects, and its children should inherit the password that works now.
             with contextlib.suppress(OSError, ValueError):  # `establish_connection` raises it again
                 self.process_state()

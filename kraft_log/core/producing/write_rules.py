@@ -214,13 +214,14 @@ class Sequencer:
 # ---- keys
 
 
-async def ask_once(sender: Sender, call: Call[T]) -> T:
+async def ask_once(sender: Sender, call: Call[T], *, fails_on_full_disk: bool = False) -> T:
     """Send a request about schedules with a new `Idempotency-Key`, so that a repetition changes nothing (D4)."""
     return await sender.ask(
         call._replace(is_repeatable=True),
         headers={"Idempotency-Key": os.urandom(16).hex()},
         attempt_s=sender.attempt_s,
         timeout_s=min(sender.timeout_s, REPEAT_S_MAX),
+        _fails_on_full_disk=fails_on_full_disk,
     )
 
 

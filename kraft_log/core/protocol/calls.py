@@ -94,6 +94,8 @@ class CommonOptions(TypedDict, total=False):
     """A shorter wait for the first attempt, which doubles with each timeout until it reaches `attempt_s`."""
     _retry_after_429: bool
     """Whether to wait and retry after a 429, in place of `retry`."""
+    _fails_on_full_disk: bool
+    """Whether a 503 for a full disk is raised at once, unless an attempt may have changed something."""
     _token_keeper: TokenKeeper | None
     """Set only by `LastingSession`."""
     _long_polls: Any

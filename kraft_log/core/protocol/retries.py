@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log.core.protocol.error_codes import DAMAGED
 from kraft_log.core.protocol.foreign_answers import explain, node_error, not_ready, summary
+from kraft_log.core.protocol.full_disks import is_full_disk
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
@@ -228,6 +229,8 @@ class Attempts:
             pause_s = retry_after_s(answer)
             pause_s += max(0.0, min(jitter_s, (self._deadline_s - now_s - pause_s) / 2))
             wants_retry = self._options.get("_retry_after_429", wants_retry)
+        elif self._options.get("_fails_on_full_disk") and is_full_disk(answer.status, details.get("message", "")):
+            wants_retry = False
         if may_retry and (wants_retry or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
             self._attempt_began_s += pause_s
             # After a 503 another node is asked, because this node may be isolated from the others.

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 from msgspec import Struct
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.errors import Reject, Retry
 
 if TYPE_CHECKING:
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 REASON_LENGTH_MAX: Final = 2**16
 """The length of a reason until the worker has masked the secrets in it. The worker then shortens it much further."""
+FULL_DISK_SNOOZE_MS: Final = 10_000
 
 log: Final = logging.getLogger("kraft_log")
 jobs_log: Final = logging.getLogger("kraft_log.jobs")
@@ -46,6 +48,8 @@ class JobOutcome(Struct, frozen=True, array_like=True):
     """The traceback of a function whose job becomes a dead letter. It has no local variables."""
     awaits_deployment: bool = False
     """Whether a snoozed job waits for a newer worker. If its delivery must count, it gets the group's longer delays."""
+    awaits_space: bool = False
+    """Whether a snoozed job waits for a full disk. That verdict also holds for a job that is past its time limit."""
 
 
 ACCEPT: Final = JobOutcome("accept")
@@ -177,12 +181,15 @@ def deciding_error(error: BaseException) -> BaseException:
     """
     if not isinstance(error, BaseExceptionGroup):
         return error
-    return min(
-        map(deciding_error, error.exceptions),
-        key=lambda inner: (
-            (True, not inner.uses_delivery) if isinstance(inner, Retry) else (False, isinstance(inner, Reject))
-        ),
-    )
+    return min(map(deciding_error, error.exceptions), key=_leniency)
+
+
+def _leniency(error: BaseException) -> int:
+    if spares_delivery(error):
+        return 3
+    if isinstance(error, Retry):
+        return 2 if error.uses_delivery else 3
+    return 1 if isinstance(error, Reject) else 0
 
 
 def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
@@ -196,6 +203,9 @@ def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
     if isinstance(error, Reject):
         log.warning("%s: rejected: %s", job_name(job), escaped(text))
         return JobOutcome("reject", text or "rejected", traceback=traceback)
+    if spares_delivery(error):
+        log.warning("%s is snoozed, and uses no delivery, because a send was refused: %s", job_name(job), escaped(text))
+        return JobOutcome("snooze", text, FULL_DISK_SNOOZE_MS, awaits_space=True)
     if isinstance(error, Retry):
         if job.is_last_delivery and error.uses_delivery:
             log.warning("%s: given up, because it has no delivery left for a retry: %s", job_name(job), escaped(text))

@@ -7,12 +7,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
-from msgspec import Struct, structs
+from msgspec import Struct
 
-from kraft_log.core.queues.finished_jobs import WORKER_HEADERS
 from kraft_log.core.queues.handlers import DeploymentRetry, escaped, job_name, log
 from kraft_log.errors import Reject, Unavailable
-from kraft_log.records import Job, Message
+from kraft_log.records import Job
 
 DEPLOYMENT_S: Final = 15 * 60
 """Up to this age, a job that a worker does not understand waits for a newer worker, and uses no delivery."""
@@ -20,6 +19,8 @@ REDELIVERY_S: Final = 10
 SHOWN_LENGTH_MAX: Final = 500
 
 running_job: Final[ContextVar[Job | None]] = ContextVar("running_job", default=None)
+cancelled_waits: Final[ContextVar[list[Unavailable]]] = ContextVar("cancelled_waits")
+"""The refusals of a full disk that the running async job was waiting out when its time limit cancelled it."""
 
 
 class TaskRecord(Struct, kw_only=True):
@@ -33,17 +34,6 @@ class TaskRecord(Struct, kw_only=True):
 
 AnyRecord = TypeVar("AnyRecord", bound=TaskRecord)
 T = TypeVar("T")
-
-
-def send_call(send: Callable[[str, Message], object], topic: str, message: Message) -> None:
-    """Store a task's record with a client's `send`. Inside a job, retry as a worker if a full disk refuses it."""
-    try:
-        send(topic, message)
-    except Unavailable as error:
-        if error.status != 507 or running_job.get() is None:
-            raise
-        # A topic that has used up its share of a disk has space left for jobs, so that its queue can drain.
-        send(topic, structs.replace(message, headers={**(message.headers or {}), **WORKER_HEADERS}))
 
 
 def resolve_call(job: Job, kind: type[AnyRecord], resolve: Callable[[AnyRecord], T]) -> T:
@@ -93,6 +83,13 @@ def call_task(job: Job, task: Callable[[], object]) -> Any:
 
 async def _finish(job: Job, rest: Awaitable[object]) -> object:
     running_job.set(job)  # each job has its own asyncio task, and so its own context
-    while inspect.iscoroutine(result := await rest):  # an async decorator has not awaited the function inside it
-        rest = result
+    refusals: list[Unavailable] = []
+    cancelled_waits.set(refusals)
+    try:
+        while inspect.iscoroutine(result := await rest):  # an async decorator has not awaited the function inside it
+            rest = result
+    except BaseException as error:
+        if refusals and not isinstance(error, Exception):
+            raise refusals[0] from None  # the job has seen its cancellation, but the full disk decides its verdict
+        raise
     return result

@@ -1,7 +1,9 @@
 """Real nodes in this process, whose log directories report the free space of small disks. That needs no mount."""
 
+import asyncio
 import contextlib
 import os
+import threading
 from pathlib import Path
 
 from logstore.storage import PosixStorage
@@ -78,6 +80,18 @@ class SmallDisks(SchedulingSite):
         """Return the findings of all nodes, each in a line."""
         findings = (finding for node in self.nodes.values() for finding in node.health().findings)
         return "\n".join(dict.fromkeys(f"{finding.condition.key}: {finding.text}" for finding in findings))
+
+
+@contextlib.asynccontextmanager
+async def working(queue, concurrency=1):
+    """Run a worker of the queue in a thread, and yield the event that stops it."""
+    stop = threading.Event()
+    worker = asyncio.create_task(asyncio.to_thread(queue.work, concurrency=concurrency, stop=stop))
+    try:
+        yield stop
+    finally:
+        stop.set()
+        await worker
 
 
 @contextlib.asynccontextmanager
