@@ -22,51 +22,50 @@ def test_l12_no_rank_is_refused_before_an_earlier_one(reserved_bytes):
     assert left[Rank.COORDINATION] == min(reserved_bytes, 16 * MIB)
 
 
-async def acquire(disks, count):
-    body = {"topics": ["jobs"], "max_records": count, "timeout": 30_000}
-    return (await disks.http("POST", "/share-groups/jobs/records:acquire", json=body))["records"]
+async def reject_next(disks):
+    """Reject one job. A handover on a full disk may end its first lock."""
+
+    async def has_rejected():
+        body = {"topics": ["jobs"], "max_records": 1, "timeout": 1000}
+        jobs = (await disks.http("POST", "/share-groups/jobs/records:acquire", json=body))["records"]
+        body = {"reject": [job["receipt"] for job in jobs]}
+        return jobs and (await disks.http("POST", "/share-groups/jobs/records:acknowledge", json=body))["successes"]
+
+    await eventually(has_rejected)
 
 
-async def reject(disks, job):
-    await disks.http("POST", "/share-groups/jobs/records:acknowledge", json={"reject": [job["receipt"]]})
-
-
-async def queue_with_letters(disks, size_bytes):
-    """Return three acquired jobs of a queue that has written one dead letter."""
+async def create_queue(disks):
+    """Create a queue with three waiting jobs and one dead letter."""
     await disks.create("jobs", 1, len(disks.nodes))
     await disks.create("dlq.jobs", 1, len(disks.nodes), errors_deadletterqueue_group_enable="true")
     for _ in range(4):
-        await disks.send("jobs", size_bytes)
-    jobs = await acquire(disks, 4)
-    while len(jobs) < 4:
-        jobs += await acquire(disks, 4)
-    await reject(disks, jobs[0])
-    await until(lambda: disks.replica("dlq.jobs").high_watermark == 1)
-    return jobs[1:]
+        await disks.send("jobs")
+    await reject_next(disks)
+    await until(lambda: disks.log("dlq.jobs").log_end_offset == 1)
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("size", [1, 3])
 async def test_l12_dead_letters_use_space_that_clients_may_not_use_in_their_topic(tmp_path, monkeypatch, size):
     async with small_disks(tmp_path, monkeypatch, [200] * size) as disks:
-        jobs = await queue_with_letters(disks, 10)
+        await create_queue(disks)
         await disks.leave_free(49)
         assert (await disks.send("dlq.jobs"))[0] == 507
-        await reject(disks, jobs[0])
-        await until(lambda: disks.replica("dlq.jobs").high_watermark == 2)
+        await reject_next(disks)
+        await until(lambda: all(disks.log("dlq.jobs", node_id).log_end_offset == 2 for node_id in disks.nodes))
         await disks.leave_free(47)
-        await reject(disks, jobs[1])
+        await reject_next(disks)
         await until(lambda: f"must leave {48 * MIB} of log.dir.reserved.bytes" in disks.health())
-        assert disks.replica("dlq.jobs").log.log_end_offset == 2
+        assert disks.log("dlq.jobs").log_end_offset == 2
 
 
 async def test_l12_a_topic_that_has_used_up_its_share_takes_dead_letters_and_due_records(tmp_path, monkeypatch):
     async with small_disks(tmp_path, monkeypatch, settings=SHARES) as disks:
-        jobs = await queue_with_letters(disks, 10)
+        await create_queue(disks)
         await disks.leave_free(68)
         await eventually(lambda: is_refused_for_share(disks, "dlq.jobs"))
         end_offset = disks.log("dlq.jobs").log_end_offset
-        await reject(disks, jobs[0])
+        await reject_next(disks)
         await disks.schedule(name="dlq.jobs", delay_s=0)
         await until(lambda: disks.log("dlq.jobs").log_end_offset == end_offset + 2)
 

@@ -26,8 +26,6 @@ SEND_OPTIONS = {"at once": {}, "delayed": {"delay_s": 0.001}}
 
 @pytest.fixture
 async def disks(tmp_path, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.queues.handlers.FULL_DISK_SNOOZE_MS", 50)
-    monkeypatch.setattr("kraft_log.core.tasks.task_declaration.RETRY_S", 0.05)
     async with small_disks(tmp_path / "nodes", monkeypatch) as made:
         await made.create("jobs")
         yield made
@@ -98,7 +96,6 @@ async def test_l12_a_stop_ends_the_wait_and_keeps_the_delivery(disks, caplog, ki
 
 @pytest.mark.ci
 async def test_l12_a_send_whose_followers_are_full_uses_no_delivery(tmp_path, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.queues.handlers.FULL_DISK_SNOOZE_MS", 50)
     runs = []
     async with small_disks(tmp_path, monkeypatch, [200] * 3) as disks:
         await disks.create("jobs", 1, 3, min_insync_replicas="2")

@@ -48,13 +48,16 @@ class SmallDisks(SchedulingSite):
     def free_mib(self, node_id=1):
         return self.free_bytes(node_id) / MIB
 
+    def resize(self, node_id, added_bytes):
+        self.sizes[node_id] += added_bytes
+        for directory in self.nodes[node_id]._directories.opened:
+            directory._disk._budget_bytes = -1
+
     async def leave_free(self, mib, *node_ids):
         """Resize these disks, or all of them, and wait until the nodes have noticed whether they are full."""
         node_ids = node_ids or self.nodes
         for node_id in node_ids:
-            self.sizes[node_id] += int(mib * MIB) - self.free_bytes(node_id)
-            for directory in self.nodes[node_id]._directories.opened:
-                directory._disk._budget_bytes = -1
+            self.resize(node_id, int(mib * MIB) - self.free_bytes(node_id))
         is_full = mib < RESERVED_MIB
         await until(
             lambda: all(
@@ -102,6 +105,8 @@ async def small_disks(folder, monkeypatch, sizes_mib=(200,), settings=()):
     monkeypatch.setattr("broker.shares.leader.SWEEP_S", TICK_S)
     monkeypatch.setattr("broker.shares.letter_writer.COPY_PAUSE_S", TICK_S)
     monkeypatch.setattr("broker.schedules.client.RETRY_S", 4 * TICK_S)
+    monkeypatch.setattr("kraft_log.core.queues.handlers.FULL_DISK_SNOOZE_MS", 100)
+    monkeypatch.setattr("kraft_log.core.tasks.task_declaration.RETRY_S", 0.1)
     async with scheduling_site(folder, len(sizes_mib), (*SETTINGS, *settings)) as site:
         disks = SmallDisks(site.cluster, sizes_mib)
         monkeypatch.setattr(PosixStorage, "free_bytes", lambda _, path: disks.free_bytes(disks.node_at(path)))
