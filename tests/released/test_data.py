@@ -7,8 +7,8 @@ the Python client, which numbered its requests. The seventh adds a paused queue 
 ordered queue with an urgent topic, a deduplication id, and the last run of a schedule. The ninth adds snoozed and
 periodic tasks with their declared settings, and a long backlog of one key. The tenth adds Celery's tasks. The
 eleventh adds a partition with an accepted loss, and the position of the scrub. The twelfth adds a protected topic
-that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka 4.4, on a
-topic and on the cluster.
+that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka
+4.4, on a topic and on the cluster.
 """
 
 import contextlib
@@ -18,7 +18,6 @@ import re
 import subprocess
 import sys
 import tarfile
-import urllib.request
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -196,8 +195,8 @@ def test_settings_and_committed_offsets_are_there(released):
         today = {name: entry.value for name, entry in described.result(30).items()}
         assert dict(configs).items() <= today.items()
     for path, value in released.manifest.get("cluster_settings", {}).items():
-        with urllib.request.urlopen(f"http://127.0.0.1:{released.http_port}{path}", timeout=30) as response:
-            assert json.load(response)["value"] == value
+        with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
+            assert client.get(path).json()["value"] == value
     committed = {(lag["topic_name"], lag["partition_id"]): lag["current_offset"] for lag in released.manifest["group"]}
     wanted = [TopicPartition(topic, partition) for topic, partition in committed]
     (listed,) = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("billing", wanted)]).values()
