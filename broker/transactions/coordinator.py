@@ -8,7 +8,8 @@ Invariants
 - T2: an answer waits until the state that it rests on is below the high watermark.
 - T1: markers are sent only after the decision is below the high watermark, and Complete is written only after all
   markers are committed.
-- T3, S20: an ongoing transaction has a deadline on the monotonic clock. A new coordinator starts the timeout again.
+- T3, S20: an ongoing transaction has a deadline on the monotonic clock. A new coordinator gives it the time that is
+  left since its stored start, but at least `LOADED_TIMEOUT_MS_MIN` and at most its whole timeout.
 """
 
 from collections import deque
@@ -26,7 +27,7 @@ from broker.state_limits import TRANSACTIONAL_ID_BYTES, USED_TRANSACTIONAL_ID_BY
 from broker.transactions import transitions
 from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.records import transaction_record
-from broker.transactions.transaction import ENDING, State, Transaction
+from broker.transactions.transaction import ENDING, NO_TIME, State, Transaction
 from wire.errors import ErrorCode, RefusedError
 
 RETRY_MS: Final = 100
@@ -35,6 +36,9 @@ EXPIRY_RETRY_MS: Final = 10_000
 LOADED_LIFETIME_MS_MIN: Final = 3_600_000
 """An id that was loaded from the log lives at least this long, unless ids expire sooner by the settings. Its age comes
 from the wall clock, which may be wrong."""
+LOADED_TIMEOUT_MS_MIN: Final = 10_000
+"""A transaction that was loaded from the log gets at least this long, unless its timeout is shorter. Its producer could
+not end it while it had no coordinator."""
 DUE_AT_ONCE: Final = 100
 
 TransactionAnswer = Transaction | RefusedError
@@ -225,14 +229,14 @@ class TransactionCoordinator:
     def start(self, now: Now) -> None:
         """Resume the work of the previous coordinator, after all ids are loaded.
 
-        Ongoing transactions get their whole timeout again, decided transactions get their markers again, and idle ids
+        Ongoing transactions get the rest of their timeout, decided transactions get their markers again, and idle ids
         get a timer for their expiry.
         """
         lifetime_ms = self._settings.id_expiration_ms
         for name, known in self.transactions.items():
             if known.state is State.ONGOING:
                 is_retired = known.producer.epoch > transitions.LAST_EPOCH  # no producer can end it any more
-                self._set(Timer.TIMEOUT, name, 0 if is_retired else known.timeout_ms, now)
+                self._set(Timer.TIMEOUT, name, 0 if is_retired else _time_left_ms(known, now.wall_ms), now)
             elif known.state in ENDING:
                 self.decided.append(known)
             else:
@@ -346,6 +350,15 @@ class TransactionCoordinator:
 
     def _set(self, timer: Timer, name: str, after_ms: float, now: Now) -> None:
         self.effects.deadlines.set((timer, name), now.monotonic_ms + after_ms)
+
+
+def _time_left_ms(ongoing: Transaction, wall_ms: int) -> int:
+    """Return how long a transaction that was loaded from the log may stay open (T3, S20)."""
+    if ongoing.start_ms == NO_TIME:
+        return ongoing.timeout_ms
+    left_ms = ongoing.start_ms + ongoing.timeout_ms - wall_ms
+    left_ms = max(left_ms, LOADED_TIMEOUT_MS_MIN)
+    return min(left_ms, ongoing.timeout_ms)
 
 
 def _memory_bytes(transaction: Transaction | None) -> int:

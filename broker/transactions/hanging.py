@@ -222,7 +222,7 @@ class HangingWatch:
                     producer_id=transaction.producer.producer_id,
                     transactional_id=transaction.transactional_id,
                 )
-                stage = shard, transaction.producer, transaction.start_ms  # a new shard starts the timeout again
+                stage = shard, transaction.producer, transaction.start_ms  # a new shard may give it more time
                 suspects.append(_Suspect(hanging, stage, transaction.timeout_ms if is_ongoing else 0))
             await asyncio.sleep(0)
         return suspects

@@ -63,7 +63,8 @@ class TransactionShard(Shard[TransactionCoordinator]):
 
     def _on_loaded(self) -> None:
         self._current_keys = set()
-        # While the wall clock may be wrong, `deletion_ms` returns 0, so every id gets its whole lifetime again (S20).
+        # While the wall clock may be wrong, `deletion_ms` returns 0. Every id then gets its whole lifetime again, and
+        # every transaction its whole timeout (S20).
         self.core.start(self.now()._replace(wall_ms=self._node.clock_check.deletion_ms()))
 
     def _carry_out(self) -> None:

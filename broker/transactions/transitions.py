@@ -72,10 +72,16 @@ def add(
 
 
 def end_in_epoch(known: Transaction, producer: Producer, *, commits: bool) -> Transaction:
-    """Commit or abort for a producer that keeps its epoch; returns `known` if the request is a repeat."""
+    """Commit or abort for a producer that keeps its epoch; returns `known` if the request is a repeat.
+
+    An abort also succeeds if this epoch has had no transaction. librdkafka sends one after its partitions were refused,
+    and would take an error as fatal. After a commit that abort is refused, because it may mean that transaction (T2).
+    """
     _check_producer(known, producer)
     if known.state is State.ONGOING:
         return replace(known, state=_decision(commits=commits), raised_epoch=False)
+    if known.state is State.EMPTY and not commits:
+        return known
     return _repeat(known, commits=commits)
 
 

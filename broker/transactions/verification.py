@@ -7,10 +7,13 @@ newer coordinator.
 """
 
 from dataclasses import dataclass
+from typing import Final
 
 from broker.producer import Producer
 from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
+
+_FENCING: Final = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING})
 
 
 @dataclass(eq=False)
@@ -32,6 +35,11 @@ class Verification:
         self._leader_epoch = replica.leader_epoch
         self.coordinator_epoch = -1
         self.refusal: RefusedError | None = None
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether the coordinator has said that the producer may write nothing more (T4)."""
+        return self.refusal is not None and self.refusal.code in _FENCING
 
     def check(self, replica: Replica) -> None:
         """Raise RefusedError unless the producer may append; call it in the same loop iteration as the append."""

@@ -78,9 +78,12 @@ class ProducedTransaction:
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 "all transactional batches of a request must have the producer id and epoch of its transactional id",
             )
-        self._context.node.participant.first_sequences.check(
-            replica, producer, RecordBatch(records, 0).base_sequence, raises_epochs=self._version >= ADDS_SINCE
-        )
+        verification = self._verifications.get(replica)
+        # A fenced producer must learn that at once. The check of its order would only make it retry.
+        if verification is None or not verification.is_fenced:
+            self._context.node.participant.first_sequences.check(
+                replica, producer, RecordBatch(records, 0).base_sequence, raises_epochs=self._version >= ADDS_SINCE
+            )
         try:
             check_verified(replica, producer, self._verifications)
         except RefusedError as refused:

@@ -248,7 +248,46 @@ def test_a_fenced_producer_can_neither_return_nor_abort_the_transaction_of_its_s
     assert State.ONGOING is ongoing.durable.state
 
 
-def test_a_new_coordinator_starts_the_timeout_again_and_more_partitions_do_not(ongoing):
+@pytest.mark.parametrize(
+    ("start_ms", "loaded_at_ms", "left_ms"),
+    [
+        (1_000_000, 1_040_000, 80_000),
+        (1_000_000, 1_115_000, 10_000),
+        (1_000_000, 9_000_000, 10_000),
+        (1_000_000, 500_000, 120_000),
+        (1_000_000, NOTHING_IS_OLD_MS, 120_000),
+        (-1, 1_040_000, 120_000),
+    ],
+    ids=["the rest", "nearly over", "long over", "a clock behind", "a clock in doubt", "no stored start"],
+)
+def test_t3_a_new_coordinator_gives_a_transaction_the_rest_of_its_timeout(start_ms, loaded_at_ms, left_ms):
+    driven = Driven()
+    stored = Transaction(
+        transactional_id="w", producer=FIRST, timeout_ms=120_000, state=State.ONGOING, start_ms=start_ms
+    )
+    driven.log.append(transaction_record(stored))
+    driven.now = Now(0, loaded_at_ms)
+    driven.fail_over()
+    driven.wait(left_ms - 1)
+    assert driven.core.transactions["w"].state is State.ONGOING
+    driven.wait(1)
+    assert driven.core.transactions["w"].state is State.PREPARE_ABORT
+
+
+def test_t2_an_abort_without_a_transaction_succeeds_only_if_the_epoch_has_had_none():
+    driven = Driven()
+    abort = end(FIRST, commits=False, raises_epoch=False)
+    assert driven.ask(abort).state is State.EMPTY
+    assert driven.ask(end(FIRST, raises_epoch=False)) is ErrorCode.INVALID_TXN_STATE
+    driven.ask(add(FIRST))
+    driven.ask(end(FIRST, raises_epoch=False))
+    driven.write_markers()
+    assert driven.ask(abort) is ErrorCode.INVALID_TXN_STATE
+    assert driven.ask(init()).producer == SECOND
+    assert driven.ask(abort) is ErrorCode.PRODUCER_FENCED
+
+
+def test_a_timeout_below_ten_seconds_starts_again_at_a_new_coordinator_but_not_for_more_partitions(ongoing):
     ongoing.wait(TIMEOUT_MS - 1)
     ongoing.fail_over()
     ongoing.wait(TIMEOUT_MS - 1)

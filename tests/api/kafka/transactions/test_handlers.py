@@ -5,13 +5,14 @@ from structlog.testing import capture_logs
 
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from metadata.access.acls import Operation, ResourceType
-from metadata.requests import SetMetadataVersionRequest
+from metadata.requests import ElectLeadersRequest, PartitionName, SetMetadataVersionRequest
 from tests.api.kafka.harness.messages import batch, produce
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, coordinate, set_acls
 from tests.api.kafka.transactions.conversation import KRAFT_SETTINGS
 from tests.api.kafka.transactions.steps import Steps
 from tests.clusters import RealCluster
+from tests.waiting import until
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -190,3 +191,26 @@ async def test_markers_that_are_written_in_steps_reach_every_partition(client, m
     await steps.commit(5)
     await steps.describe(until="CompleteCommit")
     assert [await steps.read(to=partition) for partition in range(2)] == ["stable 2 of 2, aborted nothing"] * 2
+
+
+@pytest.mark.ci
+async def test_t4_a_fenced_producer_is_told_so_at_once_by_a_leader_that_has_moved_away_and_back(tmp_path):
+    async with RealCluster(tmp_path, size=3, settings=KRAFT_SETTINGS) as cluster:
+        topic = await cluster.create("t", replicas=3)
+        clients = {node_id: await RawClient.connect(one.listener.port) for node_id, one in cluster.members.items()}
+        coordinator_id = int((await Steps(clients[1], "t").find()).removeprefix("ok, broker "))
+
+        async def elect(node_id):
+            wanted = ElectLeadersRequest(
+                election="DESIGNATED", partitions=(PartitionName(name="t", partition=0),), leader=node_id
+            )
+            await cluster.members[node_id].node.admin(wanted, timeout_s=30)
+            await until(lambda: cluster.members[node_id].node.replica(topic.topic_id, 0).knows_high_watermark)
+
+        await elect(coordinator_id)
+        steps = Steps(clients[coordinator_id], "t")
+        assert [await steps.init(), await steps.add(), await steps.produce(v=9)] == ["p1 epoch 0", "0 ok", "offset 0"]
+        await elect(coordinator_id % 3 + 1)
+        assert await steps.init() == "p1 epoch 2"
+        await elect(coordinator_id)
+        assert await steps.produce(v=9, epoch=0, sequence=1) == "INVALID_PRODUCER_EPOCH"
