@@ -26,6 +26,13 @@ from broker.groups.share.group import ShareGroup
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_COPIED, NOT_STARTED, SET_HERE, Opened, SharedPartition, ShareState
 from broker.now_or_later import NowOrLater, result_of, then
+from broker.shares.admin.unwritten_letters import (
+    LETTERS_POLL_S,
+    LETTERS_WAIT_S,
+    LostLetters,
+    check_letters_written,
+    dying_counts,
+)
 from broker.shares.calls import (
     DropShares,
     EnlistWorkers,
@@ -43,6 +50,7 @@ from broker.shares.presets import make_dead_letter_topic
 from broker.shares.rate_limit import PORTION_MS, PermitBucket
 from broker.steps import Pace
 from metadata.requests import AlterConfigsRequest, ConfigChange
+from runtime.background.backoff import poll_until
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 from wire.messages.share_group_heartbeat import ShareGroupHeartbeatResponse
@@ -93,6 +101,7 @@ class ShareCoordinatorDriver:
     def __init__(self, context: ShareContext) -> None:
         self.watched: list[tuple[GroupShard, ShareGroup, list[PartitionView]]] = []
         """Each share group with the views of its partitions, as of the last round of `watch`. The metrics read it."""
+        self.lost_letters = LostLetters()
         self._context = context
         self._groups = context.groups
         self._starting: set[str] = set()
@@ -222,7 +231,7 @@ class ShareCoordinatorDriver:
             topic = image.topics.get(partition.topic_id)
             is_own = topic is not None and marks_own_offsets(image, topic.name)
             states[partition] = ShareState(next_offset=offset, copied_offset=SET_HERE if is_own else NOT_COPIED)
-        await self.restore(group_id, states, requester, None)
+        await self.restore(group_id, states, requester, None, keeps_letters=True)
 
     async def copy_starts(
         self,
@@ -256,13 +265,14 @@ class ShareCoordinatorDriver:
         requester: Identity | None,
         presets: Presets | None,
         *,
+        keeps_letters: bool = False,
         only_forward: bool = False,
         is_kept: Callable[[ShareGroup, SharedPartition], bool] = lambda _group, _partition: False,
     ) -> None:
         """Replace the group's states in these partitions, as `ShareCoordinator.reset` describes.
 
         With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4), or
-        if `is_kept` returns True for it.
+        if `is_kept` returns True for it. With `keeps_letters`, the change waits for unwritten dead letters.
         """
         topics = self._context.node.image.topics
         pace = Pace()
@@ -295,7 +305,10 @@ class ShareCoordinatorDriver:
 
         series = "only forward" if only_forward else None  # a mirror sends one every second
         await self._change(
-            group_id, reset, lambda code: self._groups.audit.commit(code, commit, old, requester, series=series)
+            group_id,
+            reset,
+            lambda code: self._groups.audit.commit(code, commit, old, requester, series=series),
+            replaced=states if keeps_letters else (),
         )
         # Have the leaders open the new states. If this broker has stopped coordinating, its successor does that.
         with suppress(RefusedError):
@@ -311,6 +324,7 @@ class ShareCoordinatorDriver:
             group_id,
             lambda core, now: core.delete_topics(group_id, topic_ids, now),
             lambda code: self._groups.audit.delete_offsets(code, group_id, old.keys(), old, requester),
+            replaced=partitions,
         )
         await self._drop(group_id, partitions)
 
@@ -321,21 +335,40 @@ class ShareCoordinatorDriver:
             group_id,
             lambda core, now: core.delete(group_id, now),
             lambda code: self._groups.audit.delete_group(code, group_id, old, requester),
+            replaced=partitions,
         )
         await self._drop(group_id, partitions)
 
     async def _change(
-        self, group_id: str, change: Change[None], audit: Callable[[NowOrLater[ErrorCode]], None]
+        self,
+        group_id: str,
+        change: Change[None],
+        audit: Callable[[NowOrLater[ErrorCode]], None],
+        *,
+        replaced: Collection[SharedPartition],
     ) -> None:
-        """Run and audit an operator's change, which the core refuses while the group has members or HTTP workers."""
-        # This call only gets the leaders' latest reports of HTTP workers. The core checks again, and refuses.
+        """Run and audit an operator's change, which the core refuses while the group has members or HTTP workers.
+
+        It is also refused while jobs in the `replaced` partitions wait for their dead letters (Q2).
+        """
+        node = self._context.node
+
+        def checked_change(core: ShareCoordinator, now: Now) -> None:
+            core.check_unused(group_id, now)
+            if (group := core.groups.get(group_id)) is not None:
+                check_letters_written(group, replaced, node.image)
+                self.lost_letters.note(group, node.image.topics, now.monotonic_ms)
+            change(core, now)
+
+        # These calls only get the leaders' latest reports, and let them finish. The change checks again, and refuses.
         with suppress(RefusedError):
             await self.check_unused(group_id)
+            await self._wait_for_letters(self.group(group_id), replaced)
         # A change of thousands of partitions gets an iteration of the loop to itself.
         await asyncio.sleep(0)
         shard = self._groups.shard(group_id)
         position = self._position(group_id)
-        answer = self._ask(group_id, change)
+        answer = self._ask(group_id, checked_change)
         has_written = shard.replica.log.log_end_offset > position
         audit(then(answer, _code_of))
         await _result(answer)
@@ -343,6 +376,13 @@ class ShareCoordinatorDriver:
         # that the change was meant for (S23).
         if not has_written:
             await shard.confirm()
+
+    async def _wait_for_letters(self, group: ShareGroup, partitions: Iterable[SharedPartition]) -> None:
+        """Wait until no job in these partitions waits for its dead letter, but at most for `LETTERS_WAIT_S`."""
+        node = self._context.node
+        dying = dying_counts(group, partitions, node.image)
+        deadline_s = node.loop.time() + LETTERS_WAIT_S
+        await poll_until(lambda: not dying_counts(group, dying, node.image), LETTERS_POLL_S, deadline_s=deadline_s)
 
     async def _drop(self, group_id: str, partitions: list[SharedPartition]) -> None:
         """Ask the leaders to close the queues of deleted states.
@@ -434,6 +474,7 @@ class ShareCoordinatorDriver:
         groups = [(shard, group) for shard in shards for group in shard.core.shares.groups.values()]
         self._buckets = {key: self._buckets[key] for _, group in groups if (key := group.group_id) in self._buckets}
         for shard, group in groups:
+            self.lost_letters.note(group, self._context.node.image.topics, shard.now().monotonic_ms)
             await _follow_topics(shard, group, pace)
         views = await self._inspect(groups)
         self.watched = [(shard, group, own) for (shard, group), own in zip(groups, views, strict=True)]
