@@ -73,6 +73,11 @@ class Manifest(Struct, frozen=True, kw_only=True):
     objects: tuple[Entry, ...] = ()
     shortened_ms: int | UnsetType = UNSET
     """When a backup has last rewritten the first object. Nodes never set it, and releases before 0.8.0 ignore it."""
+    basis_offset: int | UnsetType = UNSET
+    """The end of the log's basis when a node began this copy, if the log was no longer compacted by then.
+
+    The copy then has none of the records that compaction had removed. Releases before 0.14.0 ignore and drop it.
+    """
     damaged: tuple[tuple[int, int], ...] | UnsetType = UNSET
     """The (offset, next offset) of each range that was damaged in the log. A backup has placeholders there."""
 

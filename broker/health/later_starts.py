@@ -2,6 +2,8 @@
 
 Followers adopt their leader's start, so all replicas delete those records once such a follower leads. A follower that
 has only been quicker to delete expired records is not named. That is usual on a nearly full disk, and before 0.12.0.
+
+The leader may instead have missed a trim (S36). Nothing stores why a start has moved, so only an operator can tell.
 """
 
 import asyncio
@@ -76,6 +78,7 @@ def _notice(broker_id: int, lacks: list[_Lack]) -> Finding:
     return Finding(
         Condition.FOLLOWER_STARTS_LATER,
         f"node {broker_id} has deleted offsets {first.offset} to {first.next_offset - 1} of partition "
-        f"{first.partition_name}{others}, which the leader keeps, and all replicas delete them when that node leads: "
-        "`kraft log verify --replicas` says how to copy them again",
+        f"{first.partition_name}{others}, which the leader keeps, and all replicas delete them when that node leads. "
+        "If someone has ordered that trim, repeat it, and otherwise copy the records again: "
+        "`kraft log verify --replicas` has the steps",
     )

@@ -20,7 +20,7 @@ from broker.remote.led_partition import LedPartition
 from broker.remote.ownership import Ownership
 from broker.remote.reads import gap_reason, trim_command
 from broker.remote.repairs import Repairs
-from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, storable_end
+from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, outlives_compaction, storable_end
 from broker.replication.replica import Replica
 from broker.replication.unserved_clients import UNSERVED_MS
 from broker.steps import Pace, gather
@@ -296,7 +296,8 @@ class Leaders:
                 blind |= blind_replicas
             with suppress(RefusedError, OSError):  # the disk reports its own failures
                 now_ms = context.node.clock_check.deletion_ms()
-                may_free = self._ownership.is_owner and not blind_replicas and not needs_fresh_copy(led, led.uploaded)
+                is_copy_right = not needs_fresh_copy(led, led.uploaded) and not outlives_compaction(led, led.uploaded)
+                may_free = self._ownership.is_owner and not blind_replicas and is_copy_right
                 change = starts.next_start(
                     led,
                     now_ms,

@@ -29,6 +29,8 @@ class OldestObject(NamedTuple):
 
     manifest: str
     entry: Entry
+    basis_offset: int = 0
+    """The manifest's field of that name, or 0 if it has none."""
 
 
 @dataclass(slots=True, eq=False)

@@ -40,6 +40,9 @@ class ReplicaLog(Protocol):
     def log_start_offset(self) -> int: ...
 
     @property
+    def stored_start_offset(self) -> int: ...
+
+    @property
     def log_end_offset(self) -> int: ...
 
     @property

@@ -10,6 +10,7 @@ leader epoch. Invariants:
   logs agree.
 - S11: the follower uses an answer once, and only if no other request, truncation or leader epoch came after the
   answer's request.
+- S36: a fetch names only a start that is stored, because the leader counts on it for trims.
 """
 
 from dataclasses import dataclass, field
@@ -138,7 +139,7 @@ class PartitionFollower:
             leader_epoch=self.leader_epoch,
             fetch_offset=log.log_end_offset,
             last_fetched_epoch=last_record_epoch(log),
-            log_start_offset=log.log_start_offset,
+            log_start_offset=log.stored_start_offset,
         )
         return self._in_flight
 

@@ -342,6 +342,7 @@ class ReplicaRole:
             state=state,
             min_in_sync_replicas=min_in_sync_replicas,
             high_watermark=log.high_watermark,
+            log_start_offset=log.log_start_offset,
             log_end_offset=log.log_end_offset,
             durable_end_offset=log.durable_end_offset,
             lag_time_max_ms=self._context.lag_time_max_ms,
@@ -503,6 +504,10 @@ class ReplicaRole:
         """Return in an iteration of the loop in which no other trim of this broker begins."""
         async with self._context.trim_iteration:
             await asyncio.sleep(0)
+
+    def require_start(self, offset: int) -> None:
+        """Let no follower join the in-sync replicas that lacks this start, because a trim to it has succeeded (S36)."""
+        self._require_leader().require_start(offset)
 
     def announce_start(self) -> None:
         """Make waiting fetches and the coordinators of groups notice that a trim has moved the log's start."""

@@ -266,6 +266,7 @@ class _BackupRun:
             copies = dict(enumerate(former.partitions))
             self._verified_ms[topic.topic_id] = state.created_ms if former.verified_ms is UNSET else former.verified_ms
             lag_ms = None if earlier.is_resumed else _compaction_lag_ms(topic)
+            has_ended_compaction = is_compacted(former.retention) and not is_compacted(topic.retention)
             for index in range(len(topic.partitions)):
                 files = PartitionFiles(store, topic.topic_id, index)
                 name = f"{topic.name}-{index}"
@@ -277,6 +278,7 @@ class _BackupRun:
                     may_be_archived=may_be_archived,
                     now_ms=state.created_ms,
                     lag_ms=lag_ms,
+                    has_ended_compaction=has_ended_compaction,
                     verified_ms=self._verified_ms[topic.topic_id] if verifies else None,
                 )
         self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]

@@ -10,7 +10,8 @@ there, whether the batches were repaired or given up.
 A share of the copy's objects is verified first, and a damaged object is replaced (`archive.object_checks`).
 
 Deleted records must leave the backup too (E1). So the first object is written again after a trim, and the copy of a
-compacted topic begins again at its `renewal_age_ms`. The new copy reuses the objects whose bytes have not changed.
+compacted topic begins again at its `renewal_age_ms`, and when its compaction has ended. The new copy reuses the objects
+whose bytes have not changed.
 
 The *draft* is the manifest that is being built. It becomes the partition's copy when it is saved to the store.
 """
@@ -60,6 +61,7 @@ class PartitionBackup:
         may_be_archived: bool = False,
         now_ms: int = 0,
         lag_ms: int | None = None,
+        has_ended_compaction: bool = False,
         verified_ms: int | None = None,
     ) -> None:
         """With `may_be_archived`, every object of the earlier copy is tried before that copy is continued.
@@ -84,6 +86,7 @@ class PartitionBackup:
         self._writer = writer
         self._now_ms = now_ms
         self._lag_ms = lag_ms
+        self._has_ended_compaction = has_ended_compaction
         self._last_crc: int | None = None
         """The CRC of the draft's last batch, or None before the first object of a new copy."""
         self._is_continued = False
@@ -281,7 +284,9 @@ class PartitionBackup:
         return files.next_manifest(manifest)
 
     async def _is_due_for_renewal(self, manifest: Manifest, copy: PartitionCopy) -> bool:
-        """Whether the copy of a compacted partition is so old that it must begin again (E1)."""
+        """Whether the copy must begin again, because it is old and compacted, or its compaction has ended (E1)."""
+        if self._has_ended_compaction:
+            return True
         if self._lag_ms is None:
             return False
         if manifest.pages:

@@ -44,15 +44,18 @@ def describe_problems(results: Iterable[ReplicaComparisonData]) -> Iterator[str]
         if result["verdict"] == "different":
             yield _describe_difference(result)
         for start in result.get("later_starts", ()):
-            yield _describe_later_start(name_of(result), start)
+            yield _describe_later_start(result, start)
 
 
-def _describe_later_start(name: str, start: LaterReplicaStart) -> str:
+def _describe_later_start(result: ReplicaComparisonData, start: LaterReplicaStart) -> str:
+    name = name_of(result)
+    trim = f"kraft topic trim -p {result['partition_id']} -o {start['start_offset']} -- {result['topic_name']}"
     broker = f"broker {start['broker_id']}"
     return (
         f"note: {name} starts at offset {start['start_offset']} on {broker}, but at {start['leader_start_offset']} on "
         f"its leader. All replicas delete the records in between when {broker} leads.\n"
-        f"  If they have not expired, have {broker} copy them again: {_copying_steps(name)}"
+        f"  If someone has ordered a trim of these records, the leader has missed it, so repeat it: {trim}\n"
+        f"  Otherwise, if they have not expired, have {broker} copy them again: {_copying_steps(name)}"
     )
 
 

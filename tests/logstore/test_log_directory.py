@@ -297,3 +297,17 @@ def test_with_real_threads_and_a_real_disk_what_is_durable_is_there_after_a_rest
     for log in owner.directory.logs.values():
         assert [value for _, value in read_all(log)] == [b"%d" % number + bytes(300) for number in range(200)]
     owner.close()
+
+
+def test_s36_a_tiered_log_counts_a_start_as_stored_only_after_its_checkpoint():
+    owner = Owner(SimulatedStorage()).open()
+    log = owner.log(config=LogConfig(remote_storage_enable=True))
+    for _ in range(3):
+        append(log, [b"x"])
+    owner.settle()
+    log.advance_high_watermark(3)
+    log.begin_trim(1, bool)
+    log.begin_trim(2, bool)
+    assert (log.log_start_offset, log.stored_start_offset) == (2, 0)
+    owner.settle()
+    assert log.stored_start_offset == 2

@@ -87,6 +87,7 @@ async def test_health_and_verify_name_a_follower_that_starts_later_and_the_remed
     assert "node 3 has deleted offsets 0 to 29 of partition orders-0" in await orders.shows("follower_starts_later", 2)
     verified = await orders.run("log verify orders --replicas")
     assert "orders-0 starts at offset 30 on broker 3, but at 0 on its leader" in verified.stdout
+    assert "so repeat it: kraft topic trim -p 0 -o 30 -- orders" in verified.stdout
 
     cluster.kill(3)
     disk.rename(orders.replica(1).log.folder, "moved-away")

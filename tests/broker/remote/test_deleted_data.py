@@ -23,6 +23,7 @@ from logstore.files.partition_folder import folder_name
 from logstore.log_config import DAY_MS
 from logstore.set_aside import tail_folder
 from tests.api.kafka.harness.messages import produce
+from tests.broker.remote.marks import OFTEN, body, marks_in, put, trim, until_gone
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.backups.kept_checkpoints import check_all, numbers_in
 from tests.cli.backups.sites import records
@@ -33,7 +34,6 @@ from wire.messages import ApiKey
 from wire.record_batch import build_batch
 
 HOUR_MS = 3_600_000
-OFTEN = ("log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=50")
 LAGGING = {"cleanup_policy": "compact", "max_compaction_lag_ms": str(HOUR_MS)}
 
 
@@ -45,38 +45,6 @@ def short_ticks(monkeypatch):
 @pytest.fixture
 def backup(tmp_path):
     return tmp_path / "backup"
-
-
-def marks_in(folder):
-    """The files that have each mark, such as `<gone-trimmed>`."""
-    while True:
-        found = {}
-        try:
-            for path in folder.rglob("*"):
-                for mark in () if path.is_dir() else re.findall(rb"<((?:gone|kept)-[a-z-]+)>", path.read_bytes()):
-                    found.setdefault(mark.decode(), set()).add(str(path.relative_to(folder)))
-        except FileNotFoundError:
-            continue  # a file may have been renamed, so the search must not just skip it
-        return found
-
-
-async def until_gone(folder, meanwhile=lambda: asyncio.sleep(0.5), timeout_s=40):
-    deadline_s = asyncio.get_running_loop().time() + timeout_s
-    while left := {mark: files for mark, files in marks_in(folder).items() if mark.startswith("gone")}:
-        assert asyncio.get_running_loop().time() < deadline_s, f"still there: {left}"
-        await meanwhile()
-
-
-def body(key, value):
-    return {"key": {"type": "STRING", "data": key}, "value": value and {"type": "STRING", "data": value}}
-
-
-async def put(site, key, value, name="t"):
-    await site.http("POST", f"/topics/{name}/partitions/0/records", json=body(key, value))
-
-
-async def trim(site, offset, name="t"):
-    await site.http("POST", f"/topics/{name}/partitions/0/records:trim", json={"before_offset": offset})
 
 
 async def write_in_every_way(site, name):

@@ -80,6 +80,7 @@ class LedPartition:
         leader_epoch: int = LEADER_EPOCH,
         takes_records: bool = True,
         is_read_again: bool = False,
+        start: int = 0,
     ) -> FetchVerdict:
         """Fetch from `offset`; `epoch` is that of the follower's last record, by default as in the leader's log."""
         if epoch is None:
@@ -90,6 +91,7 @@ class LedPartition:
             leader_epoch=leader_epoch,
             fetch_offset=offset,
             last_fetched_epoch=epoch,
+            log_start_offset=start,
             takes_records=takes_records,
             is_read_again=is_read_again,
         )

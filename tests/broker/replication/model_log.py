@@ -28,6 +28,10 @@ class ListLog:
         return self.log_start_offset + len(self.records)
 
     @property
+    def stored_start_offset(self) -> int:
+        return self.log_start_offset
+
+    @property
     def durable_end_offset(self) -> int:
         return self.log_end_offset if self._counts_unsynced else self.synced_end_offset
 

@@ -36,6 +36,18 @@ def test_s8_a_joiner_needs_all_records_from_before_the_leader_epoch() -> None:
     assert led.wanted() is not None
 
 
+def test_s36_a_joiner_needs_the_start_of_a_trim_but_not_that_of_retention() -> None:
+    led = LedPartition(1, log_end_offset=10)
+    led.core.require_start(4)
+    led.core.require_start(2)
+    led.log.log_start_offset = 8
+    led.fetch(2, 10, start=3)
+    assert led.wanted() is None
+    assert not led.core.is_joining(2), "writes do not wait for it"
+    assert led.fetch(2, 10, start=4) == JOIN_WANTED
+    assert led.wanted() == change((1, 11), (2, 12))
+
+
 def test_s3_a_replica_that_left_rejoins_only_after_a_new_fetch() -> None:
     """Its disk may have failed in the same broker epoch, with the records that it acknowledged before."""
     led = LedPartition(1, 2, 3, log_end_offset=10)

@@ -77,6 +77,7 @@ class WholeCluster(OperatedCluster):
         super().__init__(loop, seed, **sizes)
         self.settings = SETTINGS
         self.ledger = Ledger(dict(self.machines))
+        self.trims.era = lambda: self.ledger.era
         self.machines[REHEARSAL] = SimulatedMachine(REHEARSAL, loop, Random(f"{seed} rehearsal"))
         self.watch = LeaderWatch(self)
         self.stores: dict[str, SimulatedStore] = {}

@@ -1,14 +1,10 @@
 """The faults of a store, in addition to those of machines and networks."""
 
-import contextlib
 from typing import Any, Final
 
-from broker.errors import OutcomeUnknownError
-from broker.record_deletion import delete_records
 from tests.simulation.harness.faults.nemesis import Nemesis
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.transactions.faults import TransactionNemesis
-from wire.errors import RefusedError
 
 SLOW_S: Final = (0.1, 1.5)
 
@@ -39,16 +35,10 @@ class TieredNemesis(Nemesis):
         if not leading or self.rng.random() < 0.5:
             return None
         node_id, replica = self.rng.choice(leading)
-        process, offset = cluster.processes[node_id], self.rng.randint(0, replica.high_watermark)
-        checkers, node = cluster.watch.of(replica.key), process.node
-        assert node is not None
+        offset = self.rng.randint(0, replica.high_watermark)
+        checkers = cluster.watch.of(replica.key)
         checkers.deleted_to = max(checkers.deleted_to, offset)
-
-        async def trim() -> None:
-            with contextlib.suppress(RefusedError, OutcomeUnknownError):
-                await delete_records(replica, offset, image=lambda: node.image, purgatory=node.purgatory, timeout_s=3)
-
-        cluster.loop.create_task(trim(), context=process.os_process.context)
+        self._trim(node_id, replica, offset)
         return f"{replica.name} before {offset}"
 
 

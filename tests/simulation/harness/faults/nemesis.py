@@ -8,6 +8,7 @@ Random faults seldom hit the critical moments of replication. So some faults are
 `POINTS`, a node involved may fail. Each run draws how often.
 """
 
+import contextlib
 import errno
 from collections import Counter
 from collections.abc import Callable, Collection
@@ -15,10 +16,14 @@ from contextvars import Context
 from random import Random
 from typing import TYPE_CHECKING
 
+from broker.errors import OutcomeUnknownError
+from broker.record_deletion import delete_records
+from broker.replication.replica import Replica
 from metadata.requests import DeleteTopicRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.simulation.harness.checkers.watch import TOPIC, Key
 from tests.simulation.harness.faults import partial_partitions, refusals
 from tests.simulation.harness.machines.machine import Countdown
+from wire.errors import RefusedError
 from wire.identifiers import uuid_to_text
 
 if TYPE_CHECKING:
@@ -482,7 +487,7 @@ class Nemesis:
         return f"now {self.cluster.metadata.leader_id}"
 
     def _delete_records(self) -> str | None:
-        """Delete records as retention does, so that followers must move their log start."""
+        """Delete records by a trim or as retention does, so that followers must move their log start."""
         leading = [found for found in self.cluster.replicas() if found[1].is_leader]
         if not leading or self.rng.random() < 0.5:
             return None
@@ -491,8 +496,23 @@ class Nemesis:
         offset = self.rng.randint(log.log_start_offset, log.high_watermark)
         checkers = self.cluster.watch.of(log.key)
         checkers.deleted_to = max(checkers.deleted_to, offset)
-        self.cluster.act_as(node_id, lambda: log.begin_trim(offset, lambda _: None))
+        if self.rng.random() < 0.5:
+            self.cluster.act_as(node_id, lambda: log.begin_trim(offset, lambda _: None))
+        else:
+            self._trim(node_id, replica, offset)
         return f"{replica.name} before {offset}"
+
+    def _trim(self, node_id: int, replica: Replica, offset: int) -> None:
+        """Begin what DeleteRecords does at a leader."""
+        process = self.cluster.processes[node_id]
+        node = process.node
+        assert node is not None
+
+        async def trim() -> None:
+            with contextlib.suppress(RefusedError, OutcomeUnknownError):
+                await delete_records(replica, offset, image=lambda: node.image, purgatory=node.purgatory, timeout_s=3)
+
+        self.cluster.loop.create_task(trim(), context=process.os_process.context)
 
     def _move(self, name: str = TOPIC) -> str | None:
         cluster = self.cluster

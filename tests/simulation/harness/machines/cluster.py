@@ -22,6 +22,7 @@ from metadata.requests import AdminRequest, ConfigChange, CreateTopicRequest
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.harness.checkers.partition_checkers import PartitionCheckers
 from tests.simulation.harness.checkers.retention_checker import RetentionChecker
+from tests.simulation.harness.checkers.trim_checker import TrimChecker
 from tests.simulation.harness.checkers.watch import TOPIC, Watch
 from tests.simulation.harness.machines.machine import SimulatedMachine
 from tests.simulation.harness.machines.network import Network
@@ -69,6 +70,7 @@ class SimulatedCluster:
         self.metadata.on_propose = self.watch.proposed
         self.watch.knows_topic = self._knows_topic
         self.retention = RetentionChecker(self)
+        self.trims = TrimChecker(self)
         self.machines = {
             node_id: SimulatedMachine(node_id, loop, Random(f"{seed} machine {node_id}")) for node_id in self.node_ids
         }
@@ -325,5 +327,10 @@ def simulated_cluster(
     # Long work pauses when a clock says so. With the real clock, a busy machine would add pauses to the run.
     with virtual_loop() as loop, patch("broker.steps.perf_counter", loop.time):
         cluster = make(loop, seed, **settings)
-        with cluster.watch.installed(), cluster.retention.installed(), cluster.network.with_descriptors():
+        with (
+            cluster.watch.installed(),
+            cluster.retention.installed(),
+            cluster.trims.installed(),
+            cluster.network.with_descriptors(),
+        ):
             yield cluster
