@@ -1,10 +1,16 @@
-"""Finds where a leader epoch ends in a partition, also if those records are only in the store (G4, Q2).
+"""Finds where a leader epoch ends in a partition, where the log's stored epochs name too low an offset (G4, Q2).
 
 A log forgets the epochs before its start, and takes its start for the end of all of them. After a log loss that is too
 late if the first new records have left the disk: a reader that went back only to the log's start would skip them.
+
+A replica that has copied a compacted log lets an epoch end after the last batch that it got. A consumer that has read
+the removed batches behind it would take that for a truncation.
 """
 
+from functools import partial
+
 from broker.replication.replica import Replica
+from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from wire.record_batch import RecordBatch, iterate_batches
 
 
@@ -31,6 +37,21 @@ async def find_epoch_end(replica: Replica, leader_epoch: int) -> int:
         else:
             low = batch.next_offset
     return high
+
+
+async def skip_hole(replica: Replica, offset: int) -> int:
+    """Return the offset at which the log continues, if compaction has left a hole at `offset`, and else `offset`.
+
+    Raise RefusedError with a code at which clients retry.
+    """
+    log = replica.log
+    read = partial(log.read, offset, max_bytes=1, upper_offset=log.log_end_offset)
+    try:
+        found = await replica.read_when_cached(read)
+    except (DamagedRangeError, OffsetOutOfRangeError):  # a gap is no hole, and the log's start may have moved
+        return offset
+    first = next(iterate_batches(found.data), None)
+    return found.next_offset if first is None else max(offset, first.base_offset)
 
 
 async def _batch_from(replica: Replica, offset: int, *, end_offset: int) -> RecordBatch | None:

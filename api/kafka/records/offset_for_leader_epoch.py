@@ -5,6 +5,10 @@ adds the client's current leader epoch, version 3 adds the replica id, and versi
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from msgspec.structs import replace
 
 from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
@@ -12,7 +16,10 @@ from api.kafka.leaders import code_by_name, led_replica, topic_by_name
 from api.kafka.lists.in_parts import InParts
 from api.kafka.rights.needs import AuthorizationResult, for_topics
 from api.kafka.rights.rights import Rights
-from broker.now_or_later import NowOrLater, then
+from broker.now_or_later import NowOrLater
+from broker.replication.epoch_search import skip_hole
+from broker.replication.replica import Replica
+from broker.steps import Pace
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
@@ -25,6 +32,8 @@ from wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
     OffsetForLeaderTopicResult,
 )
+
+_Step = Callable[[OffsetForLeaderPartitionResult], Awaitable[OffsetForLeaderPartitionResult]]
 
 
 def _needs(rights: Rights, version: int, request: OffsetForLeaderEpochRequest) -> AuthorizationResult:
@@ -39,52 +48,62 @@ def handle(
     caller: Caller, _: RequestHeader, request: OffsetForLeaderEpochRequest
 ) -> NowOrLater[OffsetForLeaderEpochResponse]:
     image = caller.listener.context.node.image
-    doubts: dict[tuple[str, int], asyncio.Future[bool]] = {}
-    topics = [
-        OffsetForLeaderTopicResult(
-            topic.topic, [_end_offset(caller, image, topic.topic, asked, doubts) for asked in topic.partitions]
-        )
-        for topic in request.topics
-    ]
+    topics = []
+    steps: list[tuple[list[OffsetForLeaderPartitionResult], int, _Step]] = []
+    for topic in request.topics:
+        results: list[OffsetForLeaderPartitionResult] = []
+        for asked in topic.partitions:
+            result, step = _end_offset(caller, image, topic.topic, asked)
+            if step is not None:
+                steps.append((results, len(results), step))
+            results.append(result)
+        topics.append(OffsetForLeaderTopicResult(topic.topic, results))
+    response = OffsetForLeaderEpochResponse(topics=topics)
 
-    def when_confirmed(_: object) -> OffsetForLeaderEpochResponse:
-        for topic in topics:
-            for position, answer in enumerate(topic.partitions):
-                if (doubt := doubts.get((topic.topic, answer.partition))) is not None and not doubt.result():
-                    refusal = OffsetForLeaderPartitionResult(ErrorCode.NOT_LEADER_OR_FOLLOWER, answer.partition)
-                    topic.partitions[position] = refusal
-        return OffsetForLeaderEpochResponse(topics=topics)
+    async def complete() -> OffsetForLeaderEpochResponse:
+        pace = Pace()
+        for results, position, step in steps:
+            results[position] = await step(results[position])
+            await pace.pause_if_due()
+        return response
 
-    if doubts:
-        return then(asyncio.gather(*doubts.values()), when_confirmed)
-    return OffsetForLeaderEpochResponse(topics=topics)
+    return asyncio.ensure_future(complete()) if steps else response
 
 
 def _end_offset(
-    caller: Caller,
-    image: Image,
-    name: str,
-    asked: OffsetForLeaderPartition,
-    doubts: dict[tuple[str, int], asyncio.Future[bool]],
-) -> OffsetForLeaderPartitionResult:
-    """Return the result for one partition.
-
-    If the result may be sent only after this broker has confirmed that it still leads, add that confirmation to
-    `doubts`.
-    """
+    caller: Caller, image: Image, name: str, asked: OffsetForLeaderPartition
+) -> tuple[OffsetForLeaderPartitionResult, _Step | None]:
+    """Return the result for one partition, and the step that must complete it before it is sent, if any."""
     try:
         topic = topic_by_name(image, name)
         replica = led_replica(caller, topic, asked.partition, current_leader_epoch=asked.current_leader_epoch)
         end = replica.end_offset_for_epoch(asked.leader_epoch)
-        epoch = end.epoch
-        end_offset = end.end_offset
     except RefusedError as refused:
-        return OffsetForLeaderPartitionResult(code_by_name(refused.code), asked.partition)
+        return OffsetForLeaderPartitionResult(code_by_name(refused.code), asked.partition), None
+    result = OffsetForLeaderPartitionResult(0, asked.partition, end.epoch, end.end_offset)
     # S23: a replaced leader has all committed records of its own epoch and of earlier ones, so only its answer for a
     # later epoch could make a consumer believe in a truncation.
     if asked.leader_epoch > replica.leader_epoch and (confirmation := replica.confirmation()) is not None:
-        doubts[name, asked.partition] = confirmation
-    return OffsetForLeaderPartitionResult(0, asked.partition, epoch, end_offset)
+        return result, partial(_once_confirmed, confirmation)
+    if replica.log.may_have_holes and 0 <= end.end_offset < replica.log.log_end_offset:
+        return result, partial(_after_hole, replica)
+    return result, None
+
+
+async def _once_confirmed(
+    confirmation: asyncio.Future[bool], result: OffsetForLeaderPartitionResult
+) -> OffsetForLeaderPartitionResult:
+    if await confirmation:
+        return result
+    return OffsetForLeaderPartitionResult(ErrorCode.NOT_LEADER_OR_FOLLOWER, result.partition)
+
+
+async def _after_hole(replica: Replica, result: OffsetForLeaderPartitionResult) -> OffsetForLeaderPartitionResult:
+    """Let the epoch end where the log continues, because the client may have read what compaction has removed."""
+    try:
+        return replace(result, end_offset=await skip_hole(replica, result.end_offset))
+    except RefusedError as refused:
+        return OffsetForLeaderPartitionResult(refused.code, result.partition)
 
 
 def _no_epochs(topic: OffsetForLeaderTopic, refused: RefusedError) -> OffsetForLeaderTopicResult:
