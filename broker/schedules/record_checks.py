@@ -14,7 +14,7 @@ from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
 from metadata.image import Topic
 from metadata.topic_configs import size_limit_advice
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
 from wire.record_batch import build_batch
 
 REQUEST_BYTES_MAX: Final = 4 << 20
@@ -49,11 +49,14 @@ async def check_records(node: NodeContext, schemas: SchemaClient, topic: Topic, 
     config = _log_config(node, topic)
     now_ms = node.clock.wall_ms()
 
-    def batch_of(schedule: Schedule) -> bytearray:
-        check_size(schedule, config.max_message_bytes, size_limit_advice(topic.name, batch_bytes_of(schedule)))
+    def batch_of(index: int, schedule: Schedule) -> bytearray:
+        try:
+            check_size(schedule, config.max_message_bytes, size_limit_advice(topic.name, batch_bytes_of(schedule)))
+        except RefusedError as refused:
+            raise InvalidRecordsError(refused.code, refused.message, [InvalidRecord(index, refused.message)]) from None
         return build_batch([delivered_record(schedule, Occurrence(now_ms, 0, None), now_ms)])
 
-    batches = bytearray().join(await collect(map(batch_of, schedules)))
+    batches = bytearray().join(await collect(map(batch_of, range(len(schedules)), schedules)))
     checked = await check_at_leader(schemas, topic, batches, config, now_ms=now_ms)
     if (fault := (checked or check_append(batches, config, now_ms=now_ms)).fault) is not None:
         raise fault

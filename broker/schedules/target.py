@@ -11,17 +11,17 @@ import asyncio
 import itertools
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from broker.errors import read_only_error
 from broker.node_context import NodeContext
 from broker.replication.replica import ACKS_ALL, Replica
 from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, RevokeTicket, Ticket, TicketUse
 from broker.schemas.client import SchemaClient
 from broker.schemas.validation import check_at_leader
-from logstore.append_rules import check_append
+from broker.write_refusals import refused_records
+from logstore.append_rules import CheckedBatches, check_append
 from logstore.last_space import Rank
 from logstore.log_answers import DamagedRangeError
-from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
-from wire.record_batch import iterate_batches
+from wire.errors import ErrorCode, InvalidRecord, RefusedError
+from wire.record_batch import RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
     from uuid import UUID
@@ -61,11 +61,9 @@ class Target:
                 return await self._revoke(replica, call)
 
     def _issue(self, replica: Replica, producer_id: int) -> Ticket:
-        """Issue a ticket, unless the append would be refused. That spares the coordinator two writes."""
+        """Issue a ticket, unless too few replicas are in sync. That spares the coordinator two writes."""
         log = replica.log
         now_ms = self._node.clock.monotonic_ms()
-        if log.config.mirror_source:
-            raise read_only_error(replica.topic)
         if not replica.has_enough_in_sync:
             reason = f"{replica.name} has fewer in-sync replicas than min.insync.replicas: start its brokers"
             raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
@@ -91,13 +89,16 @@ class Target:
         now_ms = self._node.clock.wall_ms()
         if (topic := self._node.image.topics.get(call.topic_id)) is None:
             raise _not_leader(replica)
-        checked = await check_at_leader(self._schemas, topic, call.batch, config, now_ms=now_ms)
-        checked = checked or check_append(call.batch, config, now_ms=now_ms)
+        try:
+            checked = await check_at_leader(self._schemas, topic, call.batch, config, now_ms=now_ms)
+            checked = checked or check_append(call.batch, config, now_ms=now_ms)
+        except RefusedError as refused:
+            checked = CheckedBatches([], refused)
         # Nothing is awaited from here until the batch is in the log, so no revocation can come in between.
         if not self._take(replica, call.ticket):
             raise _not_leader(replica)
-        if isinstance(checked.fault, InvalidRecordsError) and checked.fault.records:
-            return list(checked.fault.records)
+        if records := refused_records(checked.fault, is_one_record=RecordBatch(call.batch, 0).record_count == 1):
+            return list(records)
         if checked.fault is not None:
             raise checked.fault
         appended = await replica.append(

@@ -180,7 +180,12 @@ async def _problems(
     subject = validation.parts[is_key]
     problems: dict[int, str] = {}
     payloads: dict[SchemaKey, dict[int, bytes]] = {}
-    unframed = f"the {part} does not begin with a byte 0 and a schema id: use a serializer for the schema registry"
+    # The setting stands before the first colon, because a schedule's obstacle shows a reason only up to there.
+    setting = f"({KEY_VALIDATION if is_key else VALUE_VALIDATION}=true)"
+    unframed = (
+        f"the {part} does not begin with a byte 0 and a schema id {setting}: use a serializer for the schema registry"
+    )
+    too_many = f"the {part}s of the batch name more than {SCHEMAS_MAX} schemas {setting}: send smaller batches"
 
     def sort(index: int, record: Record) -> None:
         if (content := record.key if is_key else record.value) is None:
@@ -190,19 +195,20 @@ async def _problems(
         elif frame.schema in payloads or len(payloads) < SCHEMAS_MAX:
             payloads.setdefault(frame.schema, {})[index] = frame.payload
         else:
-            problems[index] = f"the {part}s of the batch name more than {SCHEMAS_MAX} schemas: send smaller batches"
+            problems[index] = too_many
 
     await collect(map(sort, range(len(records)), records))
     async with asyncio.timeout(WAIT_S):
         schemas = await client.find_all(payloads, subject=subject)
     for key, some in payloads.items():
         if (known := schemas.get(key)) is None or subject not in known.subjects:
-            problems |= dict.fromkeys(some, f"the {part} names {name_of(key)}, which subject {subject!r} does not have")
+            unknown = f"the {part} names {name_of(key)}, which subject {subject!r} does not have {setting}"
+            problems |= dict.fromkeys(some, unknown)
         elif validation.checks_payloads:
             results = await client.validator.convert("validate", known.definition, list(some.values()))
             for index, result in zip(some, results, strict=True):
                 if isinstance(result, str):
-                    problems[index] = f"the {part} does not fit {name_of(key)}: {result}"
+                    problems[index] = f"the {part} does not fit {name_of(key)} ({PAYLOAD_VALIDATION}=true): {result}"
     return problems
 
 

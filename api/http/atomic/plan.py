@@ -14,10 +14,9 @@ from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusa
 from api.http.protocol.in_flight import request_bytes
 from api.http.routing.context import Context
 from api.http.routing.paths import check_partition, topic_by_name_soon
-from api.http.writes.leader_appends import build_batches
+from api.http.writes.batch_building import build_batches
 from api.http.writes.records_v3 import fields_of
-from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX
-from broker.errors import read_only_error
+from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX, check_writable
 from broker.groups.offsets import TopicPartition
 from broker.schemas.validation import check_at_leader
 from broker.steps import Pace, in_thread_if
@@ -25,7 +24,6 @@ from broker.transactions.transaction import TransactionPartition
 from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
 from metadata.image import Topic
-from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import check_not_internal
 from wire.errors import RefusedError
 from wire.partitioner import partitions_for_keys
@@ -68,9 +66,7 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
     topics = await find_topics(context, names)
     plan = Plan(context.node.clock.wall_ms(), [], {})
     for topic in topics.values():
-        check_not_internal(topic.name, "write to", topic.topic_id)
-        if MIRROR_SOURCE in topic.configs:
-            raise from_refusal(read_only_error(topic.name))
+        check_writable(topic)
         unkeyed = context.partition_choice.next_partition(context.node.image, topic)
         plan.partitionings.append(Partitioning(len(topic.partitions), unkeyed))
     records = fields_of(entries, plan.time_ms)

@@ -15,8 +15,9 @@ from typing import Any, Final
 
 from broker.access.quota_usage import AboveQuotaError
 from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError, StoreUnavailableError
+from broker.write_refusals import refused_records
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
-from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
+from wire.errors import ErrorCode, RefusedError
 
 RETRY_AFTER_S: Final = 1
 
@@ -233,8 +234,8 @@ def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
         error.details["field"] = "replication_factor"
     if refused.code is ErrorCode.TOPIC_ALREADY_EXISTS:
         error.details["topic_exists"] = True
-    if isinstance(refused, InvalidRecordsError):
-        error.details[RECORD_ERRORS] = [{"index": index, "message": message} for index, message in refused.records]
+    if records := refused_records(refused):
+        error.details[RECORD_ERRORS] = [{"index": index, "message": message} for index, message in records]
     return error
 
 

@@ -1,7 +1,4 @@
-"""Builds record batches, and appends them at the partition's leader, on this node or on another node.
-
-Records are divided into batches of at most `max.message.bytes`. A record that is too large for any batch is refused
-with 413, and an idempotent request that does not fit into one batch with 400.
+"""Appends record batches at the partition's leader, on this node or on another node.
 
 Invariants: the outcome `not_written` means that the records were refused before the append (S15). Batches that may have
 reached a leader are sent again only if they carry a producer id, by which the log detects duplicates (S13).
@@ -10,56 +7,32 @@ reached a leader are sent again only if they carry a producer id, by which the l
 from __future__ import annotations
 
 import asyncio
-from functools import partial
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from api.http.forwarding.forwarder import forwarder_of
 from api.http.forwarding.leading import Target, WriteKind, at_leader, while_it_leads
 from api.http.forwarding.record_link import current_client, may_use_link, needs_http
-from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, bad_request, too_large_error
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
 from api.http.protocol.in_flight import request_bytes
-from api.http.writes.idempotence import PRODUCER_SEQ
 from broker.appends.clock_skew import correct_after_clock_change
 from broker.appends.outside_transaction import AppendRecords, append_at
 from broker.schemas.validation import check_at_leader
-from broker.steps import Pace, in_thread_if
-from metadata.topic_configs import in_force, size_limit_advice
-from wire.compression import DEFAULT_LEVELS
 from wire.errors import RefusedError
-from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_header
+from wire.record_batch import read_header
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
     from api.http.forwarding.forwarder import ForwardedAnswer
     from api.http.routing.context import Context
     from api.http.writes.idempotence import ProducerStamp
     from broker.access.identity import Identity
     from broker.replication.replica import Replica
     from metadata.image import Broker, Topic
-    from wire.record_batch import RecordFields
 
 ACKS: Final = {"all": -1, "-1": -1, "0": 0, "1": 1}
 ASK_NEXT_LEADER_S: Final = 0.25
 """How long an idempotent write still waits for a replaced leader, before it is sent to the next leader."""
-RECORD_OVERHEAD_BYTES: Final = 40
-"""The most that a record without headers adds to its key and value: seven varints and an attribute byte, rounded up."""
-
-LOOP_BYTES_MAX: Final = 2 * 1024 * 1024
-"""The largest uncompressed batch that is built on the event loop. A larger batch is built in a thread."""
-LOOP_PACKED_BYTES_MAX: Final = 64 * 1024
-"""The most bytes of records that are compressed on the event loop. More are compressed in a thread."""
-
-_COMPRESSION: Final = {
-    "gzip": Compression.GZIP,
-    "snappy": Compression.SNAPPY,
-    "lz4": Compression.LZ4,
-    "zstd": Compression.ZSTD,
-}
-GZIP_LEVEL_UNSET: Final = -1
-"""Kafka's value of `compression.gzip.level` that selects the library's default."""
 
 
 class ProduceOptions(msgspec.Struct, frozen=True, gc=False):
@@ -100,120 +73,6 @@ class ForwardedReceipt(msgspec.Struct):
 
 
 _receipt_decoder: Final = msgspec.json.Decoder(ForwardedReceipt)
-
-
-def message_bytes_max(context: Context, topic: Topic) -> int:
-    return int(in_force("max.message.bytes", topic.configs, context.node.topic_defaults))
-
-
-def record_bytes(record: RecordFields) -> int:
-    """Return an upper bound for the size that the record takes in an uncompressed batch."""
-    key, value, headers, _ = record
-    size = RECORD_OVERHEAD_BYTES + (len(key) if key else 0) + (len(value) if value else 0)
-    for name, content in headers:
-        # The two lengths take at most 10 bytes, and each character of the name at most 4.
-        size += 10 + 4 * len(name) + (len(content) if content else 0)
-    return size
-
-
-def split_for_batches(
-    records: Sequence[RecordFields], limit_bytes: int
-) -> Iterator[tuple[Sequence[RecordFields], int]]:
-    """Divide the records into runs that each fit into a batch of `limit_bytes`. Yield each run with its size.
-
-    A record that is too large by itself is yielded as a run of its own.
-    """
-    start = 0
-    size = HEADER_BYTES
-    for index, record in enumerate(records):
-        added = record_bytes(record)
-        if size + added > limit_bytes and index > start:
-            yield records[start:index], size
-            start = index
-            size = HEADER_BYTES
-        size += added
-    yield records[start:], size
-
-
-async def build_batches(
-    context: Context, topic: Topic, records: Sequence[RecordFields], *, records_bytes_max: int
-) -> bytearray:
-    """Encode the records as one or more batches, with the topic's compression and within its size limit.
-
-    `records_bytes_max` must be at least the size of all keys and values. If it is small enough, the records need not be
-    measured. Raises ApiError (413) if one record is too large for a batch.
-    """
-    limit_bytes = message_bytes_max(context, topic)
-    packing = _packing(context, topic)
-    bound = records_bytes_max + HEADER_BYTES + RECORD_OVERHEAD_BYTES * len(records)
-    if bound <= limit_bytes and not _is_long(bound, packing):
-        return build_batch(records, **packing)
-    batches = bytearray()
-    pace = Pace()
-    runs = [(records, sum(map(record_bytes, records)))] if bound <= limit_bytes else None
-    for run, size_bytes in runs or split_for_batches(records, limit_bytes):
-        await pace.pause_if_due()
-        batch = await in_thread_if(_is_long(size_bytes, packing), partial(build_batch, run, **packing))
-        if len(batch) > limit_bytes:
-            raise record_too_large_error(topic, batch, limit_bytes)
-        batches += batch
-    await pace.pause_if_due()
-    return batches
-
-
-def _is_long(size_bytes: int, packing: _Packing) -> bool:
-    """Return whether building a batch of this size would block the event loop."""
-    return size_bytes > (LOOP_BYTES_MAX if packing["compression"] is Compression.NONE else LOOP_PACKED_BYTES_MAX)
-
-
-async def build_idempotent_batch(
-    context: Context, topic: Topic, records: Sequence[RecordFields], producer: ProducerStamp, *, records_bytes_max: int
-) -> bytearray:
-    """Encode the records as one batch that carries the producer's id, epoch and sequence.
-
-    Raises ApiError if they do not fit into one batch: 413 for a single record, and 400 for several.
-    """
-    limit_bytes = message_bytes_max(context, topic)
-    packing = _packing(context, topic)
-    is_long = _is_long(records_bytes_max + RECORD_OVERHEAD_BYTES * len(records), packing)
-    batch = await in_thread_if(is_long, partial(build_batch, records, **packing, **producer._asdict()))
-    if len(batch) <= limit_bytes:
-        return batch
-    if len(records) == 1:
-        raise record_too_large_error(topic, batch, limit_bytes)
-    raise bad_request(
-        f"with {PRODUCER_SEQ} the records must fit into one batch, but they make {len(batch)} bytes, above "
-        f"max.message.bytes={limit_bytes}: send fewer at once"
-    )
-
-
-class _Packing(TypedDict):
-    compression: Compression
-    compression_level: int | None
-
-
-def _packing(context: Context, topic: Topic) -> _Packing:
-    """Return the topic's compression settings for batches that the broker builds."""
-
-    def setting(name: str) -> str:
-        return in_force(name, topic.configs, context.node.topic_defaults)
-
-    codec = _COMPRESSION.get(setting("compression.type"), Compression.NONE)
-    if codec not in DEFAULT_LEVELS:
-        return _Packing(compression=codec, compression_level=None)
-    level = int(setting(f"compression.{codec.name.lower()}.level"))
-    if codec is Compression.GZIP and level == GZIP_LEVEL_UNSET:
-        return _Packing(compression=codec, compression_level=None)
-    return _Packing(compression=codec, compression_level=level)
-
-
-def record_too_large_error(topic: Topic, batch: bytearray, limit_bytes: int) -> ApiError:
-    """Return the 413 for a batch of one record, which its client can't divide."""
-    return too_large_error(
-        f"the record (a batch of {len(batch)} bytes)",
-        limit_bytes=limit_bytes,
-        fix=f"send a smaller record, or {size_limit_advice(topic.name, len(batch))}",
-    )
 
 
 async def append_batches(

@@ -6,8 +6,10 @@ and a producer's sequence is refused if they need more than one batch.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Annotated, Final, Literal
 
 from aiohttp import web
@@ -17,6 +19,7 @@ from api.http.protocol.errors import (
     BATCH,
     RECORD_ERRORS,
     RETRIABLE,
+    TOO_LARGE,
     ApiError,
     Outcome,
     bad_request,
@@ -29,6 +32,7 @@ from api.http.protocol.query import Query
 from api.http.routing.context import Context
 from api.http.routing.partition_choice import are_unkeyed, indexes_by_partition
 from api.http.routing.paths import check_partition, is_forwarded, leader_headers, redirect_to_leader
+from api.http.writes.batch_building import build_idempotent_batch
 from api.http.writes.idempotence import one_named_partition, producer_stamp
 from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
 from api.http.writes.leader_appends import (
@@ -36,11 +40,9 @@ from api.http.writes.leader_appends import (
     AppendedRecords,
     ProduceOptions,
     append_batches,
-    build_batches,
-    build_idempotent_batch,
 )
 from broker.errors import read_only_error
-from broker.steps import Pace, gather, in_thread_if
+from broker.steps import gather, in_thread_if
 from metadata.image import Broker, Topic
 from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import check_not_internal
@@ -120,15 +122,20 @@ class Produce(Struct, frozen=True):
     writes: JoinedWrites
 
 
-def open_produce(context: Context, request: web.Request, topic: Topic, query: ProduceQuery) -> Produce:
-    """Check that the topic is writable, and parse the options that all produce routes share.
+def check_writable(topic: Topic) -> None:
+    """Refuse a request to a topic that takes no client's records, before any part of that request is stored.
 
-    Call it before the body is read. Raises RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic, because only
-    coordinators may write there. Raises ApiError (409) for a topic that is a mirror or is being restored.
+    Raises RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic, because only coordinators may write there.
+    Raises ApiError (409) for a topic that is a mirror or is being restored.
     """
     check_not_internal(topic.name, "write to", topic.topic_id)
     if MIRROR_SOURCE in topic.configs:
         raise from_refusal(read_only_error(topic.name))
+
+
+def open_produce(context: Context, request: web.Request, topic: Topic, query: ProduceQuery) -> Produce:
+    """Call `check_writable`, and parse the options that all produce routes share. Call it before the body is read."""
+    check_writable(topic)
     producer = producer_stamp(request)
     options = ProduceOptions(
         ACKS[query.acks], query.timeout, query.expected_offset, not is_forwarded(request), producer
@@ -201,19 +208,15 @@ async def _write_one(produce: Produce, partition: int, records: Sequence[RecordF
     try:
         appended = await produce.writes.append(produce.topic, partition, records, produce.options, body_bytes)
     except ApiError as error:
-        if count == 1 or produce.options.expected_offset is not None or not _concerns_single_records(error):
+        if count == 1 or produce.options.expected_offset is not None or not _may_spare_others(error):
             raise
         return await _write_many(produce, [partition] * count, records, body_bytes)
     return _all_written(partition, appended, count)
 
 
-def _concerns_single_records(error: ApiError) -> bool:
-    """Return whether the error is caused by single records, so that the other records may still be written.
-
-    An error without an outcome comes from before the append, and means that a record is too large for a batch.
-    Otherwise the leader must have listed the invalid records.
-    """
-    return error.outcome is None or RECORD_ERRORS in error.details
+def _may_spare_others(error: ApiError) -> bool:
+    """Return whether the error names its records or is about the size of a batch, so that others may be written."""
+    return error.outcome is not Outcome.UNKNOWN and (RECORD_ERRORS in error.details or error.error_code == TOO_LARGE)
 
 
 async def _write_idempotent(
@@ -260,77 +263,42 @@ async def _write_group(
 ) -> None:
     """Append the records of one partition, whose indexes are in `group`, and store their outcomes in `written`.
 
-    If single records are refused, the append is repeated without them.
+    If single records are refused, the append is repeated without them. Any other failure ends all further appends.
     """
-    context = produce.context
     topic = produce.topic
     partition = written.partitions[group[0]]
+    parts = deque([group])
     try:
         if partition >= len(topic.partitions):
             raise partition_not_found(topic.name, partition, len(topic.partitions))
-        try:
-            own = [records[index] for index in group]
-            appended = await produce.writes.append(topic, partition, own, produce.options, body_bytes)
-        except ApiError as error:
-            if error.outcome is None:
-                # An error without an outcome comes from before the append: a record is too large for a batch.
-                group, batches = await _without_too_large(produce, group, records, written.errors)
-            else:
-                group, batches = await _without_invalid(produce, group, records, written.errors, error)
-        else:
-            _store_result(written, group, appended)
-            return
-        while group:
+        while parts:
+            own = [records[index] for index in parts[0]]
             try:
-                appended = await append_batches(context, topic, partition, batches, produce.options)
+                appended = await produce.writes.append(topic, partition, own, produce.options, body_bytes)
             except ApiError as error:
-                group, batches = await _without_invalid(produce, group, records, written.errors, error)
+                if not _may_spare_others(error):
+                    raise
+                parts.extendleft(reversed(_parts_to_retry(parts.popleft(), error, written.errors)))
             else:
-                _store_result(written, group, appended)
-                return
+                _store_result(written, parts.popleft(), appended)
     except ApiError as error:
-        written.errors.update(dict.fromkeys(group, error.with_outcome(Outcome.NOT_WRITTEN)))
+        written.errors.update(dict.fromkeys(parts.popleft(), error.with_outcome(Outcome.NOT_WRITTEN)))
+        unsent = ApiError(error.status, error.error_code, error.message, outcome=Outcome.NOT_WRITTEN)
+        written.errors.update(dict.fromkeys(chain.from_iterable(parts), unsent))
 
 
-async def _without_too_large(
-    produce: Produce, group: list[int], records: Sequence[RecordFields], errors: dict[int, ApiError]
-) -> tuple[list[int], bytearray]:
-    """Give each record that is too large for a batch its error. Return the indexes and the batches of the others."""
-    kept: list[int] = []
-    pace = Pace()
-    for index in group:
-        await pace.pause_if_due()
-        try:
-            # The huge bound makes `build_batches` measure the record, instead of assuming that it fits.
-            await build_batches(produce.context, produce.topic, [records[index]], records_bytes_max=2**62)
-        except ApiError as error:
-            errors[index] = error.with_outcome(Outcome.NOT_WRITTEN)
-        else:
-            kept.append(index)
-    return kept, await _batches_of(produce, kept, records)
-
-
-async def _without_invalid(
-    produce: Produce, group: list[int], records: Sequence[RecordFields], errors: dict[int, ApiError], refused: ApiError
-) -> tuple[list[int], bytearray]:
-    """Give each record that the leader has listed as invalid its error. Return the indexes and batches of the others.
-
-    Raises `refused` if it lists no single records.
-    """
+def _parts_to_retry(part: list[int], refused: ApiError, errors: dict[int, ApiError]) -> list[list[int]]:
+    """Give each finally refused record of `part` its error, and return the other records as parts, in their order."""
     invalid = invalid_records(refused)
-    if not invalid:
-        raise refused
+    if not invalid and len(part) > 1:
+        # The leader's max.message.bytes is lower than the one for which this request has joined its records.
+        middle = len(part) // 2
+        return [part[:middle], part[middle:]]
+    invalid = invalid or {0: refused}
     for position, error in invalid.items():
-        errors[group[position]] = error.with_outcome(Outcome.NOT_WRITTEN)
-    kept = [index for position, index in enumerate(group) if position not in invalid]
-    return kept, await _batches_of(produce, kept, records)
-
-
-async def _batches_of(produce: Produce, indexes: list[int], records: Sequence[RecordFields]) -> bytearray:
-    if not indexes:
-        return bytearray()
-    wanted = [records[index] for index in indexes]
-    return await build_batches(produce.context, produce.topic, wanted, records_bytes_max=2**62)
+        errors[part[position]] = error.with_outcome(Outcome.NOT_WRITTEN)
+    others = [index for position, index in enumerate(part) if position not in invalid]
+    return [others] if others else []
 
 
 def _store_result(written: WriteResult, group: list[int], appended: AppendedRecords) -> None:

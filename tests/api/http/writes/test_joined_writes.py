@@ -133,7 +133,7 @@ async def test_good_invalid_too_large_forbidden_and_throttled_records_each_get_w
     ]
     joined = await together(nodes, node, sent)
     assert [status for status, _ in joined] == [200, 400, 403, 200, 429, 412, 413 if with_too_large else 404, 200]
-    assert await batch_sizes(nodes, topic) == ([1, 1, 1] if with_too_large else [3])
+    assert await batch_sizes(nodes, topic) == [3]
     values = await nodes.values(topic)
     assert [values[joined[index][1]["offset"]] for index in (0, 3, 7)] == ["first", "second", "third"]
     for index in (1, 2, 6):
