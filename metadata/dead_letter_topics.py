@@ -15,7 +15,8 @@ from metadata.group_configs import (
     DEAD_LETTER_PREFIX,
     DEAD_LETTER_TOPIC,
 )
-from metadata.image import Image
+from metadata.image import Image, Topic
+from metadata.topic_configs import TAKES_DEAD_LETTERS
 from metadata.topic_names import check_name
 from metadata.versions import check_version
 from wire.errors import ErrorCode, RefusedError
@@ -35,6 +36,16 @@ def newly_named(image: Image, group_id: str, setting: str, text: str | None) -> 
     name = text.strip()  # as it is stored
     stored = image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC)
     return None if name in ("", DEAD_LETTER_PREFIX + group_id, stored) else name
+
+
+def dead_letter_topics(image: Image) -> list[Topic]:
+    """Return the topics that take dead letters, or that a group's own setting names for them.
+
+    The image lacks the groups' presets, so any topic that takes dead letters may be some group's.
+    """
+    named = {own.get(DEAD_LETTER_TOPIC) for own in image.group_configs.values()}
+    topics = image.topics.values()
+    return [topic for topic in topics if topic.name in named or topic.configs.get(TAKES_DEAD_LETTERS) == "true"]
 
 
 def prefix_in_force(image: Image, of_file: str) -> str:

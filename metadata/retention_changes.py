@@ -33,6 +33,21 @@ def begins_compaction(old: Settings, new: Settings) -> bool:
     return "compact" in new["cleanup.policy"] and "compact" not in old["cleanup.policy"]
 
 
+def compacted_letters_text(topic_name: str) -> str:
+    """Return the words that warn of a compacted dead-letter queue, and say how to end its compaction."""
+    return (
+        f"the dead-letter queue {topic_name} is compacted, so dead letters with the same key replace each other, and "
+        f"those without a key can't be written: {keep_letters_advice(topic_name)}"
+    )
+
+
+def keep_letters_advice(topic_name: str) -> str:
+    """Return the change that ends the compaction of a dead-letter queue, without letting retention delete letters."""
+    settings = "-c cleanup.policy=delete -c retention.ms=-1 -c retention.bytes=-1"
+    arguments = f"{settings} -- {topic_name}" if topic_name.startswith("-") else f"{topic_name} {settings}"
+    return f"`kraft topic config {arguments}` keeps every dead letter"
+
+
 def changes_text(old: Settings, new: Settings, topic_name: str | None) -> str:
     """Return a sentence for each changed setting of a topic, or with None for each changed default."""
     subject = "The default {}" if topic_name is None else f"The {{}} of topic {topic_name}"

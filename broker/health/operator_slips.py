@@ -1,14 +1,19 @@
 """What health says about settings that an operator has got wrong, and that would otherwise show only later (pure)."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Final
 
 from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import name_nodes
+from metadata.dead_letter_topics import dead_letter_topics
 from metadata.image import Image
 from metadata.locations import location_of
-from metadata.remote.topic_rules import CLEANUP_POLICY
+from metadata.remote.topic_rules import CLEANUP_POLICY, is_compacted
+from metadata.retention_changes import compacted_letters_text
 from metadata.topic_names import is_internal
+
+COMPACTED_NAMED_MAX: Final = 5
 
 
 def shared_address_reasons(image: Image) -> Iterator[Finding]:
@@ -41,3 +46,13 @@ def internal_policy_notices(image: Image) -> Iterator[Finding]:
                 f"of the cluster's state, and nodes before release 0.11.0 still delete it: `kraft topic config "
                 f"{topic.name} -c {CLEANUP_POLICY}=compact`",
             )
+
+
+def compacted_letter_notices(image: Image, topic_defaults: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield a notice for each of the first dead-letter queues that are compacted, and one for all the others."""
+    names = sorted(topic.name for topic in dead_letter_topics(image) if is_compacted(topic.configs, topic_defaults))
+    for name in names[:COMPACTED_NAMED_MAX]:
+        yield Finding(Condition.DEAD_LETTERS_COMPACTED, compacted_letters_text(name))
+    if others := names[COMPACTED_NAMED_MAX:]:
+        subject = "1 more dead-letter queue is" if len(others) == 1 else f"{len(others):,} more dead-letter queues are"
+        yield Finding(Condition.DEAD_LETTERS_COMPACTED, f"{subject} compacted, such as {others[0]}")

@@ -1,14 +1,17 @@
 """Turns the rejected and exhausted jobs of one queue into dead letters, one batch at a time, in a task of its own.
 
 Invariant (Q2): a record is copied only after the state that gives it up is stored, and is finished only after its copy
-is committed.
+is committed. A job whose letter a compacted topic would refuse stays dying, and the other jobs pass it. That is checked
+before the letter gets its seal, because each unused number would leave a gap among the waiting letters (Q5).
 
 All queues of a node share one `CopyBudget`. Retries count as one destination there, so that any number of unavailable
 topics leave memory for the others.
 """
 
 import asyncio
-from typing import Final, Protocol
+from functools import partial
+from itertools import chain, filterfalse
+from typing import Final, NamedTuple, Protocol
 
 from broker.disks.page_loader import wait_for_loads
 from broker.errors import OutcomeUnknownError
@@ -16,13 +19,25 @@ from broker.groups.share.settings import ShareSettings
 from broker.groups.share.state import RecordState, SharedPartition
 from broker.replication.replica import Replica
 from broker.shares.context import QueueGuard, ShareContext
-from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, resent_bytes_max, send_letters
+from broker.shares.dead_letters import (
+    Facts,
+    Letter,
+    Origin,
+    compacted_config,
+    is_refused,
+    keyless_reason,
+    letter_of,
+    resent_bytes_max,
+    send_letters,
+)
 from broker.shares.http_workers import HttpWorkers
 from broker.shares.job_finder import JobFinder
 from broker.shares.letter_book import LetterBook
-from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED
+from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED, Span
 from broker.shares.tracebacks import Delivery
+from logstore.log_config import LogConfig
 from metadata import features
+from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
 COPY_PAUSE_S: Final = 1.0
@@ -51,6 +66,14 @@ class LetterSource(Protocol):
     async def wait_until_stored(self, sequence: int) -> None: ...
 
 
+class _Rules(NamedTuple):
+    """The settings that decide whether a job's letter is refused by a compacted topic."""
+
+    topic_name: str
+    config: LogConfig
+    copies_record: bool
+
+
 class LetterWriter:
     """Writes the dead letters of one queue, and retries until they are committed. Used on the node's loop.
 
@@ -58,8 +81,12 @@ class LetterWriter:
     """
 
     def __init__(self, context: ShareContext, finder: JobFinder, book: LetterBook) -> None:
-        self.failure: str | None = None
+        self._outage: str | None = None
         """Why the last attempt to write dead letters has failed, or None."""
+        self._refused: set[int] = set()
+        """The offsets of the dying jobs whose letters are finally refused under `_refused_under`."""
+        self._refused_under: _Rules | None = None
+        self._has_new_job = asyncio.Event()
         self._context = context
         self._clock = context.node.clock
         self._finder = finder
@@ -72,10 +99,19 @@ class LetterWriter:
         """The number of jobs that wait for their dead letters."""
         return self._core.counts[REJECTED] + self._core.counts[EXHAUSTED]
 
+    @property
+    def failure(self) -> str | None:
+        """Why dead letters wait, or None."""
+        if self._outage is None and self._refused and self._refused_under is not None:
+            return keyless_reason(self._refused_under.topic_name)
+        return self._outage
+
     def start(self, queue: LetterSource) -> None:
         """Begin to write, unless that is under way or no job is dying."""
         if self._copying is None and queue.is_open and self.dying_count:
             self._copying = self._context.tasks.start(self._copy_all(queue), "dead letters")
+        elif self._refused and self.dying_count > len(self._refused):
+            self._has_new_job.set()
 
     def cancel(self) -> None:
         if self._copying is not None:
@@ -87,12 +123,16 @@ class LetterWriter:
             try:
                 with queue.guard:
                     await self._copy_some(queue)
-                self.failure = None
+                self._outage = None
             except (RefusedError, OutcomeUnknownError) as error:
-                self.failure = error.message
-            if self.failure is not None:  # this waits outside the handler, whose traceback has the letters
+                self._outage = error.message
+            if self._outage is not None:  # this waits outside the handler, whose traceback has the letters
                 await asyncio.sleep(COPY_PAUSE_S)
-        self._copying = self.failure = None
+            elif self._refused:
+                has_only_refused = self.dying_count <= len(self._refused)
+                await (wait_for_event(self._has_new_job, COPY_PAUSE_S) if has_only_refused else asyncio.sleep(0))
+        self._copying = self._outage = None
+        self._refused.clear()
 
     async def _copy_some(self, queue: LetterSource) -> None:
         """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
@@ -104,13 +144,15 @@ class LetterWriter:
         dying = self._core.dead_letters()
         await queue.wait_until_stored(sequence)
         budget = self._context.letter_budget
-        destination = None if self.failure else queue.settings.dead_letter_topic
+        destination = None if self._outage else queue.settings.dead_letter_topic
         async with budget.reading(destination):
             if not self._core.limits.has_dead_letters:  # an operator has removed the setting
                 for span, _ in dying:
                     self._core.drop(span.first, span.end)
+                self._refused.clear()
                 queue.changed()
                 return
+            self._update_refused(queue.settings, [span for span, _ in dying])
             origin = Origin(queue.group_id, queue.replica.topic, queue.partition.partition)
             letters = self._read_letters(queue, origin, [(*span, state) for span, state in dying])
             queue.store_if_changed()
@@ -132,6 +174,16 @@ class LetterWriter:
         elif self._finder.failure is not None:
             raise self._finder.failure
 
+    def _update_refused(self, settings: ShareSettings, dying: list[Span]) -> None:
+        """Forget the refusals of jobs that are no longer dying, and all refusals if a setting has changed."""
+        config = compacted_config(self._context.node, settings.dead_letter_topic)
+        rules = None if config is None else _Rules(settings.dead_letter_topic, config, settings.copies_record)
+        if rules != self._refused_under:
+            self._refused_under = rules
+            self._refused.clear()
+        if self._refused:
+            self._refused.intersection_update(chain.from_iterable(range(span.first, span.end) for span in dying))
+
     def _random_number(self) -> int:
         """Return a random positive number, made of the low 61 bits of a new UUID, which are all random."""
         return self._context.node.machine.new_id().int % 2**61 + 1
@@ -139,10 +191,12 @@ class LetterWriter:
     def _read_letters(
         self, queue: LetterSource, origin: Origin, dying: list[tuple[int, int, int, RecordState]]
     ) -> dict[int, Letter]:
-        """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
+        """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset.
+
+        A record whose letter would be refused is noted instead.
+        """
         jobs = self._finder
         wall_ms = self._clock.wall_ms()
-        copies_record = queue.settings.copies_record
         reads_max = jobs.begin_reads(wall_ms)
         letters: dict[int, Letter] = {}
         size_bytes = 0
@@ -151,23 +205,30 @@ class LetterWriter:
             message_bytes_max=queue.replica.log.config.max_message_bytes,
             body_bytes_max=self._context.node.config.http_body_max_bytes,
         )
+        build = partial(letter_of, copies_record=queue.settings.copies_record, resent_bytes_max=bytes_max)
+        rules = self._refused_under
+        built_count = 0
         for first, end, delivery_count, state in dying:
-            for offset in range(max(first, queue.replica.earliest_offset), end):
-                is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
+            for offset in filterfalse(
+                self._refused.__contains__, range(max(first, queue.replica.earliest_offset), end)
+            ):
+                is_full = built_count >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
                 if is_full or jobs.failure is not None or self._finder.log.read_count >= reads_max:
                     return letters
                 if (found := jobs.find(offset, end, wall_ms)) is not None:
                     try:
                         record = found.batch.record(offset)
-                        seal = self._book.new_seal(offset, record[1])
                         reason = self._book.reason(offset)
                         failure = self._last_failure(queue, offset, now_ms, wall_ms)
-                        facts = Facts(offset, delivery_count, state, reason, seal, *failure)
-                        letters[offset] = letter_of(
-                            record, origin, facts, copies_record=copies_record, resent_bytes_max=bytes_max
-                        )
+                        facts = Facts(offset, delivery_count, state, reason, None, *failure)
+                        if rules is not None and is_refused(letter := build(record, origin, facts), rules.config):
+                            self._refused.add(offset)
+                        else:
+                            seal = self._book.new_seal(offset, record[1])
+                            letter = letters[offset] = build(record, origin, facts._replace(seal=seal))
+                        built_count += 1
                         # A letter may omit headers that took long to parse, so its record's size counts too.
-                        size_bytes += max(len(letters[offset].fields), len(record[1]))
+                        size_bytes += max(len(letter.fields), len(record[1]))
                     except RefusedError as unreadable:
                         jobs.drop(offset, offset + 1, unreadable)
         return letters

@@ -7,13 +7,15 @@ import click
 
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
-from cli.client.queue_retention import CLEANUP_POLICY, RETENTION_QUEUE, warn_if_only_compacted
-from cli.client.setting_losses import confirm_topic_changes
+from cli.client.queue_retention import CLEANUP_POLICY, DEAD_LETTER_TOPIC, RETENTION_QUEUE, warn_if_only_compacted
+from cli.client.setting_losses import confirm_topic_changes, warn_if_letters_compacted
 from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
+from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_rows
 from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
+from metadata.topic_configs import TAKES_DEAD_LETTERS
 
 
 def _source_text(row: TopicConfigData | GroupConfigData) -> str:
@@ -62,6 +64,19 @@ def alter_configs(
     alter(name, {"data": changes})
     if any(sets_codec(change["name"], change.get("value")) for change in changes):
         current().notice(f"{COMPRESSION_NOTICE}.")
+    names = {change["name"] for change in changes}
+    if kind == "topic" and not names.isdisjoint((CLEANUP_POLICY, TAKES_DEAD_LETTERS)):
+        warn_if_letters_compacted(client, name)
+    if kind == "group" and DEAD_LETTER_TOPIC in names and (topic := _dead_letter_topic(client, name)):
+        warn_if_letters_compacted(client, topic, is_named_by_group=True)
+
+
+def _dead_letter_topic(client: HttpClient, group: str) -> str | None:
+    """Return the group's dead-letter topic, which may be its preset, or None if this user may not ask for it."""
+    try:
+        return client.api.get_group_config(group, DEAD_LETTER_TOPIC)["value"]
+    except Failure:
+        return None
 
 
 def opening_changes(*, is_protected: bool) -> list[AlteredConfig]:

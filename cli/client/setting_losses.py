@@ -1,15 +1,19 @@
-"""Finds out what a change of a topic's settings would delete, for the question before that change."""
+"""Finds out what a change of settings deletes, for the question before that change or a warning after it."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.questions import ask_or_warn
-from cli.client.queue_retention import RETENTION_QUEUE, queue_setting_losses
+from cli.client.queue_retention import CLEANUP_POLICY, RETENTION_QUEUE, queue_setting_losses
 from cli.terminal.failure import Failure
+from cli.terminal.invocation import current
 from kraft_log.api_types import AlteredConfig
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
+from metadata.retention_changes import compacted_letters_text
+from metadata.topic_configs import TAKES_DEAD_LETTERS
 
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
 
@@ -27,6 +31,18 @@ def confirm_topic_changes(client: HttpClient, topic: str, changes: Sequence[Alte
 
     if wanted or queue:
         ask_or_warn(client, f"Change topic {topic}", find_losses)
+
+
+def warn_if_letters_compacted(client: HttpClient, topic: str, *, is_named_by_group: bool = False) -> None:
+    """Warn if the topic is a dead-letter queue, and is compacted.
+
+    Call it after a change, because the policy can also come from the cluster's defaults.
+    """
+    with suppress(Failure):  # the change has succeeded, even if the topic is missing or this user may not describe it
+        settings = {row["name"]: row["value"] or "" for row in client.api.list_topic_configs(topic)["data"]}
+        takes_letters = is_named_by_group or settings.get(TAKES_DEAD_LETTERS) == "true"
+        if takes_letters and "compact" in settings.get(CLEANUP_POLICY, ""):
+            current().notice(f"Warning: {compacted_letters_text(topic)}.")
 
 
 def _retention_losses(client: HttpClient, topic: str, wanted: dict[str, str]) -> Iterator[str]:

@@ -9,16 +9,30 @@ from http import HTTPStatus
 from typing import Final
 
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import CopiedHeader, DeadLetter, LetterCopy, ProduceRequest, RetryRequest
 
 ADDED_PREFIX: Final = "__dlq.errors."
 RENAMED_PREFIX: Final = "__dlq.original."
 """What a dead letter has in place of `ADDED_PREFIX` in the names of the original's own headers."""
-_REFUSED_RECORD: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
+
+
+def concerns_one_letter(failure: Failure) -> bool:
+    """Whether the response is about the letter or its job's topic, so that other letters may still be sent.
+
+    That is so for a definite refusal and for an unreadable letter, but not if the cluster is unavailable or the login
+    has failed.
+    """
+    if not isinstance(failure, RequestFailure) or failure.outcome_is_unknown:
+        return False
+    return failure.exit_code is not ExitCode.UNAVAILABLE and failure.status != HTTPStatus.UNAUTHORIZED
 
 
 def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: DeadLetter) -> str | None:
-    """Write the letter's copy as a new job, and discard the letter. Return None, or why the letter is kept."""
+    """Write the letter's copy as a new job, and discard the letter. Return None, or why the letter is kept.
+
+    Raises Failure if a request fails.
+    """
     if (copy := _read_copy(client, letter_topic, letter)) is None:
         return f"it has left {letter_topic}"
     if (problem := client.api.check_share_group_letter_copy(group, copy)["problem"]) is not None:
@@ -28,14 +42,14 @@ def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: Dea
         "value": None if copy["value"] is None else {"type": "BINARY", "data": copy["value"]},
         "headers": [{"name": header["name"], "value": header["value"]} for header in copy["headers"]],
     }
-    try:
-        client.api.produce_record_to_partition(letter["job_topic_name"], letter["job_partition_id"], record, acks="all")
-    except RequestFailure as failure:
-        if failure.status not in _REFUSED_RECORD or failure.outcome_is_unknown:
-            raise
-        return f"its topic refuses the copy: {failure}"
+    client.api.produce_record_to_partition(letter["job_topic_name"], letter["job_partition_id"], record, acks="all")
     request: RetryRequest = {"letters": [{"partition_id": letter["partition_id"], "offset": letter["offset"]}]}
-    kept = client.api.using(repeatable=True).retry_share_group_dead_letters(group, request | {"discard": True})["kept"]
+    try:
+        kept = client.api.using(repeatable=True).retry_share_group_dead_letters(group, request | {"discard": True})[
+            "kept"
+        ]
+    except Failure as failure:
+        raise Failure(f"it was resent, but not discarded: {failure.message}", failure.exit_code) from None
     return f"it was resent, but not discarded: {kept[0]['problem']}" if kept else None
 
 

@@ -20,7 +20,7 @@ from cli.local.data_directory import ADMIN, STORE_FOLDER, LocalNode
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import nodes_text
 from metadata.access.credentials import Users
-from metadata.retention_changes import changes_text, keeps_less, retention_of
+from metadata.retention_changes import begins_compaction, changes_text, keeps_less, retention_of
 from runtime.system.processes import process_identity
 
 FIRST_USERS_KEY: Final = "first.users.directory"
@@ -118,6 +118,8 @@ def retention_losses(settings: Sequence[str], nodes: Sequence[LocalNode], enviro
             continue  # the node's start reports it
         if keeps_less(old, new):
             yield f"{changes_text(old, new, None)} That may delete records, which can't be counted before the start."
+            if begins_compaction(old, new):
+                yield "In a dead-letter queue with that default, dead letters with the same key replace each other."
             return
 
 

@@ -21,6 +21,7 @@ from broker.record_counts import CountedLog, RecordCounts
 from broker.steps import Pace
 from logstore.log_config import LogConfig, Retention
 from metadata.access.acls import Operation, ResourceType
+from metadata.dead_letter_topics import dead_letter_topics
 from metadata.file_defaults import cautious_topic_defaults
 from metadata.image import Topic
 from metadata.retention_changes import (
@@ -36,6 +37,7 @@ from metadata.topic_configs import validate
 from metadata.topic_names import is_internal
 
 DEFAULT: Final = "default"
+LETTER_TOPICS_NAMED_MAX: Final = 5
 KEEP_NOTHING: Final = Retention(age_ms=0, size_bytes=-1)
 
 
@@ -99,6 +101,8 @@ async def _preview(
     pace = Pace()
     rights = client_rights()
     becomes_compacted: dict[CountedLog, bool] = {}
+    letter_topics = {topic.name for topic in dead_letter_topics(node.image)}
+    letter_losses = []
     for topic, old, new in changed:
         if keeps_less(old, new) and not is_internal(topic):
             preview.uncounted_partitions_count += len(topic.partitions)
@@ -106,6 +110,8 @@ async def _preview(
                 retention = LogConfig.from_topic_configs(new).total_retention
                 logs = (CountedLog(topic.topic_id, index, retention) for index in range(len(topic.partitions)))
                 becomes_compacted.update(dict.fromkeys(logs, begins_compaction(old, new)))
+                if topic.name in letter_topics and begins_compaction(old, new):
+                    letter_losses.append(f"In {topic.name}, dead letters with the same key will replace each other.")
         await pace.pause_if_due()
     found = await node.coordinators.record_counter.count(becomes_compacted)
     for log, counts in found.items():
@@ -113,7 +119,7 @@ async def _preview(
         preview.expiring_count += counts.expiring_count
         if becomes_compacted[log]:
             preview.compacted_count += max(0, counts.end_offset - counts.start_offset - counts.expiring_count)
-    if losses := list(_losses(preview)):
+    if losses := [*_losses(preview), *letter_losses[:LETTER_TOPICS_NAMED_MAX]]:
         jobs = await count_lost_jobs(request, await _new_starts(node, found, becomes_compacted))
         preview.warning = " ".join(filter(None, [text, *losses, jobs.warning]))
     return preview

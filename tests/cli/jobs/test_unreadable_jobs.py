@@ -97,5 +97,5 @@ async def test_group_retry_counts_the_dead_letters_that_it_cannot_list(nodes, ca
     await queue.acquire(timeout=30_000)
     await queue.described(dead_count=1)
     said = str(await run_command(nodes, capfd, "group", "retry", queue.name, option))
-    assert "Not listed: 1 waiting dead letter." in said
+    assert "Missing: 1 dead letter." in said
     assert "No dead letters are waiting" not in said
