@@ -41,7 +41,7 @@ from cli.backups.restore_outcome import RestoreOutcome
 from cli.backups.schedule_copies import restore_schedules, schedules_to_restore
 from cli.backups.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
 from cli.backups.take_over import take_back, take_over
-from cli.backups.topic_restore import TopicChoices, TopicRestore
+from cli.backups.topic_restore import TopicChoices, TopicRestore, confirm_compaction
 from cli.client.http_client import HttpClient
 from cli.schemas.registry_copies import import_copy
 from cli.terminal.failure import Failure
@@ -297,6 +297,7 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
     checkpoint = _without(checkpoint, left_out)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
+    confirm_compaction(client, checkpoint.topics, choices)
     schemas = schemas_to_restore(client, checkpoint)
     outcome = RestoreOutcome(checkpoint)
     outcome.damaged = {name: f"topic {choices.prefix}{name}: {error}" for name, error in left_out.items()}

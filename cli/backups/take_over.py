@@ -27,7 +27,7 @@ from cli.backups.restore_outcome import RestoreOutcome
 from cli.backups.schedule_copies import note_revived_schedules, restore_schedules
 from cli.backups.schema_restore import schemas_to_restore
 from cli.backups.store_checkpoint import write_checkpoint
-from cli.backups.topic_restore import TopicChoices, TopicRestore, end_of
+from cli.backups.topic_restore import TopicChoices, TopicRestore, confirm_compaction, end_of
 from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import opening_changes
@@ -81,6 +81,7 @@ async def take_over(
         _validate(client, adoption)
     topics = TopicRestore(client, store, damaged.without_damage(copied), choices, mark=TAKE_OVER_MARK)
     await topics.check()
+    confirm_compaction(client, checkpoint.topics, choices)
     schemas = schemas_to_restore(client, checkpoint)
     groups = _without_present_offsets(damaged.without_damage(checkpoint), present)
     lost = await find_lost_objects(store, checkpoint)

@@ -7,7 +7,7 @@ restore.
 
 import contextlib
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -23,10 +23,12 @@ from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.questions import ask_or_warn
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from kraft_log.api_types import NewTopic
-from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, is_protected
+from metadata.retention_changes import begins_compaction, compacted_letters_text, counted, retention_of
+from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, TAKES_DEAD_LETTERS, is_protected
 from wire.identifiers import uuid_to_text
 
 STORE_SETTINGS: Final = ("remote.", "local.retention.", "log.remote.", "log.local.retention.")
@@ -68,6 +70,31 @@ def end_of(client: HttpClient, name: str, partition: int) -> int:
         if failure.status == 404:
             return -1
         raise
+
+
+def confirm_compaction(client: HttpClient, copies: Sequence[TopicCopy], choices: TopicChoices) -> None:
+    """Ask or warn if the chosen settings let compaction delete restored records. Raise Failure for a no."""
+    compacted = {choices.prefix + copy.name: copy for copy in copies if _becomes_compacted(copy, choices)}
+
+    def find_losses() -> Iterator[str]:
+        parts = [part for copy in compacted.values() if copy.has_records for part in copy.partitions]
+        if record_count := sum(part.end_offset - part.start_offset for part in parts):
+            yield (
+                f"cleanup.policy={choices.configs['cleanup.policy']} compacts topics that were not compacted in the "
+                f"backup: {names_text(list(compacted))}. Of about {counted(record_count, 'record')}, compaction will "
+                "keep only the last of each key, and none without a key."
+            )
+        for name, copy in compacted.items():
+            if copy.configs.get(TAKES_DEAD_LETTERS) == "true":
+                yield f"Then {compacted_letters_text(name)}."
+
+    if compacted:
+        ask_or_warn(client, "Restore with these settings", find_losses)
+
+
+def _becomes_compacted(copy: TopicCopy, choices: TopicChoices) -> bool:
+    old = retention_of(copy.configs, copy.retention)
+    return begins_compaction(old, retention_of(choices.configs, old))
 
 
 class TopicRestore:

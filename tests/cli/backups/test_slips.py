@@ -293,3 +293,29 @@ async def test_s33_no_value_of_any_setting_costs_an_internal_topic_its_state(tmp
         await site.start_again()
         assert {one.log.log_start_offset for one in site.node.replicas()} == {0}
         assert await state() == (4, 6, 1, '"long"')
+
+
+async def test_a_restore_that_begins_compaction_says_first_what_that_deletes(
+    kraft, source, target, folder, monkeypatch
+):
+    await source.create("events")
+    await source.create("prices", cleanup_policy="compact")
+    await source.write(records(*[b"x"] * 11, key=b"k"), "events")
+    await source.write(records(b"x", key=b"k"), "prices")
+    await kraft(source, "backup", folder)
+    compact = ("restore", folder, "-c", "cleanup.policy=compact")
+    warning = (
+        "not compacted in the backup: a-events. Of about 11 records, compaction will keep only the last of each key"
+    )
+    assert warning in (await kraft(target, *compact, "--prefix", "a-")).err
+    assert "compact" not in (await kraft(target, *compact, "--prefix", "b-", "--topics", "prices")).err
+    assert "compact" not in (await kraft(target, "restore", folder, "--prefix", "c-")).err
+
+    before = target.topic_names
+    confirm = Mock(side_effect=Failure("declined"))
+    monkeypatch.setattr(Invocation, "may_ask", True)
+    monkeypatch.setattr(Invocation, "confirm", confirm)
+    monkeypatch.setattr("cli.client.questions.sys", Mock())  # its stdout says that it is a terminal
+    await kraft(target, *compact, code=1)
+    assert "Of about 11 records" in confirm.call_args.args[0]
+    assert target.topic_names == before
