@@ -29,6 +29,7 @@ NAMED_SUITES: Final = (
     "seeds",
     "simulations",
     "upgrades",
+    "writers",
 )
 FOLDERS_BY_SUITE: Final = {
     "clients": ("clients",),
@@ -37,6 +38,7 @@ FOLDERS_BY_SUITE: Final = {
     "platforms": ("browser", "kubernetes", "machines", "packaging"),
     "simulations": ("simulation",),
     "upgrades": ("released",),
+    "writers": ("writers",),
 }
 REGRESSION_PATHS: Final = ("tests/cli/jobs/", "tests/schedules/test_deduplication.py")
 """Their long tests are in `regression` without a mark, because they are the main paths of their features."""
