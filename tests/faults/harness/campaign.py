@@ -46,6 +46,7 @@ from tests.faults.harness.clients.client import DoubtfulError, NotSentError
 from tests.faults.harness.clients.group_members import GroupMembers
 from tests.faults.harness.clients.queue_workers import QueueWorkers
 from tests.faults.harness.clients.replicated_workload import ReplicatedWorkload
+from tests.faults.harness.clients.trims import Trims
 from tests.faults.harness.cluster import HEALED_S, Deadline
 from tests.faults.harness.disks import redo_logs
 from tests.faults.harness.disks.store import make_switchable
@@ -131,6 +132,8 @@ class Campaign:
         create(self.field, transactions.topic, transactions.partitions, segment_bytes=chance.choice((2**14, 2**30)))
         members = GroupMembers(self.field.nodes, topic, random.Random(f"{self.seed} members {number}"), self.directory)
         create(self.field, members.topic, members.partitions, segment_bytes=2**30)
+        trims = Trims(self.field.nodes, topic, random.Random(f"{self.seed} trims {number}"))
+        create(self.field, trims.topic, trims.partitions, segment_bytes=2**10)
         workload = ReplicatedWorkload(self.field.nodes, topic, PARTITIONS, chance)
         workload.think_s = self.think_ms / 1000
         workload.start(producers=2, pollers=1)
@@ -144,6 +147,7 @@ class Campaign:
             with judgement.attempt():
                 workers.start()
                 members.start()
+                trims.start()
                 health.start()
                 transactions.wait_for_progress(Deadline(ENDED_S))
                 while len(cycles) < CYCLES_A_ROUND and (not cycles or time.monotonic() < end_s):
@@ -154,6 +158,8 @@ class Campaign:
                 for mend in (self.field.heal, self.field.begin_dead):
                     with judgement.attempt():
                         mend()
+            with judgement.attempt():
+                judgement.violations += trims.judge()
             judge_transactions(judgement, self.field.cluster, transactions)
             judge(judgement, self.field.cluster, topic, PARTITIONS, workload)
             if judgement.is_judged:
@@ -168,17 +174,18 @@ class Campaign:
         finally:
             workers.abandon()
             members.abandon()
+            trims.abandon()
             health.abandon()
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
             self.counts["acknowledged without an offset"] += workload.without_offset
             save(workload.history, self.directory / f"{topic}.jsonl")
             transaction_history.save(transactions.history, self.directory / f"{transactions.topic}.jsonl")
-            self.counts += transactions.context.counts + workers.counts + members.counts
+            self.counts += transactions.context.counts + workers.counts + members.counts + trims.counts
         judgement.raise_first()
         self.endings += count_endings(transactions.history)
         if not self.found:
-            for name in (topic, transactions.topic, workers.dead_letters, members.topic):
+            for name in (topic, transactions.topic, workers.dead_letters, members.topic, trims.topic):
                 delete(self.field, name)
             (self.directory / f"{topic}.jsonl").unlink()  # those of the transactions and the keys are small
 

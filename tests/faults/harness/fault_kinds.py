@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults.harness import late_clocks
+from tests.faults.harness import late_clocks, missed_trims
 from tests.faults.harness.battlefield import Battlefield
 from tests.faults.harness.checkers.history import Operation
 from tests.faults.harness.clients import leaked_connections
@@ -135,6 +135,11 @@ def rolling_restart(strike: Strike) -> Iterator[None]:
         node.signal(signal.SIGTERM)
         wait_until(lambda node=node: not node.is_running(), f"node {node.node_id} stops when asked", timeout_s=60)
         strike.field.begin_dead()
+
+
+def missed_trim(strike: Strike) -> contextlib.AbstractContextManager[None]:
+    """The victim is down during a trim, and is elected as soon as it is in sync; no trimmed record may return (S36)."""
+    return missed_trims.miss_trim(strike.field, strike.victim, strike.chance, strike.counts)
 
 
 @contextlib.contextmanager
@@ -581,6 +586,7 @@ KINDS: dict[str, Kind] = {
     "clock-behind": clock_behind,
     "descriptors": descriptors,
     "rolling": rolling_restart,
+    "missed-trim": missed_trim,
     "growth": growth,
     "voters": voters,
     "lost": lost_node,
@@ -588,7 +594,7 @@ KINDS: dict[str, Kind] = {
 }
 ALONE = {
     "growth", "voters", "lost", "rolling", "corruption", "dying-disk", "clock-behind", "kill-all", "power-all",
-    "side-link", "lasting-cut", "wrong-mtu", "flapping", "leak", NOTHING,
+    "side-link", "lasting-cut", "wrong-mtu", "flapping", "leak", "missed-trim", NOTHING,
 }  # fmt: skip
 """Not combined with another kind: they need the other nodes intact, or hit them all."""
 KILLING = {"kill", "power", "disk-error", "pause", "descriptors"}

@@ -65,6 +65,8 @@ def test_a_short_campaign_prints_its_table_and_finds_nothing(tmp_path: Path):
     for client in CLIENTS:
         assert re.search(rf"^{client} +[1-9]", ran.stdout, re.MULTILINE), "it has committed transactions"
     assert re.search(r"[1-9]\d* x keyed records$", ran.stdout, re.MULTILINE)
+    assert re.search(r"[1-9]\d* x trims$", ran.stdout, re.MULTILINE)
+    assert re.search(r"[1-9]\d* x reads of the oldest record$", ran.stdout, re.MULTILINE)
     assert re.search(r"again: scripts/faults .*--seed 1 ", ran.stdout)
     assert descendants(tmp_path) == []
 

@@ -15,6 +15,7 @@ import pytest
 from tests.faults.harness import campaign as campaigning
 from tests.faults.harness.campaign import Campaign
 from tests.faults.harness.checkers import judgement as judging
+from tests.faults.harness.checkers.checker import Violation
 from tests.faults.harness.checkers.history import Operation, Outcome, Poll, Send
 from tests.faults.harness.checkers.judgement import Judgement
 from tests.faults.harness.cluster import Deadline
@@ -100,6 +101,7 @@ def field(monkeypatch: pytest.MonkeyPatch) -> Field:
     monkeypatch.setattr(campaigning, "TransactionWorkload", Transactions)
     for clients in ("QueueWorkers", "GroupMembers", "HealthWatch"):
         monkeypatch.setattr(campaigning, clients, lambda *_: Mock(counts=Counter(), judge=lambda _: []))
+    monkeypatch.setattr(campaigning, "Trims", lambda *_: Mock(counts=Counter(), judge=list))
     for step in ("create", "delete", "judge_transactions", "wait_until_healed"):
         monkeypatch.setattr(campaigning, step, lambda *_, **__: None)
     monkeypatch.setattr(campaigning, "judge", judge)
@@ -199,6 +201,14 @@ def test_writes_refused_outside_of_faults_are_a_finding(field, tmp_path, monkeyp
     made.run(0.0001)
     assert found(made) == ["unavailable"]
     assert "outside of faults 33.3% of" in made.found[0].what
+
+
+def test_read_of_a_trimmed_record_is_a_finding(field, tmp_path, monkeypatch):
+    violation = Violation("trimmed-read", "round-0-trims-0", "offset 0 came back")
+    monkeypatch.setattr(campaigning, "Trims", lambda *_: Mock(counts=Counter(), judge=lambda: [violation]))
+    made = Campaign(field, ["nothing"], 1, tmp_path)
+    made.run(0.1)
+    assert made.found == [violation]
 
 
 def test_a_round_that_ends_with_an_error_is_judged_all_the_same_and_its_requests_prove_nothing(

@@ -67,6 +67,10 @@ class KafkaRequests:
                     raise StepError(str(error)) from None
             time.sleep(RETRY_S)  # sleeps: a client's backoff
 
+    def ask_once(self, node: Node, request: Any) -> Any:
+        """Return this node's answer, whatever its error codes; raises OSError."""
+        return self._exchange((node.host, node.kafka_port), request)
+
     def committed_offset(self, group: str, topic: str, *, is_stable: bool) -> int:
         """The group's offset in partition 0, or 0."""
         topics = (OffsetFetchRequestTopic(name=topic, partition_indexes=(0,)),)
