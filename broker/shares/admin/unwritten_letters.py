@@ -81,6 +81,10 @@ class LostLetters:
         return [finding for noted_ms, finding in self._losses.values() if now_ms - noted_ms < LOSS_SHOWN_MS]
 
 
+def has_dying_jobs(state: ShareState) -> bool:
+    return _dying_count(state) > 0
+
+
 def _dying_count(state: ShareState) -> int:
     return sum(jobs.count for jobs in state.ranges if jobs.state >= RecordState.REJECTED)
 

@@ -1,6 +1,7 @@
 """What a trim or compaction has removed does not return from remote storage when compaction ends (E1, S36)."""
 
 import asyncio
+import shutil
 from contextlib import contextmanager
 from unittest.mock import patch
 
@@ -154,3 +155,17 @@ async def test_s36_a_fresh_copy_that_is_committed_after_a_trim_keeps_its_start(s
         may_commit.set()
         await until(lambda: site.uploaded().number >= held[0].number)
     assert await offsets(site) == [2]
+
+
+@pytest.mark.ci
+async def test_a_new_leader_replaces_a_renewed_copy_whose_files_are_lost(tmp_path, folder, move_time):
+    async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
+        await erase_a_value(site, folder, move_time)
+        await site.configure(cleanup_policy="delete")
+        await until_gone(folder, site.checkpoint)
+        await site.cluster.members[1].stop()
+        shutil.rmtree(folder / "topics")
+        await site.start_again()
+        await site.configure(local_retention_ms="1")
+        await site.free()
+        assert await offsets(site) == [0, 2]

@@ -29,9 +29,11 @@ class Letters:
     def __init__(self, monkeypatch):
         self.delay_s = 0.0
         self.is_refused = False
+        self.is_sending = False
         send_letters = letter_writer.send_letters
 
         async def send_slowly(*arguments, **options):
+            self.is_sending = True
             await asyncio.sleep(self.delay_s)  # sleeps: a slow disk
             if self.is_refused:
                 raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "no leader")
@@ -102,6 +104,14 @@ async def test_a_change_is_refused_while_letters_cannot_be_written_and_its_advic
     await queue.described(dying_count=0, dropped_count=JOBS_COUNT)
     monkeypatch.setattr("broker.shares.coordinator_driver.LETTERS_WAIT_S", 60)
     assert (await change(queue)).status < 300
+
+
+async def test_a_queue_without_dead_letters_is_deleted_although_no_leader_drops_its_dying_jobs(nodes, letters):
+    letters.delay_s = 600
+    queue = await with_cancelled_jobs(nodes)
+    await until(lambda: letters.is_sending)
+    await queue.configure(errors_deadletterqueue_topic_name="")
+    assert (await delete_group(queue)).status == 204
 
 
 async def test_a_trim_counts_the_jobs_whose_letters_cannot_be_written(nodes, letters):
