@@ -16,6 +16,7 @@ from broker.access.audit import REQUESTER
 from broker.access.identity import Identity
 from broker.calls.messages import Answer, BrokerCall
 from broker.coordination.effects import Call, Now
+from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.mirrored_offsets import PresentOffset, marks_own_offsets, takes_copy
@@ -118,7 +119,7 @@ class ShareCoordinatorDriver:
         shares = shard.core.shares
         call: Call[ShareAnswer[Result]] = Call()
         answer = shard.ask(group_id, call, lambda _, now: shares.answer_when_committed(call, change, now))
-        while shares.unstarted:
+        while shares.unstarted and not shard.is_dropped:
             if (unstarted := shares.unstarted.popitem()[0]) not in self._starting:
                 self._context.tasks.start(self._start(shard, unstarted), "start of queues")
                 self._starting.add(unstarted)
@@ -210,7 +211,10 @@ class ShareCoordinatorDriver:
 
         The views are ordered by topic and partition.
         """
-        (views,) = await self._inspect([(self._groups.shard(group_id), group := self.group(group_id))])
+        shard = self._groups.shard(group_id)
+        (views,) = await self._inspect([(shard, group := self.group(group_id))])
+        if shard.is_dropped:
+            raise not_coordinator()
         await _note_progress(group, views, Pace())
         return views
 
@@ -219,6 +223,8 @@ class ShareCoordinatorDriver:
         shard = self._groups.shard(group_id)
         if (group := shard.core.shares.groups.get(group_id)) is not None and not len(group.members):
             await self._inspect([(shard, group)])
+        if shard.is_dropped:
+            raise not_coordinator()
         shard.core.shares.check_unused(group_id, shard.now())
 
     async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
@@ -422,8 +428,8 @@ class ShareCoordinatorDriver:
         """
         pace = Pace()
         by_leader = dict[int, list[InspectedShare]]()
-        for _, group in groups:
-            for partition, state in group.partitions():
+        for shard, group in groups:
+            for partition, state in _partitions_of(shard, group):
                 if pace.is_due:
                     await pace.pause_if_due()
                 # Opening a queue chooses where the group starts, which depends on the presets. So a partition without a
@@ -447,7 +453,7 @@ class ShareCoordinatorDriver:
         now = shard.now()
         views = []
         pace = Pace()
-        for partition, state in group.partitions():
+        for partition, state in _partitions_of(shard, group):
             await pace.pause_if_due()
             progress = found.get((group.group_id, partition))
             if progress is not None:
@@ -496,6 +502,11 @@ class ShareCoordinatorDriver:
                 await self._context.node.admin(
                     AlterConfigsRequest(name=OFFSETS_TOPIC, changes=(change,)), timeout_s=LEADER_S
                 )
+
+
+def _partitions_of(shard: GroupShard, group: ShareGroup) -> list[tuple[SharedPartition, ShareState]]:
+    """Return the group's partitions, or none if a bug has ended the shard during a pause of the caller (L11)."""
+    return [] if shard.is_dropped else group.partitions()
 
 
 async def _note_progress(group: ShareGroup, views: list[PartitionView], pace: Pace) -> None:
