@@ -33,6 +33,7 @@ from broker.shares.admin.unwritten_letters import (
     LostLetters,
     check_letters_written,
     dying_counts,
+    has_dying_jobs,
 )
 from broker.shares.calls import (
     DropShares,
@@ -51,7 +52,6 @@ from broker.shares.presets import make_dead_letter_topic
 from broker.shares.rate_limit import PORTION_MS, PermitBucket
 from broker.steps import Pace
 from metadata.requests import AlterConfigsRequest, ConfigChange
-from runtime.background.backoff import poll_until
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 from wire.messages.share_group_heartbeat import ShareGroupHeartbeatResponse
@@ -362,7 +362,8 @@ class ShareCoordinatorDriver:
         def checked_change(core: ShareCoordinator, now: Now) -> None:
             core.check_unused(group_id, now)
             if (group := core.groups.get(group_id)) is not None:
-                check_letters_written(group, replaced, node.image)
+                if self._has_dead_letters(group):
+                    check_letters_written(group, replaced, node.image)
                 self.lost_letters.note(group, node.image.topics, now.monotonic_ms)
             change(core, now)
 
@@ -388,7 +389,14 @@ class ShareCoordinatorDriver:
         node = self._context.node
         dying = dying_counts(group, partitions, node.image)
         deadline_s = node.loop.time() + LETTERS_WAIT_S
-        await poll_until(lambda: not dying_counts(group, dying, node.image), LETTERS_POLL_S, deadline_s=deadline_s)
+        while dying and self._has_dead_letters(group) and node.loop.time() < deadline_s:
+            await asyncio.sleep(LETTERS_POLL_S)
+            # A new leader opens its queue, and so writes the letters, only when it is asked.
+            await self._inspect([(self._groups.shard(group.group_id), group)], is_wanted=has_dying_jobs)
+            dying = dying_counts(group, dying, node.image)
+
+    def _has_dead_letters(self, group: ShareGroup) -> bool:
+        return bool(self._context.settings_of_group(group.group_id, group.presets).dead_letter_topic)
 
     async def _drop(self, group_id: str, partitions: list[SharedPartition]) -> None:
         """Ask the leaders to close the queues of deleted states.
