@@ -134,7 +134,7 @@ SECOND_CHANGES: Final = {
     },
     "single": {"move": "move_back tier", "trim": "move", "trim+move": "move_back", "move+move_back": "move"},
     "tiered-single": {"move": "move_back", "trim": "move", "trim+move": "move_back"},
-    "mirror": {"promote": f"write send_now {RECREATE}"},
+    "mirror": {"promote": "write send_now delete+create"},
     "queue": {
         "cancel": "queue_to_end queue_to_start delete_queue empty delete no_letters retry discard transfer",
         "run_now": "cancel",
@@ -170,6 +170,13 @@ SECOND_CHANGES: Final = {
 """By starting state and first change, the changes that follow it. A `+` joins the steps of one change."""
 
 
+REFUSED: Final = {
+    ("plain", "protect", "delete"),
+    ("open", "abort", "commit"),
+}
+"""The pairs in which a change is refused even after a pause."""
+
+
 class Pair(NamedTuple):
     start: str
     first: str
@@ -179,10 +186,15 @@ class Pair(NamedTuple):
         return "-".join(self)
 
     @property
+    def may_count_a_letter_as_lost(self) -> bool:
+        """Whether the second change may come before a dead letter, whose job then counts as dropped or expired."""
+        return self.first in ("cancel", "reject") and self.second in ("empty", "no_letters")
+
+    @property
     def acts_later(self) -> bool:
         """Whether the first change only starts work that the second may rightly stop, as it may with retention."""
         if self.first in ("cancel", "reject"):
-            return self.second in ("retry", "discard", "no_letters", "delete")
+            return self.second in ("retry", "discard", "delete")
         return self.first in ("expire", "free", "own", "send_now")
 
 

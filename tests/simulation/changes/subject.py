@@ -70,6 +70,7 @@ class Subject:
             except aiohttp.ClientError as error:
                 status = 503
                 document = {"message": str(error)}
+            self.cluster.check()  # also updates the image
             if status < 500 and status != 429:
                 return status, document
             assert self.cluster.loop.time() < deadline_s, (method, path, status, document)

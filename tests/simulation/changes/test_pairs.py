@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.simulation.changes.pairs import CHANGES, PAIRS, Pair
+from tests.simulation.changes.pairs import CHANGES, PAIRS, REFUSED, Pair
 from tests.simulation.changes.subject import Subject
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.harness.clients.clients import Client
@@ -103,7 +103,13 @@ def run(pair: Pair, mode: str, seed: int = SEED) -> dict[str, Any]:
 
 @functools.cache
 def with_a_pause(pair: Pair) -> dict[str, Any]:
-    return run(pair, "paused")
+    seen = run(pair, "paused")
+    assert all(seen["outcomes"]) == (pair not in REFUSED)
+    return seen
+
+
+def ended_count(seen: dict[str, Any]) -> int:
+    return sum(seen["settled"]["queue"][name] for name in ("dead_count", "dropped_count", "expired_count"))
 
 
 def cases() -> list[Any]:
@@ -116,6 +122,9 @@ def cases() -> list[Any]:
     }
     found = []
     for number, case in enumerate(itertools.product(PAIRS, MODES), start=1):
+        pair, mode = case
+        if mode == "follower-absent" and pair.first == "shrink":
+            continue  # the follower can't get its replica back while it is down
         mark = pytest.mark.ci if case in guarded or number % 49 == 0 else pytest.mark.long
         found.append(pytest.param(*case, id="-".join(map(str, case)), marks=mark))
     return found
@@ -124,5 +133,7 @@ def cases() -> list[Any]:
 @pytest.mark.parametrize(("pair", "mode"), cases())
 def test_a_pair_of_changes_ends_as_with_a_pause(pair, mode):
     seen = run(pair, mode)
-    if not pair.acts_later:
+    if pair.may_count_a_letter_as_lost:
+        assert ended_count(seen) == ended_count(with_a_pause(pair))
+    elif not pair.acts_later:
         assert seen == with_a_pause(pair)
