@@ -117,7 +117,7 @@ def cases() -> list[Any]:
     guarded = {
         (Pair("tiered", "trim", "compact"), "at-once"),
         (Pair("tiered", "trim", "untier"), "follower-absent"),
-        (Pair("tiered-compacted", "trim", "uncompact"), "leader-killed"),
+        (Pair("tiered-compacted", "trim", "uncompact"), "at-once"),
         (Pair("queue", "cancel", "queue_to_end"), "at-once"),
     }
     found = []
