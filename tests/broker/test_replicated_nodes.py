@@ -32,6 +32,8 @@ async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_or
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         for n in range(10):
             assert await three.send(topic_id, b"%d" % n) == n
+            ends = [node.replica(topic_id, 0).log.durable_end_offset for node in three.nodes.values()]
+            assert ends == [n + 1] * 3, "S2: at the acknowledgement, because a clean stop lets the followers catch up"
         dead = three.state(topic_id).leader
         await three.stop(dead)
         for n in range(10, 20):

@@ -4,7 +4,6 @@ import time
 
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.clusters import RealCluster
-from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -29,11 +28,12 @@ async def test_what_was_acknowledged_by_all_lies_on_every_replica(three: RealClu
             answer = await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"%d" % number, partition=partition))
             (one,) = answer.responses[0].partition_responses
             assert (one.error_code, one.base_offset) == (ErrorCode.NONE, number), one
+            logs = [real.node.replica(topic.topic_id, partition).log for real in three.nodes]
+            assert [log.durable_end_offset for log in logs] == [number + 1] * 3, "S2: at the acknowledgement"
         client.close()
     for real in three.nodes:
         for partition in range(3):
             log = real.node.replica(topic.topic_id, partition).log
-            await until(lambda log=log: log.high_watermark == 5)
             data = log.read(0, max_bytes=1 << 20, upper_offset=5).data
             values = [record.value for batch in iterate_batches(data) for record in batch.records()]
             assert values == [b"0", b"1", b"2", b"3", b"4"]
