@@ -9,7 +9,8 @@ Invariants
 - T1: markers are sent only after the decision is below the high watermark, and Complete is written only after all
   markers are committed.
 - T3, S20: an ongoing transaction has a deadline on the monotonic clock. A new coordinator gives it the time that is
-  left since its stored start, but at least `LOADED_TIMEOUT_MS_MIN` and at most its whole timeout.
+  left since its stored start, but at least `LOADED_TIMEOUT_MS_MIN` and at most its whole timeout. A reload after a
+  bug keeps the deadline that an earlier load has set (L11).
 """
 
 from collections import deque
@@ -23,6 +24,7 @@ from msgspec.structs import replace
 
 from broker.configuration.part_settings import TransactionSettings
 from broker.coordination.effects import Call, Effects, Now, Write
+from broker.producer import Producer
 from broker.state_limits import TRANSACTIONAL_ID_BYTES, USED_TRANSACTIONAL_ID_BYTES
 from broker.transactions import transitions
 from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, AwaitEnd, EndTransaction, InitProducer
@@ -42,6 +44,8 @@ not end it while it had no coordinator."""
 DUE_AT_ONCE: Final = 100
 
 TransactionAnswer = Transaction | RefusedError
+LoadedDeadlines = dict[tuple[Producer, int], float]
+"""The monotonic deadline of each transaction that was loaded as ongoing, by its producer and its start."""
 Rule = Callable[[Transaction, Now], Transaction]
 """Returns the state of an id after a request, or the same object if nothing changes. May raise RefusedError."""
 
@@ -226,17 +230,24 @@ class TransactionCoordinator:
         self.transactions[transaction.transactional_id] = transaction
         self.memory_bytes += _memory_bytes(transaction)
 
-    def start(self, now: Now) -> None:
+    def start(self, now: Now, earlier: LoadedDeadlines | None = None) -> LoadedDeadlines:
         """Resume the work of the previous coordinator, after all ids are loaded.
 
         Ongoing transactions get the rest of their timeout, decided transactions get their markers again, and idle ids
-        get a timer for their expiry.
+        get a timer for their expiry. Return the deadlines of the ongoing transactions. A coordinator that replaces this
+        one after a bug passes them as `earlier`, so that repeated reloads do not extend a transaction for ever.
         """
         lifetime_ms = self._settings.id_expiration_ms
+        deadlines: LoadedDeadlines = {}
         for name, known in self.transactions.items():
             if known.state is State.ONGOING:
                 is_retired = known.producer.epoch > transitions.LAST_EPOCH  # no producer can end it any more
-                self._set(Timer.TIMEOUT, name, 0 if is_retired else _time_left_ms(known, now.wall_ms), now)
+                deadline_ms = now.monotonic_ms + (0 if is_retired else _time_left_ms(known, now.wall_ms))
+                key = (known.producer, known.start_ms)
+                if earlier is not None and key in earlier:
+                    deadline_ms = min(deadline_ms, earlier[key])
+                deadlines[key] = deadline_ms
+                self.effects.deadlines.set((Timer.TIMEOUT, name), deadline_ms)
             elif known.state in ENDING:
                 self.decided.append(known)
             else:
@@ -244,6 +255,7 @@ class TransactionCoordinator:
                 left_ms = max(lifetime_ms - idle_ms, LOADED_LIFETIME_MS_MIN)
                 left_ms = min(left_ms, lifetime_ms)
                 self._set(Timer.EXPIRY, name, left_ms, now)
+        return deadlines
 
     def _is_appending(self, name: str) -> bool:
         """Whether a write of this id is not in the log yet. The log may still refuse it, so the id's requests wait."""

@@ -6,6 +6,7 @@ of a former coordinator.
 
 from collections import Counter
 from collections.abc import Mapping
+from typing import Self
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.coordination.effects import Now
@@ -14,7 +15,7 @@ from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from broker.transactions.calls import REPLICAS_WAIT_MS
-from broker.transactions.coordinator import TransactionCoordinator
+from broker.transactions.coordinator import LoadedDeadlines, TransactionCoordinator
 from broker.transactions.marker_delivery import MarkerDelivery
 from broker.transactions.records import read_transaction
 from broker.transactions.transaction import COMMITTED, Transaction
@@ -47,6 +48,11 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self._deliveries = node.tasks.child()
         self._current_keys: set[bytes] = set()
         """While loading, the keys with a record after the partition's last log loss or gap, if it has any (T4)."""
+        self._loaded_deadlines: LoadedDeadlines = {}
+
+    def succeed(self, dropped: Self) -> None:
+        super().succeed(dropped)
+        self._loaded_deadlines = dropped._loaded_deadlines  # they come from the log, and no request changes them
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         changes = super()._changes_of(batch)
@@ -65,7 +71,8 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self._current_keys = set()
         # While the wall clock may be wrong, `deletion_ms` returns 0. Every id then gets its whole lifetime again, and
         # every transaction its whole timeout (S20).
-        self.core.start(self.now()._replace(wall_ms=self._node.clock_check.deletion_ms()))
+        now = self.now()._replace(wall_ms=self._node.clock_check.deletion_ms())
+        self._loaded_deadlines = self.core.start(now, self._loaded_deadlines)
 
     def _carry_out(self) -> None:
         super()._carry_out()

@@ -320,6 +320,7 @@ def test_a_shard_shortens_the_lifetime_of_a_loaded_id_only_by_a_clock_that_is_ri
     driven.core.load(driven.durable)
     check = SimpleNamespace(deletion_ms=lambda: driven.now.wall_ms if is_clock_right else NOTHING_IS_OLD_MS)
     shard = SimpleNamespace(core=driven.core, now=lambda: driven.now, _node=SimpleNamespace(clock_check=check))
+    shard._loaded_deadlines = {}
     TransactionShard._on_loaded(shard)
     driven.wait(SETTINGS.id_expiration_ms - 1)
     assert ("w" not in driven.core.transactions) == is_clock_right
