@@ -81,26 +81,43 @@ class ConnectionCount:
     def add(self, address: str, evict: Evict) -> Slot:
         """Count a new connection, as a client's or as an overflow connection. Call `remove` when it has ended."""
         slot = Slot(address, self._check_limits(address))
-        if slot.refusal is None:
-            self._clients.add(slot)
-            self._by_address[address] += 1
-        else:
-            self._unidentified[slot] = evict
-            if len(self._unidentified) > UNIDENTIFIED_MAX:
-                _evict_oldest(self._unidentified)
+        try:
+            if slot.refusal is None:
+                self._clients.add(slot)
+                self._by_address[address] += 1
+            else:
+                self._unidentified[slot] = evict
+                if len(self._unidentified) > UNIDENTIFIED_MAX:
+                    _evict_oldest(self._unidentified)
+        except Exception:
+            self._count_again_without(slot)
+            raise
         return slot
 
     def remove(self, slot: Slot) -> None:
         """Stop counting a connection that has ended, or on which a broker has logged in. It may be removed twice."""
-        if slot in self._clients:
-            self._clients.remove(slot)
-            self._by_address[slot.address] -= 1
-            if not self._by_address[slot.address]:
-                del self._by_address[slot.address]
+        try:
+            if slot in self._clients:
+                self._clients.remove(slot)
+                self._by_address[slot.address] -= 1
+                if not self._by_address[slot.address]:
+                    del self._by_address[slot.address]
+            self._leave_reserve(slot)
+        except Exception:
+            self._count_again_without(slot)
+            raise
+
+    def _leave_reserve(self, slot: Slot) -> None:
         self._unidentified.pop(slot, None)
         self._probes.pop(slot, None)
         self._listings.pop(slot, None)
         self._for_nodes.discard(slot)
+
+    def _count_again_without(self, slot: Slot) -> None:
+        """Reset the counts after a bug has interrupted the addition or removal of this slot (L11)."""
+        self._clients.discard(slot)
+        self._leave_reserve(slot)
+        self._by_address = Counter(client.address for client in self._clients)
 
     def keep_for_probe(self, slot: Slot, *, gives_way: bool = False) -> bool:
         """Let an overflow connection stay for one answer. Return False if it may not, as from a forbidden address.

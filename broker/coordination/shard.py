@@ -359,8 +359,10 @@ class Shard(ABC, Generic[Core]):
     def _deliver(self, call: Call[Any], answer: object) -> None:
         if call in self._answers:
             self._answers[call] = answer
-        elif (future := self._futures.pop(call, None)) is not None and not future.done():
-            future.set_result(answer)
+        elif (future := self._futures.get(call)) is not None:
+            if not future.done():
+                future.set_result(answer)
+            del self._futures[call]  # only now, so that `resign` would still answer the call after a bug above
 
     def _append(self, write: Write) -> None:
         try:

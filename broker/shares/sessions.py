@@ -98,10 +98,11 @@ class ShareSessions:
             fetch.stop_waiting()
 
     def _unbind(self, session: ShareSession) -> None:
-        sessions = self._by_connection[session.connection]
-        del sessions[session]
+        """Forget the session's connection. A bug may have kept the session from being bound to it (L11)."""
+        sessions = self._by_connection.get(session.connection, {})
+        sessions.pop(session, None)
         if not sessions:
-            del self._by_connection[session.connection]
+            self._by_connection.pop(session.connection, None)
 
     def close(self, session: ShareSession) -> None:
         del self._sessions[session.group_id, session.member_id]

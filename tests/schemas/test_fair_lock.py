@@ -81,6 +81,21 @@ async def test_a_cancelled_job_does_not_keep_the_lock(holds_lock):
     assert worker.fair_lock._holder is None
 
 
+async def test_l11_a_bug_in_the_release_refuses_the_waiting_jobs_and_frees_the_lock(monkeypatch):
+    worker = Worker()
+    await worker.fair_lock.acquire()
+    waiting = asyncio.create_task(worker.run(Owner("bob"), 0))
+    await asyncio.sleep(0)
+    with monkeypatch.context() as patch:
+        patch.setattr(worker.fair_lock, "_next_user", lambda: {}["planted"])
+        with pytest.raises(KeyError):
+            worker.fair_lock.release()
+    async with asyncio.timeout(10):
+        assert await waiting is ErrorCode.BROKER_NOT_AVAILABLE
+        await worker.run(Owner("bob"), 0)
+    assert worker.done == ["bob"]
+
+
 async def test_clients_that_do_not_log_in_take_turns_by_address():
     clients = [Identity(principal, host) for principal in (ANONYMOUS, "User:a") for host in ("10.0.0.1", "10.0.0.2")]
     assert list(map(user_of, clients)) == ["10.0.0.1", "10.0.0.2", "User:a", "User:a"]

@@ -200,10 +200,14 @@ class Login:
         peer = transport.get_extra_info("peername")
         address = str(peer[0]) if peer else "unknown"
         slot = listener.context.connections.add(address, transport.abort)
-        login = cls(listener, slot, _principal_of_certificate(listener, transport, address))
-        usage = listener.context.node.quota_usage
-        if slot.refusal is not None or (usage.is_active and usage.charge_connection(address)):
-            login.node_login_due_s = asyncio.get_running_loop().time() + NODE_LOGIN_S
+        try:
+            login = cls(listener, slot, _principal_of_certificate(listener, transport, address))
+            usage = listener.context.node.quota_usage
+            if slot.refusal is not None or (usage.is_active and usage.charge_connection(address)):
+                login.node_login_due_s = asyncio.get_running_loop().time() + NODE_LOGIN_S
+        except Exception:
+            listener.context.connections.remove(slot)
+            raise
         return login
 
     @property

@@ -22,7 +22,7 @@ from api.kafka.shares.acknowledgements import (
     unsaved_queue,
 )
 from broker.groups.share.state import SharedPartition
-from broker.now_or_later import NowOrLater
+from broker.now_or_later import NowOrLater, then
 from broker.shares.sessions import CLOSE_EPOCH
 from metadata.access.acls import Operation
 from wire.errors import RefusedError
@@ -54,11 +54,10 @@ def handle(caller: Caller, _: RequestHeader, request: ShareAcknowledgeRequest) -
         caller.listener.context.share_sessions.close(session)
     if (queue := unsaved_queue(outcomes)) is None:
         return _response(caller, request, outcomes, lock_ms)
-    future: asyncio.Future[ShareAcknowledgeResponse] = asyncio.get_running_loop().create_future()
-    queue.writer.call_when_saved(
-        lambda: None if future.done() else future.set_result(_response(caller, request, outcomes, lock_ms))
-    )
-    return future
+    saved: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    queue.writer.call_when_saved(lambda: None if saved.done() else saved.set_result(None))
+    # The response is built outside of the writer's task, in which a bug would stop the node (L11).
+    return then(saved, lambda _: _response(caller, request, outcomes, lock_ms))
 
 
 def _response(

@@ -7,6 +7,7 @@ from types import FunctionType
 import pytest
 from structlog.testing import capture_logs
 
+from api.http.protocol.errors import ApiError
 from broker.errors import OutcomeUnknownError
 from broker.health import client_bugs
 from broker.health.client_bugs import ClientBugs
@@ -64,6 +65,8 @@ class Node:
         (AssertionError, ["api.kafka.login.login.authenticate", "broker.access.passwords.check"], False),
         (AssertionError, ["broker.fetches.fetch_set.look_up", "broker.access.authorizer.may", "metadata.x.y"], False),
         (KeyError, [CONNECTION, "broker.groups.host.join"], False),
+        (KeyError, [CONNECTION, "api.kafka.flow.bytes_in_flight.change"], True),
+        (KeyError, [CONNECTION, "broker.replication.leader.on_fetch"], True),
         (KeyError, [CONNECTION, "logstore.append_rules.check_append"], False),
         (KeyError, [CONNECTION, "logstore.partition_log.read"], False),
         (KeyError, [CONNECTION, APPEND, "wire.record_batch.stamp"], True),
@@ -101,6 +104,47 @@ def test_a_bug_in_the_handling_of_a_refused_append_stops_nothing(expected):
     assert not Node().stops_at(bug)
 
 
+def test_a_bug_in_the_handling_of_a_full_count_of_bytes_stops_nothing():
+    bug = raised(KeyError(), "api.http.app.f")
+    bug.__context__ = raised(ApiError(429, 42901, "too many bytes"), "api.http.protocol.in_flight.check")
+    assert not Node().stops_at(bug)
+
+
+@pytest.mark.parametrize(
+    ("frames", "stops"),
+    [
+        (["asyncio.events._run", "asyncio.selector_events._write_ready"], False),
+        (["asyncio.events._run", "api.kafka.connection._write_answers", "broker.groups.host.join"], False),
+        (["runtime.background.timer._run", "api.http.listener._check_connections"], False),
+        (["broker.async_purgatory._expire", "broker.purgatory._complete", "broker.fetches.fetch_set.f"], False),
+        (["asyncio.events._run", "broker.reconciler._work"], True),
+        (["broker.reconciler._work", "broker.purgatory.fail", "api.kafka.records.produce.f"], True),
+        (["runtime.background.timer._run", "broker.replication.fetcher._end_long_poll"], True),
+        (["broker.async_purgatory._expire", "broker.purgatory.expire"], True),
+        (["api.process.garbage_collection.f"], True),
+        (["broker.a_later_module.f"], True),
+    ],
+)
+def test_l11_a_bug_in_a_callback_that_serves_no_client_stops_the_node(frames, stops):
+    node = Node()
+    node.bugs.on_loop_error(None, {"message": "in a callback", "exception": raised(KeyError(), *frames)})
+    assert (len(node.stops), node.bugs.count) == (stops, not stops)
+
+
+@pytest.mark.parametrize(
+    ("kind", "frame", "stops"),
+    [
+        (KeyError, "broker.groups.group.f", False),
+        (AssertionError, "broker.groups.group.f", True),
+        (KeyError, APPEND, True),
+    ],
+)
+def test_l11_a_reload_is_not_enough_after_an_assertion_or_a_bug_in_a_log(kind, frame, stops):
+    node = Node()
+    node.bugs.report_reload(raised(kind(), "broker.coordination.shard.execute", frame), "a shard", "billing")
+    assert (len(node.stops), node.bugs.reloads_count, node.bugs.count) == (stops, not stops, 0)
+
+
 def test_every_bug_stops_a_node_of_the_simulator_or_a_test():
     stops = []
     ClientBugs(1, stops.append, lambda: 0).report(raised(KeyError(), "api.http.app.f"))
@@ -124,7 +168,7 @@ def test_each_kind_of_bug_is_logged_once_a_minute_and_health_shows_it_for_an_hou
     assert node.bugs.findings() == []
 
 
-@pytest.mark.parametrize("names", ["OWNERS_OF_STATE", "CARRIERS", "CHANGES", "ACCESS_CHECKS"])
+@pytest.mark.parametrize("names", ["OWNERS_OF_STATE", "SCHEDULERS", "CLIENT_CALLBACKS", "CHANGES", "ACCESS_CHECKS"])
 def test_the_rule_names_only_code_that_exists(names):
     for place in getattr(client_bugs, names):
         try:
