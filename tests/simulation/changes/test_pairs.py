@@ -73,6 +73,7 @@ async def play(cluster: WholeCluster, pair: Pair, mode: str) -> dict[str, Any]:
     async with subject.session:
         await subject.prepare()
         await elect_at_once(subject, controller_id, *COORDINATORS)
+        await cluster.run_for(cluster.rng.uniform(1.0, 2.0))  # the seed places the changes among the nodes' timers
         seen = {"outcomes": await change_twice(subject, pair, mode)}
         await settle(cluster)
         seen["settled"] = await subject.observe()
