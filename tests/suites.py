@@ -21,6 +21,7 @@ REGRESSION_SUITES: Final = ("fast", "ci", "regression")
 """Together with the sample they are `--suite long`."""
 NAMED_SUITES: Final = (
     "clients",
+    "exceptions",
     "faults",
     "features",
     "kafka",

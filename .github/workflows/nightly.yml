@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [long, clients, faults, features, kafka, mutants, platforms, seeds, simulations, upgrades, writers]
+        suite: [long, clients, exceptions, faults, features, kafka, mutants, platforms, seeds, simulations, upgrades, writers]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -26,6 +26,8 @@ KNOWN_LEAKS: Final = frozenset(
         "api/kafka/login/login.py:release_slot",
         "broker/appends/outside_transaction.py:append_records",
         "broker/appends/transaction_calls.py:append_in_transaction",
+        "broker/fetches/partition_fetches.py:_on_done",
+        "broker/fetches/partition_fetches.py:release_memory",
     }
 )
 """The functions in which the bug replaces the very call that releases a count, so that nothing is left to do it."""
