@@ -81,6 +81,25 @@ async def test_notices_are_shown_as_text_beside_the_state_of_the_cluster(tab, cl
     await tab.unroute_all(behavior="wait")
 
 
+@pytest.mark.parametrize("page", ["overview", "nodes"])
+async def test_notices_show_commands_as_code_and_fold_beyond_the_first_two(tab, cluster, page):
+    notices = ["for 'a`b`c`', run `kraft topic create <b>x</b>`.", "second", "third", "fourth"]
+
+    async def with_notices(route):
+        await route.fulfill(json=await (await route.fetch()).json() | {"notices": notices})
+
+    await tab.route("**/-/health*", with_notices)
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/{page}")
+    shown = tab.locator(".verdict .warning:visible")
+    await expect(shown).to_have_text(["for 'a`b`c`', run kraft topic create <b>x</b>.", "second"])
+    await expect(shown.locator("code")).to_have_text("kraft topic create <b>x</b>")
+    await tab.get_by_text("2 more notices").click()
+    notices.append("fifth")
+    await expect(tab.get_by_text("3 more notices")).to_be_focused(timeout=15_000)
+    await expect(shown).to_have_count(5)
+    await tab.unroute_all(behavior="wait")
+
+
 async def test_an_address_without_a_page_says_so_and_leads_on(tab, cluster):
     for path in ("topics/orders", "constructor"):
         await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/{path}")

@@ -2,6 +2,7 @@
 // What cannot be seen gets a sign here, so that no name or record looks like another one.
 
 const SVG = "http://www.w3.org/2000/svg";
+const COMMAND = /(?<![^\s(])`([^`]+)`(?!\w)/;
 const SHOWN_ATTRIBUTES = ["title", "aria-label", "placeholder"];
 const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
 
@@ -45,6 +46,15 @@ export function visible(text) {
 export function show(node, ...children) {
   node.replaceChildren(...shownChildren(children));
   return node;
+}
+
+/** A message in which each command between two backticks is code. Backticks inside a name stay as they are. */
+export function withCode(text) {
+  return element(
+    "span",
+    {},
+    text.split(COMMAND).map((part, index) => (index % 2 ? element("code", {}, part) : part)),
+  );
 }
 
 /** `kind`: "good", "warning", "bad" or none. */

@@ -2,7 +2,7 @@
 
 import { HOME, pageAddress, topicAddress } from "./addresses.js";
 import { connection } from "./connection.js";
-import { badge, element, pane, show } from "./elements.js";
+import { badge, element, pane, show, withCode } from "./elements.js";
 import { count, counted } from "./format.js";
 import { notice } from "./notices.js";
 import { call } from "./request.js";
@@ -11,6 +11,7 @@ import { createTable } from "./table.js";
 
 const HEALTH_MS = 4000;
 const NAMED_MAX = 100;
+const NOTICES_SHOWN = 2;
 const TROUBLES = [
   ["leaderless", "without a leader", "bad"],
   ["under_min_isr", "below min ISR", "bad"],
@@ -81,10 +82,37 @@ function conditionLine({ name, severity, recipe }) {
   return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}) `, runbook);
 }
 
+/** Returns `fold(notices)`, which folds all but the first notices. The fold stays open and focused as they change. */
+function createFold() {
+  const summary = element("summary");
+  const rest = element("div");
+  const details = element("details", {}, summary, rest);
+  return (notices) => {
+    const folded = notices.slice(NOTICES_SHOWN);
+    show(summary, counted(folded.length, "more notice"));
+    show(rest, folded);
+    return [notices.slice(0, NOTICES_SHOWN), folded.length > 0 && details];
+  };
+}
+
+/** The place for a page's verdict on the cluster. Returns `{root, showState(state, ...linesAbove)}`. */
+export function createVerdict() {
+  const root = element("div", { class: "verdict" });
+  const fold = createFold();
+
+  function showState(state, ...linesAbove) {
+    const focused = root.contains(document.activeElement) && document.activeElement;
+    show(root, linesAbove, verdictOf(state, fold));
+    if (focused?.isConnected) focused.focus({ preventScroll: true });
+  }
+
+  return { root, showState };
+}
+
 /** The reasons, with what helps; nothing if all is well. Nodes of older releases send only `reasons`. */
-export function verdictOf(state) {
+function verdictOf(state, fold) {
   const conditions = new Map(state.conditions?.map((condition) => [condition.message, condition]));
-  const named = (text) => [text, conditions.has(text) && conditionLine(conditions.get(text))];
+  const named = (text) => [withCode(text), conditions.has(text) && conditionLine(conditions.get(text))];
   const list = (texts) =>
     element(
       "ul",
@@ -96,7 +124,7 @@ export function verdictOf(state) {
     : ["bad", "The cluster is unhealthy:"];
   return [
     !state.healthy && notice(kind, element("div", {}, element("b", {}, heading), list(state.reasons))),
-    (state.notices ?? []).map((text) => notice("warning", element("div", {}, named(text)))),
+    fold((state.notices ?? []).map((text) => notice("warning", element("div", {}, named(text))))),
     state.keeping?.length > 0 &&
       notice("", element("div", {}, element("b", {}, "Automatic repair:"), list(state.keeping))),
   ];

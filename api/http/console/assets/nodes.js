@@ -5,7 +5,7 @@ import { createChart, lastHour } from "./chart.js";
 import { badge, element, pageHead, pane, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, meter, tiles } from "./figures.js";
 import { bytes, count, rate } from "./format.js";
-import { createTroubles, health, verdictOf } from "./health.js";
+import { createTroubles, createVerdict, health } from "./health.js";
 import { call, RequestError } from "./request.js";
 import { createNodeSettings } from "./settings.js";
 import { createTable } from "./table.js";
@@ -79,7 +79,7 @@ function quorumTiles({ leader_id, term, voters, observers, wanted_voters, genera
 function openList(root, route) {
   const problem = element("div");
   const figures = element("div");
-  const verdict = element("div", { class: "verdict" });
+  const verdict = createVerdict();
   const troubles = createTroubles();
   const table = createTable({
     label: "Nodes",
@@ -168,7 +168,7 @@ function openList(root, route) {
     root,
     pageHead(title),
     problem,
-    verdict,
+    verdict.root,
     figures,
     element("div", { class: "pane" }, table.root),
     troubles.root,
@@ -177,7 +177,7 @@ function openList(root, route) {
   const loading = keepLoaded(problem, load, LOAD_MS);
   const unsubscribe = health.subscribe((state) => {
     if (state === null || state.error) return;
-    show(verdict, verdictOf(state));
+    verdict.showState(state);
     troubles.showState(state);
   });
   return () => [loading.end, charts.end, unsubscribe].forEach((end) => end());

@@ -5,7 +5,7 @@ import { createChart, lastHour } from "./chart.js";
 import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { bytes, count, duration, rate } from "./format.js";
-import { createTroubles, health, verdictOf } from "./health.js";
+import { createTroubles, createVerdict, health } from "./health.js";
 import { isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
 import { errorNotice, notice } from "./notices.js";
 import { createQueueTable } from "./queue_states.js";
@@ -25,7 +25,7 @@ const LAGS_ASKED = 200; // the most that the list has; queues are among them
 const ownTopicsCount = (state) => state.topics_count - (state.internal_topics_count ?? 0);
 
 export function open(root) {
-  const verdict = element("div", { class: "verdict" });
+  const verdict = createVerdict();
   const figures = element("div");
   const troubles = createTroubles();
   let rates = null;
@@ -93,7 +93,7 @@ export function open(root) {
     if (state === null) return;
     if (state.error)
       return show(
-        verdict,
+        verdict.root,
         state.error.status === 403
           ? notice("", `Health and traffic are not shown: ${state.error.message}.`)
           : errorNotice(state.error),
@@ -121,7 +121,7 @@ export function open(root) {
           ", or connect a client.",
         ),
       );
-    show(verdict, isWell, isNew, verdictOf(state));
+    verdict.showState(state, isWell, isNew);
     troubles.showState(state);
   }
 
@@ -135,7 +135,7 @@ export function open(root) {
   show(
     root,
     pageHead(title),
-    verdict,
+    verdict.root,
     figures,
     traffic.root,
     element("div", { class: "pair" }, topics, groups),

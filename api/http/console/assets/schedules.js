@@ -2,7 +2,7 @@
 
 import { pageAddress, topicAddress } from "./addresses.js";
 import { confirmDeed, openForm } from "./dialog.js";
-import { badge, element, emptyState, field, pageHead, show, trail } from "./elements.js";
+import { badge, element, emptyState, field, pageHead, show, trail, withCode } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, counted, duration, zonedTime } from "./format.js";
 import { createLazyCells } from "./lazy_cells.js";
@@ -21,12 +21,6 @@ const RECORD_FRESH_MS = 300_000;
 const RECORD_BYTES_MAX = 256 * 1024;
 
 const addressOf = (topic) => pageAddress("schedules", { topic });
-const withCode = (text) =>
-  element(
-    "span",
-    {},
-    text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part)),
-  );
 
 function distance(due) {
   const aheadMs = Math.round((Date.parse(due) - Date.now()) / 1000) * 1000;
