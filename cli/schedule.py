@@ -86,7 +86,7 @@ def create(
     partition: int | None,
     schema: bool,
 ) -> None:
-    """Schedule VALUE to be written to TOPIC later, exactly once and never early. With -q, print only the id.
+    """Schedule VALUE to be written to TOPIC later, and never early. With -q, print only the id.
 
     \b
       kraft schedule create carts remind --id cart-17 --delay 2h
@@ -94,6 +94,9 @@ def create(
       kraft schedule create orders ship --deduplication-id order-17 --delay 0s
       kraft schedule create pings ping --id ping --every 10s
       kraft schedule create reports run --id run --cron '0 3 * * *' --timezone UTC
+
+    The record is written once, with three exceptions such as a restore: see "When a record can be written twice" in the
+    guide to scheduled records (docs/guides/schedules.md).
 
     A recurring schedule keeps its next time if you recreate it with the same times. To schedule many records, use kraft
     produce --delay or --at.

@@ -158,7 +158,7 @@ class AsyncClient(BaseClient):
         deduplication_id: str | None = None,
         schema: bool = False,
     ) -> Schedule:
-        """Have the cluster write a record later, exactly once and never early. See `Client.schedule`."""
+        """Have the cluster write a record later, and never early. See `Client.schedule`."""
         message = ScheduledMessage(
             value, key, headers, partition, id, delay_s, at, every_s, cron, timezone, deduplication_id
         )

@@ -170,10 +170,13 @@ class Client(BaseClient):
         deduplication_id: str | None = None,
         schema: bool = False,
     ) -> Schedule:
-        """Have the cluster write a record later, exactly once and never early. Return when the schedule is stored.
+        """Have the cluster write a record later, and never early. Return when the schedule is stored.
 
             kraft.schedule("mails", "Your cart is waiting", id="cart-17", delay_s=3600)
             kraft.schedule("mails", "Weekly report", id="report", cron="0 8 * * MON", timezone="Europe/Berlin")
+
+        The record is written once, with three exceptions such as a restore: see "When a record can be written twice" in
+        the guide to scheduled records (`docs/guides/schedules.md`).
 
         Give the time as `delay_s`, or as a datetime with a time zone in `at`. A time in the past means now. With
         `every_s`, or with a `cron` expression and its `timezone`, the record is written repeatedly until you cancel it.
