@@ -9,17 +9,16 @@ from pathlib import Path
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness.clients.client import DoubtfulError, NotSentError
 from tests.faults.harness.clients.floods import flooding, is_overloaded
 from tests.faults.harness.clients.log_shippers import (
     LINES_PATH,
     REPLAYS,
     TOPIC,
     AccessLog,
-    line_of,
+    Shipment,
     replaying,
-    syslog_ng,
 )
+from tests.faults.harness.clients.shipper_programs import PROGRAMS, running_program
 from tests.faults.harness.cluster import Cluster, Node
 from tests.faults.harness.disks.ballast import MIB, mounted_disk, occupy
 from tests.waiting import wait_until
@@ -27,49 +26,6 @@ from tests.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 SHIPPERS = pytest.mark.parametrize("shippers", ["syslog-ng", "replays"])
 LINES = 80_000
-
-
-class Shipment:
-    """The logs of the running shippers, and what the topic has of them."""
-
-    def __init__(self, logs: list[AccessLog], node: Node) -> None:
-        self._logs = logs
-        self._node = node
-        self._stored: list[str] = []
-
-    def grow(self, count: int) -> None:
-        for log in self._logs:
-            log.grow(count)
-
-    def grow_until_arriving(self, count: int) -> None:
-        """Write lines, and return as soon as the first of them are stored, so that the others are on their way."""
-        path = f"/v3/clusters/-/topics/{TOPIC}/partitions/0/records?offset=latest&timeout=0"
-        end_offset = self._node.ask(path)["next_offset"]
-        self.grow(count)
-        wait_until(lambda: self._node.ask(path)["next_offset"] > end_offset, "lines arrive")
-
-    def wait_for_503(self) -> None:
-        def is_refused() -> bool:
-            with self._node.client() as client:
-                metrics = client.get("/metrics").body.decode()
-            return f'kraft_line_requests_refused_total{{topic="{TOPIC}",status="503"}}' in metrics
-
-        wait_until(is_refused, "a shipper has got 503")
-
-    def wait_until_stored(self) -> None:
-        written = {line for log in self._logs for line in log.lines}
-
-        def has_all() -> bool:
-            with contextlib.suppress(NotSentError, DoubtfulError), self._node.client() as client:
-                records = client.read_all(TOPIC, 0, start=len(self._stored)).records
-                self._stored += [line_of(value) for _, value in records]
-            return len(self._stored) >= len(written) and written.issubset(self._stored)
-
-        with contextlib.suppress(AssertionError):  # the counts below say more
-            wait_until(has_all, timeout_s=120)
-        missing_count = len(written.difference(self._stored))
-        foreign_count = len(set(self._stored) - written)
-        assert (missing_count, foreign_count) == (0, 0)
 
 
 @contextlib.contextmanager
@@ -82,7 +38,7 @@ def shipping(shippers: str, node: Node, folder: Path) -> Iterator[Shipment]:
                 running.enter_context(replaying(replay, log, node))
         else:
             logs = [AccessLog(folder / "access.log")]
-            running.enter_context(syslog_ng(logs[0], node, over_kafka=shippers == "syslog-ng over Kafka"))
+            running.enter_context(running_program(PROGRAMS[shippers], logs[0], node.port, node.kafka_port))
         shipment = Shipment(logs, node)
         shipment.grow(10_000)
         shipment.wait_until_stored()

@@ -1,28 +1,26 @@
-"""Log shippers that follow an access log: syslog-ng with the guide's configuration, and replays of the others.
+"""An access log, the check that a topic has its lines, and replays of the shippers that Debian and conda-forge lack.
 
-Debian and conda-forge have no Fluentd, Fluent Bit, Vector or Telegraf. A replay sends the body and the headers of its
-model, and drops a batch at each status that its model does not retry.
+A replay sends the body and the headers of its model, and drops a batch at each status that its model does not retry.
 """
 
 import contextlib
 import gzip
 import http.client
 import json
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
 from tests.faults.harness.cluster import Node
-from tests.manual.blocks import PROJECT, blocks_of
-from tests.programs import skip_without
+from tests.waiting import wait_until
 
-GUIDE = PROJECT / "docs/guides/ship-logs.md"
 TOPIC = "web"
 LINES_PATH = f"/v3/clusters/-/topics/{TOPIC}/lines"
 RETRY_S = 0.3
 POLL_S = 0.05
+OVERSIZED_CHARACTER = "z"
 
 
 class AccessLog:
@@ -33,12 +31,18 @@ class AccessLog:
         self.lines: list[str] = []
         path.touch()
 
-    def grow(self, count: int) -> None:
+    def grow(self, count: int, *, padding_bytes: int = 0) -> None:
         numbers = range(len(self.lines), len(self.lines) + count)
-        lines = [f'10.0.0.7 - - "GET /{self.path.stem}/{number} HTTP/1.1" 200 612 "café"' for number in numbers]
+        agent = "café" + "x" * padding_bytes
+        lines = [f'10.0.0.7 - - "GET /{self.path.stem}/{number} HTTP/1.1" 200 612 "{agent}"' for number in numbers]
         with self.path.open("a", encoding="utf-8") as file:
             file.write("\n".join(lines) + "\n")
         self.lines += lines
+
+    def add_oversized_line(self) -> None:
+        """Write a line above the topic's limit, which may be dropped, cut or divided."""
+        with self.path.open("a", encoding="utf-8") as file:
+            file.write(OVERSIZED_CHARACTER * 2_000_000 + "\n")
 
 
 def line_of(value: str) -> str:
@@ -49,35 +53,49 @@ def line_of(value: str) -> str:
     return event.get("log") or event["message"]
 
 
-def guide_file(name: str) -> str:
-    (text,) = (block.text for block in blocks_of(GUIDE) if (block.mark, block.detail) == ("file", name))
-    return text
+class Shipment:
+    """The logs of the running shippers, and what the topic has of them."""
 
+    def __init__(self, logs: list[AccessLog], node: Node) -> None:
+        self._logs = logs
+        self._node = node
+        self._stored: list[str] = []
 
-@contextlib.contextmanager
-def syslog_ng(log: AccessLog, node: Node, *, over_kafka: bool = False) -> Iterator[None]:
-    """Run syslog-ng with the guide's configuration, in which only the log's path and the node's port are changed."""
-    skip_without("syslog-ng")
-    text = guide_file("syslog-ng.conf")
-    if over_kafka:
-        before = text[: text.index("destination kraft")]
-        after = text[text.index("log { source") :]
-        text = before + guide_file("syslog-ng-kafka.conf") + after
-    text = text.replace("/var/log/nginx/access.log", str(log.path))
-    text = text.replace(":8082", f":{node.port}").replace(":9092", f":{node.kafka_port}")
-    folder = log.path.parent
-    (folder / "syslog-ng.conf").write_text(text)
-    command = ["syslog-ng", "--foreground", "--stderr", "--no-caps"]
-    command += [f"--cfgfile={folder}/syslog-ng.conf", f"--persist-file={folder}/persist", f"--pidfile={folder}/pid"]
-    command += ["--control=./control"]  # a socket's path must be short
-    with (
-        (folder / "syslog-ng.out").open("wb") as output,
-        subprocess.Popen(command, cwd=folder, stdout=output, stderr=output) as process,
-    ):
-        try:
-            yield
-        finally:
-            process.kill()
+    def grow(self, count: int, *, padding_bytes: int = 0) -> None:
+        for log in self._logs:
+            log.grow(count, padding_bytes=padding_bytes)
+
+    def grow_until_arriving(self, count: int) -> None:
+        """Write lines, and return as soon as the first of them are stored, so that the others are on their way."""
+        path = f"/v3/clusters/-/topics/{TOPIC}/partitions/0/records?offset=latest&timeout=0"
+        end_offset = self._node.ask(path)["next_offset"]
+        self.grow(count)
+        wait_until(lambda: self._node.ask(path)["next_offset"] > end_offset, "lines arrive")
+
+    def wait_for_503(self) -> None:
+        def is_refused() -> bool:
+            with self._node.client() as client:
+                metrics = client.get("/metrics").body.decode()
+            return f'kraft_line_requests_refused_total{{topic="{TOPIC}",status="503"}}' in metrics
+
+        wait_until(is_refused, "a shipper has got 503")
+
+    def wait_until_stored(self) -> None:
+        written = {line for log in self._logs for line in log.lines}
+
+        def has_all() -> bool:
+            with contextlib.suppress(NotSentError, DoubtfulError), self._node.client() as client:
+                records = client.read_all(TOPIC, 0, start=len(self._stored)).records
+                self._stored += [line_of(value) for _, value in records]
+            return len(self._stored) >= len(written) and written.issubset(self._stored)
+
+        with contextlib.suppress(AssertionError):  # the counts below say more
+            wait_until(has_all, timeout_s=60)
+        stored = set(self._stored)
+        missing = {log.path.stem: count for log in self._logs if (count := len(set(log.lines) - stored))}
+        foreign = [line[:100] for line in stored - written if line.strip(OVERSIZED_CHARACTER)]
+        assert not missing, f"lines are missing: {missing}"
+        assert not foreign, f"{len(foreign)} records are no line, such as {foreign[0]!r}"
 
 
 @dataclass(frozen=True)
