@@ -33,5 +33,8 @@ class HeldBytes(Protocol):
     def reserve(self, count: int) -> None:
         """Add `count` bytes, or raise RefusedError(THROTTLING_QUOTA_EXCEEDED) if that exceeds the node's limit."""
 
+    def release(self, count: int) -> None:
+        """Stop counting bytes that `reserve` has counted."""
+
     def change(self, count: int) -> None:
         """Add `count` bytes without checking the limit. A negative count releases bytes."""

@@ -95,7 +95,7 @@ async def append_records(
     except ExpectedOffsetError as refused:
         return _UnexpectedOffset(refused.expected_offset, refused.log_end_offset)
     finally:
-        held.change(-size_bytes)
+        held.release(size_bytes)
     return Appended(appended.base_offset, appended.last_offset, appended.timestamp_ms, appended.is_duplicate)
 
 

@@ -24,6 +24,8 @@ MIB = 1024 * 1024
 LINE = b"x" * 127 + b"\n"
 SIZES = [MIB // 8, MIB, 3 * MIB, 8 * MIB, 16 * MIB]
 TOPIC_PATH = "/v3/clusters/-/topics/web"
+PARTITIONS = 3
+"""So three nodes forward parts to each other."""
 TIMEOUT_S = 5
 DEADLINE_S = 200
 OVERLOAD_S = 15
@@ -55,8 +57,8 @@ def send_until_200(node: Node, size_bytes: int) -> Counter[str]:
 
 
 def with_topic(cluster: Cluster) -> Cluster:
-    cluster.kraft("topic", "create", "web", "-p", "1")
-    cluster.wait_well("web", 1)
+    cluster.kraft("topic", "create", "web", "-p", str(PARTITIONS))
+    cluster.wait_well("web", PARTITIONS)
     return cluster
 
 
@@ -65,12 +67,15 @@ def check(record_property):
     """`check(node, sizes, endings)` demands that only a sender's own timeout has repeated lines."""
 
     def check_records(node: Node, sizes: list[int], endings: Iterable[Counter[str]]) -> Counter[str]:
-        total = sum(endings, Counter())
-        ratio = node.ask(f"{TOPIC_PATH}/partitions/0/offset")["latest_offset"] * len(LINE) / sum(sizes)
+        by_sender = list(endings)
+        total = sum(by_sender, Counter())
+        timed_out_bytes = sum(size * ended["TimeoutError"] for size, ended in zip(sizes, by_sender, strict=True))
+        ends = [node.ask(f"{TOPIC_PATH}/partitions/{index}/offset")["latest_offset"] for index in range(PARTITIONS)]
+        ratio = sum(ends) * len(LINE) / sum(sizes)
         record_property("endings", dict(total))
         record_property("records_per_line", ratio)
         assert total["unknown"] == 0
-        assert ratio >= 1 if total["TimeoutError"] else ratio == 1
+        assert 1 <= ratio <= (sum(sizes) + timed_out_bytes) / sum(sizes)
         return total
 
     return check_records
@@ -81,6 +86,7 @@ def test_senders_reach_200_under_a_quota(form: Form, check):
     cluster.kraft("quota", "set", "--default", "--write", "200kB/s")
     endings = check(cluster[1], SIZES, (send_until_200(cluster[1], size_bytes) for size_bytes in SIZES))
     assert endings["not_written"] > 0, "the quota has refused a request"
+    assert endings["TimeoutError"] == 0
 
 
 def test_senders_reach_200_after_a_passing_overload(form: Form, check):

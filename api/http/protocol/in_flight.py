@@ -30,6 +30,7 @@ class HttpBytesInFlight:
 
     __slots__ = (
         "_alone_bytes_max",
+        "_reserved_bytes",
         "answer_bytes",
         "answer_bytes_max",
         "bytes_max",
@@ -42,6 +43,8 @@ class HttpBytesInFlight:
         self._alone_bytes_max = alone_bytes_max
         self.bytes_max = bytes_max
         self.held_bytes = 0
+        self._reserved_bytes = 0
+        """The part of `held_bytes` that belongs to records which other brokers have sent."""
         self.answer_bytes_max = bytes_max // 2
         self.answer_bytes = 0
         """The part of `held_bytes` that belongs to answers."""
@@ -73,10 +76,21 @@ class HttpBytesInFlight:
         return 8 * (self.held_bytes - own_bytes) <= self.bytes_max and self.held_bytes + count <= self._alone_bytes_max
 
     def reserve(self, count: int) -> None:
-        """Count the bytes of records that another broker has sent. Raises RefusedError if they exceed the limit."""
-        if self.held_bytes + count > self.bytes_max and not self._passes_alone(count, 0):
+        """Count the bytes of records that another broker has sent. Raises RefusedError if they exceed the limit.
+
+        Such records may always take an eighth of the limit. Otherwise two nodes whose memory is full of requests for
+        each other would both wait.
+        """
+        has_room = self.held_bytes + count <= self.bytes_max or 8 * (self._reserved_bytes + count) <= self.bytes_max
+        if not has_room and not self._passes_alone(count, 0):
             raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, _above_limit(self.held_bytes, self.bytes_max))
         self.held_bytes += count
+        self._reserved_bytes += count
+
+    def release(self, count: int) -> None:
+        """Stop counting bytes that `reserve` has counted."""
+        self.held_bytes -= count
+        self._reserved_bytes -= count
 
     def change(self, count: int) -> None:
         """Add `count` bytes without checking the limit. A negative `count` releases bytes."""

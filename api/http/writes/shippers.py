@@ -126,8 +126,12 @@ def _for_fluent_bit(error: ApiError) -> ApiError:
 
 
 def _reason(error: ApiError) -> str:
-    is_foreign_page = error.error_code == FORBIDDEN  # refused for its `Host` or `Origin`
-    if error.status == 403 and not is_foreign_page:  # its message names the user
+    if error.error_code == FORBIDDEN:  # its message quotes a header, which anyone can send without a login
+        return (
+            "this node does not know the name in the request's Host or Origin header: if the sender is yours, add that "
+            "name to http.allowed.hosts"
+        )
+    if error.status == 403:  # its message names the user
         return "the sender is not allowed to write: give its user the permission `write` on the topic"
     return error.message
 

@@ -7,6 +7,7 @@ import json
 
 import pytest
 
+from api.http.protocol.in_flight import HttpBytesInFlight
 from api.http.protocol.pinned_aiohttp import buffered_bytes
 from api.http.writes import line_bodies, lines
 from metadata.requests import SetMetadataVersionRequest
@@ -139,6 +140,17 @@ async def test_an_upload_waits_for_the_memory_of_another_node_that_leads(two_nod
         await connection.send(LINE)
         assert await response_of(connection) == (200, {"stored": 2, "left_out": 0})
     assert (stored(cluster), cluster.nodes[1].append_failures) == (FIRST + LINE, [])
+
+
+def test_a_leader_with_full_memory_takes_forwarded_records_up_to_an_eighth_of_its_limit():
+    leader = HttpBytesInFlight(8_000)
+    leader.change(20_000)
+    leader.reserve(600)
+    with pytest.raises(RefusedError):
+        leader.reserve(401)
+    leader.release(600)
+    leader.reserve(1_000)
+    assert leader.held_bytes == 21_000
 
 
 async def test_a_body_within_the_limit_is_charged_once_at_its_start_and_is_not_slowed(api, cluster):

@@ -152,7 +152,8 @@ async def test_the_notice_for_a_refused_host_or_origin_names_the_setting(api, cl
     await api.topic()
     assert (await api("POST", f"{TOPIC}/lines", data=b"a", headers=headers)).status == 403
     (notice,) = notices(cluster)
-    assert "logs.example.com" in notice.text
+    assert "Host or Origin" in notice.text
+    assert "logs.example.com" not in notice.text
     assert "http.allowed.hosts" in notice.text
     assert "permission" not in notice.text
 
