@@ -38,13 +38,17 @@ def wait_for_copies(nodes, topic, records):
 
 
 def schedule_and_change(nodes, state):
-    """Schedule records, and give their topic the state before they are due. Return the topic and the records."""
+    """Schedule records, and give their topic the state before they are due. Return the topic and the records.
+
+    The last record repeats every second.
+    """
     settings = STATES[state].settings
     for delay_s in (3, 12, 48):  # a busy machine may need a second attempt
         topic = f"scheduled-{delay_s}.{state}"
         nodes.create(topic, {})
         records = [make(kind, settings) for kind in KINDS]
         entries = [{"id": record.tag, "delay_s": delay_s, **document_of(record)} for record in records]
+        entries[-1]["every_s"] = 1
         due_s = time.monotonic() + delay_s
         nodes.must("POST", f"{C}/topics/{topic}/schedules:batch", {"entries": entries})
         nodes.alter(topic, settings)
@@ -56,18 +60,22 @@ def schedule_and_change(nodes, state):
 @states(CHANGES, in_ci=["value-schema"])
 def test_d2_a_refused_schedule_stays_pending_and_holds_up_no_other(nodes, state):
     settings = STATES[state].settings
-    topic, records = schedule_and_change(nodes, state)
+    topic, (*records, repeating) = schedule_and_change(nodes, state)
     expected = {record.tag: expected_of(record, settings, packs_itself=True) for record in records}
 
     def has_only_refused_schedules():
-        obstacles = nodes.obstacles(topic).items()
-        return all(any(cause in (why or "") for cause in expected[tag].causes) for tag, why in obstacles)
+        obstacles = [(tag, why or "") for tag, why in nodes.obstacles(topic).items() if tag != repeating.tag]
+        return all(any(cause in why for cause in expected[tag].causes) for tag, why in obstacles)
 
     wait_until(has_only_refused_schedules, "each pending schedule names the setting that refuses it")
     assert {tag for tag in expected if expected[tag].must} <= nodes.obstacles(topic).keys()
     nodes.reset(topic, settings)
-    wait_until(lambda: not nodes.obstacles(topic), "all schedules are delivered")
+    wait_until(lambda: list(nodes.obstacles(topic)) == [repeating.tag], "all single schedules are delivered")
     wait_for_copies(nodes, topic, records)
+    wait_until(lambda: by_tag(nodes.read(topic))[repeating.tag], "the repeating schedule has run")
+    nodes.must("DELETE", f"{C}/topics/{topic}/schedules/{repeating.tag}")
+    due_times = [dict(copy.headers)["__schedule.due"] for copy in by_tag(nodes.read(topic))[repeating.tag]]
+    assert len(set(due_times)) == len(due_times)
 
 
 # ---- dead letters
