@@ -61,6 +61,11 @@ def message_bytes_max(context: Context, topic: Topic) -> int:
     return int(in_force("max.message.bytes", topic.configs, context.node.topic_defaults))
 
 
+def compressed_record_bytes_max(context: Context, topic: Topic) -> int:
+    """Return the size up to which `too_large_when_compressed` refuses no record."""
+    return _packing(context, topic).record_bytes_max
+
+
 def record_bytes(record: RecordFields) -> int:
     """Return an upper bound for the size that the record takes in an uncompressed batch."""
     key, value, headers, _ = record
@@ -83,20 +88,23 @@ async def build_batches(
     bound = records_bytes_max + HEADER_BYTES + RECORD_OVERHEAD_BYTES * len(records)
     if bound <= min(packing.batch_bytes_max, packing.record_bytes_max) and not _is_long(bound, packing):
         return build_batch(records, compression=packing.codec, compression_level=packing.level)
-    if refused := await too_large_when_compressed(context, topic, records):
-        raise _error_naming(ErrorCode.INVALID_RECORD, refused)
     batches = bytearray()
     pace = Pace()
     too_large = []
+    too_large_inside = list[InvalidRecord]()
     for start, end, size_bytes in _runs(records, packing, bound):
         await pace.pause_if_due()
         batch = await _build(context, topic, records[start:end], packing, size_bytes)
-        if len(batch) <= packing.batch_bytes_max:
-            batches += batch
-        else:
+        if len(batch) > packing.batch_bytes_max:
             too_large.append(InvalidRecord(start, _too_large_reason(topic, batch, packing.batch_bytes_max)))
+            continue
+        if end - start == 1 and size_bytes > packing.record_bytes_max:
+            too_large_inside += await _check_record_limit(batch, start, packing, size_bytes)
+        batches += batch
     if too_large:
         raise _error_naming(ErrorCode.MESSAGE_TOO_LARGE, too_large)
+    if too_large_inside:
+        raise _error_naming(ErrorCode.INVALID_RECORD, too_large_inside)
     await pace.pause_if_due()
     return batches
 
@@ -134,21 +142,26 @@ async def too_large_when_compressed(
     """Return the records that the topic's `max.decompressed.message.bytes` refuses even in a batch of their own."""
     packing = _packing(context, topic)
     refused: list[InvalidRecord] = []
-    if packing.record_bytes_max == NO_DECOMPRESSED_LIMIT:
-        return refused
     pace = Pace()
     for index, record in enumerate(records):
         if pace.is_due:
             await pace.pause_if_due()
-        if (size_bytes := record_bytes(record)) <= packing.record_bytes_max:
-            continue
-        batch = RecordBatch(await _build(context, topic, [record], packing, size_bytes), 0)
-        check = partial(check_records, batch, first_index=index, decompressed_max=packing.record_bytes_max)
-        try:
-            await in_thread_if(_is_long(size_bytes, packing), check)
-        except InvalidRecordsError as error:
-            refused += error.records
+        if (size_bytes := record_bytes(record)) > packing.record_bytes_max:
+            batch = await _build(context, topic, [record], packing, size_bytes)
+            refused += await _check_record_limit(batch, index, packing, size_bytes)
     return refused
+
+
+async def _check_record_limit(
+    batch: bytearray, index: int, packing: _Packing, size_bytes: int
+) -> Sequence[InvalidRecord]:
+    """Run the leader's check on a batch that has only the record at `index`. Return that record if it is refused."""
+    check = partial(check_records, RecordBatch(batch, 0), first_index=index, decompressed_max=packing.record_bytes_max)
+    try:
+        await in_thread_if(_is_long(size_bytes, packing), check)
+    except InvalidRecordsError as refused:
+        return refused.records
+    return ()
 
 
 def record_too_large_error(topic: Topic, batch: bytearray, limit_bytes: int) -> ApiError:
@@ -195,9 +208,10 @@ def _runs(records: Sequence[RecordFields], packing: _Packing, bound: int) -> Ite
     limit_bytes = packing.batch_bytes_max
     if packing.codec is not Compression.NONE:
         limit_bytes = min(limit_bytes, DECOMPRESSED_BYTES_ALWAYS_ALLOWED)
-    if bound <= min(limit_bytes, packing.record_bytes_max):
-        size = HEADER_BYTES + sum(map(record_bytes, records))
-        if size <= limit_bytes:
+    if bound <= limit_bytes:  # this is quicker than the loop
+        sizes = list(map(record_bytes, records))
+        size = HEADER_BYTES + sum(sizes)
+        if size <= limit_bytes and max(sizes) <= packing.record_bytes_max:
             yield 0, len(records), size
             return
     start = 0
