@@ -209,9 +209,8 @@ class LetterWriter:
         rules = self._refused_under
         built_count = 0
         for first, end, delivery_count, state in dying:
-            for offset in filterfalse(
-                self._refused.__contains__, range(max(first, queue.replica.earliest_offset), end)
-            ):
+            offsets = range(max(first, queue.replica.earliest_offset), end)
+            for offset in filterfalse(self._refused.__contains__, offsets):
                 is_full = built_count >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
                 if is_full or jobs.failure is not None or self._finder.log.read_count >= reads_max:
                     return letters

@@ -10,7 +10,7 @@ from typing import Final
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.api_types import CopiedHeader, DeadLetter, LetterCopy, ProduceRequest, RetryRequest
+from kraft_log.api_types import ChosenLetter, CopiedHeader, DeadLetter, LetterCopy, ProduceRequest, RetryRequest
 
 ADDED_PREFIX: Final = "__dlq.errors."
 RENAMED_PREFIX: Final = "__dlq.original."
@@ -43,11 +43,10 @@ def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: Dea
         "headers": [{"name": header["name"], "value": header["value"]} for header in copy["headers"]],
     }
     client.api.produce_record_to_partition(letter["job_topic_name"], letter["job_partition_id"], record, acks="all")
-    request: RetryRequest = {"letters": [{"partition_id": letter["partition_id"], "offset": letter["offset"]}]}
+    chosen: ChosenLetter = {"partition_id": letter["partition_id"], "offset": letter["offset"]}
+    request: RetryRequest = {"letters": [chosen], "discard": True}
     try:
-        kept = client.api.using(repeatable=True).retry_share_group_dead_letters(group, request | {"discard": True})[
-            "kept"
-        ]
+        kept = client.api.using(repeatable=True).retry_share_group_dead_letters(group, request)["kept"]
     except Failure as failure:
         raise Failure(f"it was resent, but not discarded: {failure.message}", failure.exit_code) from None
     return f"it was resent, but not discarded: {kept[0]['problem']}" if kept else None

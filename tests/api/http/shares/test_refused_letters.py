@@ -7,7 +7,8 @@ import pytest
 import pytest_asyncio
 
 from broker.shares import dead_letters, letter_writer
-from cli.client.http_client import HttpClient, NoAnswer
+from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
+from kraft_log import Refused
 from tests.api.http.harness.queues import HttpQueue, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
@@ -167,17 +168,37 @@ async def test_a_resend_names_and_keeps_the_letters_that_it_cannot_send_and_send
     assert values(await queue.acquire(timeout=30_000)) == ["c2"]
 
 
-async def test_a_resend_that_loses_its_cluster_stops_and_names_the_letter(nodes, kraft, monkeypatch):
+@pytest.mark.parametrize(
+    ("failure", "exit_code", "text", "waiting_count"),
+    [
+        (NoAnswer("no response"), 5, "Resent: 1. Stopped at dead letter 1.", 2),
+        (RequestFailure(Refused("not allowed", 403)), 6, "its copy can't be sent: not allowed", 1),
+    ],
+    ids=["no cluster", "no permission"],
+)
+async def test_a_resend_names_the_letter_whose_request_fails_and_stops_only_without_a_cluster(
+    nodes, kraft, monkeypatch, failure, exit_code, text, waiting_count
+):
     queue = await failed_queue(nodes, "a0", "a1", "a2")
     await trim(nodes, queue.name, 3)
     ask = HttpClient.ask
 
     def fail_second_read(client, call, **options):
         if "offset=1" in call.target:
-            raise NoAnswer("no response")
+            raise failure
         return ask(client, call, **options)
 
     monkeypatch.setattr(HttpClient, "ask", fail_second_read)
     code, said = await kraft("group", "retry", queue.name, "--resend", "-y")
-    assert (code, "Resent: 1. Stopped at dead letter 1." in said) == (5, True), said
-    await queue.described(dead_count=2)
+    assert (code, text in said) == (exit_code, True), said
+    await queue.described(dead_count=waiting_count)
+
+
+async def test_a_letter_that_a_client_has_written_does_not_hide_a_missing_one(nodes, kraft):
+    queue = await failed_queue(nodes, "a0")
+    topic = f"dlq.{queue.name}"
+    (letter,) = await queue.dead_letters()
+    headers = [header for header in letter["headers"] if header["name"] != "__dlq.errors.seal"]
+    assert (await nodes("POST", f"{C}/topics/{topic}/records", json={"headers": headers})).status == 200
+    await trim(nodes, topic, 1)
+    assert "Still waiting: 0. Missing: 1 dead letter." in (await kraft("group", "retry", queue.name, "-y"))[1]
