@@ -49,14 +49,18 @@ async def check_records(node: NodeContext, schemas: SchemaClient, topic: Topic, 
     config = _log_config(node, topic)
     now_ms = node.clock.wall_ms()
 
+    too_large = list[InvalidRecord]()
+
     def batch_of(index: int, schedule: Schedule) -> bytearray:
         try:
             check_size(schedule, config.max_message_bytes, size_limit_advice(topic.name, batch_bytes_of(schedule)))
         except RefusedError as refused:
-            raise InvalidRecordsError(refused.code, refused.message, [InvalidRecord(index, refused.message)]) from None
+            too_large.append(InvalidRecord(index, refused.message))
         return build_batch([delivered_record(schedule, Occurrence(now_ms, 0, None), now_ms)])
 
     batches = bytearray().join(await collect(map(batch_of, range(len(schedules)), schedules)))
+    if too_large:
+        raise InvalidRecordsError(ErrorCode.MESSAGE_TOO_LARGE, too_large[0].message, too_large)
     checked = await check_at_leader(schemas, topic, batches, config, now_ms=now_ms)
     if (fault := (checked or check_append(batches, config, now_ms=now_ms)).fault) is not None:
         raise fault

@@ -101,7 +101,13 @@ class LetterWriter:
 
     @property
     def failure(self) -> str | None:
-        """Why dead letters wait, or None."""
+        """Why no dying job can get its dead letter now, or None. Trims and draining workers then stop waiting."""
+        has_writable_letters = self._outage is None and self.dying_count > len(self._refused)
+        return None if has_writable_letters else self.obstacle
+
+    @property
+    def obstacle(self) -> str | None:
+        """Why some or all dead letters wait, or None."""
         if self._outage is None and self._refused and self._refused_under is not None:
             return keyless_reason(self._refused_under.topic_name)
         return self._outage

@@ -92,7 +92,7 @@ def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobRepo
     is_waiting = run.state in (AVAILABLE, BLOCKED)
     note: str | None = None
     if run.state >= REJECTED:
-        note = queue.letter_writer.failure
+        note = queue.letter_writer.obstacle
     elif is_waiting:
         note = _obstacle(queue, offset)
     return JobReport(

@@ -23,9 +23,9 @@ def troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
     The troubles are dead letters that can't be written, recently expired jobs, and recently dropped jobs.
     """
     waiting = (
-        QueueTrouble(queue.group_id[:NAME_SHOWN_MAX], queue.name, queue.letter_writer.failure[:REASON_SHOWN_MAX])
+        QueueTrouble(queue.group_id[:NAME_SHOWN_MAX], queue.name, queue.letter_writer.obstacle[:REASON_SHOWN_MAX])
         for queue in queues
-        if queue.letter_writer.failure
+        if queue.letter_writer.obstacle
     )
     lost = (
         QueueTrouble(

@@ -50,7 +50,10 @@ async def test_q2_a_dead_letter_waits_for_its_topic_until_automatic_creation_is_
     async with group_cluster(tmp_path, size=1) as api:
         queue = await HttpQueue(api).create("broken", **{TOPIC: "dlq.mail"})
         await reject_all(queue)
-        assert f"`kraft topic create dlq.mail -c {TAKES}=true -c retention.ms=-1`" in await waiting_reason(queue)
+        assert (
+            f"`kraft topic create dlq.mail -c {TAKES}=true -c cleanup.policy=delete -c retention.ms=-1`"
+            in await waiting_reason(queue)
+        )
         await set_for_all_brokers(api, CREATES, "true")
         await queue.described(dead_count=1)
         assert values((await api.fetch("dlq.mail")).body["records"]) == ["broken"]

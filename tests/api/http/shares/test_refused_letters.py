@@ -202,3 +202,23 @@ async def test_a_letter_that_a_client_has_written_does_not_hide_a_missing_one(no
     assert (await nodes("POST", f"{C}/topics/{topic}/records", json={"headers": headers})).status == 200
     await trim(nodes, topic, 1)
     assert "Still waiting: 0. Missing: 1 dead letter." in (await kraft("group", "retry", queue.name, "-y"))[1]
+
+
+async def test_q2_a_queue_with_a_refused_letter_counts_as_writing_while_it_has_other_letters(nodes, kraft, monkeypatch):
+    """Otherwise a trim would not wait for those letters, and a draining worker would leave before their keys' jobs."""
+    queue, jobs = await taken_jobs(nodes, "-0", "a1")
+    await kraft("topic", "config", f"dlq.{queue.name}", "-c", "cleanup.policy=compact")
+    await queue.acknowledge("reject", jobs[:1])
+    writer = queue.at_leader().letter_writer
+    await until(lambda: writer.failure)
+    seen = []
+
+    async def send_letters(*given):
+        seen.append((writer.failure, writer.obstacle is not None))
+        await dead_letters.send_letters(*given)
+
+    monkeypatch.setattr(letter_writer, "send_letters", send_letters)
+    await queue.acknowledge("reject", jobs[1:])
+    await queue.described(dead_count=1, dying_count=1)
+    assert seen == [(None, True)]
+    assert writer.failure is not None

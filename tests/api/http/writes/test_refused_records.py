@@ -158,11 +158,11 @@ async def test_an_atomic_batch_names_every_entry_that_is_too_large_and_writes_no
     assert await stored(nodes, topic) == []
 
 
-async def test_a_request_for_schedules_names_the_entry_that_is_too_large(nodes, topic):
+async def test_a_request_for_schedules_names_every_entry_that_is_too_large(nodes, topic):
     await create(nodes, topic, max_message_bytes="2000")
-    entries = entries_of([b"a", NOISE], delay_s=60)
+    entries = entries_of([b"a", NOISE, b"b", NOISE], delay_s=60)
     answer = await nodes("POST", f"{C}/topics/{topic}/schedules:batch", json={"entries": entries})
-    assert (answer.status, [error["index"] for error in answer.body["record_errors"]]) == (413, [1])
+    assert (answer.status, [error["index"] for error in answer.body["record_errors"]]) == (413, [1, 3])
 
 
 async def test_records_that_were_joined_for_a_higher_limit_than_the_leaders_are_divided_and_keep_their_order(
