@@ -26,8 +26,8 @@ from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished
 from kraft_log.core.tasks.task_calls import TaskRecord
-from kraft_log.core.tasks.task_sends import retry_for_space, schedule_call, send_call
-from kraft_log.records import Message, ScheduledMessage
+from kraft_log.core.tasks.task_sends import retry_for_space, send_call
+from kraft_log.records import Message
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}
@@ -130,8 +130,8 @@ class KraftBackend(BaseTaskBackend):
         if (at := task.run_after) is None:
             retry_for_space(client, lambda: send_call(client, topic, Message(value)))
         else:
-            delayed = ScheduledMessage(value, id=call.id, at=at if timezone.is_aware(at) else at.astimezone())
-            retry_for_space(client, lambda: schedule_call(client, topic, delayed))
+            due = at if timezone.is_aware(at) else at.astimezone()
+            retry_for_space(client, lambda: client.schedule(topic, value, id=call.id, at=due))
         task_enqueued.send(type(self), task_result=result)
         return result
 

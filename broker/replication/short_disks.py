@@ -5,9 +5,13 @@ Followers store whatever their leader has accepted, so no topic's share takes a 
 """
 
 from collections.abc import Collection
+from typing import Final
 from uuid import UUID
 
 from metadata.broker_reports import ClusterTroubles, ShortSpace, full_disks_of
+from wire.errors import ErrorCode, RefusedError
+
+SHARE_SETTING: Final = "log.dir.shared.percent"
 
 
 class ShortDisks:
@@ -29,6 +33,11 @@ class ShortDisks:
         self.short_ids = {report.broker_id for report in self._reports} | self.full_ids
         self.outgrown_topic_ids = {topic_id for report in self._reports for topic_id in report.outgrown}
 
+    def full_majority_ids(self, in_sync: Collection[int], replicas_count: int) -> list[int]:
+        """Return the in-sync replicas with full disks, unless half of the replicas are in sync and have space."""
+        full = sorted(self.full_ids.intersection(in_sync))
+        return full if _are_too_many(full, in_sync, replicas_count) else []
+
     def refusing_ids(
         self, topic_id: UUID, in_sync: Collection[int], replicas_count: int, *, is_for_workers: bool = False
     ) -> list[int]:
@@ -42,7 +51,19 @@ class ShortDisks:
             for report in self._reports
             if report.broker_id in in_sync and topic_id in (report.exhausted if is_for_workers else report.outgrown)
         ]
-        return short if 2 * (len(in_sync) - len(short)) < replicas_count else []
+        return short if _are_too_many(short, in_sync, replicas_count) else []
+
+
+def _are_too_many(short: Collection[int], in_sync: Collection[int], replicas_count: int) -> bool:
+    return 2 * (len(in_sync) - len(short)) < replicas_count
+
+
+def share_error(topic_name: str, refusing_ids: list[int], *, is_exhausted: bool) -> RefusedError:
+    return RefusedError(
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        f"topic {topic_name} has used up its share of the nearly full disks of nodes {refusing_ids} ({SHARE_SETTING}): "
+        f"nothing was written; {share_advice(is_exhausted=is_exhausted)}",
+    )
 
 
 def share_advice(*, is_exhausted: bool) -> str:

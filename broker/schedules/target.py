@@ -65,7 +65,10 @@ class Target:
         log = replica.log
         now_ms = self._node.clock.monotonic_ms()
         if not replica.has_enough_in_sync:
-            reason = f"{replica.name} has fewer in-sync replicas than min.insync.replicas: start its brokers"
+            follower_ids = [follower.broker_id for follower in replica.follower_states()]
+            full_ids = sorted(self._node.short_disks.full_ids.intersection(follower_ids))
+            advice = f"free space on the full disks of nodes {full_ids}" if full_ids else "start its brokers"
+            reason = f"{replica.name} has fewer in-sync replicas than min.insync.replicas: {advice}"
             raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
         while self._tickets and self._tickets[oldest := next(iter(self._tickets))].issued_ms < now_ms - TICKET_MS:
             del self._tickets[oldest]

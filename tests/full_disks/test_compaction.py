@@ -105,11 +105,15 @@ async def fill(disks, name, keys):
 
 @pytest.mark.parametrize("shared_percent", [0, 10])
 async def test_l12_a_refused_topic_is_cleaned_whatever_its_dirty_ratio_is(tmp_path, monkeypatch, shared_percent):
+    if shared_percent:
+        monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_BYTES", 1)  # or this small disk would be nearly full
     async with small_disks(tmp_path, monkeypatch, settings=[f"log.dir.shared.percent={shared_percent}"]) as disks:
         await disks.create("other")
         await disks.create("prices", **COMPACTED, min_cleanable_dirty_ratio="1")
-        await disks.leave_free(67)
-        await fill(disks, "prices", [0, 1] * 100)
+        with monkeypatch.context() as patch:  # or the cleaner would keep up
+            patch.setattr("broker.disks.log_cleaning.WORTHWHILE_BYTES", 1 << 40)
+            await disks.leave_free(67)
+            await fill(disks, "prices", [0, 1] * 100)
         await until(lambda: disks.log("prices").size_bytes < 500_000)
 
 
@@ -168,3 +172,13 @@ async def test_l12_a_follower_that_has_stored_all_it_may_compacts_and_returns(tm
                 assert (await disks.send("t", 100_000, key=str(number % 10)))[0] == 200
             assert disks.log("t", small_id).log_end_offset < 60
         await until(lambda: disks.log("t", small_id).log_end_offset == 60)
+
+
+async def test_l12_a_disk_that_stops_just_above_its_reserve_is_compacted_too(tmp_path, monkeypatch):
+    """That is the disk of each follower whose leader has refused a write, and any full disk after a restart."""
+    async with small_disks(tmp_path, monkeypatch) as disks:
+        await disks.create("t", **COMPACTED)
+        for _ in range(3):
+            await disks.send("t", 100_000, key="k")
+        await disks.leave_free(65)
+        await until(lambda: disks.log("t").size_bytes < 150_000)

@@ -63,10 +63,11 @@ async def test_l12_a_topic_that_has_used_up_its_share_takes_dead_letters_and_due
     async with small_disks(tmp_path, monkeypatch, settings=SHARES) as disks:
         await create_queue(disks)
         await disks.leave_free(68)
+        await disks.schedule(name="dlq.jobs", delay_s=HOUR_S)
         await eventually(lambda: is_refused_for_share(disks, "dlq.jobs"))
         end_offset = disks.log("dlq.jobs").log_end_offset
         await reject_next(disks)
-        await disks.schedule(name="dlq.jobs", delay_s=0)
+        disks.move_time(2 * HOUR_S)
         await until(lambda: disks.log("dlq.jobs").log_end_offset == end_offset + 2)
 
 
@@ -105,3 +106,21 @@ async def test_l12_a_follower_stores_down_to_the_rank_of_draining_and_then_leave
         assert disks.log("t", small_id).log_end_offset == 3
         assert small_id not in disks.node.image.partition(*disks.replica().key).in_sync_replicas
         assert disks.free_mib(small_id) >= 48
+
+
+@pytest.mark.ci
+async def test_l12_new_schedules_do_not_take_the_reserve_of_the_followers_that_they_need(tmp_path, monkeypatch):
+    async with small_disks(tmp_path, monkeypatch, [200] * 3, ["default.replication.factor=3"]) as disks:
+        await disks.create("t", 1, 3)
+        await disks.schedule(delay_s=HOUR_S)
+        await disks.leave_free(60, 1)
+        await until(lambda: not any(replica.is_leader for replica in schedule_replicas(disks, 1)))
+        await disks.schedule(delay_s=HOUR_S)  # one small disk stops nothing
+        await disks.leave_free(60, 2)
+        await until(lambda: all(replica.is_leader for replica in schedule_replicas(disks, 3)))
+        refusal = await disks.schedule(delay_s=HOUR_S, status=503)
+        assert "nodes [1, 2] are full (log.dir.reserved.bytes)" in refusal["message"]
+
+
+def schedule_replicas(disks, node_id):
+    return [replica for replica in disks.nodes[node_id].replicas() if replica.topic == "__schedules"]

@@ -32,15 +32,20 @@ def relay_queue(client, done):
     return queue, step
 
 
+async def measured(disks):
+    """Return what the node knows of its topics' growth, once it has measured the last write."""
+    await until(lambda: disks.node._directories.space._growths)
+    (growth,) = disks.node._directories.space._growths.values()
+    await until(lambda: abs(growth.room_bytes - (disks.free_mib() - RESERVED_MIB) * MIB) < 50_000)
+    return growth
+
+
 async def fill_share(disks, children_count):
     """Enqueue jobs until their topic is refused, and return their number. The node measures after each."""
     await disks.create("other")
     await disks.leave_free(RESERVED_MIB + 4)
-    await until(lambda: disks.node._directories.space._growths)
-    (growth,) = disks.node._directories.space._growths.values()
     for count in range(100):
-        await until(lambda: abs(growth.room_bytes - (disks.free_mib() - RESERVED_MIB) * MIB) < 50_000)
-        if growth.outgrown:
+        if (await measured(disks)).outgrown:
             return count
         arguments = {"name": f"job{count}", "padding": PADDING, "children_count": children_count}
         body = {"value": {"type": "JSON", "data": {"task": "step", "kwargs": arguments}}}
@@ -52,11 +57,18 @@ async def test_l12_a_topic_that_refuses_its_workers_too_frees_a_part_of_its_segm
     async with small_disks(tmp_path, monkeypatch, settings=["log.dir.shared.percent=10"]) as disks:
         await disks.create("jobs")
         count = await fill_share(disks, 0)
-        while (await disks.send("jobs", 200_000, headers=[{"name": "__worker.send", "value": None}]))[0] == 200:
+        while not (growth := await measured(disks)).is_exhausted(*growth.outgrown):
+            assert (await disks.send("jobs", 200_000, headers=[{"name": "__worker.send", "value": None}]))[0] == 200
             count += 1
         await until(lambda: "enlarge the disk or free other topics" in disks.health())
         assert "let its workers catch up" not in disks.health()
+        topic_id = disks.log("jobs").topic_id
+        await until(lambda: disks.node.short_disks.refusing_ids(topic_id, [1], 1, is_for_workers=True))
+        refusal = await disks.schedule(name="jobs", delay_s=0, status=503)
+        assert "topic jobs has used up its share" in refusal["message"]
+        await disks.schedule(name="other", delay_s=3600)
         log = disks.log("jobs")
+        assert not log.disk.is_full
         log.begin_trim(2, lambda _: None)
         await until(lambda: log.segments[0].base_offset == 2)
         assert log.log_end_offset == count
@@ -70,7 +82,7 @@ async def test_h3_jobs_that_send_more_than_they_finish_are_stuck_until_the_disk_
             await asyncio.to_thread(queue.declare)
             count = await fill_share(disks, 3)
             async with working(queue):
-                await until(lambda: re.search(r"queue jobs is stuck: .* nodes \[1\] .* enlarge", disks.health()))
+                await until(lambda: re.search(r"queue jobs is stuck.* nodes \[1\] .* enlarge", disks.health()))
                 disks.resize(1, 100 * MIB)
                 await until(lambda: len(done) == 4 * count)
                 await until(lambda: "stuck" not in disks.health())

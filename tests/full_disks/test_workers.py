@@ -95,16 +95,18 @@ async def test_l12_a_stop_ends_the_wait_and_keeps_the_delivery(disks, caplog, ki
 
 
 @pytest.mark.ci
-async def test_l12_a_send_whose_followers_are_full_uses_no_delivery(tmp_path, monkeypatch):
+async def test_l12_a_send_whose_followers_are_full_ends_at_a_stop_and_uses_no_delivery(tmp_path, monkeypatch, caplog):
     runs = []
     async with small_disks(tmp_path, monkeypatch, [200] * 3) as disks:
         await disks.create("jobs", 1, 3, min_insync_replicas="2")
-        with Client(disks.servers, timeout_s=3) as client:
+        with Client(disks.servers, timeout_s=3600) as client:
             queue, step = family(client, runs, {})
             await step.aenqueue("parent")
             await disks.leave_free(40, *(follower.broker_id for follower in disks.replica("jobs").follower_states()))
             await disks.http("POST", "/topics/jobs/records?acks=1", json={"value": call_of("step", name="other")})
             await until(lambda: not disks.replica("jobs").has_enough_in_sync)
+            async with working(queue):
+                await until(lambda: "waits for the cluster" in caplog.text)
             async with working(queue):
                 await until(lambda: len(runs) >= 2)
     assert runs[:2] == [("parent", 1)] * 2

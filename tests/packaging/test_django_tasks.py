@@ -14,8 +14,11 @@ import pytest
 
 from kraft_log import Client, Message
 from kraft_log.testing import cluster
+from tests.celery.workers import kill
+from tests.full_disks.harness.small_disks import small_disks
 from tests.packaging.pythons import environment_of_image
 from tests.packaging.wheels import PROJECT, run
+from tests.waiting import until
 
 FILES = {
     "settings.py": """
@@ -384,3 +387,63 @@ def test_a_task_marks_an_enqueue_that_a_full_disk_has_refused(project, tmp_path,
     kraft_client.send(f"{kraft_topic}.default", {"task": "shop.tasks.first"})
     project()
     assert [record.headers for record in kraft_client.read(f"{kraft_topic}.default")] == [{}, {"__worker.send": b""}]
+
+
+FAMILY = """
+import asyncio, datetime
+from django.tasks import signals, task
+from django.utils import timezone
+
+def note(task_result, **_):
+    with open("ledger", "a") as file:
+        print(f"{task_result.task.name}:{task_result.attempts}:{task_result.status}", file=file)
+
+signals.task_finished.connect(note)
+
+@task
+def child(): pass
+
+@task
+def blocking():
+    child.enqueue()
+
+@task
+def delaying():
+    child.using(run_after=timezone.now() + datetime.timedelta(seconds=1)).enqueue()
+
+@task
+async def waiting():
+    sending = asyncio.ensure_future(child.aenqueue())
+    await asyncio.sleep(0.2)
+    assert not sending.done() or not sending.exception(), "the send has blocked the loop"
+    await sending
+"""
+
+
+async def test_l12_a_full_disk_costs_a_task_no_attempt(python, tmp_path, monkeypatch):
+    write(tmp_path, FILES | {"shop/tasks.py": FAMILY, "ledger": ""})
+    with (tmp_path / "settings.py").open("a") as settings:
+        settings.write("OPTIONS['timeout_s'] = 3\n")
+    names = ("blocking", "delaying", "waiting")
+
+    def ledger():
+        return sorted((tmp_path / "ledger").read_text().split())
+
+    async with small_disks(tmp_path / "nodes", monkeypatch) as disks:
+        await disks.create("shop.default")
+        for name in names:
+            call = {"type": "JSON", "data": {"task": f"shop.tasks.{name}"}}
+            await disks.http("POST", "/topics/shop.default/records", json={"value": call})
+        await disks.leave_free(60)
+        command = [python.with_name("kraft"), "work", "shop.default", "-g", "shop", "-j", "3"]
+        command += ["--call", "kraft_log.django_worker:run"]
+        environment = os.environ | {"KRAFT_BOOTSTRAP_SERVER": disks.servers, "DJANGO_SETTINGS_MODULE": "settings"}
+        worker = subprocess.Popen(command, cwd=tmp_path, env=environment, process_group=0)  # noqa: ASYNC220 - no wait
+        try:
+            await until(lambda: len(ledger()) == 3)
+            assert ledger() == [f"{name}:1:READY" for name in names]
+            await disks.leave_free(100)
+            await until(lambda: ledger().count("child:1:SUCCESSFUL") == 3)
+            assert {f"{name}:1:SUCCESSFUL" for name in names} <= set(ledger())
+        finally:
+            kill(worker)

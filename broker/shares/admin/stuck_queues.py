@@ -109,16 +109,17 @@ def _space_finding(queue: Queue, refusing_ids: list[int], disks: ShortDisks) -> 
     name = shlex.quote(queue.group_id[:NAME_SHOWN_MAX])
     return Finding(
         Condition.TOPIC_FILLS_DISK if disks.full_ids.isdisjoint(refusing_ids) else Condition.DISK_FULL,
-        f"queue {name} is stuck: no job of {queue.name} has finished for over {NO_SPACE_MS // 1000} s, and nodes "
-        f"{refusing_ids} have no space for what its jobs send: enlarge their disks, or free other topics there. More "
-        "workers do not help, and a trim or a lower retention of this topic would delete waiting jobs",
+        f"queue {name} is stuck, unless its jobs only take long: no job of {queue.name} has finished for over "
+        f"{NO_SPACE_MS // 1000} s, and nodes {refusing_ids} have no space for what jobs send: enlarge their disks, or "
+        "free other topics there. If the workers log that sends wait, more workers do not help. A trim or a lower "
+        "retention of this topic would delete waiting jobs",
     )
 
 
 def _slots_finding(queue: Queue) -> Finding:
     name = shlex.quote(queue.group_id[:NAME_SHOWN_MAX])
     step = "change the jobs so that they enqueue themselves again with a delay and end, which frees their slots"
-    if queue.core.limits.unfinished_max < SHARE_UNFINISHED_MAX:
+    if queue.settings.unfinished_max < SHARE_UNFINISHED_MAX:
         step = f"run `kraft group config {name} -c {SHARE_LOCKS_MAX}={SHARE_UNFINISHED_MAX}`, or {step}"
     return Finding(
         Condition.JOBS_BLOCKED,

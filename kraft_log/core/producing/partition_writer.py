@@ -29,6 +29,7 @@ from kraft_log.core.producing.write_rules import (
 from kraft_log.core.protocol.calls import MSGPACK
 from kraft_log.core.protocol.error_codes import PAYLOAD
 from kraft_log.core.protocol.foreign_answers import unconfirmed_write
+from kraft_log.core.protocol.full_disks import failing_on_full_disk, fails_on_full_disk
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.transfer import amount_and_rate
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
@@ -92,6 +93,8 @@ class PendingWrite(Struct, eq=False):
     """Whether the caller was cancelled. The write then stops, unless it shares a request that others wait for."""
     is_taken: bool = False
     """Whether the write has left the queue of its writer."""
+    fails_on_full_disk: bool = msgspec.field(default_factory=fails_on_full_disk.get)
+    """Whether the caller waits for a full disk by itself. The sender has another thread, and so another context."""
     run_scale: int = 1
     """How many usual requests' worth of records the caller has given to all writers together."""
     uploads_ahead: bool = False
@@ -180,7 +183,8 @@ class PartitionWriter:
                 if plain := [write for write in writes if write.needs_schema]:
                     await self._apply_schema(plain)
                 if sendable := [write for write in writes if write.error is None]:
-                    await send_in_halves(sendable, self._send_together)
+                    with failing_on_full_disk(is_wanted=all(write.fails_on_full_disk for write in sendable)):
+                        await send_in_halves(sendable, self._send_together)
             except BaseException as error:  # noqa: BLE001 - the callers raise it
                 for write in writes:
                     if write.error is None and write.written_count < len(write.rows):

@@ -30,11 +30,9 @@ if TYPE_CHECKING:
 PAGE_SCHEDULES: Final = 500
 
 
-async def schedule(
-    session: Session, topic: str, message: ScheduledMessage, *, schema: bool, fails_on_full_disk: bool = False
-) -> Schedule:
+async def schedule(session: Session, topic: str, message: ScheduledMessage, *, schema: bool) -> Schedule:
     call = CALLS.create_schedule(topic, {})._replace(body=_encode(message, schema=schema))
-    return _stored(topic, message, await ask_once(session, call, fails_on_full_disk=fails_on_full_disk))
+    return _stored(topic, message, await ask_once(session, call))
 
 
 async def schedule_many(

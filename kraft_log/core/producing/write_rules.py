@@ -22,6 +22,7 @@ from kraft_log._clock import monotonic
 from kraft_log.core.links.uploads_ahead import UploadsAhead
 from kraft_log.core.protocol.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
 from kraft_log.core.protocol.foreign_answers import TOO_LARGE, is_from_node
+from kraft_log.core.protocol.full_disks import fails_on_full_disk
 from kraft_log.core.requests.session import CALLS, empty_write
 from kraft_log.errors import KraftError, Refused
 
@@ -188,6 +189,7 @@ class Sequencer:
             self._ahead = _Request(following, next_stamp, *self._uploads.following)
         options["headers"] = request.headers
         options["_is_given_up"] = self._is_given_up
+        options["_fails_on_full_disk"] = fails_on_full_disk.get()
         try:
             answer = await self._request(request.call, options, is_large=run_scale > 1)
         except KraftError as error:
@@ -214,14 +216,14 @@ class Sequencer:
 # ---- keys
 
 
-async def ask_once(sender: Sender, call: Call[T], *, fails_on_full_disk: bool = False) -> T:
+async def ask_once(sender: Sender, call: Call[T]) -> T:
     """Send a request about schedules with a new `Idempotency-Key`, so that a repetition changes nothing (D4)."""
     return await sender.ask(
         call._replace(is_repeatable=True),
         headers={"Idempotency-Key": os.urandom(16).hex()},
         attempt_s=sender.attempt_s,
         timeout_s=min(sender.timeout_s, REPEAT_S_MAX),
-        _fails_on_full_disk=fails_on_full_disk,
+        _fails_on_full_disk=fails_on_full_disk.get(),
     )
 
 

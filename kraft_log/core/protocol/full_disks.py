@@ -3,18 +3,33 @@
 A full disk may have space again only when that same worker has finished its jobs.
 """
 
+import contextlib
+from collections.abc import Iterator
+from contextvars import ContextVar
 from typing import Final
 
 from kraft_log.errors import Unavailable
 
-_SETTING: Final = "log.dir.reserved.bytes"
+_SETTINGS: Final = ("log.dir.reserved.bytes", "log.dir.shared.percent")
 """A refused schedule, and a write whose followers are full, get status 503. Only their message names the cause."""
 _SPARES_DELIVERY: Final = "_spares_delivery"
+
+fails_on_full_disk: Final = ContextVar("fails_on_full_disk", default=False)
+"""Whether the writes of this thread raise a 503 for a full disk at once, because their caller does the waiting."""
+
+
+@contextlib.contextmanager
+def failing_on_full_disk(*, is_wanted: bool = True) -> Iterator[None]:
+    token = fails_on_full_disk.set(is_wanted)
+    try:
+        yield
+    finally:
+        fails_on_full_disk.reset(token)
 
 
 def is_full_disk(status: int | None, message: str) -> bool:
     """Whether a refusal is for lack of space. A failed disk has the same status, and is no job's fault either."""
-    return status == 507 or (status == 503 and _SETTING in message)
+    return status == 507 or (status == 503 and any(setting in message for setting in _SETTINGS))
 
 
 def lacks_space(error: BaseException | None) -> bool:

@@ -13,16 +13,13 @@ from msgspec import structs
 
 from kraft_log._clock import monotonic
 from kraft_log.core.parts import Parts
-from kraft_log.core.producing import scheduler
-from kraft_log.core.protocol.full_disks import lacks_space, spare_delivery
+from kraft_log.core.protocol.full_disks import failing_on_full_disk, lacks_space, spare_delivery
 from kraft_log.core.queues.finished_jobs import WORKER_HEADERS
 from kraft_log.core.queues.handlers import job_name
 from kraft_log.core.queues.refusal_wait import RefusalWait
-from kraft_log.core.requests.session import Session
-from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tasks.task_calls import cancelled_waits, running_job
 from kraft_log.errors import Unavailable
-from kraft_log.records import Job, Message, Schedule, ScheduledMessage
+from kraft_log.records import Job, Message
 
 POLL_INTERVAL_S: Final = 0.1
 """How often a waiting send looks whether its job must end."""
@@ -50,12 +47,6 @@ def send_call(client: Client, topic: str, message: Message) -> None:
         client.send(topic, structs.replace(message, headers={**(message.headers or {}), **WORKER_HEADERS}))
 
 
-def schedule_call(client: Client, topic: str, message: ScheduledMessage) -> Schedule:
-    """Schedule a task's record. Inside a job, leave the wait for a full disk to the caller, which can end it early."""
-    is_in_job = running_job.get() is not None
-    return run(scheduler.schedule(_session(client), topic, message, schema=False, fails_on_full_disk=is_in_job))
-
-
 def retry_for_space(client: Client, store: Callable[[], T]) -> T:
     """Return `store()`, and inside a job retry it while a full disk refuses it."""
     if (job := running_job.get()) is None:
@@ -63,7 +54,8 @@ def retry_for_space(client: Client, store: Callable[[], T]) -> T:
     wait = _SpaceWait(job, lambda: client)
     while True:
         try:
-            return store()
+            with failing_on_full_disk():
+                return store()
         except Unavailable as error:
             for pause_s in wait.pauses_after(error):
                 time.sleep(pause_s)
@@ -82,7 +74,8 @@ async def retry_for_space_async(get_client: Callable[[], Client], store: Callabl
     try:
         while True:
             try:
-                return await asyncio.to_thread(store)
+                with failing_on_full_disk():  # the thread gets a copy of this context
+                    return await asyncio.to_thread(store)
             except Unavailable as error:
                 for pause_s in wait.pauses_after(error):
                     await asyncio.sleep(pause_s)
@@ -120,8 +113,5 @@ class _SpaceWait:
     def _is_over(self) -> bool:
         job = self._job
         is_interrupted = job.is_overdue or job.is_stopping or not job.has_lock
-        return is_interrupted or monotonic() - self._began_s >= _session(self._get_client()).timeout_s
-
-
-def _session(client: Client) -> Session:
-    return client._parts.session  # noqa: SLF001 - the public API has no need of it
+        timeout_s = self._get_client()._parts.session.timeout_s  # noqa: SLF001 - the public API has no need of it
+        return is_interrupted or monotonic() - self._began_s >= timeout_s
