@@ -71,8 +71,8 @@ class LeaderConfirmations:
         confirmation: asyncio.Future[bool] = self._node.loop.create_future()
         self._waiting.append((leadership, confirmation))
         if not self._is_working:
-            self._is_working = True
             self._node.tasks.start(self._work(), "confirmation of leaderships")
+            self._is_working = True
         return confirmation
 
     async def _work(self) -> None:

@@ -50,6 +50,14 @@ KEY_PAUSE_S_MIN: Final = 1.0
 KEY_PAUSE_FACTOR: Final = 4
 """After a reload, the key whose request has met the bug is refused for this many times as long as the loading took.
 Its client may meet the bug at each retry, and the other keys would otherwise find the shard loading all the time."""
+KEY_PAUSE_S_MAX: Final = 300.0
+"""The pause doubles at each further reload up to this limit. Each load starts all sessions again, so only a pause that
+outlasts them lets the dead members of other groups expire."""
+DOUBLINGS_MAX: Final = 10
+CALM_S: Final = 600.0
+"""After a shard has run for this long without a bug, the next bug counts as the first again."""
+FAILED_TICKS_MAX: Final = 3
+"""So many bugs in the core's timers stop the node. Reloads do not help then, and no later deadline would be handled."""
 
 _NOT_COORDINATOR: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR})
 _UNANSWERED: Final = object()
@@ -107,6 +115,10 @@ class Shard(ABC, Generic[Core]):
         """Whether a bug has ended this shard."""
         self.paused_keys: dict[str, float] = {}
         """The keys whose requests have met a bug, each with the loop's time until which the host refuses it."""
+        self._bug: Exception | None = None
+        self._began_s = node.loop.time()
+        self._reloads_count = 0
+        self._failed_ticks_count = 0
         self._key = ""
         """The key for which the core has last worked, or "" if that work was for no single key."""
         self.on_resign: Callable[[], None] | None = None
@@ -135,6 +147,9 @@ class Shard(ABC, Generic[Core]):
         """Take over from a shard that a bug has ended, before `load`. Nothing of its core may be used."""
         now_s = self._node.loop.time()
         self.paused_keys = {key: until_s for key, until_s in dropped.paused_keys.items() if until_s > now_s}
+        is_repeated = now_s - dropped._began_s < CALM_S
+        self._reloads_count = dropped._reloads_count + 1 if is_repeated else 1
+        self._failed_ticks_count = dropped._failed_ticks_count if is_repeated else 0
 
     async def load(self, loading_lock: asyncio.Lock) -> None:
         """Read the log into the core, so that the shard can answer. `loading_lock` lets one shard read at a time.
@@ -161,6 +176,8 @@ class Shard(ABC, Generic[Core]):
         """Give an end to the pause of the key that has caused this reload."""
         now_s = self._node.loop.time()
         pause_s = max(KEY_PAUSE_FACTOR * (now_s - began_s), KEY_PAUSE_S_MIN)
+        doublings_count = min(self._reloads_count - 1, DOUBLINGS_MAX)
+        pause_s = min(pause_s * 2**doublings_count, KEY_PAUSE_S_MAX)
         for key, until_s in self.paused_keys.items():
             if until_s == math.inf:
                 self.paused_keys[key] = now_s + pause_s
@@ -308,6 +325,7 @@ class Shard(ABC, Generic[Core]):
     def drop(self, bug: Exception) -> None:
         """End this shard as a change of leader does, because the bug may have left half a change in it (L11)."""
         self.is_dropped = True
+        self._bug = bug
         if self._key:
             self.paused_keys[self._key] = math.inf
         self.resign()
@@ -461,6 +479,10 @@ class Shard(ABC, Generic[Core]):
             self.resign()
         elif self.is_loaded:
             self.execute(lambda core, now: core.expire(now))
+            if self._bug is not None:
+                self._failed_ticks_count += 1
+                if self._failed_ticks_count >= FAILED_TICKS_MAX:
+                    self._node.fail(self._bug)
 
 
 def _build_batch(records: list[RecordFields], producer: Producer | None) -> bytearray:

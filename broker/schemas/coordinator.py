@@ -111,7 +111,8 @@ class RegistryCoordinator:
             self._log.drop(bug)
             self._fair_lock.refuse_waiting()
             reason = "a bug has interrupted the change: `kraft status` names the node whose log has it"
-            raise OutcomeUnknownError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason) from None
+            # The node would retry the codes of a moving coordinator by itself, and reload the registry each time.
+            raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, reason) from None
 
     # ---- schemas
 

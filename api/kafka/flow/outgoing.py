@@ -304,8 +304,9 @@ class OutgoingAnswers:
         self._held_bytes = held_bytes
         count = max(held_bytes - self.turn.used_bytes, 0) - self._counted_bytes
         if count:
-            self._counted_bytes += count
+            counted_bytes = self._counted_bytes + count
             if self._is_for_follower:
                 self._account.change_exempt(count)
             else:
                 self._account.answers.change(count)
+            self._counted_bytes = counted_bytes

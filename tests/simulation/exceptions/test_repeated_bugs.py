@@ -7,6 +7,7 @@ import pytest
 
 from broker.coordination.shard import Shard
 from broker.shares.partition import SharePartition
+from broker.transactions.coordinator import TransactionCoordinator
 from tests.simulation.exceptions.clients import (
     CLUSTER,
     GROUPS,
@@ -23,10 +24,13 @@ from tests.simulation.exceptions.clients import (
 )
 from tests.simulation.exceptions.planting import PlantedError
 from tests.simulation.exceptions.poison import POISON, poisoned_shards, retry_for_ever
-from tests.simulation.exceptions.scenarios.queues import HttpJobs
+from tests.simulation.exceptions.scenarios.queues import HttpJobs, ShareConsumer
 from tests.simulation.exceptions.world import World, simulated_world
+from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.init_producer_id import InitProducerIdRequest
+from wire.messages.share_acknowledge import AcknowledgePartition, AcknowledgeTopic
+from wire.messages.share_fetch import ShareFetchRequest
 
 TIMEOUT_S = 12
 GRACE_S = 10
@@ -60,7 +64,7 @@ def test_l11_other_groups_keep_most_of_a_slow_shards_time_and_health_shows_the_r
             await pause(0.1)
         retrying.cancel()
         assert world.stop is None
-        assert 3 <= reloads_count(world) <= 5
+        assert reloads_count(world) == 3, "after pauses of 2 s and 4 s"
         assert sum(waits_s) < 2.5
         assert await committed_offsets(world, "other") == [len(waits_s) - 1] * 2
         http = HttpClient(world)
@@ -98,9 +102,47 @@ def test_t3_repeated_reloads_keep_no_transaction_open_beyond_its_timeout_and_one
         assert await read_committed(world) == ({1: "later"}, False)
         retrying.cancel()
         assert world.stop is None
-        assert reloads_count(world) >= 8
+        assert reloads_count(world) >= 4
 
     with simulated_world(nodes_count) as world, poisoned_shards():
+        world.run(story(world))
+
+
+def test_t3_a_bug_in_a_timer_that_reloads_do_not_end_stops_the_node():
+    async def story(world: World) -> None:
+        await world.begin()
+        request = InitProducerIdRequest("forgotten", 1000)
+        producer = await KafkaClient(world, TRANSACTIONS).ask(ApiKey.INIT_PRODUCER_ID, 4, request)
+        ids = {"producer_id": producer.producer_id, "producer_epoch": producer.producer_epoch, "base_sequence": 0}
+        await KafkaClient(world).write("open", version=12, transactional_id="forgotten", is_transactional=True, **ids)
+        bugs = world.nodes[0].client_bugs
+        with patch.object(TransactionCoordinator, "expire", side_effect=PlantedError):
+            await world.until(lambda: world.stop is not None, "the node stops", 15)
+        assert isinstance(world.stop, PlantedError)
+        assert bugs.reloads_count == 3
+
+    with simulated_world(1) as world:
+        world.run(story(world))
+
+
+@pytest.mark.ci
+def test_l11_a_bug_in_a_share_fetch_that_a_new_job_wakes_stops_no_node():
+    async def story(world: World) -> None:
+        await world.begin()
+        await ShareConsumer.prepare_cluster(world)
+        worker = ShareConsumer(world, "workers")
+        await worker.prepare()
+        await worker.act()
+        topics = [AcknowledgeTopic(world.topic_named(TOPIC).topic_id, [AcknowledgePartition(0, [])])]
+        request = ShareFetchRequest("workers", "waiting", 0, 5000, max_records=1, topics=topics)
+        fetching = asyncio.ensure_future(KafkaClient(world).ask_once(ApiKey.SHARE_FETCH, 2, request))
+        await pause(0.1)
+        with patch("api.kafka.shares.share_fetch._ShareFetch._budget", side_effect=PlantedError):
+            await KafkaClient(world).write("wakes the worker")
+            assert error_codes(await fetching) == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        assert (world.stop, reloads_count(world)) == (None, 1)
+
+    with simulated_world(1) as world:
         world.run(story(world))
 
 
