@@ -9,21 +9,13 @@ The HTTP routes and their clients get this verdict as an error's `record_errors`
 """
 
 from collections.abc import Sequence
-from typing import Final
 
-from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
-
-_CONTENT_CODES: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_RECORD, ErrorCode.INVALID_TIMESTAMP})
+from wire.errors import InvalidRecord, InvalidRecordsError, RefusedError
 
 
-def refused_records(refused: RefusedError | None, *, is_one_record: bool = False) -> Sequence[InvalidRecord]:
+def refused_records(refused: RefusedError | None) -> Sequence[InvalidRecord]:
     """Return the records that are finally refused, each with its index in the write and the reason.
 
-    The result is empty for a refusal that is about the state, or about a batch as a whole. With `is_one_record` the
-    write has only one record, which is then also the cause of its batch's refusal.
+    The result is empty for a refusal that is about the state, or about a batch as a whole.
     """
-    if refused is None or refused.code not in _CONTENT_CODES:
-        return ()
-    if isinstance(refused, InvalidRecordsError):
-        return refused.records
-    return [InvalidRecord(0, refused.message)] if is_one_record else ()
+    return refused.records if isinstance(refused, InvalidRecordsError) else ()

@@ -15,7 +15,7 @@ from logstore.log_config import LogConfig
 from metadata.image import Topic
 from metadata.topic_configs import size_limit_advice
 from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
-from wire.record_batch import build_batch
+from wire.record_batch import RecordBatch, build_batch
 
 REQUEST_BYTES_MAX: Final = 4 << 20
 """The most bytes of records in one request, and so in one schedule. They must fit into one batch of the internal
@@ -64,6 +64,22 @@ async def check_records(node: NodeContext, schemas: SchemaClient, topic: Topic, 
     checked = await check_at_leader(schemas, topic, batches, config, now_ms=now_ms)
     if (fault := (checked or check_append(batches, config, now_ms=now_ms)).fault) is not None:
         raise fault
+
+
+def naming_too_large(refused: RefusedError, batch: bytearray, config: LogConfig) -> RefusedError:
+    """Return a leader's refusal of a batch of due records, with the records that are too large even alone.
+
+    The coordinator has checked the sizes, but its node's file may have another default than the leader's.
+    """
+    if refused.code is not ErrorCode.MESSAGE_TOO_LARGE:
+        return refused
+    reason = f"the record is above max.message.bytes={config.max_message_bytes} of its topic's leader"
+    too_large = [
+        InvalidRecord(index, reason)
+        for index, record in enumerate(RecordBatch(batch, 0).records())
+        if len(build_batch([(record.key, record.value, record.headers, 0)])) > config.max_message_bytes
+    ]
+    return InvalidRecordsError(refused.code, reason, too_large) if too_large else refused
 
 
 def _log_config(node: NodeContext, topic: Topic) -> LogConfig:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from broker.node_context import NodeContext
 from broker.replication.replica import ACKS_ALL, Replica
 from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, RevokeTicket, Ticket, TicketUse
+from broker.schedules.record_checks import naming_too_large
 from broker.schemas.client import SchemaClient
 from broker.schemas.validation import check_at_leader
 from broker.write_refusals import refused_records
@@ -21,7 +22,7 @@ from logstore.append_rules import CheckedBatches, check_append
 from logstore.last_space import Rank
 from logstore.log_answers import DamagedRangeError
 from wire.errors import ErrorCode, InvalidRecord, RefusedError
-from wire.record_batch import RecordBatch, iterate_batches
+from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
     from uuid import UUID
@@ -96,11 +97,11 @@ class Target:
             checked = await check_at_leader(self._schemas, topic, call.batch, config, now_ms=now_ms)
             checked = checked or check_append(call.batch, config, now_ms=now_ms)
         except RefusedError as refused:
-            checked = CheckedBatches([], refused)
+            checked = CheckedBatches([], naming_too_large(refused, call.batch, config))
         # Nothing is awaited from here until the batch is in the log, so no revocation can come in between.
         if not self._take(replica, call.ticket):
             raise _not_leader(replica)
-        if records := refused_records(checked.fault, is_one_record=RecordBatch(call.batch, 0).record_count == 1):
+        if records := refused_records(checked.fault):
             return list(records)
         if checked.fault is not None:
             raise checked.fault

@@ -228,6 +228,16 @@ async def test_the_records_of_a_refused_batch_are_postponed_in_steps(site, monke
     assert max(counts) <= len(site.cores())
 
 
+async def test_d2_a_record_that_only_its_leader_finds_too_large_stays_pending_and_holds_up_no_other(site, monkeypatch):
+    monkeypatch.setattr(deliveries, "batch_bytes_max", lambda *_: 1 << 20)  # as with another default in its node's file
+    entries = [{"id": str(at), "value": text("x" * (3000 if at == 0 else 1)), "delay_s": HOUR_S} for at in range(9)]
+    await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
+    await site.configure(max_message_bytes="2500")
+    site.move_time(HOUR_S + 1)
+    assert await site.delivered(left=1) == ["x"] * 8
+    assert "max.message.bytes=2500" in await site.obstacle("0")
+
+
 async def _all_have_obstacles(site):
     await site.pending()
     timetables = [one.timetables[site.node.image.topic_ids["t"]] for one in site.cores()]
