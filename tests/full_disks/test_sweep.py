@@ -98,10 +98,11 @@ async def test_l12_full_disks_recover_and_lose_no_job(tmp_path, monkeypatch, rec
     async with contextlib.AsyncExitStack() as stack:
         settings = settings_for(mix, shared_percent)
         disks = await stack.enter_async_context(small_disks(tmp_path, monkeypatch, mix.sizes_mib, settings))
-        client = stack.enter_context(Client(disks.servers, timeout_s=3))
+        client = stack.enter_context(Client(disks.servers, timeout_s=20))
+        brief_client = stack.enter_context(Client(disks.servers, timeout_s=3))
         await disks.create("prices", 1, len(disks.nodes), cleanup_policy="compact")
         await disks.schedule(name="prices", key={"type": "STRING", "data": "later"}, delay_s=3600)
-        await asyncio.to_thread(mix.declare, client)
+        await asyncio.to_thread(mix.declare, client, brief_client)
         if mix.open_transaction:
             await disks.write([(b"open", b"0 ", (), int(time.time() * 1000))], "prices", producer_id=PRODUCER_ID)
 
@@ -114,7 +115,7 @@ async def test_l12_full_disks_recover_and_lose_no_job(tmp_path, monkeypatch, rec
             stack.callback(ending.cancel)
         for queue in mix.queues.values():
             await stack.enter_async_context(working(queue, concurrency=3))
-        record_property("steps", await recover(disks, client, mix))
+        record_property("steps", await recover(disks, brief_client, mix))
         letters = await asyncio.to_thread(dead_letters, client, mix)
         assert mix.failing <= letters
         assert [name for name in letters if not name.startswith(("rejected", "failing"))] == []

@@ -44,6 +44,7 @@ class Mix:
         self.prices = {}
         """The values that each key of the compacted topic may have. It has several after an unknown outcome."""
         self._steps = {}
+        self._senders = {}
         self._numbers = itertools.count()
         self._failing_bytes = 0
 
@@ -56,13 +57,17 @@ class Mix:
         """Whether jobs send jobs, or too few replicas may have space. No rule helps then."""
         return self.children_max > 0 or len(set(self.sizes_mib)) > 1
 
-    def declare(self, client):
-        """Create the queues. Their periodic tasks are left to the workers, which start on the full disks."""
-        self._client = client
+    def declare(self, client, brief_client):
+        """Create the queues. Their periodic tasks are left to the workers, which start on the full disks.
+
+        The writers use `brief_client`, because a refused schedule or transaction takes a client's whole timeout.
+        """
+        self._client = brief_client
         for name in self.queue_names:
             options = {"partitions": self.partitions_count, "retry_delays_s": [0], "delete_finished": True}
             queue = self.queues[name] = Queue(name, client=client, **options)
             self._steps[name] = queue.task(name="step")(self._task_of(name))
+            self._senders[name] = Queue(name, client=brief_client).task(name="step")(self._task_of(name))
             queue.declare()
             queue.task(name="nightly", cron="0 3 1 1 *", timezone="UTC")(lambda: None)
             if self.repeats:
@@ -115,7 +120,7 @@ class Mix:
             self._failing_bytes += len(padding)
         name = f"{kind}{next(self._numbers)}"
         children_count = self.random.randint(0, self.children_max)
-        store(self._steps[self.random.choice(self.queue_names)], (name, padding, children_count))
+        store(self._senders[self.random.choice(self.queue_names)], (name, padding, children_count))
         if kind == "job":
             self.expected |= {name, *(f"{name}.{child}" for child in range(children_count))}
         else:
