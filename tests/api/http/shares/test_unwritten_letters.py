@@ -151,3 +151,15 @@ async def test_the_command_ends_when_the_letters_are_written_or_says_how_many_ar
     code, printed = await cancel((await with_waiting_jobs(nodes)).name)
     assert code == 0
     assert f"{count} dead letter{'s' * (count > 1)} not written yet" in printed
+
+
+@pytest.mark.ci
+async def test_the_command_does_not_wait_for_the_letter_of_another_job_that_is_refused(nodes, capfd):
+    queue = await with_waiting_jobs(nodes)
+    compaction = {"data": [{"name": "cleanup.policy", "value": "compact"}]}
+    assert (await nodes("POST", f"{C}/topics/dlq.{queue.name}/configs:alter", json=compaction)).status == 204
+    await queue.produce_keyed("-without a key")
+    await queue.acknowledge("reject", await queue.acquire(timeout=30_000))
+    cancelled = await run_command(nodes, capfd, "group", "cancel", queue.name, "--key", "a", "-y")
+    assert cancelled == (0, "Cancelled 6 jobs.")
+    await queue.described(dying_count=1, dead_count=JOBS_COUNT)
