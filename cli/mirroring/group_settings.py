@@ -177,7 +177,8 @@ class GroupSettingsFollower:
                 self._troubles.warn_once(
                     f"group {group_text(group_id)} would stop at its failed jobs, because its dead-letter topic is "
                     f"missing here: set the brokers' {CREATE_DEAD_LETTER_TOPICS}=true, or mirror the topic, or run "
-                    f"`kraft topic create {topic} -c {TAKES_DEAD_LETTERS}=true -c retention.ms=-1`"
+                    f"`kraft topic create {topic} -c {TAKES_DEAD_LETTERS}=true -c retention.ms=-1 "
+                    "-c cleanup.policy=delete`"
                 )
             del self._awaited_topics[group_id]
 
