@@ -246,8 +246,7 @@ def _kafka(settings, nodes, topic, records):
     except KafkaException as error:
         if not is_transactional:
             raise
-        # A read-only topic can't join a transaction, so the coordinator has none that librdkafka could abort.
-        if error.args[0].txn_requires_abort() and not topic.endswith(".read-only"):
+        if error.args[0].txn_requires_abort():
             producer.abort_transaction(60)
         return [Outcome("refused", str(error))] * len(records)
     return [outcomes[record.tag] for record in records]
