@@ -4,9 +4,11 @@ import asyncio
 import errno
 import json
 import re
+from unittest.mock import patch
 
 import pytest
 
+from broker.replication.fetcher import LeaderFetcher
 from broker.replication.replica import ACKS_LEADER
 from metadata.access.access_state import AccessControl
 from metadata.access.client_quotas import QuotaEntity, QuotaKey
@@ -209,9 +211,12 @@ async def test_r4_the_leader_serves_what_is_only_in_the_store_and_the_follower_t
     consumer = Consumer(zones, has_session=True).start()
     await consumer.gets(written)
     assert (consumer.served_by[0], consumer.served_by[-1]) == (LEADER, NEAR)
-    await zones.trim(start + 1)
-    await zones.until(lambda: zones.replica(NEAR).earliest_offset == start + 1)
-    assert (zones.replica(NEAR).log.log_start_offset, await zones.fetch(NEAR, start)) == (start, LEADER)
+    with patch.object(LeaderFetcher, "_adopt_starts"):  # the metadata has the new start before the follower's log
+        trimming = asyncio.ensure_future(zones.trim(start + 1))
+        await zones.until(lambda: zones.replica(NEAR).earliest_offset == start + 1)
+        assert (zones.replica(NEAR).log.log_start_offset, await zones.fetch(NEAR, start)) == (start, LEADER)
+    await zones.write(b"later")
+    await trimming
 
 
 @pytest.mark.ci
