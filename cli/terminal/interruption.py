@@ -2,6 +2,7 @@
 
 import signal
 import threading
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Self
@@ -44,6 +45,8 @@ class Interruption:
 
     def _on_signal(self, number: int, _: object) -> None:
         self._received = number
+        # The exception may come between the creation of a coroutine and its first step, which is no bug.
+        warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
         self._restore_handlers()
         if not self._is_deferred:
             raise KeyboardInterrupt
