@@ -96,9 +96,12 @@ class Subject:
         return await self.ask("POST", f"{owner}/configs:alter", {"data": named(settings)})
 
     async def write(self, value: str = "new", partition: int = 0) -> tuple[int, Any]:
-        return await self.ask(
-            "POST", f"{TOPIC}/partitions/{partition}/records", {"key": text(value), "value": text(value)}
-        )
+        """Write one record at the expected offset, so that a retry after an unknown outcome can't double it."""
+        path = f"{TOPIC}/partitions/{partition}/records"
+        end_offset = (await self.must("GET", f"{path}?offset=latest"))["high_watermark"]
+        record = {"key": text(value), "value": text(value)}
+        status, document = await self.ask("POST", f"{path}?expected_offset={end_offset}", record)
+        return 200 if status == 412 else status, document
 
     async def acquire(self, count: int, wait_ms: int) -> list[dict[str, Any]]:
         wanted = {"topics": ["t"], "max_records": count, "timeout": wait_ms, "lock_ms": 900_000}
