@@ -40,7 +40,9 @@ def test_a_process_knows_its_limits_its_addresses_and_other_processes():
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] > 256
         assert limits.open_files_count() >= 3 and 1 << 20 < limits.resident_bytes() < 1 << 30
         print(addresses.addresses_by_interface())
-        child = subprocess.Popen(["sleep", "60"])
+        child = subprocess.Popen(["cat", "-"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        child.stdin.write(b"x")
+        child.stdout.read(1)  # Popen may return before the kernel shows the new program's arguments
         identity = processes.process_identity(child.pid)
         os.environ["TZ"] = "JST-9"
         assert identity == processes.process_identity(child.pid), "a pid file must hold in another time zone"
@@ -49,7 +51,7 @@ def test_a_process_knows_its_limits_its_addresses_and_other_processes():
             pass
         print(identity.arguments, processes.wait_for_exit(child))
     """
-    expected = ["10240 True", str(addresses_by_interface()), "('sleep', '60') -9"]
+    expected = ["10240 True", str(addresses_by_interface()), "('cat', '-') -9"]
     assert on_macos("-c", textwrap.dedent(program)).splitlines() == expected
 
 
