@@ -11,7 +11,8 @@ from logstore.compaction.cleaner import (
     plan_cleaning,
     replace_segments,
 )
-from logstore.compaction.cleaning import Cleaning, DamagedSegmentError, StepProgress
+from logstore.compaction.cleaning import Cleaning, StepProgress
+from logstore.compaction.segment_scan import DamagedSegmentError
 
 __all__ = [
     "CleanableLog", "CleanedSegment", "Cleaning", "DamagedSegmentError", "StepProgress", "cleanable_active_bytes",

@@ -18,7 +18,7 @@ from logstore.log_answers import LogSlice
 from logstore.partition_log import PartitionLog
 from wire.compression import TooLargeError
 from wire.record_batch import RecordBatch, iterate_batches
-from wire.record_filter import record_spans, uncompressed_records
+from wire.record_walk import RecordWalk
 
 READ_BYTES: Final = 256 << 10
 KEYS_MAX: Final = 500_000
@@ -95,17 +95,18 @@ async def _last_values(
 def _hashed_records(batch: RecordBatch, offsets: OffsetRange) -> Iterator[tuple[int, int | None]]:
     """Yield (hash of the key, hash of the record) for each record with a key. A tombstone has None as its hash."""
     try:
-        data = uncompressed_records(batch)
+        data = batch.plain_records()
     except TooLargeError:  # the cleaner leaves such a batch whole, so it counts like one more key
         yield _hash(_identity_of(batch)), _hash(_identity_of(batch))
         return
     base_offset = batch.base_offset
-    for span in record_spans(batch, data):
-        offset = base_offset + span.offset_delta
-        if span.key is not None and offsets.start_offset <= offset < offsets.compacted_end_offset:
+    record = RecordWalk(batch, data)
+    while record.advance():
+        offset = base_offset + record.offset_delta
+        if record.has_key and offsets.start_offset <= offset < offsets.compacted_end_offset:
             # The hash leaves out the timestamp, because the cleaner may encode it differently on each replica.
-            content = None if span.is_tombstone else b"%d %b" % (offset, data[span.rest_at : span.end])
-            yield _hash(span.key), None if content is None else _hash(content)
+            content = None if record.is_tombstone else b"%d %b" % (offset, data[record.rest_at : record.end])
+            yield _hash(record.key()), None if content is None else _hash(content)
 
 
 async def _slices(log: PartitionLog, offset: int, end_offset: int, run_read: RunRead) -> AsyncIterator[Fetched]:

@@ -58,12 +58,17 @@ class CleanedFile:
         self._timed_ms = NO_TIMESTAMP
         self._offsets = bytearray()
         self._times = bytearray()
-        self._handle = self._create(LOG_SUFFIX)
+        self._handle = -1
+        """The file that is being written, or -1 if none is open."""
+        try:
+            self._create(LOG_SUFFIX)
+        except OSError:
+            self.discard()
+            raise
 
-    def _create(self, suffix: str) -> int:
-        handle = self._storage.open(self._stem + suffix + CLEANED_SUFFIX, create=True)
-        self._storage.truncate(handle, 0)
-        return handle
+    def _create(self, suffix: str) -> None:
+        self._handle = self._storage.open(self._stem + suffix + CLEANED_SUFFIX, create=True)
+        self._storage.truncate(self._handle, 0)
 
     def append(self, batch: Bytes, last_offset: int, max_timestamp_ms: int) -> None:
         position = self.size_bytes
@@ -102,12 +107,12 @@ class CleanedFile:
         self._close()
         self._note_timestamp()
         for suffix, entries in ((OffsetIndex.SUFFIX, self._offsets), (TimeIndex.SUFFIX, self._times)):
-            handle = self._create(suffix)
             try:
-                write_fully(self._storage, handle, entries, 0)
-                self._storage.fsync(handle)
+                self._create(suffix)
+                write_fully(self._storage, self._handle, entries, 0)
+                self._storage.fsync(self._handle)
             finally:
-                self._storage.close(handle)
+                self._close()
 
     def discard(self) -> None:
         """Delete the files, and ignore errors, because the next start deletes leftover `.cleaned` files."""

@@ -1,8 +1,10 @@
-"""A buffer as a record batch whose CRC was checked."""
+"""A buffer as a record batch whose CRC was checked, and batches that no producer here would build."""
 
 from crc32c import crc32c
 
 from wire.record_batch import RecordBatch, build_batch, read_header
+from wire.record_filter import filtered_batch
+from wire.record_walk import KeptRecords, RecordWalk
 
 
 def view(buffer) -> RecordBatch:
@@ -18,3 +20,18 @@ def with_max_timestamp(timestamps, max_timestamp, *, value=b"v", **options):
     buffer[35:43] = max_timestamp.to_bytes(8, signed=True)
     buffer[17:21] = crc32c(buffer[21:]).to_bytes(4)
     return buffer
+
+
+def walk(batch: RecordBatch) -> RecordWalk:
+    return RecordWalk(batch, batch.plain_records())
+
+
+def with_records(batch: RecordBatch, indexes, **options) -> RecordBatch:
+    """What compaction makes of a batch of which only the records with these indexes stay."""
+    record = walk(batch)
+    kept = KeptRecords(record)
+    for index in range(batch.record_count):
+        record.advance()
+        if index in indexes:
+            kept.add_current()
+    return view(filtered_batch(batch, kept, **options))

@@ -2,10 +2,11 @@
 
 import pytest
 
+from tests.wire.batch_view import with_records
 from wire.errors import RefusedError
 from wire.markers import Marker, build_marker, read_marker, skip_markers
 from wire.record_batch import RecordBatch, build_batch, check_batches
-from wire.record_filter import empty_batch, filtered_batch, record_spans, uncompressed_records
+from wire.record_filter import empty_batch
 
 
 def control(key, value):
@@ -51,9 +52,7 @@ def test_no_batch_passes_with_the_verification_of_another(other):
 def test_skip_markers_stops_at_the_first_other_or_incomplete_batch(horizon_ms):
     marker = bytes(build_marker(Marker(10, 0, commits=False, coordinator_epoch=10), timestamp_ms=10))
     if horizon_ms is not None:
-        batch = RecordBatch(marker, 0)
-        data = uncompressed_records(batch)
-        marker = bytes(filtered_batch(batch, data, record_spans(batch, data), horizon_ms=horizon_ms))
+        marker = with_records(RecordBatch(marker, 0), [0], horizon_ms=horizon_ms).source
     others = [build_batch([(b"k", b"v" * size, (), 0)]) for size in range(25)]
     assert len(marker) in map(len, others)
     for rest in (b"", marker[:-1], *(other + marker for other in others)):

@@ -11,7 +11,6 @@ from wire.compression import Compression, compress
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 from wire.record_batch import build_batch, rebuild_batch
 from wire.record_check import HEADERS_CHECKED_MAX, check_records
-from wire.record_filter import uncompressed_records
 from wire.records import encode_varint as number
 
 BYTES = st.one_of(st.none(), st.binary(max_size=80), st.sampled_from([b"x" * 64, b"x" * 9000]))
@@ -61,7 +60,7 @@ def test_whatever_a_producer_builds_is_taken(records, codec):
 @given(records=RECORDS, data=st.data())
 def test_a_broken_record_is_refused_where_a_reader_fails(records, data):
     batch = view(build_batch(records))
-    payload = bytearray(uncompressed_records(batch))
+    payload = bytearray(batch.plain_records())
     for _ in range(data.draw(st.integers(1, 3))):
         payload[data.draw(st.integers(0, len(payload) - 1))] = data.draw(st.integers(0, 255))
     if data.draw(st.booleans()):

@@ -7,18 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.wire.batch_view import view
+from tests.wire.batch_view import view, walk, with_records
 from wire.compression import Compression
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import HEADER_BYTES, build_batch, rebuild_batch
-from wire.record_filter import (
-    delete_horizon_ms,
-    empty_batch,
-    filtered_batch,
-    keyless_records,
-    record_spans,
-    uncompressed_records,
-)
+from wire.record_filter import delete_horizon_ms, empty_batch, keyless_records
+from wire.record_walk import COPY_BYTES, RecordWalk
 
 BYTES = st.one_of(st.none(), st.binary(max_size=80), st.sampled_from([b"x" * 64, b"x" * 9000, b"x" * 20_000]))
 HEADERS = st.lists(st.tuples(st.text(max_size=3), BYTES), max_size=2)
@@ -33,15 +27,17 @@ def test_the_records_that_stay_are_as_they_were(records, seed, horizon_ms):
         records, compression=compression, producer_id=9, producer_epoch=3, base_sequence=5, base_offset=70
     )
     batch = view(made)
-    data = uncompressed_records(batch)
-    spans = record_spans(batch, data)
     whole = batch.records()
-    assert [(70 + span.offset_delta, span.key, span.is_tombstone) for span in spans] == [
-        (record.offset, record.key, record.value is None) for record in whole
-    ]
+    walked = walk(batch)
+    for record in whole:
+        assert walked.advance()
+        assert 70 + walked.offset_delta == record.offset
+        assert (walked.key() if walked.has_key else None) == record.key
+        assert walked.is_tombstone == (record.value is None)
+    assert not walked.advance()
     assert keyless_records(batch) == [index for index, record in enumerate(whole) if record.key is None]
     kept = [index for index in range(len(whole)) if seed.random() < 0.5] or [0]
-    found = view(filtered_batch(batch, data, [spans[index] for index in kept], horizon_ms=horizon_ms))
+    found = with_records(batch, kept, horizon_ms=horizon_ms)
     assert found.records() == [whole[index] for index in kept]
     assert delete_horizon_ms(found) == horizon_ms
     assert (
@@ -60,23 +56,32 @@ def test_bytes_that_are_no_records_are_refused(payload, count):
     batch = view(build_batch([(b"k", b"v", (), 1)] * 5))
     made = rebuild_batch(batch, payload, attributes=0, base_timestamp=0, max_timestamp=0, record_count=count)
     odd = view(made)
-    code, spans = ErrorCode.NONE, []
+    code = ErrorCode.NONE
+    pieces = []
     try:
-        spans = record_spans(odd, uncompressed_records(odd))
+        record = walk(odd)
+        while record.advance():
+            pieces.append(payload[record.start : record.end])
     except RefusedError as refused:
         code = refused.code
     assert code in {ErrorCode.NONE, ErrorCode.INVALID_RECORD}
     if code is ErrorCode.NONE:
-        assert len(spans) == count
-        assert b"".join(payload[span.start : span.end] for span in spans) == payload
+        assert len(pieces) == count
+        assert b"".join(pieces) == payload
+
+
+def test_neighbouring_records_that_are_copied_in_pieces_stay_whole():
+    batch = view(build_batch([(b"%d" % key, bytes([key]) * (COPY_BYTES // 3), (), key) for key in range(12)]))
+    kept = [*range(8), 9, 10, 11]
+    assert with_records(batch, kept).records() == [batch.records()[index] for index in kept]
 
 
 def test_a_batch_that_ends_inside_a_record_is_refused():
     batch = view(build_batch([(b"key", b"value", (), 1)]))
-    data = uncompressed_records(batch)
+    data = batch.plain_records()
     for size_bytes in range(len(data)):
         with pytest.raises(RefusedError):
-            record_spans(batch, data[:size_bytes])
+            RecordWalk(batch, data[:size_bytes]).check_remaining()
 
 
 @pytest.mark.parametrize("offset_deltas", [(-1, 0), (1, 1), (1, 0), (0, 2)])
@@ -85,7 +90,7 @@ def test_offsets_that_do_not_rise_within_their_batch_are_refused(offset_deltas):
     zigzag = {-1: 1, 0: 0, 1: 2, 2: 4}
     data = b"".join(bytes([12, 0, 0, zigzag[delta], 1, 1, 0]) for delta in offset_deltas)
     with pytest.raises(RefusedError, match="offset"):
-        record_spans(batch, data)
+        RecordWalk(batch, data).check_remaining()
 
 
 def lz4_batch(level):
@@ -99,7 +104,7 @@ def lz4_batch(level):
 @pytest.mark.parametrize("level", [None, 9])
 def test_the_default_level_of_lz4_is_its_fast_compressor(level):
     batch = lz4_batch(level)
-    data = uncompressed_records(batch)
+    data = batch.plain_records()
     fast_bytes = len(lz4.frame.compress(data, compression_level=0))
     assert len(lz4.frame.compress(data, compression_level=9)) < 0.8 * fast_bytes
     assert batch.size_bytes - HEADER_BYTES == pytest.approx(fast_bytes, rel=0.05)
@@ -109,7 +114,6 @@ def test_the_default_level_of_lz4_is_its_fast_compressor(level):
 @pytest.mark.parametrize("removed", [5, 20, 150])
 def test_an_lz4_batch_does_not_grow_when_it_loses_records(level, removed):
     batch = lz4_batch(level)
-    data = uncompressed_records(batch)
-    cleaned = view(filtered_batch(batch, data, record_spans(batch, data)[removed:]))
+    cleaned = with_records(batch, range(removed, batch.record_count))
     assert cleaned.records() == batch.records()[removed:]
     assert cleaned.size_bytes <= batch.size_bytes

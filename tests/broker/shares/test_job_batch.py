@@ -5,9 +5,9 @@ import random
 import pytest
 
 from broker.shares.job_batch import JobBatch
+from tests.wire.batch_view import with_records
 from wire.errors import RefusedError
 from wire.record_batch import Compression, RecordBatch, build_batch
-from wire.record_filter import filtered_batch, record_spans
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.ZSTD])
@@ -17,8 +17,7 @@ def test_a_part_has_the_chosen_records(compression, is_compacted):
     fields = [(b"k", b"v" * draw.choice([0, 70, 9000]), [("h", b"1")], 1000 + draw.randrange(999)) for _ in range(40)]
     whole = RecordBatch(build_batch(fields, compression=compression, base_offset=100), 0)
     if is_compacted:
-        kept = sorted(draw.sample(record_spans(whole, whole.plain_records()), 25), key=lambda span: span.start)
-        whole = RecordBatch(filtered_batch(whole, whole.plain_records(), kept), 0)
+        whole = with_records(whole, draw.sample(range(40), 25))
     records, batch = {record.offset: record for record in whole.records()}, JobBatch(whole)
     spans, offset = [], 90
     while offset < batch.end:

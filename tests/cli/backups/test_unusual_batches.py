@@ -4,12 +4,13 @@ import pytest
 
 from tests.cli.backups.raw_batches import at, malformed, post, with_payload, write_malformed_between
 from tests.cli.backups.sites import records
+from tests.wire.batch_view import with_records
 from wire import compression, record_check
 from wire.compression import Compression
 from wire.errors import RefusedError
 from wire.record_batch import RecordBatch, build_batch
 from wire.record_check import check_records, malformed_reason
-from wire.record_filter import filtered_batch, keyless_records, record_spans
+from wire.record_filter import keyless_records
 
 KIB = 1024
 
@@ -38,9 +39,9 @@ def test_a_stored_batch_may_have_any_ratio_and_a_producer_keeps_its_cap():
 def test_holes_of_compaction_are_well_formed_and_offsets_that_fall_are_not():
     whole = RecordBatch(bytes(build_batch(records(b"a", b"b", b"c"))), 0)
     plain = whole.plain_records()
-    first, _, last = record_spans(whole, plain)
-    assert malformed_reason(RecordBatch(bytes(filtered_batch(whole, plain, [first, last])), 0)) is None
-    swapped = with_payload(whole, plain[last.start : last.end] + plain[: first.end], 2)
+    assert malformed_reason(with_records(whole, [0, 2])) is None
+    first, last = (with_records(whole, [index]).plain_records() for index in (0, 2))
+    swapped = with_payload(whole, last + first, 2)
     assert "offset delta of 0 after 2" in malformed_reason(RecordBatch(swapped, 0))
     assert "do not end where" in malformed_reason(RecordBatch(with_payload(whole, plain, 2), 0))
 

@@ -9,7 +9,7 @@ import pytest
 
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import find_cleanable, note_damage_found, replace_segments
-from logstore.compaction.cleaning import DamagedSegmentError
+from logstore.compaction.segment_scan import DamagedSegmentError
 from tests.logstore.harness.cleaning_harness import (
     COMPACT,
     append_keyed,

@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import complete, is_current, note_damage_found, replace_segments
-from logstore.compaction.cleaning import DamagedSegmentError
+from logstore.compaction.segment_scan import DamagedSegmentError
 from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, as_map, begin, commit, read_keyed
 from tests.logstore.harness.owner import Owner
 from tests.logstore.harness.simulated_storage import SimulatedStorage

@@ -7,7 +7,8 @@ from random import Random
 import pytest
 
 from logstore.compaction.cleaned_file import CleanedSegment
-from logstore.compaction.cleaner import find_cleanable, replace_segments
+from logstore.compaction.cleaner import find_cleanable, plan_cleaning, replace_segments
+from logstore.compaction.cleaning import Cleaning
 from tests.logstore.harness.cleaning_harness import (
     COMPACT,
     append_keyed,
@@ -120,8 +121,8 @@ def test_tombstones_stay_if_a_replica_has_left_the_in_sync_set_since_they_were_f
     table.add_segment((b"a", None), (b"b", b"1"))
     clean(table.log, now_ms=0)
     assert not find_cleanable(table.log, 1000, drops_tombstones=False).is_due
-    cleaning = begin(table.log, now_ms=1000)
-    cleaning.plan = cleaning.plan._replace(drops_tombstones=False)
+    found = find_cleanable(table.log, 1000, drops_tombstones=True)
+    cleaning = Cleaning(table.log.disk.storage, plan_cleaning(found, 1000, drops_tombstones=False), buffer_bytes=1024)
     assert not any(isinstance(done, CleanedSegment) for done in iter(cleaning.step, None))
     assert cleaning.tombstones_due_ms == {2: 1000}
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from broker.replication.fetched import Fetched, visible_batches
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import complete, note_damage_found, replace_segments
-from logstore.compaction.cleaning import DamagedSegmentError
+from logstore.compaction.segment_scan import DamagedSegmentError
 from logstore.log_config import DAY_MS, LogConfig, Retention
 from logstore.shortening import find_expired_point
 from tests.logstore.damage.repairs import give_up, patch_gaps, scrub_log

@@ -12,7 +12,7 @@ import pytest
 
 from logstore.compaction import cleaner
 from logstore.compaction.cleaned_file import CleanedSegment
-from logstore.compaction.cleaning import TransactionData, TransactionWalk
+from logstore.compaction.transaction_walk import TransactionData, TransactionWalk
 from logstore.log import aborts
 from logstore.producers.producer_table import ProducerTable
 from logstore.producers.transactions import Transactions

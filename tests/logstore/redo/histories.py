@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from logstore.compaction.cleaning import DamagedSegmentError
+from logstore.compaction.segment_scan import DamagedSegmentError
 from logstore.inspection import iterate_folder
 from logstore.log_config import LogConfig
 from logstore.redo.frames import FRAME_HEAD_BYTES, NO_SALT, decode_entries
