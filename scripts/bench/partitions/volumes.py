@@ -16,10 +16,13 @@ from typing import Final, NamedTuple
 
 from scripts.bench.partitions import volume_server
 from scripts.bench.partitions.volume_server import Limits
+from scripts.bench.peers.processes import wait_or_kill
 
 VOLUME_BYTES: Final = 16 << 30
 """The backing file is sparse, so it takes only as much space as was written."""
 PROGRAMS: Final = ("losetup", "mkfs.ext4", "mount", "umount")
+SERVER_END_S_MAX: Final = 60
+"""A volume's server ends with its last user, and a lazy unmount does not wait for that user."""
 
 
 class Volume(NamedTuple):
@@ -93,7 +96,7 @@ def _served(backing: Path, served: Path, limits: Limits) -> Iterator[None]:
             yield
         finally:
             undo.close()
-            server.wait()
+            wait_or_kill(server, timeout_s=SERVER_END_S_MAX)
 
 
 def _detach(served: Path) -> None:

@@ -15,6 +15,7 @@ from scripts.bench.nodes import PAGE_BYTES, TICKS_PER_S, peak_rss_bytes
 from scripts.bench.peers.pump import fail
 
 START_S_MAX: Final = 300
+KILL_S_MAX: Final = 30
 CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kraft-bench"
 """Where the bench looks for servers that were fetched for it."""
 
@@ -90,7 +91,17 @@ def running(
         yield process
     finally:
         process.kill()  # its data is dropped, and the last node of Kafka would wait for a quorum to let it stop
-        process.wait(timeout=30)
+        process.wait(KILL_S_MAX)
+
+
+def wait_or_kill(process: subprocess.Popen[bytes], *, timeout_s: float) -> None:
+    """Wait for a process that was asked to end. Kill it after `timeout_s`, or if the wait is interrupted."""
+    try:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(timeout_s)
+    finally:
+        process.kill()
+        process.wait(KILL_S_MAX)
 
 
 def wait_for_port(port: int, process: subprocess.Popen[bytes], folder: Path) -> None:
