@@ -1,12 +1,14 @@
 """The command for the README's table keeps its rows, refuses a busy machine, and changes only its own tables."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from scripts.bench.headline import __main__ as command
 from scripts.bench.headline import machine, pages, row_process
-from scripts.bench.headline.figures import Figure, FinishedRow, Results
+from scripts.bench.headline.figures import SAVED_FILE, Figure, FinishedRow, Results
+from tests.programs import skip_without
 
 PROJECT = Path(__file__).parents[2]
 PAGE = f"before\n\n{pages.BEGIN}\nan old table\n{pages.END}\n\nafter\n"
@@ -33,6 +35,17 @@ class Bench:
         for page in pages.PAGES.values():
             (project / page).parent.mkdir(parents=True, exist_ok=True)
             (project / page).write_text(PAGE)
+        (project / "node.py").write_text("slow")
+        self.git("init")
+        self.commit()
+
+    def git(self, *words):
+        identity = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
+        subprocess.run(["git", *identity, *words], cwd=self.project, check=True, capture_output=True)
+
+    def commit(self):
+        self.git("add", "--", ".", ":!build")
+        self.git("commit", "--message", "a change")
 
     def measure(self, name, _plan):
         self.measured.append(name)
@@ -49,6 +62,7 @@ class Bench:
 
 @pytest.fixture
 def bench(tmp_path, monkeypatch):
+    skip_without("git")
     made = Bench(tmp_path)
     monkeypatch.setattr(command, "ROWS", dict.fromkeys(["a", "b", "c"]))
     monkeypatch.setattr(command, "_output", lambda *_: "abc")
@@ -115,11 +129,56 @@ def test_a_restart_or_another_release_measures_all_rows_again(bench, words, rele
     assert bench.measured == ["a", "b", "c"] * 2
 
 
+@pytest.mark.parametrize("is_committed", [True, False])
+@pytest.mark.parametrize("file", ["node.py", "new_module.py"])
+def test_rows_of_other_code_in_the_same_release_are_measured_again(bench, file, is_committed):
+    (bench.project / "node.py").write_text("not committed")
+    bench.run()
+    (bench.project / file).write_text("fast")
+    if is_committed:
+        bench.commit()
+    bench.run()
+    assert bench.measured == ["a", "b", "c"] * 2
+
+
+def test_a_row_of_new_code_joins_no_table_of_the_old_code(bench):
+    bench.run()
+    before = bench.readme()
+    (bench.project / "node.py").unlink()
+    bench.run("--rows", "a")
+    assert bench.readme() == before
+
+
+def test_a_commit_of_the_written_pages_and_a_log_of_the_run_cost_no_row(bench):
+    bench.run()
+    bench.commit()
+    (bench.project / "nohup.out").write_text("bench: a ...")
+    bench.run()
+    assert bench.measured == ["a", "b", "c"]
+
+
+def test_a_change_of_the_code_during_a_row_ends_the_run_and_its_undoing_keeps_the_earlier_rows(bench, monkeypatch):
+    def change_during_b(name, plan):
+        if name == "b":
+            (bench.project / "node.py").write_text("fast")
+        return bench.measure(name, plan)
+
+    monkeypatch.setattr(row_process, "measure", change_during_b)
+    with pytest.raises(SystemExit, match="the code has changed, so b is not kept"):
+        bench.run()
+    assert bench.readme() == PAGE
+    monkeypatch.setattr(row_process, "measure", bench.measure)
+    (bench.project / "node.py").write_text("slow")
+    bench.run()
+    assert bench.measured == ["a", "b", "b", "c"]
+
+
 def test_a_trial_writes_nothing_and_accepts_a_busy_machine(bench, monkeypatch):
     monkeypatch.setattr(machine, "require_quiet", lambda **_: pytest.fail("a trial has asked for a quiet machine"))
     bench.run("--trial")
     assert bench.measured == ["a", "b", "c"]
-    assert [path.read_text() for path in bench.project.rglob("*") if path.is_file()] == [PAGE] * 4
+    assert [path.read_text() for path in bench.project.rglob("*.md")] == [PAGE] * 4
+    assert not (bench.project / SAVED_FILE).exists()
 
 
 def test_a_kafka_that_was_not_warm_is_marked_and_fails_the_run(bench):

@@ -3,8 +3,10 @@
 It also writes the manual's tables of the pauses at a failover, and of the CPU time by the size of a request.
 
 It compiles the nodes if they are not compiled, and refuses a busy machine. Each finished row is kept in
-build/bench/headline.json. After an interruption or a failed row, the same command measures only the missing rows. The
-pages are written when no row is missing. It needs wrk, a JDK, Kafka's jars and 5 GB of disk.
+build/bench/headline.json. After an interruption or a failed row, the same command measures only the missing rows,
+unless the code has changed. The pages are written when no row is missing.
+
+It needs wrk, a JDK, Kafka's jars and 5 GB of disk.
 """
 
 import argparse
@@ -20,6 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from scripts.bench.headline import machine, pages, row_process
+from scripts.bench.headline.code_hash import code_hash
 from scripts.bench.headline.figures import SAVED_FILE, FinishedRow, Results
 from scripts.bench.headline.rows import ROWS, TRIAL, Plan
 from scripts.bench.nodes import KRAFT
@@ -40,9 +43,7 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     options.add_argument("--rows", help=f"measure these again, and no others: some of {', '.join(ROWS)}, with commas")
-    options.add_argument(
-        "--restart", action="store_true", help="forget the finished rows, as after a change of the code"
-    )
+    options.add_argument("--restart", action="store_true", help="forget the finished rows")
     options.add_argument(
         "--trial",
         action="store_true",
@@ -99,7 +100,7 @@ def _new_results() -> Results:
     return Results(release=release, machine=machine.description(), kafka_version=_kafka_version())
 
 
-def measure_rows(results: Results, names: Sequence[str], plan: Plan, *, file: Path | None) -> list[str]:
+def measure_rows(results: Results, names: Sequence[str], plan: Plan, *, project: Path, file: Path | None) -> list[str]:
     """Add the rows to the results, and return those that have failed. A trial has no `file` to keep them in."""
     failed = []
     for name in names:
@@ -110,6 +111,8 @@ def measure_rows(results: Results, names: Sequence[str], plan: Plan, *, file: Pa
         began_s = time.monotonic()
         commit = _output("git", "describe", "--always", "--dirty", "--exclude=*")
         figures = row_process.measure(name, plan)
+        if file is not None and code_hash(project) != results.code:
+            sys.exit(f"bench: the code has changed, so {name} is not kept. Undo the change to keep the earlier rows.")
         if figures is None:
             failed.append(name)
             continue
@@ -130,13 +133,14 @@ def run(chosen: argparse.Namespace, results: Results, project: Path) -> None:
     else:
         file = project / SAVED_FILE
         plan = Plan(warm_up_s=chosen.warm_up, directory=chosen.directory)
+        results.code = code_hash(project)
         if not chosen.restart:
             results.resume(file)
     names = chosen.rows or [name for name in ROWS if name not in results.rows]
     for name, row in results.rows.items():
         if name not in names:
             print(f"bench: {name} is kept from an earlier run, at commit {row.commit}", file=sys.stderr)
-    failed = measure_rows(results, names, plan, file=file)
+    failed = measure_rows(results, names, plan, project=project, file=file)
     tables = pages.tables(results, list(ROWS))
     for table, text in tables.items():
         print(f"\n{pages.PAGES[table]}: {text}")

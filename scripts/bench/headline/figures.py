@@ -1,5 +1,6 @@
 """What a row has measured, and the file that keeps the finished rows of a run."""
 
+import sys
 from pathlib import Path
 from typing import Final, Literal
 
@@ -37,23 +38,27 @@ class FinishedRow(msgspec.Struct, frozen=True):
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """The finished rows of one release on one machine."""
+    """The finished rows of one version of the code on one machine."""
 
     release: str
     machine: str
     kafka_version: str
+    code: str = ""
+    """The hash of the code. The release does not identify it, because many commits have the same release."""
     rows: dict[str, FinishedRow] = {}
 
     def resume(self, file: Path) -> None:
-        """Take the rows of an earlier run from the file, unless they are of another release, machine or Kafka."""
+        """Take the rows of an earlier run from the file, unless the code, the machine or Kafka has changed."""
         if not file.exists():
             return
         try:
             saved = msgspec.json.decode(file.read_bytes(), type=Results)
         except msgspec.DecodeError as error:
             raise SystemExit(f"bench: {file} is damaged ({error}): delete it, and measure all rows again") from None
-        if (saved.release, saved.machine, saved.kafka_version) == (self.release, self.machine, self.kafka_version):
+        if msgspec.structs.replace(saved, rows=self.rows) == self:
             self.rows = saved.rows
+        else:
+            print("bench: no earlier row is kept, because the code, the machine or Kafka has changed", file=sys.stderr)
 
     def save(self, file: Path) -> None:
         file.parent.mkdir(parents=True, exist_ok=True)
