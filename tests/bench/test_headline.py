@@ -188,9 +188,9 @@ def test_a_kafka_that_was_not_warm_is_marked_and_fails_the_run(bench):
     assert "| a | run 1 | 1 /s, while its JVM was still compiling |" in bench.readme()
 
 
-def test_the_results_say_where_the_compilers_were_left_out():
+def test_a_row_without_the_compilers_time_also_says_that_kafka_was_not_warm():
     tables = tables_of(Figure(measure="CPU", kraft="5 µs", kafka="6 µs", jit_share=0.3, leaves_compiler_out=True))
-    assert tables["readme"].endswith("| CPU | 5 µs | 6 µs |")
+    assert tables["readme"].endswith("| CPU | 5 µs | 6 µs, while its JVM was still compiling |")
     assert tables["details"].endswith("| 30%, left out |")
 
 

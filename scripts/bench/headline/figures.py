@@ -26,9 +26,13 @@ class Figure(msgspec.Struct, frozen=True, kw_only=True):
     leaves_compiler_out: bool = False
 
     @property
+    def is_kafka_warm(self) -> bool:
+        return (self.jit_share or 0) <= JIT_SHARE_MAX
+
+    @property
     def flatters_kraft(self) -> bool:
         """Whether Kafka was not warm, and its figure includes the compilers' work."""
-        return not self.leaves_compiler_out and (self.jit_share or 0) > JIT_SHARE_MAX
+        return not self.leaves_compiler_out and not self.is_kafka_warm
 
 
 class FinishedRow(msgspec.Struct, frozen=True):

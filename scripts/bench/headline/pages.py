@@ -40,7 +40,7 @@ def tables(results: Results, order: Sequence[str]) -> dict[TableName, str]:
 
 
 def _kafka_cell(figure: Figure) -> str:
-    return f"{figure.kafka}, while its JVM was still compiling" if figure.flatters_kraft else figure.kafka
+    return figure.kafka if figure.is_kafka_warm else f"{figure.kafka}, while its JVM was still compiling"
 
 
 def _detailed_line(figure: Figure, kafka: str) -> Line:

@@ -219,7 +219,10 @@ def failover(plan: Plan) -> list[Figure]:
         return f"{median(pauses_s)}, at worst {max(pauses_s):.2f} s"
 
     headline = Figure(
-        measure="pause of an idempotent librdkafka producer after `kill -9` of one node of three",
+        measure=(
+            "pause of an idempotent librdkafka producer after `kill -9` of one node of three; "
+            "a dead machine adds Kraft's session timeout of 3 s, while Kafka waits for its 9 s in both cases"
+        ),
         kraft=median(kraft[clients.IDEMPOTENT]),
         kafka=median(kafka[clients.IDEMPOTENT]),
         jit_share=share,
