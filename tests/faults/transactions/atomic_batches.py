@@ -103,7 +103,7 @@ class AtomicBatches:
         return self._note(transaction, answer, before)
 
     def _note(self, transaction: Transaction, answer: Answer, before: Ending) -> int:
-        assert answer.status in {200, 409, 503, 507, *BEFORE_UPGRADE}, answer
+        assert answer.status in {200, 409, 429, 503, 507, *BEFORE_UPGRADE}, answer
         body = answer.json()
         if answer.status == 200:
             assert body["duplicate"] or before is not Ending.COMMITTED, f"{transaction.name} was committed twice"
@@ -113,16 +113,18 @@ class AtomicBatches:
             self._context.counts["repeat of an atomic batch got the first answer"] += body["duplicate"]
         else:
             self._context.counts[f"{transaction.client} got {body['error_code']}"] += 1
-        if answer.status == 200 or body.get("outcome") == "written":
+        # A 429 has changed nothing (L9). It states no outcome if the node refuses the request before its handler runs.
+        outcome = body.get("outcome", "not_written" if answer.status == 429 else None)
+        if answer.status == 200 or outcome == "written":
             transaction.committed_s = transaction.committed_s or time.monotonic()
             transaction.ending = Ending.COMMITTED
-        elif body.get("outcome") == "not_written" and before in (Ending.ABANDONED, Ending.ABORTED):
+        elif outcome == "not_written" and before in (Ending.ABANDONED, Ending.ABORTED):
             transaction.ending = Ending.ABORTED
         return body.get("error_code", 200)
 
     def _ask(self, method: str, path: str, body: object = None) -> Answer:
         answer = self._request(method, path, body, TIMEOUT_S)
-        assert answer.status in {200, 204, 404, 409, 503, 507}, (path, answer)
+        assert answer.status in {200, 204, 404, 409, 429, 503, 507}, (path, answer)
         if answer.status >= 400:
             raise DoubtfulError(answer.body)
         return answer
