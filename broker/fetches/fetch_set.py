@@ -15,6 +15,7 @@ from broker.fetches.refills import Refills
 from broker.replication.fetched import Load
 from broker.replication.replica import Fetched, Replica
 from broker.steps import PARTITION_BYTES_MAX
+from logstore.log_answers import ANY_SIZE
 
 TopicKey = UUID | str
 """Names a topic in a fetch: by its id, or by its name in older versions of the protocol.
@@ -103,6 +104,7 @@ class FetchedPartition:
             max_bytes=paced_bytes,
             log_start_offset=position.log_start_offset,
             at_least_one=at_least_one or paced_bytes == read_bytes < max_bytes,
+            batch_bytes_max=ANY_SIZE if at_least_one else max_bytes,
             takes_records=position.max_bytes > 0,
             is_read_again=is_read_again,
         )

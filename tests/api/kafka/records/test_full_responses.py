@@ -10,7 +10,7 @@ from tests.api.kafka.harness.messages import batch, produce, produced
 from tests.api.kafka.harness.raw_client import RawClient
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
-from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from wire.record_batch import iterate_batches
 
 BY_NAME = 12
@@ -65,11 +65,8 @@ async def write(client: RawClient, partition: int, value_bytes: int, *, count: i
     return len(records)
 
 
-@SESSIONS
-async def test_a_backlog_of_large_batches_is_read_from_the_disk_only_once(cluster, client, monkeypatch, has_session):
-    await cluster.create("t", partitions=12)
-    for partition in range(12):
-        await write(client, partition, 600_000, count=2)
+def record_reads(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Return a list that gets the size of each further read of a file. No thread has to load a file's pages."""
     reads = []
 
     def pread(handle: int, size_bytes: int, position: int) -> bytes:
@@ -78,12 +75,52 @@ async def test_a_backlog_of_large_batches_is_read_from_the_disk_only_once(cluste
 
     monkeypatch.setattr(PosixStorage, "is_cached", lambda *_: True)
     monkeypatch.setattr(PosixStorage, "pread", staticmethod(pread))
+    return reads
+
+
+@SESSIONS
+async def test_a_backlog_of_large_batches_is_read_from_the_disk_only_once(cluster, client, monkeypatch, has_session):
+    await cluster.create("t", partitions=12)
+    for partition in range(12):
+        await write(client, partition, 600_000, count=2)
+    reads = record_reads(monkeypatch)
     consumer = OrderedConsumer(client, 12, has_session=has_session)
     returned_bytes = 0
     for _ in range(8):
         returned_bytes += sum((await consumer.fetch(2_300_000)).values())
     assert consumer.offsets == [2] * 12
     assert returned_bytes <= sum(reads) <= 1.05 * returned_bytes
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("partition_max_bytes", "count"), [(3 * MIB, 1), (4 * MIB, 2)])
+async def test_a_follower_with_a_high_limit_causes_no_read_of_a_batch_above_it(
+    three, monkeypatch, partition_max_bytes, count
+):
+    """The first batch of a response may exceed the limit, and no other."""
+    topic = await three.create("t", partitions=6, replicas=3, max_message_bytes=str(5 * MIB))
+    leader = three.leader(topic)
+    led = [index for index, state in enumerate(topic.partitions) if state.leader == leader.node.broker_id]
+    client = await RawClient.connect(leader.listener.port)
+    sizes = [await write(client, index, 3 * MIB, count=1) for index in led]
+    followers = [running for running in three.nodes if running is not leader]
+    follower = ReplicaState(followers[0].node.broker_id, followers[0].node.broker_epoch)
+    for running in followers:
+        await running.stop()
+    partitions = [
+        FetchPartition(
+            partition=index,
+            current_leader_epoch=leader.node.replica(topic.topic_id, index).leader_epoch,
+            partition_max_bytes=partition_max_bytes,
+        )
+        for index in led
+    ]
+    topics = [FetchTopic(topic_id=topic.topic_id, partitions=partitions)]
+    reads = record_reads(monkeypatch)
+    response = await client.ask(ApiKey.FETCH, FetchRequest(replica_state=follower, min_bytes=1, topics=topics))
+    returned = [len(partition.records) for partition in response.responses[0].partitions]
+    assert returned == sizes[:count] + [0] * (2 - count)
+    assert sum(reads) <= 1.05 * sum(returned)
 
 
 @SESSIONS
