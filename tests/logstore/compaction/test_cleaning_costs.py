@@ -2,6 +2,7 @@
 
 import errno
 import itertools
+import weakref
 from dataclasses import replace
 
 import pytest
@@ -98,14 +99,14 @@ def test_keys_whose_hashes_share_a_half_stay_different(monkeypatch, colliding_sa
     """The keys get the same tag too, and the map is so full that their searches meet."""
     log = log_with([bytes([key]) for key in range(50)], [b"\0"])
     salts = iter([b"first", b"second"])
-    monkeypatch.setattr(offset_map.os, "urandom", lambda _: next(salts))
+    monkeypatch.setattr(offset_map.secrets, "token_bytes", lambda _: next(salts))
     monkeypatch.setattr(offset_map, "_hash", lambda salt, key: -1 if salt == colliding_salt else key[0] ** 2)
     clean(log)
     assert [offset for offset, _, _ in read_keyed(log)] == list(range(1, 52))
 
 
 def memories_of(offsets):
-    return [offsets._table, offsets._tags, offsets._superseded._bits, offsets._plain_batches._bits]
+    return [offsets._words.obj, offsets._tags, offsets._superseded._bits, offsets._plain_batches._bits]
 
 
 def test_the_map_stays_within_its_buffer_and_is_allocated_in_pieces():
@@ -118,8 +119,11 @@ def test_the_map_stays_within_its_buffer_and_is_allocated_in_pieces():
 
 
 def test_a_finished_cleaning_frees_its_map_without_the_garbage_collector():
-    table, *others = memories_of(clean(log_with(GOES, STAYS))._map)
-    assert table.closed
+    cleaning = begin(log_with(GOES, STAYS))
+    table = weakref.ref(cleaning._map._words.obj)
+    others = memories_of(cleaning._map)[1:]
+    list(iter(cleaning.step, None))
+    assert table() is None
     assert others == [b"", b"", b""]
 
 
