@@ -69,6 +69,16 @@ def test_a_read_takes_only_the_header_of_a_large_batch_that_does_not_fit(owner, 
     assert storage.read_bytes - len(found.data) < 200
 
 
+def test_a_marker_between_large_batches_does_not_make_a_read_take_a_part_of_one(owner):
+    log = filled(owner, [1] + [1, LARGE] * 4)
+    log.read(0, max_bytes=1, upper_offset=9)
+    storage = owner.directory.storage
+    storage.read_bytes = 0
+    found = log.read(1, max_bytes=2 * LARGE, upper_offset=9, at_least_one=False)
+    assert found.next_offset == 4
+    assert storage.read_bytes - len(found.data) < 200
+
+
 def test_a_read_outside_the_page_cache_asks_for_all_its_bytes_at_once(owner, monkeypatch):
     log = filled(owner, [1] + [LARGE] * 5)
     log.read(0, max_bytes=1, upper_offset=6)
