@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 PROGRESS_RECORDS: Final = 100
 """A walk reports its progress after so many records, and at its end."""
+PROGRESS_RECORD_BYTES: Final = 1024
+"""A large record counts as one more for each so many bytes, because its key and its copy take longer."""
 COPY_BYTES: Final = 256 << 10
 """Neighbouring records are copied together up to about this size, because other threads wait for a copy."""
 
@@ -74,11 +76,11 @@ class RecordWalk:
             self._check_end()
             self._report_progress()
             return False
-        if self._unreported_count == PROGRESS_RECORDS:
+        if self._unreported_count >= PROGRESS_RECORDS:
             self._report_progress()
         self._read_record()
         self._walked_count += 1
-        self._unreported_count += 1
+        self._unreported_count += 1 + (self.end - self.start) // PROGRESS_RECORD_BYTES
         return True
 
     def check_remaining(self) -> None:

@@ -29,7 +29,6 @@ class CleaningTotals:
     """The totals of a cleaning so far."""
 
     def __init__(self) -> None:
-        self.read_bytes = 0
         self.removed_records = 0
         self.keyless_records = 0
 
@@ -248,7 +247,9 @@ class BatchFilter:
                 self._note_due(batch, known_ms)
                 return None
         base_ms = batch.base_timestamp - wanted_ms
-        if base_ms + kept.oldest_delta < -TIMESTAMP_MAX or base_ms + kept.newest_delta > TIMESTAMP_MAX:
+        oldest_delta = base_ms + kept.oldest_delta
+        newest_delta = base_ms + kept.newest_delta
+        if oldest_delta < -TIMESTAMP_MAX or newest_delta > TIMESTAMP_MAX:
             return None  # the timestamps cannot be encoded, so the tombstone stays
         self._note_due(batch, wanted_ms)
         return wanted_ms

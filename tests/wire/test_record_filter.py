@@ -11,7 +11,7 @@ from tests.wire.batch_view import view, walk, with_records
 from wire.compression import Compression
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import HEADER_BYTES, build_batch, rebuild_batch
-from wire.record_filter import delete_horizon_ms, empty_batch, keyless_records
+from wire.record_filter import delete_horizon_ms, empty_batch, keyless_records, record_timestamps
 from wire.record_walk import COPY_BYTES, RecordWalk
 
 BYTES = st.one_of(st.none(), st.binary(max_size=80), st.sampled_from([b"x" * 64, b"x" * 9000, b"x" * 20_000]))
@@ -68,6 +68,13 @@ def test_bytes_that_are_no_records_are_refused(payload, count):
     if code is ErrorCode.NONE:
         assert len(pieces) == count
         assert b"".join(pieces) == payload
+
+
+@pytest.mark.parametrize("list_records", [keyless_records, record_timestamps])
+def test_a_thread_can_rest_while_it_lists_the_records_of_a_refusal(list_records):
+    rests = []
+    assert len(list_records(view(build_batch([(None, b"v", (), 1)] * 5000)), lambda: rests.append(1))) == 5000
+    assert len(rests) >= 10
 
 
 def test_neighbouring_records_that_are_copied_in_pieces_stay_whole():

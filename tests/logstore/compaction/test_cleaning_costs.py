@@ -62,6 +62,14 @@ def test_each_new_key_is_hashed_once_and_only_a_batch_that_shrinks_is_opened_aga
     assert [offset for offset, _, _ in read_keyed(log)] == [3, 4, 5, 6, 7]
 
 
+def test_the_cleaner_rests_between_the_long_keys_of_a_batch(monkeypatch):
+    log = log_with([bytes([key]) * 100_000 for key in range(10)])
+    hashed = note_calls(monkeypatch, offset_map, "_hash", lambda _, key: key[0])
+    hashed_at_rests = set()
+    clean(log, rest=lambda: hashed_at_rests.add(len(set(hashed))))
+    assert hashed_at_rests - {0, 10}
+
+
 @pytest.mark.parametrize("damaged_offset", [0, 4], ids=["a batch that goes", "a batch that stays"])
 def test_the_second_pass_checks_the_crc_of_a_batch_that_it_does_not_open(monkeypatch, damaged_offset):
     log = log_with(GOES, SHRINKS, STAYS)
