@@ -77,7 +77,7 @@ def test_worker_with_a_wrong_password_in_its_file_ends_at_its_start(shop, secure
 
 
 @pytest.mark.regression
-def test_full_disk_delays_tasks_and_new_workers_and_loses_nothing(shop, request):
+def test_full_disk_delays_tasks_but_no_new_worker_and_loses_nothing(shop, request):
     def restart(reserved_bytes):
         node.run("down")
         node.run("up", "-q", "--set", f"log.dir.reserved.bytes={reserved_bytes}")
@@ -94,11 +94,12 @@ def test_full_disk_delays_tasks_and_new_workers_and_loses_nothing(shop, request)
     shop.start("-n", "second@test")
     shop.wait_for("gave-up")
     shop.wait_for_log("a request of this worker waits", 3)
-    shop.wait_for_log("before it starts")
-    assert "second@test ready" not in shop.log()
+    shop.wait_for_log("revoked tasks may run")
+    shop.wait_for_log("second@test ready")
+    assert "has now asked the others for revoked tasks" not in shop.log()
     restart(2**20)
     shop.wait_for(*FOLLOW_UPS)
-    shop.wait_for_log("second@test ready")
+    shop.wait_for_log("has now asked the others for revoked tasks")
     assert "too-late" not in shop.ledger()
     assert_nothing_ran_twice(shop)
 
