@@ -62,6 +62,14 @@ def test_each_new_key_is_hashed_once_and_only_a_batch_that_shrinks_is_opened_aga
     assert [offset for offset, _, _ in read_keyed(log)] == [3, 4, 5, 6, 7]
 
 
+@pytest.mark.parametrize("first_offset", range(252, 258))
+def test_a_batch_at_the_end_of_the_bitmaps_loses_its_superseded_last_record(first_offset):
+    """With a buffer of 1,024 bytes, the bitmaps end at offset 256."""
+    log = log_with([b"filler"] * first_offset, [b"a", b"b", b"c"], [b"c"])
+    clean(log, buffer_bytes=1024)
+    assert [key for _, key, _ in read_keyed(log)] == [b"filler", b"a", b"b", b"c", b"active"]
+
+
 def test_the_cleaner_rests_between_the_long_keys_of_a_batch(monkeypatch):
     log = log_with([bytes([key]) * 100_000 for key in range(10)])
     hashed = note_calls(monkeypatch, offset_map, "_hash", lambda _, key: key[0])
