@@ -138,7 +138,9 @@ async def test_a_leader_that_stops_fails_no_request_and_its_successor_knows_what
     again = await api("POST", path, node=3, json={}, headers=stamp)
     assert (again.status, again.body["offset"], again.body["duplicate"]) == (200, first.body["offset"], True)
     assert again.headers["X-Leader-Id"] in ("2", "3")
-    fetched = (await api.fetch("t", 0, node=2)).body["records"]
+    fetched = []
+    while page := (await api.fetch("t", 0, f"offset={len(fetched)}", node=2)).body["records"]:
+        fetched += page  # a fast machine writes more records than one response may have
     found = {r["offset"]: r["value"]["data"] for r in fetched if r["value"] is not None}
     assert found == written, "each once, at the offset of its receipt"
     (partition,) = (await api("GET", "/v3/clusters/-/partitions?state=under-replicated&limit=1", node=3)).body["data"]
