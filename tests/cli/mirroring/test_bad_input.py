@@ -143,6 +143,8 @@ async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     assert f"can't reach the source at 127.0.0.1:{closed_port} (connection refused)" in refused.err
     assert "is it a Kafka listener" in (await kraft(target, "mirror", "--from", source.servers, code=5)).err
     monkeypatch.setattr(source_module, "Address", lambda host, _: Address(host, closed_port))
+    # The partitions fail a moment apart, so only the report at the end is sure to have both in one line.
+    monkeypatch.setattr("cli.mirroring.troubles.QUIET_S", 600)
     expected = f"can't reach the source's broker 1 at its advertised address 127.0.0.1:{closed_port}"
     lines = [line for line in (await mirror("--timeout", "2", code=1)).err.splitlines() if expected in line]
     assert all(any(subject in line for line in lines) for subject in ("t-0, t-1", "the groups")), "\n".join(lines)
