@@ -97,6 +97,7 @@ def test_l12_measuring_first_changes_nothing_for_tombstones_and_transactions(see
 async def fill(disks, name, keys):
     """Write records of 100 kB with these keys until the topic refuses one."""
     for key in keys:
+        disks.nodes[1]._directories.space.check()  # or a fast machine would fill the disk before a share is measured
         status, _ = await disks.send(name, 100_000, key=str(key))
         if status != 200:
             return
