@@ -18,14 +18,17 @@ async def test_the_store_keeps_the_keys_and_the_topic_can_still_be_compacted(
     state_also(monkeypatch, cleanup_policy="compact,delete")
     async with tiered_site(tmp_path / "site", folder, settings=["log.retention.check.interval.ms=100"]) as site:
         await until(lambda: site.node.image.file_defaults)
-        limits = {"retention_bytes": "1000", "local_retention_bytes": "0"}
-        for name, policy in (("t", {}), ("chosen", {"cleanup_policy": "delete"})):
+        total = {"retention_bytes": "1000"}
+        local = {"local_retention_bytes": "0"}
+        # "chosen" leaves the disk only after retention has moved its start, because its one object would stay whole.
+        for name, policy, limits in (("t", {}, total | local), ("chosen", {"cleanup_policy": "delete"}, total)):
             await site.create(name, segment_bytes="1000", **policy, **({} if is_uploaded else limits))
             await write_each(site, b"x" * 200, 30, name)
             await site.checkpoint()
             await site.configure(name, **limits)
-        await site.free("chosen")
         await until(lambda: site.uploaded("chosen").start_offset)
+        await site.configure("chosen", **local)
+        await site.free("chosen")
         await site.checkpoint()
         assert (site.uploaded().start_offset, site.uploaded().is_freed) == (0, False)
         assert "t-0 grow beyond retention.bytes" in str(site.node.health().notices)
