@@ -80,7 +80,8 @@ def test_a_topic_is_copied_exactly(cluster):
         headers = [(chance.choice(("", "a", "a", "ü\n")), content()) for _ in range(chance.choice((0, 0, 1, 3)))]
         return content(), content(), headers, chance.choice((-1, 0, 1, 1_600_000_000_000 + chance.randrange(10**10)))
 
-    cluster.run("topic", "create", "original", "copy", "-p", "3")
+    # The timestamps are years old, so the first check of retention would delete the records.
+    cluster.run("topic", "create", "original", "copy", "-p", "3", "-c", "retention.ms=-1")
     for partition in range(3):
         batches = [[record() for _ in range(chance.choice((1, 20, 200)))] for _ in range(5)]
         batches.append([(None, chance.randbytes(1_000_000), (), 5)])
