@@ -40,6 +40,7 @@ RELEASED = {
         "SHARED_DISK_SPACE"
     ),
     14: "DEAD_LETTER_SETTINGS IGNORED_GROUP_SETTINGS KAFKA_4_4_TOPIC_SETTINGS",
+    15: "WAITING_RETENTION",
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}
 

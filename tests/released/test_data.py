@@ -8,7 +8,7 @@ ordered queue with an urgent topic, a deduplication id, and the last run of a sc
 periodic tasks with their declared settings, and a long backlog of one key. The tenth adds Celery's tasks. The
 eleventh adds a partition with an accepted loss, and the position of the scrub. The twelfth adds a protected topic
 that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka
-4.4, on a topic and on the cluster.
+4.4, on a topic and on the cluster. The fifteenth has the same as the fourteenth.
 """
 
 import contextlib
@@ -42,7 +42,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -56,6 +56,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     12: record_batches.Producer(451891001, 0, 117),
     13: record_batches.Producer(171819001, 0, 117),
     14: record_batches.Producer(222126000, 0, 117),
+    15: record_batches.Producer(523104002, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 

@@ -27,7 +27,7 @@ from wire.messages.metadata import MetadataRequest
 
 SURFACES = {
     number: json.loads(Path(__file__).with_name(f"surface-{number}.json").read_text(encoding="utf-8"))
-    for number in (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14)
+    for number in (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15)
 }
 LAST_SURFACE = SURFACES[max(SURFACES)]
 EACH_RELEASE = pytest.mark.parametrize("surface", SURFACES.values(), ids=list(SURFACES))

@@ -32,8 +32,9 @@ RELEASE_OF_VERSION_12 = "178bd1e0"
 RELEASE_OF_VERSION_13 = "530fae85"
 LAST_RELEASE_OF_VERSION_13 = "53e51d04"
 """0.12.0, which has the same metadata version as 0.11.0."""
-LAST_RELEASE = "1ac2775d"
-"""0.13.0."""
+RELEASE_OF_VERSION_14 = "1ac2775d"
+LAST_RELEASE = "e1497606"
+"""0.14.0, which has the same metadata version as 0.13.0."""
 METADATA_VERSIONS = {
     RELEASE_OF_VERSION_1: 1,
     RELEASE_OF_VERSION_3: 3,
@@ -48,6 +49,7 @@ METADATA_VERSIONS = {
     RELEASE_OF_VERSION_12: 12,
     RELEASE_OF_VERSION_13: 13,
     LAST_RELEASE_OF_VERSION_13: 13,
+    RELEASE_OF_VERSION_14: 14,
     LAST_RELEASE: 14,
 }
 """That of a cluster which the release has formed."""
