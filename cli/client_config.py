@@ -8,9 +8,9 @@ from typing import Final
 
 import click
 
-from cli.client.bootstrap import Server, servers
+from cli.client.bootstrap import Server
 from cli.client.client_properties import certificates_in
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure, checked_servers
 from cli.client.login import Login, ServerAccess
 from cli.security.client_settings import LANGUAGES, PLACEHOLDER, Connection
 from cli.terminal.failure import ExitCode, Failure
@@ -73,7 +73,7 @@ def client_config(
     if invocation.is_machine_readable:
         raise click.UsageError("client-config prints key=value lines, no JSON: leave out --format.")
     login = None if user is None else _application_login(invocation, user)
-    server, cluster = _describe(servers(invocation), login)
+    server, cluster = _describe(checked_servers(invocation), login)
     own = server.access.login if isinstance(server.access.login, Login) else None
     if login is None or (own is not None and own.user == login.user and login.password_file is None):
         login = own

@@ -22,6 +22,7 @@ from cli.terminal.interruption import Interruption
 from cli.terminal.invocation import FORMATS, Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
 from cli.terminal.output import check_reader
+from cli.terminal.strict_parsing import any_text
 
 if TYPE_CHECKING:
     from cli.records.consuming.command_member import CommandMember
@@ -52,6 +53,7 @@ GROUP_WAITING_AFTER_S: Final = 2.0
 @click.option("-n", "--num", "limit", type=click.IntRange(min=1), metavar="N", help="Stop after N records.")
 @click.option(
     *("-f", "--template", "template_text"),
+    type=any_text,
     metavar="TEMPLATE",
     help='Print each record with this template. See "Templates" above.',
 )

@@ -24,7 +24,7 @@ from cli.terminal.rendering import count, nodes_text, print_document
 TIMEOUT_S = 30.0
 
 
-@command(argument_advice=STOP)
+@command(argument_advice=STOP, lacks="--bootstrap-server", needs={"--throttle": "--remove"})
 @data_directory_option
 @click.option("--node", "node_ids", type=int, multiple=True, metavar="ID", help="Stop this node only; may be repeated.")
 @click.option(

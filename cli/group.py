@@ -113,9 +113,12 @@ _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     help="List only the groups in this state, such as stable, empty, paused, reconciling or preparing-rebalance.",
 )
 @click.option(
-    "--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="List only the groups of this type."
+    *("--type", "kinds"),
+    type=click.Choice(_TYPES, case_sensitive=False),
+    multiple=True,
+    help="List only the groups of this type. May be repeated.",
 )
-def list_groups(*, state: str | None, kind: str | None) -> None:
+def list_groups(*, state: str | None, kinds: tuple[str, ...]) -> None:
     """List consumer groups and queues, or with -q only their names.
 
     The members of a queue include its HTTP workers, such as kraft work. DEAD counts its waiting dead letters, and NOTE
@@ -128,7 +131,7 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
     rows = [
         without_links(row)
         for row in listed
-        if kind in (None, row["type"].lower()) and own_state in (None, _state_of(row))
+        if row["type"].lower() in (kinds or _TYPES) and own_state in (None, _state_of(row))
     ]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
@@ -143,7 +146,7 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
     else:
         invocation.notice(
             client.among_visible("No groups.")
-            if state or kind
+            if state or kinds
             else client.empty_text("groups", ": kraft consume TOPIC -g GROUP")
         )
 
@@ -427,7 +430,7 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
     metavar="WHERE",
     help="Move the offsets to start, end, an offset such as 47, or a time such as @-1h.",
 )
-@click.option("--is-offset", is_flag=True, hidden=True)  # for --to-offset of Kafka's tool, which is never a time
+@click.option("--as-kafka", is_flag=True, hidden=True)  # for the shim: follow the rules of Kafka's tool
 @click.option("--by", "shift", type=int, metavar="N", help="Move the offsets forward by N, or back with -N.")
 @click.option(
     *("-t", "--topics", "topics_text"),
@@ -447,7 +450,7 @@ def seek(
     *,
     name: str,
     to_text: str | None,
-    is_offset: bool,
+    as_kafka: bool,
     shift: int | None,
     topics_text: tuple[str, ...],
     is_queue: bool,
@@ -474,7 +477,7 @@ def seek(
     request: GroupOffsetReset = {"dry_run": dry_run}
     request |= {"shift": shift} if to_text is None else _parse_target(to_text)
     request |= _parse_topics(client, topics_text)
-    if (offset := request.get("offset")) is not None and not is_offset:
+    if (offset := request.get("offset")) is not None and not as_kafka:
         _refuse_unix_time(client, name, request, offset, is_queue=is_queue)
     rows = [without_links(offset) for offset in reset_offsets(client, name, request, is_queue=is_queue)]
     if rows or invocation.is_machine_readable:

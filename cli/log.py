@@ -105,7 +105,7 @@ _DIRS_COLUMNS: Final[Columns[dict[str, Any]]] = (
 )
 
 
-@command(only_prints=True)
+@command(only_prints=True, lacks="--bootstrap-server --command-config")
 @click.argument("topics", metavar="[TOPIC...]", nargs=-1, shell_complete=complete_topics)
 @data_directory_option
 @log_directory_option
@@ -169,6 +169,8 @@ def verify(
             raise click.UsageError("--replicas asks the running cluster, and reads no folder: leave --log-dir out.")
         _verify_replicas(topics)
         return
+    if "bootstrap_servers" in invocation.typed:
+        raise click.UsageError("-b needs --replicas, because files are read on this machine only.")
     storage = _storage()
     logs = _find_logs(_directories(data_directory, log_directories), topics)
     verified = [verify_log(storage, found) for found in logs]
@@ -232,7 +234,7 @@ def _report_comparisons(compared: Sequence[ReplicaComparisonData], failures: lis
         raise Failure(", and ".join(failures))
 
 
-@command(only_prints=True)
+@command(only_prints=True, lacks="--bootstrap-server --command-config")
 @click.argument("target", metavar="TOPIC|FOLDER|SEGMENT", shell_complete=complete_topics)
 @partition_option
 @offset_option
@@ -245,13 +247,14 @@ def _report_comparisons(compared: Sequence[ReplicaComparisonData], failures: lis
 def dump(*, target: str, from_offset: int, limit: int | None, with_records: bool, **choice: Any) -> None:
     """Print the record batches of a topic, a partition's folder or a segment file, as kafka-dump-log does."""
     if os.sep in target or target.endswith(".log"):
+        _refuse_choice(target, choice)
         batches = _batches_at(Path(target), from_offset)
     else:
         batches = _batches_of(_logs_of_topic(target, **choice), from_offset)
     dump_batches(current(), batches, from_offset=from_offset, limit=limit, with_records=with_records)
 
 
-@command(only_prints=True)
+@command(only_prints=True, lacks="--bootstrap-server --command-config")
 @click.argument("target", metavar="TOPIC|FOLDER", shell_complete=complete_topics)
 @partition_option
 @offset_option
@@ -275,12 +278,20 @@ def export(*, target: str, from_offset: int, open_transactions: bool, **choice: 
     """  # noqa: D301 - click's mark for "keep these lines"
     if current().format not in ("text", "ndjson"):
         raise click.UsageError("kraft log export prints ndjson only: leave --format out.")
+    if os.sep in target:
+        _refuse_choice(target, choice)
     logs = _log_at(Path(target)) if os.sep in target else _logs_of_topic(target, **choice)
     run = Export(_storage(), from_offset=from_offset, with_open=open_transactions, notice=current().notice)
     sys.stdout.buffer.writelines(json_document(record) + b"\n" for record in run.records(logs))
     sys.stdout.buffer.flush()
     if run.damage:
         raise Failure("\nkraft: ".join([f"skipped {count(len(run.damage), 'place')} of damage", *run.damage]))
+
+
+def _refuse_choice(path: str, choice: Mapping[str, Any]) -> None:
+    """Raise UsageError if options choose among a topic's folders, although the command got a path."""
+    if choice["partition"] is not None or choice["set_aside"] or choice["cut_tails"]:
+        raise click.UsageError(f"{path} is a path: -p, --set-aside and --cut-tails need a topic's name.")
 
 
 def _logs_of_topic(
@@ -374,6 +385,8 @@ def _batches_at(path: Path, from_offset: int) -> Iterator[InspectedBatch]:
 
 def _directories(data_directory: str, log_directories: Sequence[str]) -> list[Path]:
     if log_directories:
+        if current().data_directory is not None:
+            raise click.UsageError("--log-dir can't be combined with --data-dir.")
         return [Path(directory).absolute() for directory in log_directories]
     cluster = read_cluster(Path(data_directory))
     if cluster is None:

@@ -9,7 +9,10 @@ from cli.terminal.invocation import command, current, data_directory_option
 from cli.terminal.rendering import count, nodes_text, print_document, size
 
 
-@command(argument_advice="This command deletes the whole cluster. To empty one topic, see: kraft topic trim --help")
+@command(
+    argument_advice="This command deletes the whole cluster. To empty one topic, see: kraft topic trim --help",
+    lacks="--bootstrap-server --command-config",
+)
 @data_directory_option
 def purge(data_directory: str) -> None:
     """Delete the stopped cluster on this machine with all its data. Asks for confirmation."""

@@ -22,6 +22,7 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, json_text, print_document, print_rows, size
+from cli.terminal.strict_parsing import any_text
 from kraft_log.api_types import ScheduleData, TopicScheduleCounts
 from kraft_log.core.requests.session import CALLS
 
@@ -42,14 +43,14 @@ def schedule() -> None:
 
 
 def _checked_id(schedule_id: str) -> str:
-    if schedule_id in ("", ".", ".."):
+    if schedule_id in (".", ".."):
         raise click.UsageError(f"{schedule_id!r} is not the id of a schedule: kraft schedule list TOPIC shows them.")
     return schedule_id
 
 
-@command()
+@command(needs={"--timezone": "--cron"})
 @click.argument("topic", shell_complete=complete_topics)
-@click.argument("value")
+@click.argument("value", type=any_text)
 @click.option(
     *("--id", "schedule_id"),
     metavar="ID",
@@ -64,7 +65,7 @@ def _checked_id(schedule_id: str) -> str:
 @click.option("--every", type=Duration(), metavar="DURATION", help="Repeat at this interval, such as 1h30m.")
 @click.option("--cron", metavar="LINE", help="Repeat by this cron expression, such as '0 3 * * *' or @daily.")
 @click.option("--timezone", metavar="ZONE", help="The time zone of --cron, such as Europe/Berlin or UTC.")
-@click.option("-k", "--key", metavar="KEY", help="The record's key.")
+@click.option("-k", "--key", type=any_text, metavar="KEY", help="The record's key.")
 @click.option(
     "-H", "--header", "headers", metavar="NAME=VALUE", multiple=True, help="Add this header. May be repeated."
 )

@@ -33,12 +33,6 @@ def transaction() -> None:
     """List, describe and abort transactions."""
 
 
-def _checked(name: str) -> str:
-    if not name:
-        raise click.UsageError("A transactional id can't be empty: kraft transaction list shows them.")
-    return name
-
-
 # -- list -------------------------------------------------------------------------------------------------------------
 
 _COLUMNS: Final[Columns[TransactionData]] = (
@@ -157,7 +151,7 @@ def describe(*, name: str) -> None:
     The column PROBLEM says why a partition can't take the transaction's commit or abort marker at present.
     """
     invocation = current()
-    found = without_links(HttpClient.of(invocation).api.get_transaction(_checked(name)))
+    found = without_links(HttpClient.of(invocation).api.get_transaction(name))
     print_document(invocation, found, _description(found))
 
 
@@ -203,7 +197,7 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
 
 
 def _abort_by_id(invocation: Invocation, name: str) -> None:
-    shown = printable(_checked(name))
+    shown = printable(name)
     client = HttpClient.of(invocation)
     confirm_loss(client, f"Abort the transaction of '{shown}'?")
     found = without_links(client.api.abort_transaction(name))

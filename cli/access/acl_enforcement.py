@@ -49,6 +49,8 @@ def enforce(*, control: Control | None, force: bool) -> None:
     The mode that you set holds on all nodes, whatever their files say. The command asks every node, and names each
     access setting in which they differ.
     """  # noqa: D301 - click's mark for "keep these lines"
+    if force and control is None:
+        raise click.UsageError("--force needs the mode to set: kraft acl enforce on --force.")
     invocation = current()
     client = HttpClient.of(invocation)
     found = client.api.get_access_control()

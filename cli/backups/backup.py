@@ -42,7 +42,7 @@ def _keep(text: str) -> Keep:
     return Keep(age_ms=round(Duration(seconds_min=0).convert(text, None, None) * 1000))
 
 
-@command()
+@command(takes={"--check-age": "--topics --check-cluster"})
 @click.argument("url", type=store_url, required=False)
 @click.option(
     *("--topics", "pattern"),
@@ -149,12 +149,6 @@ def backup(
             )
         back_up_to_store(HttpClient.of(current()))
     elif age_s_max is not None:
-        if keep is not None or wait_s is not None:
-            raise click.UsageError("--check-age makes no backup, so it can't be combined with --keep or --wait.")
-        if takes_over or leaves_out_hidden or verifies:
-            raise click.UsageError(
-                "--check-age makes no backup, so it can't be combined with --take-over, --leave-out-hidden or --verify."
-            )
         run_with_store(_check_age(url, pattern, round(age_s_max * 1000), checks_cluster=checks_cluster))
     elif dry_run and keep is not None:
         run_with_store(_show_deletion(url, choices, keep))

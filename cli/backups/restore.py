@@ -62,7 +62,15 @@ class _Source:
     """Whether to restore the pending schedules, or None if the options do not say."""
 
 
-@command()
+@command(
+    takes={
+        "--list": "--topics",
+        "--after-rehearsal": "--take-over",
+        "--take-over": "--checkpoint --config --replication-factor --allow-expiry "
+        "--without-schemas --with-schedules --after-rehearsal",
+    },
+    needs={"--after-rehearsal": "--take-over"},
+)
 @click.argument("url", type=store_url)
 @click.option(
     *("--topics", "pattern"),
@@ -128,7 +136,8 @@ class _Source:
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Only verify every byte of the checkpoint. This needs no cluster.",
+    help="Only verify every byte of the checkpoint, which needs no cluster. With --prefix, -c, -r, --allow-expiry or "
+    "--without-schemas, also check that the cluster would take its topics and schemas.",
 )
 def restore(
     *,
@@ -162,15 +171,6 @@ def restore(
       kraft restore /mnt/backups/kraft --topics orders --prefix restored-
       kraft restore /mnt/backups/kraft --list
     """  # noqa: D301 - click's mark for "keep these lines"
-    if lists and (dry_run or choice is not None):
-        raise click.UsageError("--list can't be combined with --dry-run or --checkpoint.")
-    if takes_over and (lists or dry_run or prefix or pattern is not None):
-        raise click.UsageError(
-            "--take-over restores a whole checkpoint: it can be combined only with --checkpoint, -c, -r and "
-            "--allow-expiry."
-        )
-    if is_after_rehearsal and (not takes_over or settings or replication_factor or allow_expiry or choice):
-        raise click.UsageError("--after-rehearsal restores nothing: it needs --take-over, and takes no other option.")
     source = _Source(
         url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas, has_schedules=has_schedules
     )
@@ -182,7 +182,8 @@ def restore(
     elif lists:
         run_with_store(_list(source))
     elif dry_run:
-        run_with_store(_check(source))
+        has_target = bool(prefix or settings or replication_factor or allow_expiry or without_schemas)
+        run_with_store(_check(source, choices if has_target else None))
     else:
         run_with_store(_restore(source, choices, takes_over=takes_over))
 
@@ -221,10 +222,30 @@ def _name(checkpoint: Checkpoint) -> str:
     return f"checkpoint {checkpoint.number} of {time_text(checkpoint.created_ms)}"
 
 
-async def _check(source: _Source) -> None:
+async def _wanted_part(store: Store, checkpoint: Checkpoint, source: _Source, prefix: str) -> Checkpoint:
+    """Return the checkpoint without what the options leave out."""
+    pages = await schedules_to_restore(store, checkpoint, is_wanted=source.has_schedules, is_renamed=bool(prefix))
+    if prefix:
+        checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
+    checkpoint = with_schedule_pages(checkpoint, pages)
+    if not source.has_schemas:
+        return without_schemas(checkpoint)
+    if source.pattern is not None:
+        return with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics})
+    return checkpoint
+
+
+async def _check(source: _Source, choices: TopicChoices | None) -> None:
+    """Verify the checkpoint's files. With `choices`, first make the checks with which a restore begins."""
     store = open_store(source.url)
     checkpoint = await _choose(store, source)
-    await schedules_to_restore(store, checkpoint, is_wanted=source.has_schedules, is_renamed=False)
+    if choices is None:
+        await schedules_to_restore(store, checkpoint, is_wanted=source.has_schedules, is_renamed=False)
+    else:
+        client = HttpClient.of_one_cluster(current())
+        wanted = await _wanted_part(store, checkpoint, source, choices.prefix)
+        await TopicRestore(client, store, wanted, choices).check()
+        schemas_to_restore(client, wanted)
     note_empty_topics(checkpoint)
     async with explaining_deletion(store, checkpoint):
         await check_files(store, checkpoint, reads_objects=True)
@@ -242,16 +263,7 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
     newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)
-    pages = await schedules_to_restore(
-        store, checkpoint, is_wanted=source.has_schedules, is_renamed=bool(choices.prefix)
-    )
-    if choices.prefix:
-        checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
-    checkpoint = with_schedule_pages(checkpoint, pages)
-    if not source.has_schemas:
-        checkpoint = without_schemas(checkpoint)
-    elif source.pattern is not None:
-        checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics})
+    checkpoint = await _wanted_part(store, checkpoint, source, choices.prefix)
     run = partial(take_over, newest_number=max(newest_number, checkpoint.number)) if takes_over else _copy
     async with explaining_deletion(store, checkpoint):
         outcome = await run(client, store, checkpoint, choices)

@@ -77,6 +77,30 @@ def names_servers(invocation: Invocation) -> bool:
     return invocation.bootstrap_servers is not None or chosen_access(invocation).kafka_servers is not None
 
 
+def overruled_servers(invocation: Invocation) -> list[Server]:
+    """Return the servers in a typed `--command-config` if KRAFT_BOOTSTRAP_SERVER is used instead, or else none.
+
+    Each is there twice: as the file has it, and as the HTTP listener that is derived from it.
+    """
+    has_variable = invocation.bootstrap_servers is not None and "bootstrap_servers" not in invocation.typed
+    if not has_variable or "command_config" not in invocation.typed or not names_servers(invocation):
+        return []
+    chosen = chosen_access(invocation)
+    if chosen.kafka_servers is None:
+        return []
+    return [*_named_servers(None, chosen), *_named_servers(chosen.kafka_servers, chosen)]
+
+
+def share_address(found: Iterable[Server], others: Iterable[tuple[str, int]]) -> bool:
+    """Return whether one of the servers has one of these hosts and ports. All names of the loopback count as one."""
+
+    def address(host: str, port: int) -> tuple[str, int]:
+        return HOST if host in LOOPBACK_HOSTS else host.lower(), port
+
+    known = {address(server.host, server.port) for server in found}
+    return any(address(host, port) in known for host, port in others)
+
+
 def folder_cluster(invocation: Invocation) -> LocalCluster | None:
     """Return the local cluster that a command uses if it names no servers, or None if the default folder has none.
 

@@ -10,6 +10,7 @@ import re
 import ssl
 import sys
 from collections.abc import Sequence
+from contextlib import closing
 from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
@@ -18,7 +19,14 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 import click
 
 from cli.client.address_probes import Probes
-from cli.client.bootstrap import Server, default_cluster_of, is_default_address, servers
+from cli.client.bootstrap import (
+    Server,
+    default_cluster_of,
+    is_default_address,
+    overruled_servers,
+    servers,
+    share_address,
+)
 from cli.client.login import Login, TokenLogin
 from cli.local.data_directory import ADMIN
 from cli.terminal.failure import ExitCode, Failure
@@ -177,7 +185,7 @@ class HttpClient:
     @classmethod
     def of(cls, invocation: Invocation) -> "HttpClient":
         """Create the client of the running command, which is closed at the command's end."""
-        client = cls(servers(invocation), timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
+        client = cls(checked_servers(invocation), timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
         client.limits_whole_writes = invocation.timeout_s is not None
         client._requester.opening_read = Routes().list_clusters()
         click.get_current_context().call_on_close(client.close)
@@ -345,6 +353,28 @@ class HttpClient:
                 meant = server._replace(port=port)
                 return f"; {server.port} is by default a port for Kafka clients or other nodes, not HTTP: -b {meant}"
         return ""
+
+
+def checked_servers(invocation: Invocation) -> list[Server]:
+    """Return `servers(invocation)`. Raise Failure if a variable leads away from a typed `--command-config`.
+
+    A cluster with unusual ports needs both, the file and an HTTP address. So the variable counts if one of the file's
+    servers is a node of the cluster that the variable reaches.
+    """
+    found = servers(invocation)
+    in_file = overruled_servers(invocation)
+    if not in_file or share_address(in_file, ((server.host, server.port) for server in found)):
+        return found
+    with closing(HttpClient(found, timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)) as client:
+        brokers = client.api.list_brokers()["data"]
+    endpoints = [endpoint for broker in brokers for endpoint in (broker["http"], *broker["listeners"].values())]
+    if not share_address(in_file, ((endpoint["host"], endpoint["port"]) for endpoint in endpoints if endpoint)):
+        raise Failure(
+            f"{invocation.command_config} names no node of the cluster at {found[0]}, which KRAFT_BOOTSTRAP_SERVER "
+            "names: unset that variable, or choose the cluster with -b",
+            ExitCode.USAGE,
+        )
+    return found
 
 
 def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.SSLContext:

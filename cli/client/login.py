@@ -137,6 +137,8 @@ def chosen_access(invocation: Invocation) -> ServerAccess:
         )
         if file.security_protocol in ("PLAINTEXT", "SSL"):  # Kafka's tools ignore the login of such a file too
             file = None
+        elif file.user and "command_config" in invocation.typed:
+            _refuse_other_login(invocation, given, file.user)
     with failing_with(ExitCode.USAGE):
         found = choose_login(given, file, os.environ) or LoginSource()
     if "password_file" in invocation.typed and not found.password_file:
@@ -149,13 +151,18 @@ def chosen_access(invocation: Invocation) -> ServerAccess:
     return replace(access, login=Login(found.user, password_file, invocation.may_prompt, found.password))
 
 
+def _refuse_other_login(invocation: Invocation, given: LoginSource, user_in_file: str) -> None:
+    """Raise Failure if a variable would replace the login in a typed `--command-config`."""
+    is_replaced = given.user != user_in_file if given.user else bool(given.token_file)
+    if is_replaced and invocation.typed.isdisjoint({"user", "token_file"}):
+        variable = "KRAFT_USER" if given.user else "KRAFT_TOKEN_FILE"
+        problem = f"--command-config logs in as {user_in_file}, but {variable} names another login"
+        raise Failure(f"{problem}: unset it, or choose with --user or --token-file", ExitCode.USAGE)
+
+
 def _given_login(invocation: Invocation) -> LoginSource:
     """Return the login that the options and their variables name. A typed `--token-file` goes before KRAFT_USER."""
     if {"user", "token_file"} <= invocation.typed:
         raise Failure("--user and --token-file can't be combined", ExitCode.USAGE)
-    # An unset variable in a script must not make the command fall back on the administrator.
-    for option, value in (("--user", invocation.user), ("--token-file", invocation.token_file)):
-        if value == "":
-            raise Failure(f"{option} is empty: give it a value, or leave it out", ExitCode.USAGE)
     user = None if "token_file" in invocation.typed else invocation.user
     return LoginSource(user=user, password_file=invocation.password_file, token_file=invocation.token_file)

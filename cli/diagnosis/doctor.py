@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cli.client.bootstrap import Server, default_cluster_of, folder_cluster, names_servers, servers
-from cli.client.http_client import HttpClient, trusting_context
+from cli.client.http_client import HttpClient, checked_servers, trusting_context
 from cli.client.login import chosen_access
 from cli.local.data_directory import HOST, read_cluster
 from cli.terminal.failure import ExitCode, Failure
@@ -135,7 +135,7 @@ def _servers(invocation: Invocation, configs: Sequence["NodeConfig"]) -> list[Se
     """
     chosen = chosen_access(invocation)
     if names_servers(invocation) or not configs or folder_cluster(invocation) is not None:
-        return servers(invocation)
+        return checked_servers(invocation)
     found = []
     for config in configs:
         access = replace(chosen, authority_file=chosen.authority_file or config.http_authorities)

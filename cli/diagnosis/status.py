@@ -30,7 +30,7 @@ from cli.client.cluster_partitions import (
     name_of,
     without_links,
 )
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure, checked_servers
 from cli.client.login import OPEN, Login, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
@@ -80,7 +80,7 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
             lambda: _report(lambda: gather(require_cluster(cluster.directory), timeout_s=timeout_s, chosen=chosen)),
         )
         return
-    client = HttpClient(servers(invocation), timeout_s=timeout_s)
+    client = HttpClient(checked_servers(invocation), timeout_s=timeout_s)
     click.get_current_context().call_on_close(client.close)
     if watch_s is not None:
         # Ignore a failure here, because the first report runs into it too and explains it better.

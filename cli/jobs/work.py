@@ -81,9 +81,8 @@ class _WorkCommand(KraftCommand):
     help="Act as at a second signal if jobs still run this long after the first.  [default: no limit]",
 )
 @click.option(
-    *("--tasks", "queues"),
+    *("--tasks", "queue"),
     metavar="MODULE:QUEUE",
-    multiple=True,
     help="Declare this kraft_log.tasks.Queue, and run its tasks. A worker runs only one queue.",
 )
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
@@ -110,7 +109,7 @@ def work(
     *,
     topics: tuple[str, ...],
     group_id: str | None,
-    queues: tuple[str, ...],
+    queue: str | None,
     slots: int,
     drain: bool,
     time_limit_s: float | None,
@@ -169,8 +168,8 @@ def work(
     invocation = current()
     arguments = click.get_current_context().meta[_COMMAND]
     named_topics = topics
-    if queues:
-        _check_queue(queue := queues[-1], is_alone=not arguments and group_id is None and function is None)
+    if queue is not None:
+        _check_queue(queue, is_alone=not arguments and group_id is None and function is None)
         function = queue
         # `WorkerPool.declare` sets the real topics and group.
         topics = (queue,)
@@ -184,8 +183,6 @@ def work(
         _check_command(arguments, processes_count, jobs_max)
     if accept_late and (function is None or time_limit_s is None):
         raise click.UsageError("--accept-late needs --time-limit, and --tasks or --call. A command ends at its limit.")
-    if not group_id:
-        raise click.UsageError("-g is empty: name the group.")
     if arguments and shutil.which(arguments[0]) is None:
         raise Failure(f"{arguments[0]}: there is no such command, or it is not executable", ExitCode.NOT_FOUND)
     fork_if_first_process()
@@ -195,13 +192,11 @@ def work(
     order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
-    for ignored in sorted(set(queues) - set(queues[-1:])):  # an error would stop a deployment that has worked so far
-        pool.notices.print(f"--tasks {ignored} is ignored: start one worker for each queue", level="WARNING")
     if function is None:
         pool.run([partial(pool.work, CommandHandler(pool, arguments))])
     else:
         options = HostOptions(
-            runs_tasks=bool(queues),
+            runs_tasks=queue is not None,
             slots_count=slots,
             accepts_late=accept_late,
             is_quiet=invocation.quiet,

@@ -11,8 +11,8 @@ import click
 from cli.access.acl import notice_control
 from cli.access.acl_words import OPERATIONS, principal_of, stored_principals, type_warning
 from cli.client.http_client import HttpClient
-from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
-from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
+from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, shim
+from cli.terminal.invocation import Invocation
 
 if TYPE_CHECKING:
     from kraft_log.api_types import NewAcl
@@ -25,6 +25,11 @@ _RESOURCE_OPTIONS: Final = (
     ("transactional_ids", "TRANSACTIONAL_ID"),
     ("tokens", "DELEGATION_TOKEN"),
     ("users", "USER"),
+)
+_NAMED_RESOURCES: Final = "--topic --group --transactional-id --delegation-token --user-principal"
+_RESOURCES: Final = f"{_NAMED_RESOURCES} --cluster --resource-pattern-type"
+_ENTRIES: Final = (
+    "--operation --allow-principal --deny-principal --allow-host --deny-host --producer --consumer --idempotent"
 )
 
 
@@ -54,7 +59,24 @@ class Entry(NamedTuple):
 Wanted = Mapping[Pattern, Sequence[Entry]]
 
 
-@click.command(context_settings=CONTEXT_SETTINGS)
+@shim(
+    common=["--authorizer", "--authorizer-properties"],
+    takes={
+        "--add": f"{_RESOURCES} {_ENTRIES}",
+        "--remove": f"{_RESOURCES} {_ENTRIES}",
+        "--list": f"{_RESOURCES} --principal",
+    },
+    needs={
+        # Kafka's tool ignores these without a principal, and then removes all ACLs of the resource.
+        "--operation": "--allow-principal --deny-principal",
+        "--allow-host": "--allow-principal",
+        "--deny-host": "--deny-principal",
+        "--producer": "--allow-principal",
+        "--consumer": "--allow-principal",
+        "--idempotent": "--producer",
+        "--resource-pattern-type": _NAMED_RESOURCES + " --cluster",
+    },
+)
 @bootstrap_options
 @click.option("--add", "action", flag_value="add", help="Add ACLs.")
 @click.option("--remove", "action", flag_value="remove", help="Remove ACLs. This asks first, unless you give --force.")
@@ -155,8 +177,12 @@ def _patterns(*, pattern_type: str, cluster: bool, idempotent: bool, **options: 
     found = [
         Pattern(resource, name.strip(), kind) for option, resource in _RESOURCE_OPTIONS for name in options[option]
     ]
-    if (cluster or idempotent) and kind == "LITERAL":
-        found.append(Pattern("CLUSTER", "kafka-cluster", kind))
+    if not all(pattern.resource_name for pattern in found):
+        raise click.UsageError("The name of a resource is empty.")
+    if cluster and kind != "LITERAL":
+        raise click.UsageError("--cluster needs the --resource-pattern-type literal.")
+    if cluster or idempotent:
+        found.append(Pattern("CLUSTER", "kafka-cluster", "LITERAL"))
     return list(dict.fromkeys(found))
 
 
@@ -177,11 +203,14 @@ def _wanted(
             raise click.UsageError(
                 "--producer and --consumer can't be combined with --operation, --deny-principal or --deny-host."
             )
+        if not options["topics"] or (consumer and not options["groups"]):
+            raise click.UsageError("--producer needs --topic, and --consumer needs --topic and --group.")
         found = {}
         for pattern in patterns:
             operations = _of_role(pattern.resource_type, producer=producer, consumer=consumer)
-            if operations:
-                found[pattern] = _entries(operations, **options)
+            if not operations or (pattern.resource_type == "CLUSTER" and not options["idempotent"]):
+                raise click.UsageError(f"This role has no operation on a {pattern.resource_type}: use --operation.")
+            found[pattern] = _entries(operations, **options)
     for pattern, entries in found.items():
         known = {operation.upper().replace("-", "_") for operation in OPERATIONS.get(pattern.resource_type, ())} | {ALL}
         if pattern.resource_type in OPERATIONS and not {entry.operation for entry in entries} <= known:
@@ -209,6 +238,8 @@ def _entries(named: Sequence[str], /, **options: Any) -> list[Entry]:
         )
         for principal, host, operation in product(principals, hosts or (ANY_HOST,), named)
     ]
+    if not all(entry.host for entry in found):
+        raise click.UsageError("A host is empty.")
     return list(dict.fromkeys(found))
 
 

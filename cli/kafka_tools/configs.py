@@ -10,9 +10,9 @@ from cli.client.concurrent_requests import ask_each
 from cli.client.configs import alter_configs, list_configs
 from cli.client.http_client import HttpClient
 from cli.client.setting_losses import confirm_topic_changes
-from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, force_option
+from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, force_option, shim
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
-from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
+from cli.terminal.invocation import Invocation
 from cli.terminal.plain_text import printable
 
 if TYPE_CHECKING:
@@ -31,7 +31,10 @@ Entities = dict[str, str | None]
 """Maps each entity type to a name. None means the type's default entity, and `EVERY` that no name was given."""
 
 
-@click.command(context_settings=CONTEXT_SETTINGS | {"ignore_unknown_options": True})
+@shim(
+    context_settings={"ignore_unknown_options": True},
+    takes={"--alter": "--add-config --delete-config", "--describe": "--all"},
+)
 @bootstrap_options
 @click.option("--alter", "action", flag_value="alter", help="Change settings.")
 @click.option("--describe", "action", flag_value="describe", help="List settings.")
@@ -89,23 +92,24 @@ def _entities(arguments: Sequence[str]) -> Entities:
     words = (word for parts in split_arguments for word in parts)
     types: list[str] = []
     names: list[str | None] = []
-    entities: Entities = {}
+    named: list[tuple[str, str | None]] = []
     for option in words:
         if option == "--entity-default":
             names.append(None)
         elif option in _DEFAULTS:
-            entities[_DEFAULTS[option]] = None
+            named.append((_DEFAULTS[option], None))
         elif option not in ("--entity-type", "--entity-name", *_NAMING):
             raise click.UsageError(f"No such option: {option}")
         elif not (value := next(words, "")):
             raise click.UsageError(f"{option} needs a value.")
         elif option in _NAMING:
-            entities[_NAMING[option]] = value
+            named.append((_NAMING[option], value))
         elif option == "--entity-type":
             types.append(value)
         else:
             names.append(value)
-    if len(names) > len(types) or len({*types, *entities}) < len(types) + len(entities):
+    entities: Entities = dict(named)
+    if len(names) > len(types) or len({*types, *entities}) < len(types) + len(named):
         raise click.UsageError("Give each --entity-type once, with at most one --entity-name or --entity-default.")
     entities |= dict(zip(types, [*names, *[EVERY] * len(types)], strict=False))
     _check_types(entities)

@@ -1,6 +1,8 @@
 """`kafka-console-producer` and `kafka-console-consumer` as shims for `kraft produce` and `kraft consume`."""
 
+import re
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 import click
@@ -13,9 +15,11 @@ from cli.kafka_tools.options import (
     matching_topics,
     properties,
     refuse_unknown,
+    shim,
+    typed_config,
 )
-from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import CONTEXT_SETTINGS
+from cli.terminal.failure import ExitCode, Failure, failing_with
+from kraft_log.core.access.client_properties import read_properties
 
 _READER_PROPERTIES: Final = ("parse.key", "key.separator", "null.marker", "ignore.error")
 _PRODUCER_PROPERTIES: Final = ("acks", "compression.type", "client.id", "linger.ms", "batch.size", "enable.idempotence")
@@ -24,10 +28,15 @@ _FORMATTER_PROPERTIES: Final = (
     *("key.separator", "line.separator"),
 )
 _CONSUMER_PROPERTIES: Final = ("group.id", "auto.offset.reset", "client.id", "isolation.level", "enable.auto.commit")
+_UNSUPPORTED_IN_FILE: Final = {
+    "producer": ("partitioner.class", "partitioner.ignore.keys", "transactional.id", "interceptor.classes"),
+    "consumer": ("group.instance.id", "interceptor.classes"),
+}
+"""The settings in a client's file that would change the outcome. All others are for the login, or only tune."""
 _COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
-@click.command(context_settings=CONTEXT_SETTINGS)
+@shim()
 @bootstrap_options
 @click.option("--topic", required=True, metavar="NAME")
 @click.option("--compression-codec", type=click.Choice(_COMPRESSIONS), is_flag=False, flag_value="gzip")
@@ -64,19 +73,20 @@ def kafka_console_producer(
     refuse_unknown("--property", reader, _READER_PROPERTIES)
     producer = properties("--producer-property", producer_texts)
     refuse_unknown("--producer-property", producer, _PRODUCER_PROPERTIES)
+    producer = _file_properties("producer") | producer
     arguments = [*bootstrap_arguments(chosen_servers(bootstrap_server, zookeeper)), "-q", "produce"]
     if acks := acks or producer.get("acks"):
         arguments += ["--acks", acks]
     if compression := compression_codec or producer.get("compression.type"):
         arguments += ["-z", compression]
     if _is_true(reader, "parse.key"):
-        arguments += ["-K", reader.get("key.separator", "\t")]
+        arguments += ["-K", _key_separator(reader)]
     if "null.marker" in reader:
         arguments += ["--null-marker", reader["null.marker"]]
     return [*arguments, "--", topic]
 
 
-@click.command(context_settings=CONTEXT_SETTINGS)
+@shim(needs={"--partition": "--topic"})
 @bootstrap_options
 @click.option("--topic", metavar="NAME")
 @click.option("--include", "--whitelist", "include", metavar="REGEX", help="Read all topics whose name matches.")
@@ -123,10 +133,13 @@ def kafka_console_consumer(
     refuse_unknown("--property", formatter, _FORMATTER_PROPERTIES)
     consumer = properties("--consumer-property", consumer_texts)
     refuse_unknown("--consumer-property", consumer, _CONSUMER_PROPERTIES)
+    in_file = _file_properties("consumer")
+    group = _group(group, consumer, in_file)
+    consumer = in_file | consumer
     chosen = chosen_servers(bootstrap_server, zookeeper)
     arguments = [*bootstrap_arguments(chosen), "-q", "consume"]
     start = _start(from_beginning=from_beginning, offset=offset, partition=partition, consumer=consumer)
-    if group := group or consumer.get("group.id"):
+    if group is not None:
         arguments += ["-g", group, *(["--from-beginning"] if start == "start" else [])]
         if partition is not None:
             raise click.UsageError("--group and --partition can't be combined.")
@@ -145,6 +158,37 @@ def kafka_console_consumer(
     return [*arguments, "--", *_topics(chosen, topic, include)]
 
 
+def _key_separator(reader: dict[str, str]) -> str:
+    separator = reader.get("key.separator", "\t")
+    if re.search(r"\\[t0nr]", separator):  # Kafka's tool would look for the backslash, and `kraft produce` would not
+        raise click.UsageError(f"key.separator={separator}: give the character itself, such as $'\\t' in Bash.")
+    if _is_true(reader, "ignore.error"):
+        raise click.UsageError("ignore.error=true is not supported: each line needs its key separator.")
+    return separator
+
+
+def _file_properties(client: str) -> dict[str, str]:
+    """Return the settings in the file that the command line names. Raise UsageError for one that can't be honoured."""
+    if (path := typed_config()) is None:
+        return {}
+    with failing_with(ExitCode.USAGE):
+        found = read_properties(Path(path))
+    for key in _UNSUPPORTED_IN_FILE[client]:
+        if found.get(key, "").lower() not in ("", "false"):
+            raise click.UsageError(f"{path}: {key} is not supported: use a file without it.")
+    return found
+
+
+def _group(option: str | None, consumer: dict[str, str], in_file: dict[str, str]) -> str | None:
+    """Return the group that --group, the properties or the file name. As in Kafka's tool, they must agree."""
+    names = {name for name in (option, consumer.get("group.id"), in_file.get("group.id")) if name is not None}
+    if len(names) > 1:
+        raise click.UsageError(f"The options and the file name different groups: {', '.join(sorted(names))}.")
+    if names and (in_file | consumer).get("enable.auto.commit", "true").lower() != "true":
+        raise click.UsageError("enable.auto.commit=false is not supported: a group commits what it has printed.")
+    return next(iter(names), None)
+
+
 def _topics(chosen: Sequence[Server] | None, topic: str | None, include: str | None) -> list[str]:
     if (topic is None) == (include is None):
         raise click.UsageError("Name the topics: --topic NAME, or --include REGEX.")
@@ -158,6 +202,12 @@ def _topics(chosen: Sequence[Server] | None, topic: str | None, include: str | N
 
 def _start(*, from_beginning: bool, offset: str | None, partition: int | None, consumer: dict[str, str]) -> str | None:
     """Return the value for `kraft consume -o` that Kafka's options mean, or None to read only new records."""
+    reset = consumer.get("auto.offset.reset", "earliest" if from_beginning else "latest")
+    if reset not in ("earliest", "smallest", "latest", "largest"):
+        raise click.UsageError(f"auto.offset.reset={reset}: not supported. Use earliest or latest.")
+    is_earliest = reset in ("earliest", "smallest")
+    if from_beginning and not is_earliest:
+        raise click.UsageError(f"--from-beginning can't be combined with auto.offset.reset={reset}.")
     if offset is not None:
         if partition is None or from_beginning:
             raise click.UsageError("--offset needs --partition, and can't be combined with --from-beginning.")
@@ -165,7 +215,7 @@ def _start(*, from_beginning: bool, offset: str | None, partition: int | None, c
         if named not in ("start", "end") and not named.isdecimal():
             raise click.UsageError(f"--offset {offset}: expected earliest, latest or a number.")
         return named
-    if from_beginning or consumer.get("auto.offset.reset") in ("earliest", "smallest"):
+    if from_beginning or (is_earliest and partition is None):  # with --partition, Kafka's tool seeks to the end
         return "start"
     return None
 

@@ -8,15 +8,25 @@ from typing import Any, Final
 
 import click
 
-from cli.client.bootstrap import Server, readable_cluster, servers, with_access
-from cli.client.http_client import HttpClient
+from cli.client.bootstrap import Server, readable_cluster, with_access
+from cli.client.http_client import HttpClient, checked_servers
 from cli.client.login import chosen_access
 from cli.kafka_tools.bootstrap import http_servers
-from cli.terminal.invocation import Invocation
+from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
+from cli.terminal.strict_parsing import StrictCommand, any_text
 from kraft_log.api_types import TopicData
 from kraft_log.core.access.addresses import exact_address_text
 
-_COMMAND_CONFIG: Final = "kraft.command_config"
+_INVOCATION: Final = "kraft.tool_invocation"
+_COMMON: Final = ("--bootstrap-server", "--command-config", "--zookeeper", "--force")
+_JAVA_SET: Final = re.compile(r"\[[^\]]*(\[|&&)")
+"""Matches a union or an intersection of character classes, which Python would read as other characters."""
+
+
+def shim(*, common: Sequence[str] = (), **keywords: Any) -> Callable[[Callable[..., Any]], StrictCommand]:
+    """Return the decorator that makes a shim. The keywords are those of `StrictCommand`."""
+    keywords["context_settings"] = CONTEXT_SETTINGS | keywords.get("context_settings", {})
+    return click.command(cls=StrictCommand, common=(*_COMMON, *common), **keywords)
 
 
 def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -31,7 +41,9 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
         metavar="HOST:PORT[,...]",
         help="The cluster's Kafka listeners, or an HTTP listener as http://host:port.",
     )
-    by_zookeeper = click.option("--zookeeper", metavar="ANYTHING", help="Ignored: no ZooKeeper is needed.")
+    by_zookeeper = click.option(
+        "--zookeeper", type=any_text, metavar="ANYTHING", help="Ignored: no ZooKeeper is needed."
+    )
     by_config = click.option(
         "--command-config",
         "--producer.config",
@@ -50,15 +62,26 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
 force_option = click.option("--force", is_flag=True, help="Do not ask at a terminal before a change deletes data.")
 
 
-def remember_config(context: click.Context, _: click.Parameter, value: str | None) -> None:
-    """Save the path of the client properties. This is the callback of all options for it, and the first value wins."""
-    context.meta[_COMMAND_CONFIG] = context.meta.get(_COMMAND_CONFIG) or value
+def remember_config(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+    """Save the path of the client properties. This is the callback of all options for it."""
+    if value is not None:
+        invocation = tool_invocation()
+        invocation.command_config = value
+        if context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.COMMANDLINE:
+            invocation.typed.add("command_config")
 
 
-def command_config() -> str | None:
-    """Return the path of the client properties file that the running tool was given, or None."""
-    value: str | None = click.get_current_context().meta.get(_COMMAND_CONFIG)
-    return value
+def tool_invocation() -> Invocation:
+    """Return the running tool's client properties and default servers, as the shared options of `kraft`."""
+    usual = Invocation(bootstrap_servers=os.environ.get("KRAFT_BOOTSTRAP_SERVER") or None)
+    invocation: Invocation = click.get_current_context().meta.setdefault(_INVOCATION, usual)
+    return invocation
+
+
+def typed_config() -> str | None:
+    """Return the path of the client properties file that the tool's command line names, or None."""
+    invocation = tool_invocation()
+    return invocation.command_config if "command_config" in invocation.typed else None
 
 
 def chosen_servers(bootstrap_server: str | None, zookeeper: str | None) -> list[Server] | None:
@@ -71,14 +94,14 @@ def chosen_servers(bootstrap_server: str | None, zookeeper: str | None) -> list[
         click.echo(f"kraft: there is no ZooKeeper here: --zookeeper {zookeeper} means {instead}.", err=True)
     if bootstrap_server is None:
         return None
-    chosen = chosen_access(Invocation(command_config=command_config()))
+    chosen = chosen_access(tool_invocation())
     found = http_servers(bootstrap_server, is_encrypted=chosen.is_encrypted, has_login=chosen.login is not None)
     return with_access(found, readable_cluster(), chosen)
 
 
 def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
     """Return the `kraft` options `-b` and `--command-config` that select these servers and the tool's login."""
-    config = command_config()
+    config = typed_config()  # `kraft` reads the variable itself
     arguments = [] if config is None else ["--command-config", config]
     if chosen is not None:
         arguments += ["-b", ",".join(map(exact_address_text, chosen))]
@@ -87,10 +110,7 @@ def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
 
 def client_of(chosen: Sequence[Server] | None) -> closing[HttpClient]:
     """Return a context manager with a client for these servers, or for the default servers if `chosen` is None."""
-    usual = Invocation(
-        bootstrap_servers=os.environ.get("KRAFT_BOOTSTRAP_SERVER") or None, command_config=command_config()
-    )
-    return closing(HttpClient(chosen or servers(usual)))
+    return closing(HttpClient(chosen or checked_servers(tool_invocation())))
 
 
 def matching_topics(
@@ -98,10 +118,12 @@ def matching_topics(
 ) -> dict[str, TopicData]:
     """Return the topics that match the regular expression as a whole, by name and sorted.
 
-    As in Kafka's tools, a comma in the expression means "or".
+    As in Kafka's tools, a comma in the expression means "or", and spaces do not count.
     """
+    if _JAVA_SET.search(pattern_text):
+        raise click.UsageError(f"{pattern_text}: nested character classes are not supported.")
     try:
-        pattern = re.compile(pattern_text.strip("'\"").replace(",", "|"))
+        pattern = re.compile(pattern_text.replace(" ", "").strip("'\"").replace(",", "|"))
     except re.error as error:
         raise click.UsageError(f"{pattern_text}: not a regular expression: {error}") from None
     with client_of(chosen) as client:

@@ -17,9 +17,9 @@ import click
 
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
+from cli.kafka_tools.options import shim
 from cli.local.node_process import killed_on_error
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import CONTEXT_SETTINGS
 from runtime.system.processes import process_identity
 
 STOP_S: Final = 40.0
@@ -30,7 +30,7 @@ _READY: Final = b'"event": "ready"'
 """The text in a node's log that shows that the node is ready. The log is JSON unless it goes to a terminal."""
 
 
-@click.command(context_settings=CONTEXT_SETTINGS)
+@shim()
 @click.argument("config_file", metavar="FILE", type=click.Path(dir_okay=False))
 @click.option("-daemon", "--daemon", "is_daemon", is_flag=True, help="Run in the background, and log to a file.")
 @click.option(
@@ -58,7 +58,7 @@ def kafka_server_start(*, config_file: str, settings: tuple[str, ...], is_daemon
     return _node_arguments(path, overrides)
 
 
-@click.command(context_settings=CONTEXT_SETTINGS)
+@shim()
 @click.option("--node-id", type=click.IntRange(min=0), metavar="N", help="Stop only the node with this id.")
 def kafka_server_stop(*, node_id: int | None) -> None:
     """Stop the nodes that kafka-server-start started, and wait for their end. For nodes of kraft up: kraft down."""
@@ -82,7 +82,7 @@ def kafka_server_stop(*, node_id: int | None) -> None:
         pid_file.unlink(missing_ok=True)
 
 
-@click.command(context_settings=CONTEXT_SETTINGS | {"ignore_unknown_options": True})
+@shim(context_settings={"ignore_unknown_options": True})
 @click.argument("ignored", metavar="[FILE]", nargs=-1, type=click.UNPROCESSED)
 def zookeeper_server_start(*, ignored: Sequence[str]) -> None:  # noqa: ARG001 - accepted and ignored
     """Do nothing, since no ZooKeeper is needed."""

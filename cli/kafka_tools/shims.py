@@ -15,7 +15,8 @@ from typing import Final
 import click
 
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
-from cli.terminal.invocation import CONTEXT_SETTINGS
+from cli.terminal.invocation import CONTEXT_SETTINGS, current
+from cli.terminal.strict_parsing import StrictCommand
 
 SHIMS: Final = {
     "kafka-topics": "cli.kafka_tools.topics:kafka_topics",
@@ -41,7 +42,10 @@ exec {python} -P -m kraft_bundle shims {name} "$@"
 """
 
 
-@click.command(context_settings=CONTEXT_SETTINGS | {"ignore_unknown_options": True, "allow_interspersed_args": False})
+@click.command(
+    cls=StrictCommand,
+    context_settings=CONTEXT_SETTINGS | {"ignore_unknown_options": True, "allow_interspersed_args": False},
+)
 @click.argument("name", required=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[ARGUMENTS...]")
 def shims(*, name: str | None, arguments: tuple[str, ...]) -> None:
@@ -59,6 +63,8 @@ def shims(*, name: str | None, arguments: tuple[str, ...]) -> None:
     if name is None:
         click.echo(write_shims())
         return
+    if current().typed - {"assume_yes", "quiet"}:
+        raise click.UsageError(f"A shim takes only the options of Kafka's tool, after {name}.")
     known = name.removesuffix(".sh")
     if known not in SHIMS:
         raise Failure(f"there is no shim {name}, only {', '.join(SHIMS)}", ExitCode.USAGE)

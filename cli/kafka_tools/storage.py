@@ -3,6 +3,7 @@
 import base64
 import os
 import secrets
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,12 +17,14 @@ from cli.kafka_tools import image
 from cli.kafka_tools.scram_option import ScramOption, parse_scram
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import CONTEXT_SETTINGS
+from cli.terminal.strict_parsing import StrictCommand, any_text
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.access.scram import credential_of, credential_of_salted
 from metadata.access.user_names import check_user_name
 from wire.errors import RefusedError
 
 SALT_BYTES_MAX: Final = 256
+_ignored: Final = partial(click.option, expose_value=False, help="Ignored: a node formats its directory itself.")
 
 
 @click.group(context_settings=CONTEXT_SETTINGS)
@@ -35,10 +38,14 @@ def random_uuid() -> None:
     click.echo(new_cluster_id())
 
 
-@kafka_storage.command("format", context_settings={"ignore_unknown_options": True})
+@kafka_storage.command("format", cls=StrictCommand)
 @click.option("-c", "--config", "config_file", metavar="FILE", help="The node's server.properties.")
 @click.option(
-    "-t", "--cluster-id", expose_value=False, help="Ignored. To choose the cluster's id, use the setting cluster.id."
+    "-t",
+    "--cluster-id",
+    type=any_text,
+    expose_value=False,
+    help="Ignored. To choose the cluster's id, use the setting cluster.id.",
 )
 @click.option(
     *("-S", "--add-scram", "credentials"),
@@ -46,8 +53,13 @@ def random_uuid() -> None:
     multiple=True,
     help="Create this user in the new cluster, such as 'SCRAM-SHA-512=[name=admin,password=secret]'.",
 )
-@click.argument("ignored", metavar="[OPTIONS]", nargs=-1, type=click.UNPROCESSED)
-def format_storage(*, config_file: str | None, credentials: tuple[str, ...], ignored: tuple[str, ...]) -> None:  # noqa: ARG001 - accepted and ignored
+@_ignored("-g", "--ignore-formatted", is_flag=True)
+@_ignored("-s", "--standalone", is_flag=True)
+@_ignored("-N", "--no-initial-controllers", is_flag=True)
+@_ignored("-I", "--initial-controllers", type=any_text)
+@_ignored("-r", "--release-version", type=any_text)
+@_ignored("-f", "--feature", type=any_text, multiple=True)
+def format_storage(*, config_file: str | None, credentials: tuple[str, ...]) -> None:
     """Prepare the users that the node creates if it forms a cluster at its first start."""
     if not credentials:
         click.echo("kraft: nothing to format; a node formats its data directory when it first starts.", err=True)

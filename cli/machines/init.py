@@ -20,7 +20,7 @@ DIRECTORY_SETTINGS: Final = ("log.dirs", "metadata.log.dir")
 """The directory settings that `--set` may give here, although `kraft up` refuses them. All hosts get the same paths."""
 
 
-@command()
+@command(lacks="--bootstrap-server --command-config")
 @click.option(
     *("--nodes", "hosts"),
     metavar="HOST,...",

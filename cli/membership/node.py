@@ -77,6 +77,8 @@ def node(
       the default
     """  # noqa: D301 - click's mark for "keep these lines"
     if context.invoked_subcommand is not None:
+        if any(context.params.values()):
+            raise click.UsageError(f"The options of {context.invoked_subcommand} come after it.")
         return
     arguments: list[str] = []
     if servers is not None:

@@ -15,7 +15,7 @@ from cli.terminal.invocation import command, current, data_directory_option
 from cli.terminal.rendering import print_document
 
 
-@command()
+@command(lacks="--bootstrap-server")
 @click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
 @click.option("-o", "--output", metavar="FILE", help="The file to write.  [default: node-<id>.pem]")
 @click.option(

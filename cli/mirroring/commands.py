@@ -223,7 +223,7 @@ def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
     return received
 
 
-@command(short_help="Cut over: make mirrored topics writable.")
+@command(short_help="Cut over: make mirrored topics writable.", takes={"--force": ""})
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
 @_source_options
 @click.option(
@@ -255,8 +255,6 @@ def promote(
     """  # noqa: D301 - click's mark for "keep these lines"
     if force == (addresses is not None):
         raise click.UsageError("Give either --from SERVERS, or --force if the source is lost.")
-    if force and (registry_url or group_pattern):
-        raise click.UsageError("--force copies nothing more, so it can't be combined with --schemas or --groups.")
     source = None if addresses is None else Source(addresses, read_source_login(config))
     choices = MirrorChoices(
         is_topic_selected=bool,

@@ -7,9 +7,9 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from cli.client.bootstrap import Server, servers
+from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import INTERNAL_TOPICS, MARKED_TOPICS, list_brokers
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, RequestFailure, checked_servers
 from cli.client.node_servers import add_nodes, node_servers
 from cli.monitor.group_lags import GroupLag, GroupLags
 from cli.monitor.node_counts import NodeCounts, NodeRates, Traffic, parse_counts, rates_between, total
@@ -39,7 +39,7 @@ class ClusterView:
         self._interval_s = interval_s
         self._internal = internal
         self._notices: list[str] = []
-        given = servers(invocation)
+        given = checked_servers(invocation)
         self._check = ClusterCheck(given, self._notices.append)
         self._lister = client = self._new_client(given)
         try:

@@ -81,7 +81,7 @@ throttle_option: Final = click.option(
 )
 
 
-@command()
+@command(takes={"--cancel": "--all --plan --wait --dry-run"})
 @click.argument("names", metavar="[TOPIC[:PARTITION,...]...]", nargs=-1, shell_complete=complete_topics)
 @click.option("--to", "to_text", metavar="IDS", help="The target brokers, such as 2,3,4.")
 @click.option("--from", "from_text", metavar="IDS", help="Replace only the replicas on these brokers.")
@@ -100,7 +100,7 @@ throttle_option: Final = click.option(
 @throttle_option
 @click.option("--wait/--no-wait", "waits", default=True, help="Wait until all partitions are moved.  [default: --wait]")
 @click.option("--cancel", is_flag=True, help="Cancel running reassignments, and keep the old replicas.")
-@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@click.option("--dry-run", is_flag=True, help="Only show the plan, or what --cancel would cancel.")
 def move(
     *,
     names: tuple[str, ...],
@@ -141,7 +141,7 @@ def move(
         return
     client = HttpClient.of(invocation)
     if cancel:
-        _cancel(invocation, client, selections)
+        _cancel(invocation, client, selections, dry_run=dry_run)
         return
     if not wanted and not has_target:
         raise click.UsageError("Name the target: --to 2,3,4 (or --from, or -r).")
@@ -342,12 +342,15 @@ def _show(invocation: Invocation, moves: Sequence[Move]) -> None:
         click.echo(NOTHING_TO_MOVE)
 
 
-def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Selection]) -> None:
+def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Selection], *, dry_run: bool) -> None:
     """Cancel the reassignments of the selected partitions, or of all partitions if `selections` is empty."""
     moving = reassignments(client)
     if selections:
         wanted = {key_of(row) for row in partitions_of(client, selections)}
         moving = {key: row for key, row in moving.items() if key in wanted}
+    if dry_run:
+        _show_cancellations(invocation, list(moving))
+        return
     cancellations: list[Reassignment] = [
         {"topic_name": topic, "partition_id": partition, "replicas": None} for topic, partition in moving
     ]
@@ -370,6 +373,13 @@ def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Sel
         click.echo("No reassignment is running.")
     if failures:
         raise Failure(failures_text(failures, "could not be cancelled"))
+
+
+def _show_cancellations(invocation: Invocation, moving: Sequence[tuple[str, int]]) -> None:
+    rows: list[dict[str, object]] = [{"topic_name": topic, "partition_id": partition} for topic, partition in moving]
+    if rows or invocation.is_machine_readable:
+        print_rows(invocation, _COLUMNS[:2], rows)
+    invocation.notice(f"Dry run: this would cancel the reassignment of {count(len(rows), 'partition')}.")
 
 
 def read_plan(path: str) -> Plan:

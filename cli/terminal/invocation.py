@@ -1,6 +1,6 @@
 """The options that all commands share: cluster, output format, timeout, notices and confirmations.
 
-A shared option can stand before or after the command's name. If it stands in both places, the later value wins.
+A shared option can stand before or after the command's name. It can't have a different value in each place.
 """
 
 import os
@@ -15,6 +15,7 @@ from cli.terminal.durations import Duration
 from cli.terminal.failure import Failure
 from cli.terminal.help_text import Context
 from cli.terminal.output import finish_despite_failure
+from cli.terminal.strict_parsing import StrictCommand, name_of
 
 FORMATS: Final = ("text", "wide", "json", "ndjson")
 CONTEXT_SETTINGS: Final[dict[str, Any]] = {"help_option_names": ["-h", "--help"], "max_content_width": 110}
@@ -89,6 +90,8 @@ def _store(context: click.Context, parameter: click.Parameter, value: Any) -> No
     name = str(parameter.name)
     source = context.get_parameter_source(str(parameter.name))
     if source is click.core.ParameterSource.COMMANDLINE:
+        if name in root.obj.typed and getattr(root.obj, name) != value:
+            context.fail(f"{name_of(parameter)} is given twice: give it once.")
         root.obj.typed.add(name)
     elif source is click.core.ParameterSource.DEFAULT or name in root.obj.typed:
         return  # the environment must not replace an option that was typed before the command
@@ -178,7 +181,7 @@ def _login_options() -> list[click.Option]:
     ]
 
 
-class KraftCommand(click.Command):
+class KraftCommand(StrictCommand):
     """A click command that takes the shared options besides its own. Its help lists the shared options last."""
 
     context_class = Context
@@ -189,13 +192,15 @@ class KraftCommand(click.Command):
         only_prints: bool = False,
         formats: tuple[str, ...] = FORMATS,
         argument_advice: str | None = None,
+        lacks: str = "",
         **keywords: Any,
     ) -> None:
         """Create the command and add the shared options to it.
 
         With `only_prints`, the command ends as soon as stdout is closed. Any other command finishes its work first.
         `formats` are the values that `--format` accepts. `argument_advice` is added to the error about an
-        unexpected argument.
+        unexpected argument. A command that works on a folder `lacks` the shared options that would choose another
+        cluster, and refuses them unless `--data-dir` names the folder.
 
         If the command has its own option with the name of a shared option, the shared option is not added. The operator
         can still give the shared option before the command's name.
@@ -208,12 +213,18 @@ class KraftCommand(click.Command):
         own = {name for parameter in self.params for name in parameter.opts}
         self.shared = [option for option in shared_options(formats) if not own & set(option.opts)]
         self.params.extend(self.shared)
+        self.common.update(map(name_of, self.shared))
+        self._lacked = [option for option in self.shared if name_of(option) in lacks.split()]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse as click does, but refuse an unexpected argument with the command's advice."""
+        """Also refuse an unexpected argument with the command's advice, and the shared options that it lacks."""
         extra = super().parse_args(ctx, args)
         if extra and self._argument_advice is not None and not ctx.resilient_parsing:
             ctx.fail(f"Got unexpected extra argument ({extra[0]}). {self._argument_advice}")
+        for option in self._lacked:
+            typed = ctx.find_root().obj.typed
+            if option.name in typed and "data_directory" not in typed and not ctx.resilient_parsing:
+                ctx.fail(f"{ctx.command_path} works on a folder of this machine, so it takes no {name_of(option)}.")
         return extra
 
     def invoke(self, ctx: click.Context) -> Any:

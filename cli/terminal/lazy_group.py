@@ -8,12 +8,13 @@ import click
 
 from cli.terminal.help_text import Context
 from cli.terminal.invocation import CONTEXT_SETTINGS, shared_options
+from cli.terminal.strict_parsing import StrictCommand
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-class LazyGroup(click.Group):
+class LazyGroup(StrictCommand, click.Group):
     """A click group that imports a subcommand's module only when that subcommand is used.
 
     `lazy` maps each subcommand's name to a pair: its location as `module:attribute`, and its line in the group's help.

@@ -96,7 +96,7 @@ def test_seek_refuses_a_unix_time_as_an_offset(cluster):
         code, err = refusal(cluster, "group", *seek, str(number))
         assert code == 2, err
         assert f"--to @{now_s}000" in err, err
-    for target in (["9999999999"], ["1000000"], [str(now_s), "--is-offset"]):
+    for target in (["9999999999"], ["1000000"], [str(now_s), "--as-kafka"]):
         (row,) = rows(cluster, *seek, *target, "--dry-run")
         assert (row["old_offset"], row["new_offset"]) == (0, 2)
 

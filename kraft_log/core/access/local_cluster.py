@@ -31,7 +31,7 @@ class LocalListener(NamedTuple):
 
 
 def default_folder() -> Path:
-    return Path(os.environ.get("KRAFT_DATA_DIR", "kraft-data"))
+    return Path(os.environ.get("KRAFT_DATA_DIR") or "kraft-data")
 
 
 def read_listeners(folder: Path) -> list[LocalListener]:

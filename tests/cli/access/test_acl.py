@@ -35,7 +35,8 @@ class Cluster:
         self._capfd = capfd
 
     async def __call__(self, *arguments):
-        code = await asyncio.to_thread(run, ["-b", self.address, *arguments])
+        server = [] if arguments[0] == "shims" else ["-b", self.address]
+        code = await asyncio.to_thread(run, [*server, *arguments])
         sys.stdout.flush()
         captured = self._capfd.readouterr()
         return Ended(code, captured.out, captured.err)

@@ -249,7 +249,7 @@ async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
         (("backup", folder, "--wait", "soon"), 2, "a time such as"),
         (("backup", "--keep", "3"), 2, "--keep needs a URL"),
         (("backup", folder, "--dry-run"), 2, "what --keep would delete"),
-        (("backup", folder, "--check-age", "1d", "--keep", "3"), 2, "makes no backup"),
+        (("backup", folder, "--check-age", "1d", "--keep", "3"), 2, "can't be combined with --keep"),
         (("restore", folder, "--checkpoint", "yesterday"), 2, "neither a number nor a time"),
         (("restore", folder), 5, "does not exist"),
         (("restore", folder, "-c", "mirror.source=x"), 2, "expected KEY=VALUE"),

@@ -61,7 +61,7 @@ def test_the_command_line_wins_over_the_environment_wherever_it_names_a_server(k
     ):  # fmt: skip
         assert kraft(*arguments).code == 5
     assert cluster.requests == []
-    assert kraft("-b", other, "topic", "-b", cluster.address, "list").code == 0, "the later one wins"
+    assert kraft("-b", other, "topic", "-b", cluster.address, "list").code == 2, "neither one wins"
 
 
 def test_no_server_ends_with_5_and_a_hint(kraft):

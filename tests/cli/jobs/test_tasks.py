@@ -168,9 +168,9 @@ async def unlucky():
     kraft_client.create_topic(slow := f"{kraft_topic}.slow")
     for topic in (kraft_topic, slow):
         kraft_client.send(topic, {"task": "unlucky"})
-    worker = start(f"--tasks app:empty --tasks app:queue {slow} --drain --time-limit 2s", source)
+    worker = start(f"--tasks app:queue {slow} --drain --time-limit 2s", source)
     output, log = worker.communicate(timeout=60)
     kraft_cluster.delete_topic(slow)
     assert output.splitlines() == [f"{slow} {count}" for count in (1, 2, 3)], log
-    assert [log.count(words) for words in ("--tasks app:empty is ignored", "given up")] == [1, 1]
+    assert log.count("given up") == 1
     assert "is eager" in log

@@ -87,7 +87,7 @@ async def test_topics_are_selected_by_id_by_overrides_and_by_their_partitions(ap
         await run(f"{DESCRIBE} --under-replicated-partitions --topic-id other")
     assert run.lines == [UNKNOWN]
     for option in ("--unavailable-partitions", "--topics-with-overrides", "--topic-id=other"):
-        with pytest.raises(click.UsageError, match="need --describe"):
+        with pytest.raises(click.UsageError, match="can't be combined"):
             await run(f"kafka-topics --delete --topic .* {option}")
 
 

@@ -83,16 +83,19 @@ def test_options_of_the_console_consumer_are_translated(options, meant):
 @pytest.mark.parametrize(
     ("options", "meant"),
     [
-        ("--list", "-q group list"),
+        ("--list", "-q group list --type=classic --type=consumer"),
         ("--describe --group g", "group describe -- g"),
         ("--describe --all-groups --members --verbose", "group describe --members --format wide --"),
         ("--delete --group g --group h", "group delete -- g h"),
-        ("--reset-offsets --group g --all-topics --to-earliest --execute", "group seek --to=start -- g"),
-        ("--reset-offsets --group g --all-topics --to-offset 7 --execute", "group seek --to=7 --is-offset -- g"),
-        ("--reset-offsets --group g --topic t:0,1 --shift-by -5", "group seek --by=-5 -t t:0,1 --dry-run -- g"),
+        ("--reset-offsets --group g --all-topics --to-earliest --execute", "group seek --to=start --as-kafka -- g"),
+        ("--reset-offsets --group g --all-topics --to-offset 7 --execute", "group seek --to=7 --as-kafka -- g"),
+        (
+            "--reset-offsets --group g --topic t:0,1 --shift-by -5",
+            "group seek --by=-5 -t t:0,1 --dry-run --as-kafka -- g",
+        ),
         (
             "--reset-offsets --group g --topic t --by-duration P1DT2H --dry-run",
-            "group seek --to=@-93600s -t t --dry-run -- g",
+            "group seek --to=@-93600s -t t --dry-run --as-kafka -- g",
         ),
     ],
 )
@@ -122,9 +125,10 @@ def test_unknown_properties_are_refused(shim, options, named):
 
 def test_the_environment_names_the_client_properties_as_for_kraft(tmp_path, monkeypatch):
     file = tmp_path / "client.properties"
-    file.write_text("security.protocol=PLAINTEXT\n")
+    file.write_text("security.protocol=SSL\n")
     monkeypatch.setenv("KRAFT_COMMAND_CONFIG", str(file))
-    assert translated(kafka_topics, "--create", "--topic", "t", *HTTP)[:2] == ["--command-config", str(file)]
+    arguments = translated(kafka_topics, "--create", "--topic", "t", "--bootstrap-server", "127.0.0.1:9092")
+    assert arguments[:2] == ["-b", "https://127.0.0.1:8082"]
 
 
 def test_zookeeper_prints_a_notice_and_uses_the_default_cluster(capsys):

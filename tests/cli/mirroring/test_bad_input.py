@@ -204,7 +204,7 @@ async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
         (("--from", "127.0.0.1:1", "promote", "t"), "come after it"),
         (("--from", "127.0.0.1:1", "--schemas", "http://user:password@127.0.0.1:1"), "a login goes into --from-config"),
         (("promote", "t"), "either --from"),
-        (("promote", "--from", "127.0.0.1:1", "--force", "t"), "either --from"),
+        (("promote", "--from", "127.0.0.1:1", "--force", "t"), "can't be combined with --from"),
     ],
 )
 async def test_wrong_options_are_refused_before_any_connection(kraft, arguments, message):

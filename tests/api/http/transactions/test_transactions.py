@@ -84,7 +84,7 @@ async def test_looking_creates_no_topic_and_wrong_commands_are_explained(api, kr
     assert "no transactional id 'x'" in await kraft("transaction", "abort", "x", "-y", code=3)
     assert "confirm with -y" in await kraft("transaction", "abort", "x", code=1)
     assert "Give either" in await kraft("transaction", "abort", "x", "--partition", "t-0", code=2)
-    assert "can't be empty" in await kraft("transaction", "describe", "", code=2)
+    assert "ID is empty" in await kraft("transaction", "describe", "", code=2)
     assert not api.cluster.running_nodes[0].transactions.has_topic
 
 
