@@ -24,7 +24,7 @@ class SealedLetters(Struct, frozen=True, array_like=True, gc=False, omit_default
     waiting: tuple[tuple[int, int, int], ...]
     """The dead letters that wait, as ranges of (first seal number, count, lowest offset of the letters' jobs)."""
     copied: tuple[int, ...] = ()
-    """The first numbers of the ranges whose letters have copies of their records. Only with `retention.queue`."""
+    """The first numbers of the ranges whose letters have copies of their records."""
 
 
 class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, omit_defaults=True):

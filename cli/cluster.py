@@ -44,6 +44,7 @@ def upgrade() -> None:
     Do this when all nodes run the new release and it works for you. You can't roll back afterwards, because the
     previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
     refuse their tokens, or new groups, transactional ids or schedules, or that their files have different defaults.
+    It also lists the queues without workers, whose unfinished jobs the default retention will no longer delete.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -53,7 +54,7 @@ def upgrade() -> None:
     if found["version"] < found["latest_version"]:
         _warn_of_tokens(client, found["version"])
         _warn_of_stored_state(client)
-        changes = _changed_defaults(client, found)
+        changes = _changed_defaults(client, found) + _holding_queues(client, found)
         if invocation.assume_yes:
             for change in changes:
                 click.echo(f"kraft: warning: {change}", err=True)
@@ -109,6 +110,18 @@ def _changed_defaults(client: HttpClient, found: "Versions") -> list[str]:
         return list(upgrade_changes(client)) if begins_now else []
     except Failure as failure:
         return [f"The defaults in the nodes' files could not be compared: {failure.problem}."]
+
+
+def _holding_queues(client: HttpClient, found: "Versions") -> list[str]:
+    """Return the lines about the queues without workers for which the default retention begins to wait."""
+    from cli.client.holding_queues import holding_queue_lines  # noqa: PLC0415 - rare
+
+    if not found["version"] < features.WAITING_RETENTION <= found["latest_version"]:
+        return []
+    try:
+        return holding_queue_lines(client)
+    except Failure as failure:
+        return [f"The queues that would begin to hold records could not be listed: {failure.problem}."]
 
 
 def _warn_of_stored_state(client: HttpClient) -> None:

@@ -4,7 +4,8 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from metadata.topic_configs import in_force
+from metadata import features
+from metadata.topic_configs import RETENTION_WAITS, in_force
 
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
 _UNITS: Final = {
@@ -20,13 +21,38 @@ def retention_of(configs: Settings, defaults: Settings) -> dict[str, str]:
     return {key: in_force(key, configs, defaults) for key in RETENTION_KEYS}
 
 
+def retention_waits(configs: Settings, metadata_version: int) -> bool:
+    """Whether the `retention.ms` of a topic with these settings counts from the write, and waits for queues (S37)."""
+    is_like_default = "retention.ms" not in configs or configs.get(RETENTION_WAITS) == "true"
+    return is_like_default and metadata_version >= features.WAITING_RETENTION
+
+
+def waiting_flag(configs: Settings, inherited_ms: str, metadata_version: int) -> dict[str, str]:
+    """Return the flag for a copy of a topic with these settings, which stores the inherited `retention.ms` as its own.
+
+    Without the flag, the default of the original's cluster would become a hard limit.
+    """
+    needs_flag = "retention.ms" not in configs and inherited_ms != "-1"
+    return {RETENTION_WAITS: "true"} if needs_flag and metadata_version >= features.WAITING_RETENTION else {}
+
+
 def keeps_less(old: Settings, new: Settings) -> bool:
     """Whether the `new` result of `retention_of` could delete a record that the `old` result keeps."""
 
     def limit(settings: Settings, key: str) -> float:
         return int(settings[key]) if "delete" in settings["cleanup.policy"] and int(settings[key]) >= 0 else math.inf
 
-    return begins_compaction(old, new) or any(limit(new, key) < limit(old, key) for key in _UNITS)
+    return (
+        begins_compaction(old, new)
+        or stops_waiting(old, new)
+        or any(limit(new, key) < limit(old, key) for key in _UNITS)
+    )
+
+
+def stops_waiting(old: Settings, new: Settings) -> bool:
+    """Whether a limit of the age begins to apply regardless of queues. `retention.waits` says whether each waits."""
+    has_limit = "delete" in new["cleanup.policy"] and int(new["retention.ms"]) >= 0
+    return has_limit and old.get(RETENTION_WAITS) == "true" and new.get(RETENTION_WAITS) != "true"
 
 
 def begins_compaction(old: Settings, new: Settings) -> bool:
@@ -51,11 +77,16 @@ def keep_letters_advice(topic_name: str) -> str:
 def changes_text(old: Settings, new: Settings, topic_name: str | None) -> str:
     """Return a sentence for each changed setting of a topic, or with None for each changed default."""
     subject = "The default {}" if topic_name is None else f"The {{}} of topic {topic_name}"
-    return " ".join(
+    sentences = [
         f"{subject.format(key)} changes from {_in_words(key, old[key])} to {_in_words(key, new[key])}."
         for key in RETENTION_KEYS
         if old[key] != new[key]
-    )
+    ]
+    if stops_waiting(old, new):
+        sentences.append(
+            f"Without {RETENTION_WAITS}=true, a topic's own retention.ms goes by timestamps and waits for no queue."
+        )
+    return " ".join(sentences)
 
 
 def _in_words(key: str, value: str) -> str:

@@ -131,6 +131,7 @@ class ParentProcess:
         # they must skip the time themselves.
         if (queues := self._node.shares.running_leader) is not None and skipped_ms > 0:
             queues.skip_time(skipped_ms)
+        await self._node.shares.needed_records.update_all()
         self._node.apply_retention()
 
     async def _deliver(self, *, brokers: list[int]) -> None:

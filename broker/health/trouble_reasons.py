@@ -389,8 +389,7 @@ def _span(span_ms: int) -> str:
 def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[Finding]:
     for disk in disks:
         refused = "records, offsets of groups or transactions" if disk.refuses_coordinators else "records"
-        advice = "free space, or lower retention, which deletes the oldest records"
-        problem = f"and accepts no {refused} (log.dir.reserved.bytes): {advice}"
+        problem = f"and accepts no {refused} (log.dir.reserved.bytes): free space, or enlarge the disk"
         if disk.lacks_inodes:
             problem = "but no free inodes, so it can't create files: delete files on that disk, or unused topics"
         yield Finding(

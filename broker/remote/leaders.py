@@ -20,11 +20,20 @@ from broker.remote.led_partition import LedPartition
 from broker.remote.ownership import Ownership
 from broker.remote.reads import gap_reason, trim_command
 from broker.remote.repairs import Repairs
-from broker.remote.uploads import Uploads, has_gap, is_manifest_due, needs_fresh_copy, outlives_compaction, storable_end
+from broker.remote.uploads import (
+    Uploads,
+    has_gap,
+    held_bytes,
+    is_manifest_due,
+    needs_fresh_copy,
+    outlives_compaction,
+    storable_end,
+)
 from broker.replication.replica import Replica
 from broker.replication.unserved_clients import UNSERVED_MS
 from broker.steps import Pace, gather
 from logstore.log_config import KEEP_ALL
+from logstore.partition_log import PartitionLog
 from runtime.background.backoff import pause_after_s, poll_until, wait_for_event
 from runtime.background.tasks import Tasks
 from wire.errors import RefusedError
@@ -80,6 +89,10 @@ class Leaders:
 
     def check_soon(self) -> None:
         self._is_due.set()
+
+    def held_bytes(self, log: PartitionLog) -> int:
+        led = self.partitions.get(log.key)
+        return 0 if led is None else held_bytes(led, self._context.node.clock_check.deletion_ms())
 
     def check_retention_soon(self) -> None:
         self._retention_due_s = 0.0

@@ -68,6 +68,10 @@ class RemoteStorage:
         """Return how many bytes of a partition with remote storage are not uploaded yet. This broker must lead it."""
         return self.service.leaders.measure(replica)
 
+    def held_bytes(self, log: PartitionLog) -> int:
+        """Return the size of a led partition's oldest object if it stays only because a queue needs it, and else 0."""
+        return 0 if self._service is None else self._service.leaders.held_bytes(log)
+
     def apply_retention(self) -> None:
         if self._service is not None:
             self._service.leaders.check_retention_soon()

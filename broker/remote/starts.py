@@ -58,7 +58,10 @@ def _partition_start(led: LedPartition, now_ms: int, *, is_retention_due: bool, 
     retention = log.unless_suspended(log.config.total_retention)
     offset = retained_offset(log, retention, now_ms, upper_offset=log.high_watermark, is_full=is_full)
     has_expired_records = offset > log.log_start_offset
-    return offset if has_expired_records else uploaded.start_offset
+    if not has_expired_records:
+        return uploaded.start_offset
+    log.note_expiry(offset)
+    return offset
 
 
 def _new_local_start(led: LedPartition, now_ms: int, *, is_full: bool) -> int:

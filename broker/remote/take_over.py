@@ -34,6 +34,7 @@ from metadata.remote.topic_rules import (
     has_remote_storage,
 )
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreatePartitionsRequest, CreateTopicRequest
+from metadata.retention_changes import waiting_flag
 from metadata.topic_configs import MIRROR_SOURCE, in_force
 from wire.errors import RefusedError
 
@@ -228,12 +229,20 @@ class TakeOver:
             is_longer = key in RETENTION_LIMITS and int(own) >= 0 and not 0 <= int(kept) <= int(own)
             if is_longer or (key == CLEANUP_POLICY and kept != own):
                 missed[key] = choices.configs.get(key, kept)
+        if "retention.ms" in missed:
+            missed |= self._waiting_flag(copy, choices)
         return tuple(ConfigChange(name=key, value=value) for key, value in missed.items())
+
+    def _waiting_flag(self, copy: TopicCopy, choices: TopicChoices) -> dict[str, str]:
+        version = self._context.image.cluster_metadata_version
+        return waiting_flag({**copy.configs, **choices.configs}, copy.retention["retention.ms"], version)
 
     async def _create(self, copy: TopicCopy, choices: TopicChoices, *, validate_only: bool) -> None:
         defaults = self._context.reconciler.topic_defaults
         retention = {key: value for key, value in copy.retention.items() if value != in_force(key, {}, defaults)}
         configs = {**retention, **copy.configs, **choices.configs, STORAGE_ENABLE: "true"}
+        if "retention.ms" in retention:
+            configs |= self._waiting_flag(copy, choices)
         if MIRROR_SOURCE in copy.configs:
             configs |= copy.configs  # the operator's choices must not compact or expire a damaged copy
         request = CreateTopicRequest(

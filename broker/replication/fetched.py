@@ -32,6 +32,8 @@ class Fetched:
     """Set if the slice is empty because its records are still being loaded. Read again when the load is done."""
     preferred_id: int = -1
     """The broker from which the consumer should read instead (KIP-392), or -1. The slice is then empty."""
+    stored_ms: int = 0
+    """For a follower that catches up, a time at which the leader had stored the slice. Otherwise 0."""
 
 
 def visible_batches(fetched: Fetched) -> Iterator[RecordBatch]:

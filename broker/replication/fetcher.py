@@ -47,6 +47,7 @@ from broker.replication.replica_role import ReplicaRole
 from broker.replication.round_size import GATHER_MS, RoundSize
 from broker.steps import STEP_BYTES
 from logstore.last_space import Rank
+from logstore.stored_times import adopt_stored_ms, prepare_copy
 from metadata.image import Endpoint
 from runtime.background.backoff import pause_after_s
 from runtime.background.timer import Timer
@@ -433,6 +434,9 @@ class LeaderFetcher:
         )
         step = followed.core.on_answer(asked, answer, log)
         try:
+            if data.stored_ms and isinstance(step, Append):
+                self._append_stored(followed, step.records, data.stored_ms)
+                return step
             return self._carry_out(followed, step)
         except RefusedError as refused:
             self._log.warning("replica fetch failed", log=log.name, reason=refused.message)
@@ -488,6 +492,17 @@ class LeaderFetcher:
             self._settings.throttle.spend(len(records))
         if log.durable_end_offset < log.log_end_offset:
             self._partitions.unsynced[followed.key] = log.log_end_offset
+
+    def _append_stored(
+        self, followed: FollowedPartition, records: bytes | bytearray | memoryview, stored_ms: int
+    ) -> None:
+        """Append records that the leader had stored at `stored_ms`, and let them keep that age (S37)."""
+        log = followed.replica.log
+        end_offset = log.log_end_offset
+        stored_ms = prepare_copy(log, min(stored_ms, self._settings.clock.wall_ms()))
+        self._append(followed, records)
+        if log.log_end_offset > end_offset:
+            adopt_stored_ms(log, stored_ms)
 
     def _try_resume(self, key: Key) -> bool:
         """Let a partition take records again if its disk has space. Return False if it must still wait for space."""

@@ -329,6 +329,7 @@ class ReplicaRole:
         self.resign()
         log = self.log
         log.is_follower = False
+        log.keep_from(0)  # only the former leader has seen the queues' latest resets and retries (S37)
         self.on_durable = None
         if leader is None:  # else only the epoch is new, and a handover may be under way
             self._holders = ()

@@ -59,17 +59,10 @@ def _are_too_many(short: Collection[int], in_sync: Collection[int], replicas_cou
 
 
 def share_error(topic_name: str, refusing_ids: list[int], *, is_exhausted: bool) -> RefusedError:
+    """Return the refusal of a topic that has outgrown a disk. An exhausted topic refuses running jobs' sends too."""
+    step = "enlarge the disk or free other topics" if is_exhausted else "let its workers catch up"
     return RefusedError(
         ErrorCode.KAFKA_STORAGE_ERROR,
         f"topic {topic_name} has used up its share of the nearly full disks of nodes {refusing_ids} ({SHARE_SETTING}): "
-        f"nothing was written; {share_advice(is_exhausted=is_exhausted)}",
+        f"nothing was written; {step}, or see `kraft status` for what frees the topic's records",
     )
-
-
-def share_advice(*, is_exhausted: bool) -> str:
-    """Return what ends the refusal of a topic that has outgrown a disk. An exhausted topic refuses running jobs too."""
-    deletion = "delete its oldest records with a trim or a lower retention"
-    if is_exhausted:
-        step = "enlarge the disk or free other topics, because it refuses the sends of running jobs too"
-        return f"{step}; unless it is a queue, you can also {deletion}"
-    return f"let its workers catch up, or {deletion}"

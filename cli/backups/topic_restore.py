@@ -27,8 +27,8 @@ from cli.client.questions import ask_or_warn
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from kraft_log.api_types import NewTopic
-from metadata.retention_changes import begins_compaction, compacted_letters_text, counted, retention_of
-from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, TAKES_DEAD_LETTERS, is_protected
+from metadata.retention_changes import begins_compaction, compacted_letters_text, counted, retention_of, waiting_flag
+from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, RETENTION_WAITS, TAKES_DEAD_LETTERS, is_protected
 from wire.identifiers import uuid_to_text
 
 STORE_SETTINGS: Final = ("remote.", "local.retention.", "log.remote.", "log.local.retention.")
@@ -92,6 +92,12 @@ def confirm_compaction(client: HttpClient, copies: Sequence[TopicCopy], choices:
         ask_or_warn(client, "Restore with these settings", find_losses)
 
 
+def _configs_of(copy: TopicCopy, choices: TopicChoices, metadata_version: int) -> dict[str, str]:
+    """Return the settings with which a topic is created. They include the defaults that it had in its old cluster."""
+    own = {**copy.configs, **choices.configs}
+    return {**copy.retention, **own, **waiting_flag(own, copy.retention["retention.ms"], metadata_version)}
+
+
 def _becomes_compacted(copy: TopicCopy, choices: TopicChoices) -> bool:
     old = retention_of(copy.configs, copy.retention)
     return begins_compaction(old, retention_of(choices.configs, old))
@@ -115,12 +121,13 @@ class TopicRestore:
 
         Such a topic has its records up to the damage, and stays read-only.
         """
+        version = client.api.get_metadata_version()["version"]
         self._topics = [
             _Topic(
                 copy=copy,
                 name=choices.prefix + copy.name,
                 source=self._mirror_source(copy),
-                configs={**copy.retention, **copy.configs, **choices.configs},
+                configs=_configs_of(copy, choices, version),
             )
             for copy in checkpoint.topics
         ]
@@ -248,6 +255,8 @@ class TopicRestore:
 
         async def check(job: tuple[_Topic, int]) -> None:
             topic, index = job
+            if topic.configs.get(RETENTION_WAITS) == "true":
+                return  # the records' age counts from the restore
             retention_ms = int(topic.configs["retention.ms"])
             if topic.name not in expired and retention_ms >= 0 and "delete" in topic.configs["cleanup.policy"]:
                 first_ms = await self._first_time(topic.copy, index)
@@ -336,6 +345,9 @@ class TopicRestore:
                     if row["name"] in inherited
                     and [synonym["value"] for synonym in row["synonyms"][:2]] == [row["value"]] * 2
                 ]
+                is_flag_own = RETENTION_WAITS in topic.copy.configs or RETENTION_WAITS in self._choices.configs
+                if "retention.ms" in needless and RETENTION_WAITS in topic.configs and not is_flag_own:
+                    needless.append(RETENTION_WAITS)
                 changes = opening_changes(is_protected=is_protected(topic.configs))
                 changes += [{"name": name, "operation": "DELETE"} for name in needless]
                 self._client.api.using(patient=True).update_topic_config_batch(topic.name, {"data": changes})

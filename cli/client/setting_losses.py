@@ -13,9 +13,9 @@ from cli.terminal.invocation import current
 from kraft_log.api_types import AlteredConfig
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from metadata.retention_changes import compacted_letters_text
-from metadata.topic_configs import TAKES_DEAD_LETTERS
+from metadata.topic_configs import RETENTION_WAITS, TAKES_DEAD_LETTERS
 
-RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
+RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", RETENTION_WAITS)
 
 
 def confirm_topic_changes(client: HttpClient, topic: str, changes: Sequence[AlteredConfig]) -> None:
@@ -46,10 +46,10 @@ def warn_if_letters_compacted(client: HttpClient, topic: str, *, is_named_by_gro
 
 
 def _retention_losses(client: HttpClient, topic: str, wanted: dict[str, str]) -> Iterator[str]:
-    policy, age_ms, size_bytes = map(wanted.get, RETENTION_KEYS)
+    policy, age_ms, size_bytes, waits = map(wanted.get, RETENTION_KEYS)
     try:
         preview = client.api.preview_topic_retention(
-            topic, cleanup_policy=policy, retention_ms=age_ms, retention_bytes=size_bytes
+            topic, cleanup_policy=policy, retention_ms=age_ms, retention_bytes=size_bytes, retention_waits=waits
         )
     except RequestFailure as failure:
         if failure.status == HTTPStatus.BAD_REQUEST or failure.error_code == TOPIC_NOT_FOUND:

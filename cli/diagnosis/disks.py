@@ -68,8 +68,7 @@ def space_finding(directory: object, free: float, total: float, *, reserved_byte
     return Finding(
         "disks",
         f"{directory} has {size(free)} of {size(total)} left",
-        f"{consequence}add space, or lower retention.ms or retention.bytes of large topics (kraft log dirs), which "
-        "deletes their oldest records",
+        f"{consequence}add space, or free some: `kraft status` names the topics and queues that fill the disk",
         node_id,
     )
 

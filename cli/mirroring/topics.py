@@ -196,7 +196,7 @@ class TopicFollower:
                 found[result.resource_name] = (
                     refusal(result.error_code, needs=needs)
                     if result.error_code
-                    else followed_topic_settings(result.configs)
+                    else followed_topic_settings(result.configs, self.target.metadata_version)
                 )
         return found
 
@@ -237,7 +237,7 @@ class TopicFollower:
         """Create or update the mirror of one topic, and start the feeds of its new partitions.
 
         `row` is the topic in this cluster, or None if it is missing. The settings are copied before any record, because
-        this cluster's default retention could delete the records.
+        this cluster's default policy could compact the records.
         """
         if isinstance(settings, Failure):
             raise settings

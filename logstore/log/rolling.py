@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from logstore.files.disk import descriptor_refusal, read_refusal
 from logstore.log.damage import known_producers
+from logstore.log_config import LARGE_SEGMENT_BYTES
 from logstore.segments.batch_walk import OFFSET_SPAN
 from logstore.segments.segment import NO_TIMESTAMP
 from logstore.segments.segments import discard_segments
@@ -42,7 +43,9 @@ def must_roll(segment: Segment, config: LogConfig, size_bytes: int, timestamp_ms
         first_ms = segment.first_timestamp_ms
     except OSError as error:
         raise read_refusal(segment.file.path, error) from error
-    is_old = NO_TIMESTAMP < first_ms < timestamp_ms - config.roll_ms
+    is_large = segment.size_bytes > LARGE_SEGMENT_BYTES
+    roll_ms = min(config.roll_ms, config.large_roll_ms) if is_large else config.roll_ms
+    is_old = NO_TIMESTAMP < first_ms < timestamp_ms - roll_ms
     begins_timed_batches = first_ms <= NO_TIMESTAMP < timestamp_ms
     if is_old or begins_timed_batches:
         return True

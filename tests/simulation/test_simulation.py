@@ -24,6 +24,7 @@ from tests.simulation.harness.kinds import (
     DIFFERING_FILES,
     DISTANCE,
     EVERYTHING,
+    EXPIRING_QUEUES,
     FEW_PRODUCERS,
     FLAPPING,
     FLOODS,
@@ -52,6 +53,7 @@ from tests.simulation.harness.kinds import (
 from tests.simulation.harness.run import RunResult, run
 from tests.simulation.harness.series import RecordCounts, few, many
 from tests.simulation.progress.course import NETWORK_FAULTS
+from tests.simulation.queues.expiring import CHECKS
 from tests.simulation.queues.ordering import KEPT_OPEN, NODE_FULL, PARTITION_FULL, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.queues.trimming import TRIMS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
@@ -186,6 +188,13 @@ def test_a_paused_and_limited_queue_keeps_its_rate_and_loses_no_job_whatever_fai
 @each_seed(few(range(2), ci=1, means={TRIMS: 3}), many(range(2, 22), means={TRIMS: 3}))
 def test_only_finished_jobs_are_trimmed_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
     record_counts(checked(seed, TRIMMED_QUEUES).transactions)
+
+
+@each_seed(few(range(2), ci=1, means={CHECKS: 20}), many(range(2, 22), means={CHECKS: 50}))
+def test_the_default_retention_deletes_only_what_nobody_needs_whatever_fails(
+    seed: int, record_counts: RecordCounts
+) -> None:
+    record_counts(checked(seed, EXPIRING_QUEUES).transactions)
 
 
 @each_seed(

@@ -120,10 +120,14 @@ def check_kind(described, kind, versions, path):
     check_fields(described["fields"], kind.message, versions, path)
 
 
+OWN_TAGS_FROM = 10_000
+"""The tagged fields that only Kraft's nodes send each other. Any other reader skips an unknown tag."""
+
+
 def check_fields(described, cls, versions, path):
     """`versions` are those in which the struct is on the wire."""
     present = [one for one in described if among(versions, *parsed_versions(one["versions"]))]
-    fields = [field for field in fields_of(cls) if field.first <= max(versions)]
+    fields = [field for field in fields_of(cls) if field.first <= max(versions) and (field.tag or 0) < OWN_TAGS_FROM]
     assert [older_name(cls, one.name) for one in fields] == [snake_case(one["name"]) for one in present], path
     for theirs, ours in zip(present, fields, strict=True):
         where = f"{path}.{ours.name}"

@@ -117,6 +117,8 @@ class PartitionData(Message, frozen=True):
     aborted_transactions: list[AbortedTransaction] | None = empty()
     preferred_read_replica: Annotated[Int32, since(11)] = -1
     records: RecordsInParts | None = None
+    stored_ms: Annotated[Int64, since(12), tag(10_000)] = 0
+    """Only in Kraft, for a follower that catches up: a time at which the leader had stored these records, or 0."""
 
 
 class FetchableTopicResponse(Message, frozen=True):

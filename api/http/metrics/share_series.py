@@ -15,6 +15,7 @@ from api.http.groups.queue_counts import counts_of
 from api.http.metrics.exposition import Family, labels_of
 from broker.shares.deliveries import BOUNDS_S, PAIRS_MAX, Outcome
 from metadata.group_configs import is_paused
+from metadata.retention_changes import retention_waits
 from metadata.topic_configs import in_force
 
 if TYPE_CHECKING:
@@ -84,7 +85,7 @@ async def _delivery_families(node: Node, pace: Pace) -> list[Family]:
 
 
 def _retention_s(node: Node, name: str) -> float | None:
-    """Return how long the topic keeps a record, or None if that does not depend on the record's age alone."""
+    """Return how long the topic keeps an unfinished job, or None if that does not depend on the job's age alone."""
     if (topic := node.image.topic(name)) is None:
         return None
     policy, size_bytes, time_ms = (
@@ -93,4 +94,5 @@ def _retention_s(node: Node, name: str) -> float | None:
     )
     if "compact" in policy or int(size_bytes) >= 0:
         return None
-    return math.inf if int(time_ms) < 0 else int(time_ms) / 1000
+    waits = retention_waits(topic.configs, node.image.cluster_metadata_version)
+    return math.inf if waits or int(time_ms) < 0 else int(time_ms) / 1000

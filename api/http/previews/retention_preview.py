@@ -17,9 +17,9 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, TOPIC
 from broker.node import Node
-from broker.record_counts import CountedLog, RecordCounts
+from broker.record_counts import CountedLog, Limits, RecordCounts
 from broker.steps import Pace
-from logstore.log_config import LogConfig, Retention
+from logstore.log_config import LogConfig
 from metadata.access.acls import Operation, ResourceType
 from metadata.dead_letter_topics import dead_letter_topics
 from metadata.file_defaults import cautious_topic_defaults
@@ -32,13 +32,14 @@ from metadata.retention_changes import (
     counted,
     keeps_less,
     retention_of,
+    retention_waits,
 )
-from metadata.topic_configs import validate
+from metadata.topic_configs import RETENTION_WAITS, validate
 from metadata.topic_names import is_internal
 
 DEFAULT: Final = "default"
 LETTER_TOPICS_NAMED_MAX: Final = 5
-KEEP_NOTHING: Final = Retention(age_ms=0, size_bytes=-1)
+KEEP_NOTHING: Final = Limits(age_ms=0, size_bytes=-1)
 
 
 class RetentionQuery(Query):
@@ -48,6 +49,11 @@ class RetentionQuery(Query):
     """The new `retention.ms`, or `default` to reset it."""
     retention_bytes: str | None = None
     """The new `retention.bytes`, or `default` to reset it."""
+
+
+class TopicRetentionQuery(RetentionQuery):
+    retention_waits: str | None = None
+    """The new `retention.waits`, or `default` to reset it."""
 
 
 class RetentionPreview(Answer):
@@ -65,12 +71,18 @@ class RetentionPreview(Answer):
 
 @route("GET", TOPIC + "/retention-preview", "previewKraftTopicRetention", needs=DESCRIBE_TOPIC_CONFIGS)
 async def preview_topic(
-    request: web.Request, context: Context, topic: Topic, query: RetentionQuery
+    request: web.Request, context: Context, topic: Topic, query: TopicRetentionQuery
 ) -> RetentionPreview:
     """Count the records that other retention settings of a topic would delete."""
-    defaults = context.node.topic_defaults
-    old = retention_of(topic.configs, defaults)
-    new = old | _new_values(query, retention_of({}, defaults))
+    node = context.node
+    configs = dict(topic.configs)
+    for key, text in {**_given_values(query), RETENTION_WAITS: query.retention_waits}.items():
+        if text == DEFAULT:
+            configs.pop(key, None)
+        elif text is not None:
+            configs[key] = validate(key, text)
+    old = _settings(node, topic.configs, node.topic_defaults)
+    new = _settings(node, configs, node.topic_defaults)
     return await _preview(request, [(topic, old, new)], changes_text(old, new, topic.name))
 
 
@@ -81,14 +93,24 @@ async def preview_defaults(request: web.Request, context: Context, query: Retent
     old = retention_of({}, node.topic_defaults)
     new = old | _new_values(query, retention_of({}, cautious_topic_defaults(node.config.topic_defaults, node.image)))
     changed = (
-        (topic, retention_of(topic.configs, old), retention_of(topic.configs, new))
+        (topic, _settings(node, topic.configs, old), _settings(node, topic.configs, new))
         for topic in node.image.topics.values()
     )
     return await _preview(request, changed, changes_text(old, new, None))
 
 
+def _settings(node: Node, configs: Settings, defaults: Settings) -> Settings:
+    """Return the result of `retention_of` for a topic's settings, and whether that retention waits for queues."""
+    waits = retention_waits(configs, node.image.cluster_metadata_version)
+    return retention_of(configs, defaults) | {RETENTION_WAITS: "true" if waits else "false"}
+
+
+def _given_values(query: RetentionQuery) -> dict[str, str | None]:
+    return dict(zip(RETENTION_KEYS, (query.cleanup_policy, query.retention_ms, query.retention_bytes), strict=True))
+
+
 def _new_values(query: RetentionQuery, defaults: Settings) -> dict[str, str]:
-    given = zip(RETENTION_KEYS, (query.cleanup_policy, query.retention_ms, query.retention_bytes), strict=True)
+    given = _given_values(query).items()
     return {key: defaults[key] if text == DEFAULT else validate(key, text) for key, text in given if text is not None}
 
 
@@ -103,17 +125,21 @@ async def _preview(
     becomes_compacted: dict[CountedLog, bool] = {}
     letter_topics = {topic.name for topic in dead_letter_topics(node.image)}
     letter_losses = []
+    waiting_ids = set()
     for topic, old, new in changed:
         if keeps_less(old, new) and not is_internal(topic):
             preview.uncounted_partitions_count += len(topic.partitions)
             if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
                 retention = LogConfig.from_topic_configs(new).total_retention
-                logs = (CountedLog(topic.topic_id, index, retention) for index in range(len(topic.partitions)))
+                if retention.waits:
+                    waiting_ids.add(topic.topic_id)
+                limits = Limits(retention.age_ms, retention.size_bytes)
+                logs = (CountedLog(topic.topic_id, index, limits) for index in range(len(topic.partitions)))
                 becomes_compacted.update(dict.fromkeys(logs, begins_compaction(old, new)))
                 if topic.name in letter_topics and begins_compaction(old, new):
                     letter_losses.append(f"In {topic.name}, dead letters with the same key will replace each other.")
         await pace.pause_if_due()
-    found = await node.coordinators.record_counter.count(becomes_compacted)
+    found = await node.coordinators.record_counter.count(becomes_compacted, waiting_ids)
     for log, counts in found.items():
         preview.uncounted_partitions_count -= 1
         preview.expiring_count += counts.expiring_count

@@ -443,6 +443,7 @@ class _Fetch:
             aborted_transactions=self._aborted_transactions(fetched.aborted),
             preferred_read_replica=fetched.preferred_id,
             records=fetched.slice.data,
+            stored_ms=fetched.stored_ms,
         )
 
     def _refusal(self, partition: FetchedPartition, refused: RefusedError) -> PartitionData:

@@ -38,6 +38,8 @@ def is_plain(answers: Answers) -> bool:
         found = answered.fetched
         if found is None or found.diverging is not None or len(found.aborted) or found.preferred_id >= 0:
             return False
+        if found.stored_ms:
+            return False
     return True
 
 

@@ -14,7 +14,7 @@ from uuid import UUID
 from broker.event_log import logger
 from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.groups.share.group import ShareGroup
-from broker.groups.share.state import RecordState, SharedPartition, ShareState
+from broker.groups.share.state import SharedPartition, ShareState
 from broker.health.conditions import Condition, Finding
 from metadata.broker_reports import QUEUES_NAMED_MAX
 from metadata.group_configs import DEAD_LETTER_TOPIC
@@ -33,7 +33,7 @@ def dying_counts(group: ShareGroup, partitions: Iterable[SharedPartition], image
     for partition in partitions:
         state = group.state_of(partition)
         if state is not None and state.ranges and partition.topic_id in image.topics:
-            counts[partition] = _dying_count(state)
+            counts[partition] = state.dying_count
     return +counts
 
 
@@ -63,7 +63,7 @@ class LostLetters:
         for topic_id, states in group.states.items():
             if topic_id in topic_ids or (group.group_id, topic_id) in self._losses:
                 continue
-            count = sum(map(_dying_count, states.values()))
+            count = sum(state.dying_count for state in states.values())
             if not count:
                 continue
             name = group.group_id[:NAME_SHOWN_MAX]
@@ -82,11 +82,7 @@ class LostLetters:
 
 
 def has_dying_jobs(state: ShareState) -> bool:
-    return _dying_count(state) > 0
-
-
-def _dying_count(state: ShareState) -> int:
-    return sum(jobs.count for jobs in state.ranges if jobs.state >= RecordState.REJECTED)
+    return state.dying_count > 0
 
 
 def _jobs(count: int) -> str:

@@ -1734,11 +1734,17 @@ class Routes:
         cleanup_policy: str | None = None,
         retention_ms: str | None = None,
         retention_bytes: str | None = None,
+        retention_waits: str | None = None,
     ) -> Call[api_types.RetentionPreview]:
         """Count the records that other retention settings of a topic would delete."""
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/retention-preview",
-            {"cleanup_policy": cleanup_policy, "retention_ms": retention_ms, "retention_bytes": retention_bytes},
+            {
+                "cleanup_policy": cleanup_policy,
+                "retention_ms": retention_ms,
+                "retention_bytes": retention_bytes,
+                "retention_waits": retention_waits,
+            },
             shapes=("expiring_count compacted_count uncounted_partitions_count",),
         )
 

@@ -37,7 +37,7 @@ class Disk:
         return sorted(key.name for key in self.growth.outgrown)
 
     def conditions(self, *, is_full=False):
-        return [one.condition for one in self.growth.findings("disk", is_full=is_full)]
+        return [one.condition for one in self.growth.findings("disk", {}.get, is_full=is_full)]
 
 
 def test_a_topic_takes_half_of_the_last_space_and_the_largest_topic_is_not_blamed():
@@ -77,7 +77,7 @@ def test_exempt_topics_may_take_all_the_space_and_are_named_in_the_notice(case):
     disk = Disk(851, 0 if case == "off" else 10, **{name: 0}, **others)
     disk.mirrored = [name] if case == "mirrored" else []
     assert disk.grow(**{name: 90}) == []
-    (notice,) = disk.growth.findings("disk", is_full=False)
+    (notice,) = disk.growth.findings("disk", {}.get, is_full=False)
     assert (notice.condition, f"are {name} " in notice.text) == (Condition.DISK_FILLING, True)
 
 
@@ -86,7 +86,7 @@ def test_health_names_the_three_largest_topics_only_while_the_disk_is_nearly_ful
     assert (disk.conditions(), disk.growth.is_short) == ([], True)
     disk.grow(d=20)
     for is_full, condition in ((False, Condition.DISK_FILLING), (True, Condition.DISK_FULL)):
-        (finding,) = disk.growth.findings("disk", is_full=is_full)
+        (finding,) = disk.growth.findings("disk", {}.get, is_full=is_full)
         assert (finding.condition, "b (0.0 MiB), c (0.0 MiB), a (0.0 MiB)" in finding.text) == (condition, True)
         assert " d " not in finding.text
 

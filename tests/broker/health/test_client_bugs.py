@@ -180,7 +180,8 @@ def test_the_rule_names_only_code_that_exists(names):
 
 READS_OF_A_LOG = {
     "aborted_ranges", "aborted_transactions", "check_producers", "coordinator_epoch_of", "duplicate_of",
-    "expired_ends", "fits_active_segment", "has_open_transaction", "known_producers", "load_next_timestamp",
+    "expired_ends", "fits_active_segment", "has_open_transaction", "held_sizes",
+    "known_producers", "load_next_timestamp",
     "may_have_guessed_abort", "newest_timestamp_ms", "offset_for_timestamp", "open_transactions", "read",
     "readable_end_offset",
 }  # fmt: skip

@@ -1,5 +1,6 @@
 """An operator's slip is refused, counted before it happens, or can be looked up afterwards."""
 
+import os
 import uuid
 from contextlib import suppress
 from unittest.mock import Mock
@@ -45,7 +46,10 @@ async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(sou
         {"cleanup_policy": ""},
     ):
         assert await preview(source, **query) == (0, 0, None)
-    words = "The retention.ms of topic t changes from 7 days to 30 ms. Retention will delete about 10 records."
+    words = (
+        "The retention.ms of topic t changes from 7 days to 30 ms. Without retention.waits=true, a topic's own "
+        "retention.ms goes by timestamps and waits for no queue. Retention will delete about 10 records."
+    )
     assert await preview(source, retention_ms=30) == (10, 0, words)
     assert (await preview(source, retention_ms=2 * DAY_MS))[0] == 5
     assert (await preview(source, retention_ms=DAY_MS))[0] == 8
@@ -63,6 +67,9 @@ async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_
         await aged_topic(site, "own", **{"retention.ms": "-1"})
         await aged_topic(site, "table", **{"cleanup.policy": "compact", "retention.ms": str(DAY_MS)})
         await site.commit("g", 1, "own")
+        assert await preview(site, "", retention_ms="default") == (0, 0, None), "the records were written just now"
+        for path in (tmp_path / "site").glob("**/follows-0.*/*.log"):
+            os.utime(path, (0, 0))
         assert (await preview(site, "", retention_ms=30))[0] == 10
         words = "The default retention.ms changes from 4 days to 2 days. Retention will delete about 5 records."
         assert await preview(site, "", retention_ms="default") == (5, 0, words)
@@ -123,7 +130,7 @@ async def test_a_preview_of_retention_names_the_jobs_that_go_also_beyond_what_is
     await aged_topic(source)
     await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
     assert "payers" not in (await preview(source, retention_ms=2 * DAY_MS))[2]
-    assert "payers will lose 4 unfinished jobs" in (await preview(source, "", retention_ms=30))[2]
+    assert "payers will lose 4 unfinished jobs" in (await preview(source, retention_ms=30))[2]
     assert "payers will lose up to 4 unfinished jobs" in (await preview(source, cleanup_policy="compact"))[2]
     await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": str(2 * DAY_MS)})
     assert "3 records. Queue payers will lose 2 unfinished jobs." in (await preview(source, retention_ms=DAY_MS))[2]

@@ -43,6 +43,7 @@ from tests.faults.harness.checkers.health_watch import HealthWatch
 from tests.faults.harness.checkers.history import save
 from tests.faults.harness.checkers.judgement import Judgement, judge
 from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.clients.expiring_workload import SHORT_RETENTION, ExpiringWorkload
 from tests.faults.harness.clients.group_members import GroupMembers
 from tests.faults.harness.clients.queue_workers import QueueWorkers
 from tests.faults.harness.clients.replicated_workload import ReplicatedWorkload
@@ -73,6 +74,7 @@ SETTINGS = (
     "log.flush.offset.checkpoint.interval.ms=500",
     "offsets.retention.minutes=525600",  # longer than any jump of a clock
     *SMALL_INTERNAL_TOPICS,
+    *SHORT_RETENTION,
 )
 TIERED_SETTINGS = (
     "log.remote.storage.enable=true",
@@ -140,6 +142,7 @@ class Campaign:
         workload.start_replicated(idempotent=2, kafka=1, consumers=1)
         transactions.start()
         workers = QueueWorkers(self.field.nodes, topic, chance)
+        expiring = ExpiringWorkload(self.field.cluster, self.field.nodes, topic, random.Random(f"{self.seed} {topic}"))
         health = HealthWatch(self.field.nodes)
         cycles: list[Cycle] = []
         judgement = Judgement()
@@ -148,6 +151,7 @@ class Campaign:
                 workers.start()
                 members.start()
                 trims.start()
+                expiring.start()
                 health.start()
                 transactions.wait_for_progress(Deadline(ENDED_S))
                 while len(cycles) < CYCLES_A_ROUND and (not cycles or time.monotonic() < end_s):
@@ -167,6 +171,8 @@ class Campaign:
                     judgement.violations += workers.judge(workload.history)
                 with judgement.attempt():
                     judgement.violations += members.judge(self._fault_times)
+                with judgement.attempt():
+                    judgement.violations += expiring.judge()
         except BaseException:  # interrupted: do not wait for clients that wait for nodes
             workload.abandon()
             transactions.abandon()
@@ -175,6 +181,7 @@ class Campaign:
             workers.abandon()
             members.abandon()
             trims.abandon()
+            expiring.abandon()
             health.abandon()
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
@@ -182,10 +189,13 @@ class Campaign:
             save(workload.history, self.directory / f"{topic}.jsonl")
             transaction_history.save(transactions.history, self.directory / f"{transactions.topic}.jsonl")
             self.counts += transactions.context.counts + workers.counts + members.counts + trims.counts
+            self.counts += expiring.jobs.counts
         judgement.raise_first()
         self.endings += count_endings(transactions.history)
         if not self.found:
             for name in (topic, transactions.topic, workers.dead_letters, members.topic, trims.topic):
+                delete(self.field, name)
+            for name in expiring.jobs.topic_names:
                 delete(self.field, name)
             (self.directory / f"{topic}.jsonl").unlink()  # those of the transactions and the keys are small
 
@@ -235,7 +245,7 @@ class Campaign:
 
 
 def create(field: Battlefield, topic: str, partitions: int, *, segment_bytes: int) -> None:
-    configs = {"min.insync.replicas": "2", "segment.bytes": str(segment_bytes)}
+    configs = {"min.insync.replicas": "2", "segment.bytes": str(segment_bytes), "retention.ms": "-1"}
 
     def created() -> bool:
         with field.nodes[0].client() as client:

@@ -225,7 +225,9 @@ def lasting_partition(strike: Strike) -> Iterator[None]:
     field, chance, name = strike.field, strike.chance, f"progress-{strike.chance.randrange(2**32)}"
     topics = Topics(name, f"{name}-transactions", len(field.nodes))
     for topic in topics.plain, topics.transactional:
-        field.cluster.kraft("topic", "create", topic, "-r", "3", "-p", str(topics.partitions_count))
+        field.cluster.kraft(
+            "topic", "create", topic, "-cretention.ms=-1", "-r", "3", "-p", str(topics.partitions_count)
+        )
     begin = chance.choice(
         (partial_partitions.isolate, partial_partitions.block_side_link, partial_partitions.block_port)
     )

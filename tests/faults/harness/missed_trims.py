@@ -82,7 +82,8 @@ def _create(field: Battlefield, topic: str, replicas: list[Node]) -> None:
     broker_ids = [node.node_id for node in replicas]
     assignments = [{"partition_id": partition, "broker_ids": broker_ids} for partition in PARTITIONS]
     with replicas[0].client(timeout_s=HEALED_S) as client:
-        wanted = {"topic_name": topic, "replicas_assignments": assignments}
+        configs = [{"name": "retention.ms", "value": "-1"}]
+        wanted = {"topic_name": topic, "replicas_assignments": assignments, "configs": configs}
         answer = client.request("POST", TOPICS, json.dumps(wanted).encode())
     assert answer.status == 201, (answer.status, answer.body[:500])
     field.cluster.wait_well(topic, len(PARTITIONS))

@@ -102,6 +102,8 @@ def field(monkeypatch: pytest.MonkeyPatch) -> Field:
     for clients in ("QueueWorkers", "GroupMembers", "HealthWatch"):
         monkeypatch.setattr(campaigning, clients, lambda *_: Mock(counts=Counter(), judge=lambda _: []))
     monkeypatch.setattr(campaigning, "Trims", lambda *_: Mock(counts=Counter(), judge=list))
+    expiring = Mock(jobs=Mock(counts=Counter(), topic_names=[]), judge=list)
+    monkeypatch.setattr(campaigning, "ExpiringWorkload", lambda *_: expiring)
     for step in ("create", "delete", "judge_transactions", "wait_until_healed"):
         monkeypatch.setattr(campaigning, step, lambda *_, **__: None)
     monkeypatch.setattr(campaigning, "judge", judge)

@@ -101,7 +101,7 @@ async def working(queue, concurrency=1):
 async def small_disks(folder, monkeypatch, sizes_mib=(200,), settings=()):
     """Run a node for each size. The nodes look at their disks and queues far more often than once a second."""
     monkeypatch.setattr("broker.disks.log_directories.TICK_S", TICK_S)
-    monkeypatch.setattr("broker.shares.finished_jobs.POLL_INTERVAL_S", TICK_S)
+    monkeypatch.setattr("broker.shares.retention.finished_jobs.POLL_INTERVAL_S", TICK_S)
     monkeypatch.setattr("broker.shares.leader.SWEEP_S", TICK_S)
     monkeypatch.setattr("broker.shares.letter_writer.COPY_PAUSE_S", TICK_S)
     monkeypatch.setattr("broker.schedules.client.RETRY_S", 4 * TICK_S)

@@ -136,7 +136,7 @@ def test_coordinators_and_their_followers_use_the_reserve_down_to_16_mib(reserve
     append(led, [b"x"])
     followed.append_replicated(copied(range(1)), now_ms=0)
     for log in (other, led):
-        with pytest.raises(RefusedError, match="free space or lower retention"):
+        with pytest.raises(RefusedError, match="free space, as `kraft status` advises"):
             append(log, [bytes(200)])
     with pytest.raises(RefusedError, match=f"must leave .*{left_bytes}"):
         followed.append_replicated(copied(range(1, 4)), now_ms=0)

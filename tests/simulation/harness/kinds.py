@@ -27,6 +27,7 @@ from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.progress.course import LastingPartition, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
+from tests.simulation.queues.expiring import ExpiringCourse, ExpiryFaults
 from tests.simulation.queues.ordering import KeyedCluster, OrderedCourse, OrderedEverythingCourse, OrderedNemesis
 from tests.simulation.queues.throttling import ThrottledCourse
 from tests.simulation.queues.trimming import TrimmedCourse
@@ -69,6 +70,7 @@ MIRRORS: Final = "mirrors"
 QUEUES: Final = "queues"
 THROTTLED_QUEUES: Final = "throttled-queues"
 TRIMMED_QUEUES: Final = "trimmed-queues"
+EXPIRING_QUEUES: Final = "expiring-queues"
 ORDERED_QUEUES: Final = "ordered-queues"
 ORDERED_EVERYTHING: Final = "ordered-everything"
 SCHEDULES: Final = "schedules"
@@ -112,6 +114,7 @@ KINDS: Final = {
     QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     THROTTLED_QUEUES: Kind(ThrottledCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     TRIMMED_QUEUES: Kind(TrimmedCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
+    EXPIRING_QUEUES: Kind(ExpiringCourse, ExpiryFaults, ((4, 3), (4, 3), (3, 3)), WholeCluster),
     ORDERED_QUEUES: Kind(OrderedCourse, OrderedNemesis, ((3, 3), (3, 3), (4, 3)), KeyedCluster),
     ORDERED_EVERYTHING: Kind(OrderedEverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
     SCHEDULES: Kind(ScheduleCourse, ScheduleNemesis, ((3, 3), (3, 3), (4, 3))),

@@ -8,14 +8,17 @@ from unittest.mock import patch
 from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
-from broker.groups.share.state import RecordState, Verdict
-from broker.shares import context, finished_jobs, letter_writer, queue
+from broker.groups.share.state import RecordState, ShareState, Verdict
+from broker.shares import context, letter_writer, queue
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
 from broker.shares.rate_limit import PermitBucket
+from broker.shares.retention import finished_jobs, needs
 from broker.shares.state_writer import StateWriter
-from tests.simulation.harness.kinds import ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES, TRIMMED_QUEUES
+from logstore.log.log_state import LogState
+from logstore.segments.segment import Segment
+from tests.simulation.harness.kinds import EXPIRING_QUEUES, ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES, TRIMMED_QUEUES
 from tests.simulation.harness.mutant import Mutants
 from wire.errors import RefusedError
 
@@ -178,4 +181,28 @@ def trims_before_the_commit() -> Iterator[None]:
 @mutant("the job of a dead letter without a copy is trimmed", "Q10", kind=TRIMMED_QUEUES)
 def trims_ignore_dead_letters() -> Iterator[None]:
     with patch.object(finished_jobs, "first_kept_offset", lambda one: one.core.start_offset):
+        yield
+
+
+@mutant("the default retention does not wait for queues", "S37", kind=EXPIRING_QUEUES)
+def retention_ignores_queues() -> Iterator[None]:
+    with patch.object(needs, "_needed_jobs", lambda *_: ()), patch.object(LogState, "keep_from"):
+        yield
+
+
+@mutant("the default retention deletes waiting dead letters", "S37", kind=EXPIRING_QUEUES)
+def retention_ignores_dead_letters() -> Iterator[None]:
+    with patch.object(needs, "_letter_partitions", lambda *_: []):
+        yield
+
+
+@mutant("the default retention goes by timestamps alone", "S37", kind=EXPIRING_QUEUES)
+def retention_ignores_file_times() -> Iterator[None]:
+    with patch.object(Segment, "modified_ms", 1):
+        yield
+
+
+@mutant("a queue holds the jobs that it has finished", "S37", kind=EXPIRING_QUEUES)
+def finished_jobs_stay() -> Iterator[None]:
+    with patch.object(ShareState, "needed_offset", 0):
         yield

@@ -5,8 +5,8 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from broker.groups.share.state import SharedPartition
-from broker.shares import finished_jobs
 from broker.shares.coordinator_driver import ShareCoordinatorDriver
+from broker.shares.retention import finished_jobs
 from metadata.group_configs import DEAD_LETTER_COPY
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from tests.broker.replication.model_checkers import ViolationError

@@ -83,6 +83,7 @@ SETTINGS_WITHOUT_STATE = {
     "remote.log.delete.on.disable": "it only confirms the end of tiered storage, which the tests of tiering cover",
     "retention.bytes": _RETENTION,
     "retention.ms": _RETENTION,
+    "retention.waits": _RETENTION,
     "segment.jitter.ms": _ONLY_FILES,
     "unclean.leader.election.enable": "it acts only after brokers have failed, which the fault campaigns cover",
 }

@@ -8,7 +8,7 @@ import { call } from "./request.js";
 const COUNTING_MS = 2000;
 const QUEUE = "retention.queue";
 const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
-const RETENTION = /^(log\.)?(cleanup\.policy|retention\.ms|retention\.bytes)$/;
+const RETENTION = /^(log\.)?(cleanup\.policy|retention\.ms|retention\.bytes|retention\.waits)$/;
 
 const sum = (numbers) => numbers.reduce((total, one) => total + one, 0);
 const unfinished = (lag) => (lag === null ? "an unknown number of unfinished jobs" : counted(lag, "unfinished job"));

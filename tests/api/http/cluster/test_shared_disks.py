@@ -24,7 +24,7 @@ ROOM_BYTES = 4_000_000
 @pytest.fixture
 async def api(request, tmp_path, monkeypatch):
     monkeypatch.setattr("broker.disks.log_directories.TICK_S", 0.02)
-    monkeypatch.setattr("broker.shares.finished_jobs.POLL_INTERVAL_S", 0.02)
+    monkeypatch.setattr("broker.shares.retention.finished_jobs.POLL_INTERVAL_S", 0.02)
     monkeypatch.setattr("broker.shares.leader.SWEEP_S", 0.02)
     monkeypatch.setattr("api.http.forwarding.leading.HANDOVER_WAIT_S", 600.0)
     settings = ["broker.heartbeat.interval.ms=50", "log.dir.shared.percent=10", "log.redo.bytes=0"]

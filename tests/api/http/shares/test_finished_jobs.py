@@ -9,9 +9,9 @@ import pytest_asyncio
 
 from broker.controller.controller_session import ControllerSession
 from broker.replication.replica import ACKS_ALL
-from broker.shares import finished_jobs
 from broker.shares.admin.letter_review import JobReader
-from broker.shares.missing_queues import MissingQueues
+from broker.shares.retention import finished_jobs
+from broker.shares.retention.missing_queues import MissingQueues
 from broker.shares.state_writer import StateWriter
 from tests.api.http.harness.queues import HttpQueue, outcome, retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster

@@ -27,6 +27,7 @@ GUARDED = {
     "mirror.source": "another-cluster",
     "remote.storage.enable": "false",
     "retention.queue": "workers",
+    "retention.waits": "true",
     "schema.validation.payload": "true",
 }
 FIELD = ("retention.ms", SET, "5000")

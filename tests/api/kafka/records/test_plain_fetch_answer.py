@@ -74,8 +74,9 @@ def test_a_result_with_more_than_offsets_and_records_is_not_plain():
     assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, diverging=EpochEnd(0, 0)), None)})
     assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, aborted=((1, 0),)), None)})
     assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, preferred_id=0), None)})
+    assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, stored_ms=1), None)})
     encoded = {"slice", "high_watermark", "log_start_offset", "last_stable_offset"}
-    not_sent, not_plain = {"log_end_offset", "loading"}, {"diverging", "aborted", "preferred_id"}
+    not_sent, not_plain = {"log_end_offset", "loading"}, {"diverging", "aborted", "preferred_id", "stored_ms"}
     # A new field must be encoded by `encode_plain` or refused by `is_plain`.
     assert {field.name for field in fields(Fetched)} == encoded | not_sent | not_plain
     assert {field.name for field in fields(FetchResult)} == {"fetched", "refused"}

@@ -108,7 +108,10 @@ def _texts(word: str, count: int) -> list[str]:
 
 def _create(cluster: Cluster, topic: str, configs: dict[str, str] | None = None) -> None:
     with cluster[1].client(timeout_s=HEALED_S) as client:
-        assert client.create_topic(topic, 1, configs, replication_factor=3).topic_id is not None
+        assert (
+            client.create_topic(topic, 1, {"retention.ms": "-1", **(configs or {})}, replication_factor=3).topic_id
+            is not None
+        )
     cluster.wait_well(topic, 1)
 
 

@@ -1,0 +1,278 @@
+"""Whole nodes with a short default retention, as an operator and the queues' workers see them (S37)."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from unittest.mock import patch
+
+import pytest
+
+from broker.shares.retention import needs
+from tests.simulation.everything.cluster import ONE_REPLICA, WholeCluster
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.queues.expiring import RETENTION_S, SHORT_RETENTION, SimulatedWorld, as_client
+
+LONG_AGO = "2001-01-01T00:00:00Z"
+WELL_PAST_S = RETENTION_S + 4
+TIERED = "-c remote.storage.enable=true -c local.retention.ms=1"
+
+
+class Site:
+    def __init__(self, cluster: WholeCluster) -> None:
+        self.cluster = cluster
+        self.world = SimulatedWorld(cluster)
+
+    async def must(self, method, path, body=None):
+        for _ in range(100):
+            status, document = await self.world.ask(method, path, body)
+            if status < 500:
+                break
+            await self.wait(0.2)
+        assert status < 300, (method, path, status, document)
+        return document
+
+    async def run(self, command):
+        finished = await self.cluster.kraft(*command.split())
+        assert finished.exit_code == 0, finished
+        return finished
+
+    async def wait(self, seconds=WELL_PAST_S):
+        await self.cluster.run_for(seconds)
+
+    async def create(self, topic, count, options=""):
+        await self.run(f"topic create {topic} -p 1 -c segment.bytes=14 {options}")
+        await self.write(topic, count)
+
+    async def write(self, topic, count):
+        for _ in range(count):
+            record = {"value": {"type": "STRING", "data": "job"}, "timestamp": LONG_AGO}
+            await self.must("POST", f"/topics/{topic}/partitions/0/records", record)
+
+    async def start_of(self, topic):
+        return (await self.must("GET", f"/topics/{topic}/partitions/0/records?offset=latest"))["log_start_offset"]
+
+    async def work(self, queue, *verdicts):
+        for verdict in verdicts:
+            wanted = {"topics": ["jobs"], "max_records": 1, "timeout": 3_000}
+            (job,) = (await self.must("POST", f"/share-groups/{queue}/records:acquire", wanted))["records"]
+            await self.must("POST", f"/share-groups/{queue}/records:acknowledge", {verdict: [job["receipt"]]})
+
+    def texts(self, condition):
+        node = min(self.cluster.nodes().items())[1]
+        return [finding.text for finding in node.health().findings if finding.condition.label == condition]
+
+
+def scenario(nodes_count: int = 1, settings: tuple[str, ...] = ()):
+    def decorate(play: Callable[..., Awaitable[None]]):
+        def test(*arguments) -> None:
+            async def live(cluster: WholeCluster) -> None:
+                site = Site(cluster)
+                try:
+                    await play(site, *arguments)
+                finally:
+                    await site.world.session.close()
+
+            async def begin(cluster: WholeCluster) -> None:
+                cluster.heal()
+                await cluster.until(cluster.is_ready, "all nodes ready", 20)
+                await as_client(cluster, live(cluster))
+                cluster.check()
+
+            sizes = {"nodes_count": nodes_count, "voters_count": min(nodes_count, 3)}
+            with simulated_cluster(1, WholeCluster, **sizes) as cluster:
+                cluster.settings += (*(ONE_REPLICA if nodes_count == 1 else ()), *SHORT_RETENTION, *settings)
+                cluster.loop.run_until_complete(begin(cluster))
+
+        return test
+
+    return decorate
+
+
+async def hold_and_release(site, options):
+    await site.run("topic create jobs -p 1 -c segment.bytes=14 " + options)
+    await site.run("group seek slow --to start -t jobs --queue")
+    await site.create("plain", 2, options)
+    for _ in range(4):
+        await site.write("jobs", 1)
+        if options:
+            await site.must("POST", "/remote-storage/checkpoints")  # an object for each record
+    await site.work("fast", *["accept"] * 4)
+    await site.work("slow", "accept")
+    await site.wait()
+    assert [await site.start_of(topic) for topic in ("jobs", "plain")] == [1, 2]
+    (notice,) = site.texts("retention_waits")
+    assert notice.startswith("queue slow keeps records of topic jobs on node 1 beyond the default retention")
+    assert "`kraft group seek slow --to end -t jobs`" in notice
+    assert "delete" not in notice, "it has workers"
+
+    await site.wait(35)
+    assert "`kraft group delete slow`" in site.texts("retention_waits")[0]
+    await site.run("group pause slow")
+    await site.wait(3)
+    assert "`kraft group resume slow`" in site.texts("retention_waits")[0]
+    assert "delete" not in site.texts("retention_waits")[0]
+
+    await site.run("group seek slow --to end -t jobs")
+    await site.wait(5)
+    assert await site.start_of("jobs") == 4
+    assert site.texts("retention_waits") == []
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("options", ["", TIERED], ids=["on disk", "tiered"])
+def test_the_slowest_queue_holds_its_topic_and_a_notice_says_what_ends_that(options):
+    scenario()(hold_and_release)(options)
+
+
+@scenario()
+async def test_a_waiting_dead_letter_stays_in_an_operators_topic_and_its_job_does_not(site):
+    await site.run("topic create dlq.q -p 1 -c segment.bytes=14 -c errors.deadletterqueue.group.enable=true")
+    await site.create("jobs", 3)
+    for _ in range(3):
+        await site.work("q", "reject")
+        await site.wait(0.3)
+    await site.run("group retry q 0 --discard")
+    await site.wait()
+    assert [await site.start_of(topic) for topic in ("jobs", "dlq.q")] == [3, 1]
+    (notice,) = site.texts("retention_waits")
+    assert "topic dlq.q" in notice
+    assert "`kraft group retry q`" in notice
+
+    await site.run("group retry q --resend")
+    await site.work("q", "accept", "accept")
+    await site.wait()
+    assert [await site.start_of(topic) for topic in ("jobs", "dlq.q")] == [5, 3]
+
+
+@pytest.mark.ci
+@scenario()
+async def test_a_job_that_is_retried_during_a_question_stays(site):
+    await site.create("jobs", 1)
+    await site.work("q", "reject")
+    confirm = needs._confirm
+    has_retried = False
+
+    async def retry_before_the_response(shard):
+        nonlocal has_retried
+        await confirm(shard)
+        if not has_retried and shard.core.shares.groups["q"].partitions()[0][1].dead_count:
+            has_retried = True
+            await as_client(site.cluster, site.must("POST", "/share-groups/q/dead-letters:retry", {}))
+            await site.wait(RETENTION_S + 1)
+
+    with patch.object(needs, "_confirm", retry_before_the_response):
+        await site.wait(2 * WELL_PAST_S)
+    assert has_retried
+    assert await site.start_of("jobs") == 0
+    await site.work("q", "accept")
+
+
+@pytest.mark.ci
+@scenario()
+async def test_a_job_whose_deletion_is_decided_is_resent_and_not_retried(site):
+    await site.create("jobs", 1)
+    await site.work("q", "reject")
+    checkpoints = []
+    disk = site.cluster.nodes()[1].replicas()[0].log.disk
+    with patch.object(disk, "request_checkpoint", checkpoints.append):
+        await site.wait()
+        assert await site.start_of("jobs") == 0
+        retried = await site.must("POST", "/share-groups/q/dead-letters:retry", {})
+    assert (retried["cleared_count"], retried["dead_count"]) == (0, 1)
+    for on_stored in checkpoints:
+        site.cluster.act_as(1, partial(disk.request_checkpoint, on_stored))
+    await site.wait(2)
+    await site.run("group retry q --resend")
+    await site.work("q", "accept")
+
+
+@pytest.mark.ci
+@scenario(3, ("offsets.topic.replication.factor=1",))
+async def test_nothing_expires_while_a_coordinator_is_down_and_health_says_so(site):
+    await site.create("jobs", 1, "-r 3")
+    await site.work("q", "accept")
+    await site.create("plain", 1, "-r 3")
+    coordinator_id = site.cluster.watch.image.topic("__consumer_offsets").partitions[0].leader
+    site.cluster.kept_down.add(coordinator_id)
+    site.cluster.kill(coordinator_id)
+    with patch("broker.shares.retention.needed_records.UNANSWERED_S", 5):
+        await site.wait(12)
+        assert await site.start_of("plain") == 0
+        assert "can't ask all coordinators" in site.texts("retention_waits")[0]
+        site.cluster.kept_down.clear()
+        site.cluster.start(coordinator_id)
+        await site.wait(12)
+        assert await site.start_of("plain") == 1
+        assert site.texts("retention_waits") == []
+
+
+@pytest.mark.ci
+@scenario(3)
+async def test_records_expire_although_their_only_replica_moves_more_often_than_the_retention(site):
+    await site.create("plain", 1, "-r 1 -c retention.ms=20s -c retention.waits=true")
+    written_s = site.cluster.loop.time()
+    for node_id in (1, 2, 3):
+        await site.wait(4)
+        await site.run(f"partition move plain:0 -r 1 --to {node_id}")
+    await site.wait(written_s + 19 - site.cluster.loop.time())
+    assert await site.start_of("plain") == 0
+    await site.wait(5)
+    assert await site.start_of("plain") == 1
+
+
+@pytest.mark.ci
+@scenario()
+async def test_the_preview_counts_the_held_jobs_only_for_a_limit_that_does_not_wait(site):
+    await site.create("jobs", 3)
+    await site.work("q", "accept")
+    await site.wait()
+
+    async def warning(query):
+        return (await site.must("GET", f"/topics/jobs/retention-preview?{query}"))["warning"]
+
+    assert "Queue q will lose 2 unfinished jobs." in await warning("retention_ms=86400000")
+    assert await warning("retention_ms=1000&retention_waits=true") is None
+    assert (await site.must("GET", "/retention-preview?retention_ms=1"))["warning"] is None
+
+    await site.run("topic config jobs -c retention.ms=1s -c retention.waits=true")
+    assert "Queue q will lose 2 unfinished jobs." in await warning("retention_waits=default")
+    await site.run("topic config jobs -c retention.ms=-1 -d retention.waits")
+    await site.work("q", "accept")
+    back_to_default = await warning("retention_ms=default")
+    assert "will delete about 1 record." in back_to_default
+    assert "Queue" not in back_to_default
+
+
+@pytest.mark.ci
+@scenario()
+async def test_a_full_disk_names_the_queue_that_holds_it_and_no_lower_retention(site):
+    await site.run("topic create jobs -p 1")
+    await site.run("group seek forgotten --to start -t jobs --queue")
+    await site.write("jobs", 3)
+    await site.wait()
+    site.cluster.machines[1].disk.free = 20 << 20
+    await site.wait(4)
+    status = " ".join((await site.cluster.kraft("status")).stdout.split())
+    assert "is full" in status
+    assert "`kraft group delete forgotten`" in " ".join(site.texts("disk_full"))
+    assert "lower" not in status
+
+
+@pytest.mark.ci
+@scenario()
+async def test_a_restore_keeps_old_jobs_whatever_the_two_clusters_defaults_are(site):
+    await site.create("jobs", 3)
+    await site.work("q", "accept")
+    await site.wait()
+    await site.run("backup /simulated/backup")
+    await site.wait(31)
+    await site.run("group delete q")
+    await site.run("topic delete jobs")
+    await site.must("PUT", "/broker-configs/log.retention.ms", {"value": "1000"})
+    await site.run("restore /simulated/backup --topics jobs")
+    configs = (await site.must("GET", "/topics/jobs/configs"))["data"]
+    own = {row["name"]: row["value"] for row in configs if row["source"] == "DYNAMIC_TOPIC_CONFIG"}
+    assert own == {"segment.bytes": "14", "retention.ms": "3000", "retention.waits": "true"}
+    await site.wait()
+    await site.work("q", "accept", "accept")
+    await site.wait()
+    assert await site.start_of("jobs") == 3
