@@ -107,6 +107,20 @@ class LineSplitter:
         self.left_out_bytes_max = max(self.left_out_bytes_max, size_bytes)
 
 
+def cut_line(line: bytes, piece_bytes_max: int) -> list[bytes]:
+    """Cut a line into pieces of at most this size. If the line is UTF-8, so is each piece."""
+    pieces = []
+    start = 0
+    while start < len(line):
+        end = start + piece_bytes_max
+        # A character has at most three further bytes, which begin with the bits 10. Other data is cut anywhere.
+        boundaries = (at for at in range(end, end - 4, -1) if at >= len(line) or line[at] & 0xC0 != 0x80)
+        end = next(boundaries, end)
+        pieces.append(line[start:end])
+        start = end
+    return pieces
+
+
 def json_values(body: bytes) -> Iterator[list[bytes]]:
     """Yield the text of each element of one JSON array, or of each object in a series of JSON objects.
 

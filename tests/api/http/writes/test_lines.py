@@ -5,6 +5,7 @@ import bz2
 import codecs
 import gzip
 import io
+import itertools
 import json
 import lzma
 import zipfile
@@ -186,8 +187,10 @@ async def test_a_body_that_no_retry_can_fix_is_refused_whole(api, cluster, body,
 
 
 @pytest.mark.parametrize("key", [None, b"k" * 70])
-@pytest.mark.parametrize("limit_bytes", [200, 8_262, 8_340])
-async def test_exactly_the_lines_that_fit_into_no_batch_are_left_out(api, cluster, key, limit_bytes):
+@pytest.mark.parametrize("limit_bytes", [200, 500])
+async def test_a_topic_of_tiny_records_leaves_out_exactly_the_lines_that_fit_into_no_batch(
+    api, cluster, key, limit_bytes
+):
     await api.topic(max_message_bytes=str(limit_bytes))
     sizes = [limit_bytes - 68 - len(key or b"") - less for less in range(8)]
     sent = [b'"%b"' % (b"x" * (size - 2)) for size in sizes]
@@ -198,6 +201,40 @@ async def test_exactly_the_lines_that_fit_into_no_batch_are_left_out(api, cluste
         response = await api("POST", path, data=body, headers=headers)
         assert response.body == {"stored": len(fitting), "left_out": len(sent) - len(fitting)}
     assert stored(cluster) == fitting * 2
+
+
+@pytest.mark.parametrize("key", [None, b"k" * 70])
+@pytest.mark.parametrize(
+    "configs",
+    [{"max_message_bytes": "8262"}, {"max_decompressed_message_bytes": "8262", "compression_type": "gzip"}],
+    ids=["batch", "decompressed"],
+)
+async def test_long_lines_are_stored_whole_in_numbered_parts_of_valid_text(api, cluster, key, configs):
+    cluster.ask(SetMetadataVersionRequest(version=14))
+    await api.topic(**configs)
+    sent = [b"x" * size for size in range(8_100, 8_270, 3)] + [
+        ("x" * shift + "ü€😀" * 3_000).encode() for shift in range(4)
+    ]
+    path = f"{LINES}?key={key.decode()}" if key else LINES
+    assert (await api("POST", path, data=b"\n".join(sent))).body == {"stored": len(sent), "left_out": 0}
+    joined = []
+    records = iter(cluster.records("t", 0))
+    for first in records:
+        count = int(dict(first.headers).get("__line.part", b"1/1").split(b"/")[1])
+        parts = [first, *itertools.islice(records, count - 1)]
+        if count > 1:
+            assert [dict(part.headers)["__line.part"] for part in parts] == [
+                b"%d/%d" % (n + 1, count) for n in range(count)
+            ]
+        joined.append("".join(part.value.decode() for part in parts).encode())
+    assert joined == sent
+
+
+async def test_a_long_line_that_is_no_text_is_stored_whole(api, cluster):
+    await api.topic(max_message_bytes="1000")
+    line = b"a" + b"\x80" * 5_000
+    assert (await api("POST", LINES, data=line)).body == {"stored": 1, "left_out": 0}
+    assert b"".join(stored(cluster)) == line
 
 
 async def test_a_key_keeps_the_requests_of_a_sender_where_other_routes_put_that_key(api, cluster):
@@ -308,6 +345,7 @@ async def test_the_unfinished_line_of_a_cut_body_is_not_stored(api, cluster, fra
     assert stored(cluster) == [b"first"]
 
 
+@pytest.mark.parametrize("settings", [quick(body_bytes_max=100_000)], ids=[""])
 async def test_a_line_that_is_too_long_is_not_held_while_it_arrives(api, cluster):
     await api.topic(max_message_bytes="1000")
     async with RawConnection(cluster.listeners[0].port) as connection:

@@ -47,7 +47,7 @@ async def test_the_log_the_metrics_and_the_health_of_every_node_name_what_was_no
             async with cluster.client.request(method, cluster.url(path, node=node_id), data=body) as response:
                 return response.status, await response.text()
 
-        await cluster.create("t", max_message_bytes="1000")
+        await cluster.create("t", max_message_bytes="500")
         with capture_logs() as logged:
             for _ in range(2):
                 body = b"a\n%b\n%b\nb" % (LARGE, LARGE)
@@ -107,7 +107,7 @@ def test_failed_logins_give_one_notice_and_like_retries_displace_no_other():
     ids=range(12),
 )
 async def test_a_loss_leaves_a_trace_that_quotes_no_line_key_or_user(api, cluster, path, body, headers, condition):
-    await api.topic(max_message_bytes="1000")
+    await api.topic(max_message_bytes="500")
     cluster.apply_acls("root", "secret")
     with capture_logs() as logged:
         await api("POST", TOPIC + path, data=body, headers=basic("root") | headers)
