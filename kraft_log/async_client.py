@@ -329,10 +329,9 @@ class AsyncConsumer:
         """Commit the finished records and leave the group."""
         await self._member.exit(is_clean=error_type is None)
 
-    def __aiter__(self) -> Self:
-        """Return the consumer itself, so a second loop resumes where the first has stopped."""
-        self._member.warn_of_unconfirmed()
-        return self
+    def __aiter__(self) -> AsyncIterator[Record]:
+        """Begin a loop. If `break` or an exception ends it without `commit`, its last record comes again."""
+        return _Loop(self._member)
 
     def __anext__(self) -> Coroutine[Any, Any, Record]:
         """Mark the previous record as finished, and wait for the next record. A cancelled wait loses no record.
@@ -376,6 +375,25 @@ class AsyncConsumer:
         return self._member.is_stopped
 
 
+class _Loop:
+    """The iterator of one loop over a consumer, by which the member knows that the loop itself asks for more."""
+
+    def __init__(self, member: ClientMember) -> None:
+        self._member = member
+
+    def __aiter__(self) -> Self:
+        self._member.end_loop()
+        return self
+
+    def __anext__(self) -> Coroutine[Any, Any, Record]:
+        return self._next(_Holder.current())
+
+    async def _next(self, holder: _Holder | None) -> Record:
+        if not (records := await self._member.take(holder=holder, loop=self)):
+            raise StopAsyncIteration
+        return records[0]
+
+
 class _Batches:
     """The iterator that `batches` returns. An async generator would end for good if a wait in it were cancelled."""
 
@@ -383,16 +401,18 @@ class _Batches:
         self._member = member
         self._max_records = max_records
         self._wait_s = wait_s
+        self._loop: object = None
 
     def __aiter__(self) -> Self:
-        self._member.warn_of_unconfirmed()
+        self._loop = object()
         return self
 
     def __anext__(self) -> Coroutine[Any, Any, list[Record]]:
         return self._next(_Holder.current())
 
     async def _next(self, holder: _Holder | None) -> list[Record]:
-        if not (records := await self._member.take(self._max_records, fill_s=self._wait_s, holder=holder)):
+        records = await self._member.take(self._max_records, fill_s=self._wait_s, holder=holder, loop=self._loop)
+        if not records:
             raise StopAsyncIteration
         return list(records)
 

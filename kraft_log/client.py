@@ -449,10 +449,9 @@ class Consumer:
         """Commit the finished records and leave the group."""
         run(self._member.exit(is_clean=error_type is None))
 
-    def __iter__(self) -> Self:
-        """Return the consumer itself, so a second loop resumes where the first has stopped."""
-        self._member.warn_of_unconfirmed()
-        return self
+    def __iter__(self) -> Iterator[Record]:
+        """Begin a loop. If `break` or an exception ends it without `commit`, its last record comes again."""
+        return _Loop(self._member)
 
     def __next__(self) -> Record:
         """Mark the previous record as finished, and wait for the next record."""
@@ -469,7 +468,7 @@ class Consumer:
                     records.stop()  # only so that this example ends
 
         Once a list has its first record, the consumer waits up to `wait_s` for more. A list is finished as a whole,
-        when the loop asks for the next list, or when the `with` block ends without an exception.
+        when the loop asks for the next list, or when you call `commit`.
         """
         check_max_records(max_records)
         return _Batches(self._member, max_records, checked_wait_s("wait_s", wait_s))
@@ -515,6 +514,22 @@ class Consumer:
         return self._member.is_stopped
 
 
+class _Loop:
+    """The iterator of one loop over a consumer, by which the member knows that the loop itself asks for more."""
+
+    def __init__(self, member: ClientMember) -> None:
+        self._member = member
+
+    def __iter__(self) -> Self:
+        self._member.end_loop()
+        return self
+
+    def __next__(self) -> Record:
+        if not (records := run(self._member.take(loop=self))):
+            raise StopIteration
+        return records[0]
+
+
 class _Batches:
     """The iterator that `batches` returns. Unlike a generator, it can continue after an error."""
 
@@ -522,13 +537,14 @@ class _Batches:
         self._member = member
         self._max_records = max_records
         self._wait_s = wait_s
+        self._loop: object = None
 
     def __iter__(self) -> Self:
-        self._member.warn_of_unconfirmed()
+        self._loop = object()
         return self
 
     def __next__(self) -> list[Record]:
-        if not (records := run(self._member.take(self._max_records, fill_s=self._wait_s))):
+        if not (records := run(self._member.take(self._max_records, fill_s=self._wait_s, loop=self._loop))):
             raise StopIteration
         return list(records)
 

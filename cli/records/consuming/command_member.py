@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Final, Self
 
 from cli.client.command_session import CommandSession, run_or_fail
 from cli.client.http_client import HttpClient
+from cli.records.consuming.piped_records import PipedRecords, prints_to_pipe, wait_until_read
 from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords
-from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.failure import ExitCode, Failure, OutputClosed
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember
 from kraft_log.core.consuming.member_notices import Notices
@@ -67,8 +68,9 @@ class CommandMember:
         if not group_id:
             raise Failure("-g needs the name of a group", ExitCode.USAGE)
         self._cluster = CommandSession(HttpClient.of(invocation), ATTEMPT_S)
-        notices = _Notices(group_id, invocation.notice, self.skipped)
-        self._member = ClientMember(self._cluster, reading, skip_damaged=True, notices=notices)
+        self._notices = _Notices(group_id, invocation.notice, self.skipped)
+        self._piped = PipedRecords() if prints_to_pipe() else None
+        self._member = ClientMember(self._cluster, reading, skip_damaged=True, notices=self._notices, held=self._piped)
 
     def __enter__(self) -> Self:
         run_or_fail(self._member.enter())
@@ -76,9 +78,17 @@ class CommandMember:
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         try:
-            run_or_fail(self._member.exit(is_clean=error_type is None))
+            try:
+                self._settle(is_closed=error_type in (OutputClosed, BrokenPipeError))
+            finally:  # also after a second Ctrl-C
+                run_or_fail(self._member.exit(is_clean=error_type is None))
         finally:
             run(self._cluster.runtime.close())
+
+    def _settle(self, *, is_closed: bool) -> None:
+        """Wait for the reader of a pipe, and explain why the group will not move on if that reader has left."""
+        if self._piped is not None and (not self._piped.settle() or (is_closed and self._piped.in_hand)):
+            self._notices.warn("the pipe's reader has left, so the last records come again: use -n, not head")
 
     def take(self, max_records: int | None, timeout_s: float | None) -> list[ConsumedRecords]:
         """Return the next records, by partition. The list is empty only if no record has come within `timeout_s`."""
@@ -88,7 +98,9 @@ class CommandMember:
         return [_columns(*partition, list(some)) for partition, some in groupby(records, _partition_of)]
 
     def mark_printed(self) -> None:
-        """Let the member commit the records of the last `take`."""
+        """Let the member commit the records of the last `take`. Raises OutputClosed if nobody has read them."""
+        if self._piped is not None:
+            wait_until_read()
         self._member.finish()
 
 

@@ -1,7 +1,8 @@
 """Implements `consume` and `kraft consume -g`: a member of a consumer group, which uses a consumer instance.
 
 Invariants:
-- Only records that the application has finished are committed.
+- Only records that the application has finished are committed. Python can't tell a `break` from an exception that was
+  caught around the loop, so the records that a loop has left in hand are not finished.
 - No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
   record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
   rewound the position. `instance.py` says what becomes of the records of a lost answer.
@@ -112,6 +113,7 @@ class ClientMember:
         auto_commit: bool = True,
         skip_damaged: bool = False,
         notices: Notices | None = None,
+        held: HeldRecords | None = None,
     ) -> None:
         """Prepare the member. Only a member with `writers` can commit in atomic batches."""
         reading.check()
@@ -127,9 +129,11 @@ class ClientMember:
         self._pid = os.getpid()
         self._requests = self.runtime.lock()
         """The lock that lets only one request at a time use the consumer instance."""
-        self._held = HeldRecords(auto_commit=auto_commit)
+        self._held = held or HeldRecords(auto_commit=auto_commit)
         self._instance = Instance(cluster, reading, self._held.positions)
         self._holder: Holder | None = None
+        self._loop: object = None
+        """The iterator of the loop that has taken the records in hand, or None if no loop has taken them."""
         self._step: Background[None] | None = None
         """The background work that gets the next records, until a `take` has seen its result."""
         self._left = self.runtime.signal()
@@ -180,7 +184,7 @@ class ClientMember:
         if not is_clean:
             self.stop()
         elif not self._held.is_in_batch and not (self._holder is not None and self._holder.is_interrupted()):
-            self.warn_of_unconfirmed()
+            self.end_loop()
             self._held.finish()
         self._left.set()
         try:
@@ -227,16 +231,22 @@ class ClientMember:
         timeout_s: float = math.inf,
         awaits_answer: bool = False,
         holder: Holder | None = None,
+        loop: object = None,
     ) -> Sequence[Record]:
         """Mark the records in hand as finished, and wait for up to `count` more. The caller must not change the result.
 
         Once there is a record, it waits up to `fill_s` for the others. The result is empty if the member is stopped, or
         after `timeout_s`. With `awaits_answer`, the timeout does not interrupt a request, so that an unreachable
         cluster raises an error and is not mistaken for an empty topic.
+
+        `loop` is the iterator of the calling loop. Records that another loop has left in hand come again.
         """
         self._check_entered()
         if self._holder is not None:
             self._put_back_abandoned()
+        if loop is not self._loop:
+            self.end_loop()
+            self._loop = loop
         held = self._held
         now_s = monotonic()
         held.finish()
@@ -317,10 +327,12 @@ class ClientMember:
                 self._notices.warn_of_abandoned(held.in_hand, error)
             held.put_back()
 
-    def warn_of_unconfirmed(self) -> None:
-        """Warn if a loop was left with records in hand, which may or may not have been processed."""
+    def end_loop(self) -> None:
+        """Have the records handed out again that a loop has left in hand, because it may not have processed them."""
         self._put_back_abandoned()
-        if (records := self._held.in_hand) and self._auto_commit and not self._held.is_in_batch:
+        held = self._held
+        if self._loop is not None and (records := held.in_hand) and not held.is_in_batch:
+            held.put_back()
             self._notices.warn_of_unconfirmed(records)
 
     async def commit(self) -> bool:
@@ -483,7 +495,7 @@ class ClientMember:
             for reset in resets:
                 if reset["offset"] < reset["next_offset"]:
                     self._held.add_gap((reset["topic"], reset["partition"]), reset["offset"])
-                self._notices.warn_of_reset(reset, self._instance.start)
+                self._notices.warn_of_reset(reset)
 
     async def _seek(self, positions: dict[Partition, int]) -> bool:
         """Move past records that can't be read. Return False if that is now up to a partition's new owner."""

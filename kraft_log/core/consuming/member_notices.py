@@ -45,15 +45,15 @@ class Notices:
         else:
             self.warn(f"topic {topic} was deleted; if it is recreated, the new topic is read from its start")
 
-    def warn_of_reset(self, reset: PositionReset, start: str) -> None:
-        """Say that the member goes on at `start`, because its partition lacks the offset that it had reached."""
+    def warn_of_reset(self, reset: PositionReset) -> None:
+        """Say where the member continues, because its partition lacks the offset that it had reached."""
         partition = f"{reset['topic']}-{reset['partition']}"
         offset = reset["offset"]
         next_offset = reset["next_offset"]
         if offset < next_offset:
             self.warn(
                 f"skipped offsets {offset} to {next_offset - 1} of {partition}, because retention or a trim has"
-                f" deleted records that the group had not read; resuming at the {start} offset"
+                f" deleted records that the group had not read; resuming at offset {next_offset}"
             )
         else:
             self.warn(f"offset {offset} is beyond the end of {partition}; resuming at {next_offset}")
@@ -68,15 +68,15 @@ class Notices:
             )
 
     def warn_of_unconfirmed(self, records: Sequence[Record]) -> None:
-        """Say that these records count as finished, although the application may have failed to process them."""
+        """Say that these records come again, because the application may have failed to process them."""
         self._unconfirmed_count += 1
         if self._unconfirmed_count > REPEATS_MAX and monotonic() < self._unconfirmed_s + REPEAT_PAUSE_S:
             return
         self._unconfirmed_s = monotonic()
         self.warn(
-            f"committing {_name(records)}, although the loop was left there, by `break` or by an exception that was"
-            " caught inside the `with` block. To confirm such a record, call `commit()` on the consumer before `break`,"
-            " or end the loop with `stop()`. To get it again, let the exception leave the `with` block."
+            f"not committing {_name(records)}, so it comes again: the loop was left there, by `break` or by an"
+            " exception. If you have handled it, call `commit()` on the consumer before `break`, or let `stop()` end"
+            " the loop."
         )
 
     def warn_of_abandoned(self, records: Sequence[Record], error: BaseException | None) -> None:

@@ -12,7 +12,7 @@ import pytest
 from kraft_log import AsyncClient, KraftError, Message, Refused
 from kraft_log.core.consuming.instance import Instance
 from kraft_log.testing import cluster
-from tests.python.harness.both_clients import values
+from tests.python.harness.both_clients import take, values
 from tests.waiting import wait_until
 
 
@@ -29,11 +29,11 @@ def lose_instances(kraft, group):
 def test_a_record_whose_handler_raises_comes_again(kraft, topic):
     kraft.send_many(topic, list("abcde"))
     with pytest.raises(ZeroDivisionError), kraft.consume(topic, group=topic) as records:  # noqa: PT012 - the subject
-        assert values(itertools.islice(records, 2)) == ["a", "b"]
+        assert values(take(records, 2)) == ["a", "b"]
         raise ZeroDivisionError
     assert committed(kraft, topic) == [1]
     with kraft.consume(topic, group=topic) as records:
-        assert values(itertools.islice(records, 2)) == ["b", "c"]
+        assert values(take(records, 2)) == ["b", "c"]
     assert (committed(kraft, topic), kraft.api.list_consumers(topic)["data"]) == ([3], [])
 
 
@@ -44,7 +44,7 @@ def test_a_slow_handler_stays_a_member_and_its_record_stays_uncommitted(connect,
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("abc"))
     with kraft.consume(topic, group=topic) as records:
-        assert values(itertools.islice(records, 2)) == ["a", "b"]
+        assert values(take(records, 2)) == ["a", "b"]
         wait_until(
             lambda: sum(request.startswith("GET") and "/assignments" in request for request in proxy.requests) > 16
         )
@@ -58,12 +58,12 @@ def test_no_record_is_skipped_after_a_lost_answer_or_a_lost_instance(connect, pr
     kraft.send_many(topic, list("ab"))
     proxy.losses += ["POST /consumers", "/subscription", "/records?", "/offsets"]
     with kraft.consume(topic, group=topic) as records:
-        assert values(itertools.islice(records, 2)) == ["a", "b"]
+        assert values(take(records, 2)) == ["a", "b"]
         kraft.send(topic, "c")
         assert next(records).text == "c"
         lose_instances(kraft, topic)
         kraft.send(topic, "d")
-        assert values(itertools.islice(records, 2)) == ["c", "d"]
+        assert values(take(records, 2)) == ["c", "d"]
     assert (proxy.losses, committed(kraft, topic)) == ([], [4])
 
 
@@ -82,8 +82,8 @@ def test_lost_answers_cost_neither_the_membership_nor_uncommitted_records(connec
     assert len(set(numbered)) == len(numbered), "a retry with a used number would only be refused"
 
 
-@pytest.mark.parametrize(("start", "last_skipped"), [("earliest", 2), ("latest", 3)])
-def test_deleted_records_are_skipped_with_a_warning(kraft_client, topic, caplog, start, last_skipped):
+@pytest.mark.parametrize("start", ["earliest", "latest"])
+def test_deleted_records_are_skipped_with_a_warning(kraft_client, topic, caplog, start):
     kraft = kraft_client
     kraft.send_many(topic, list("abcd"))
     kraft.api.commit_consumer_group_offsets(topic, {"offsets": [{"topic_name": topic, "partition_id": 0, "offset": 1}]})
@@ -93,7 +93,7 @@ def test_deleted_records_are_skipped_with_a_warning(kraft_client, topic, caplog,
         kraft.send(topic, "e")
         assert "e" in (record.text for record in records)
     assert (batch.is_written, committed(kraft, topic)) == (True, [5])
-    assert caplog.text.count(f"skipped offsets 1 to {last_skipped} of {topic}-0") == 1
+    assert caplog.text.count(f"skipped offsets 1 to 2 of {topic}-0") == 1
 
 
 def test_stop_ends_a_waiting_loop_and_a_missing_topic_is_refused(kraft, topic):
@@ -127,7 +127,7 @@ def test_records_taken_inside_a_batch_that_raises_are_not_committed(kraft, topic
     kraft.send_many(topic, list("abc"))
     with kraft.consume(topic, group=topic) as records:
         with pytest.raises(ZeroDivisionError), kraft.atomic(commit=records):  # noqa: PT012 - the block is the subject
-            assert values(itertools.islice(records, 2)) == ["a", "b"]
+            assert values(take(records, 2)) == ["a", "b"]
             raise ZeroDivisionError
         assert next(records).text == "a"
 
@@ -247,7 +247,7 @@ def test_a_cluster_that_refuses_the_rebalance_timeout_is_used_without_it(kraft, 
 # ---- records that may not have been processed
 
 
-def test_a_loop_that_is_left_names_its_record_unless_it_was_committed(kraft_client, topic, caplog):
+def test_a_loop_that_is_left_gets_its_record_again_unless_it_was_committed(kraft_client, topic, caplog):
     kraft_client.send_many(topic, list("abc"))
     with kraft_client.consume(topic, group=topic) as records:
         for confirms in (False, True, False):
@@ -256,7 +256,36 @@ def test_a_loop_that_is_left_names_its_record_unless_it_was_committed(kraft_clie
                     records.commit()
                 break
     named = [re.search(r"the record at offset (\d) of (.*)-0, .*`commit\(\)`", one).groups() for one in caplog.messages]
-    assert (named, committed(kraft_client, topic)) == ([("0", topic), ("2", topic)], [3])
+    assert (named, committed(kraft_client, topic)) == ([("0", topic), ("1", topic)], [1])
+
+
+@pytest.mark.parametrize("in_batches", [False, True])
+@pytest.mark.parametrize("then", ["exit", "loop", "poll", "next", "stop"])
+def test_a_record_whose_exception_is_caught_around_the_loop_is_not_committed(kraft, topic, in_batches, then):
+    kraft.send_many(topic, list("abc"))
+    with kraft.consume(topic, group=topic) as records:
+        with contextlib.suppress(ConnectionError):
+            for taken in records.batches(1) if in_batches else records:
+                if (taken[0] if in_batches else taken).text == "b":
+                    raise ConnectionError
+        if then == "stop":  # as by a signal handler
+            records.stop()
+        elif then == "loop":
+            assert values(itertools.islice(records, 1)) == ["b"]
+        elif then != "exit":
+            assert (records.poll(30) if then == "poll" else next(records)).text == "b"
+    assert committed(kraft, topic) == [2 if then in ("poll", "next") else 1]
+
+
+def test_latest_does_not_apply_to_a_partition_that_was_added_while_the_group_was_away(kraft_client, topic):
+    kraft_client.send(topic, "old")
+    with kraft_client.consume(topic, group=topic, start="latest") as records:
+        kraft_client.send(topic, "new")
+        assert records.poll(30).text == "new"
+    kraft_client.api.update_partition_count(topic, {"partitions_count": 2})
+    kraft_client.send(topic, "added", partition=1)
+    with kraft_client.consume(topic, group=topic, start="latest") as records:
+        assert records.poll(30).text == "added"
 
 
 @pytest.mark.sampled(2)

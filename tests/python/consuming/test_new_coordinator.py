@@ -1,7 +1,6 @@
 """A consumer keeps its partitions and its records when its group gets another coordinator (G7)."""
 
 import asyncio
-import itertools
 import time
 
 import pytest
@@ -13,7 +12,7 @@ from kraft_log.core.consuming.instance import Instance
 from kraft_log.testing import cluster
 from tests.api.http.harness.instance_client import reload_coordinator
 from tests.api.http.harness.real_groups import group_cluster
-from tests.python.harness.both_clients import values
+from tests.python.harness.both_clients import take, values
 from tests.waiting import until, wait_until
 
 
@@ -117,6 +116,6 @@ def test_a_consumer_outlasts_the_node_of_its_coordinator(connect, fault, caplog)
             coordinator = kraft.api.get_consumer_group(name)["coordinator"]["related"]
             getattr(own, fault)(int(coordinator.rpartition("/")[2]))
             kraft.send(name, "d")
-            assert values(itertools.islice(records, 3)) == list("bcd")
+            assert values(take(records, 3)) == list("bcd")
             assert records.commit()
     assert warnings_in(caplog) == []

@@ -1,14 +1,13 @@
 """A partition changes hands between two records (G5), however the application takes and commits its records."""
 
 import contextlib
-import itertools
 import threading
 
 import pytest
 from confluent_kafka import Consumer
 
 from kraft_log import Message, Record
-from tests.python.harness.both_clients import values
+from tests.python.harness.both_clients import take, values
 from tests.waiting import wait_until
 
 COUNT = 10
@@ -64,7 +63,7 @@ def assert_once_and_in_order(done):
 def test_a_joining_member_waits_for_the_record_in_hand_and_nothing_comes_twice(kraft, topic, second_member):
     done = []
     with kraft.consume(topic, group=topic) as records:
-        done += itertools.islice(records, 2)
+        done += take(records, 2)
         slow = next(records)
         second_member(records, done)
         assert len(done) == 2
@@ -76,7 +75,7 @@ def test_a_joining_member_waits_for_the_record_in_hand_and_nothing_comes_twice(k
 def test_poll_gives_a_program_that_commits_by_hand_the_chance_to_commit(kraft, topic, second_member):
     done = []
     with kraft.consume(topic, group=topic, auto_commit=False) as records:
-        collected = [next(records), next(records)]
+        collected = take(records, 2)
         second_member(records, done)
         assert records.poll(60) is None
         done += collected
@@ -89,7 +88,7 @@ def test_poll_gives_a_program_that_commits_by_hand_the_chance_to_commit(kraft, t
 def test_a_program_that_never_commits_does_not_hold_the_group_up(kraft, topic, second_member, caplog):
     done = []
     with kraft.consume(topic, group=topic, auto_commit=False) as records:
-        assert len(list(itertools.islice(records, 2 * COUNT))) == 2 * COUNT
+        assert len(take(records, 2 * COUNT)) == 2 * COUNT
         second_member(records, done)
         done.append(next(records))
         finish_all(records, done)

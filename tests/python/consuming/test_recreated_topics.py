@@ -1,7 +1,6 @@
 """S17: the client and `kraft consume` get every record of a topic that is recreated while they read it, and warn."""
 
 import contextlib
-import itertools
 
 import pytest
 
@@ -9,7 +8,7 @@ from cli.consume import Printer
 from cli.main import run
 from kraft_log import Message, Refused
 from kraft_log.core.consuming.instance import Instance
-from tests.python.harness.both_clients import values
+from tests.python.harness.both_clients import take, values
 
 NEW = [f"new {number}" for number in range(5)]
 WARNING = "was deleted and recreated; reading the new topic from its start"
@@ -37,7 +36,7 @@ def test_a_member_commits_no_old_record_for_the_new_topic(kraft_client, topic, c
     kraft = kraft_client
     with kraft.consume(topic, group=topic, start=start) as records:
         kraft.send_many(topic, ["old 0", "old 1"])
-        assert values(itertools.islice(records, 2)) == ["old 0", "old 1"]
+        assert values(take(records, 2)) == ["old 0", "old 1"]
         with kraft.atomic(commit=records) if is_atomic else contextlib.nullcontext() as batch:
             recreate(kraft, topic)
         assert not (is_atomic and batch.is_written)
@@ -68,10 +67,10 @@ def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, 
 def test_a_reader_with_follow_starts_again(kraft_client, topic, caplog, old_count, partitions):
     fill(kraft_client, topic, old_count, partitions=partitions)
     records = kraft_client.read(topic, follow=True)
-    assert len(values(itertools.islice(records, old_count))) == old_count
+    assert len(values(take(records, old_count))) == old_count
     recreate(kraft_client, topic)
     assert next(records).text == NEW[0]
-    assert values(itertools.islice(records, len(NEW) - 1)) == NEW[1:]
+    assert values(take(records, len(NEW) - 1)) == NEW[1:]
     assert caplog.text.count(WARNING) == 1
 
 

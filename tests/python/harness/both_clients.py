@@ -44,7 +44,7 @@ class Blocking:
         return self._run(self._twin.__aexit__, *error)
 
     def __iter__(self):
-        return self
+        return self._run(aiter, self._twin)
 
     def __next__(self):
         if (record := self._run(anext, self._twin, None)) is None:
@@ -113,6 +113,11 @@ class LossyProxy:
             with contextlib.suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
             connection.close()
+
+
+def take(records, count):
+    """Take records without a loop, so that the last one counts as finished when the next is taken."""
+    return [next(records) for _ in range(count)]
 
 
 def values(records):

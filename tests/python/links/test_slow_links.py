@@ -1,7 +1,6 @@
 """A transfer that moves is not given up (P6), a silent one is, and transfers adapt their size to the link."""
 
 import asyncio
-import itertools
 import json
 import math
 import re
@@ -21,6 +20,7 @@ from kraft_log.core.requests.requester import Requester
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import Attempt
 from kraft_log.core.runtimes.transfer import Transfer
+from tests.python.harness.both_clients import take
 from tests.python.harness.refusing_proxy import MESSAGE
 from tests.slow_network.slow_proxy import SlowProxy
 from tests.waiting import wait_until
@@ -197,7 +197,7 @@ def test_connections_are_kept_but_not_over_a_sleep(connect, link, topic, monkeyp
 def test_a_consumer_asks_for_less_after_a_slow_response(kraft, topic, slow_downloads):
     kraft.send_many(topic, [b"x" * 20_000] * 30)
     with kraft.consume(topic, group=topic) as records:
-        assert [record.offset for record in itertools.islice(records, 30)] == list(range(30))
+        assert [record.offset for record in take(records, 30)] == list(range(30))
     assert slow_downloads[0] < 300_000
     assert max(slow_downloads[1:]) < 110_000
 
