@@ -11,10 +11,11 @@ import hashlib
 import hmac
 import os
 import signal
+import threading
 
 import duckdb
 
-from kraft_log import Client, Record
+from kraft_log import Client, Job, Record
 
 
 def is_from_github(record: Record, secret: bytes) -> bool:
@@ -30,16 +31,19 @@ def main() -> None:
     secret = os.environ["GITHUB_SECRET"].encode()
     with duckdb.connect("github.duckdb") as database, Client() as kraft:
         database.execute("CREATE TABLE IF NOT EXISTS events (id TEXT PRIMARY KEY, kind TEXT, body JSON)")
-        with kraft.consume("github", group="duckdb") as records:
-            signal.signal(signal.SIGINT, lambda *_: records.stop())
-            for record in records:
-                if not is_from_github(record, secret):
-                    print(f"offset {record.offset}: forged", flush=True)
-                    continue
-                # A sender may deliver an event twice, and after a crash this loop gets a record again.
-                row = [header(record, "x-github-delivery"), header(record, "x-github-event"), record.text]
-                database.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", row)
-                print(f"offset {record.offset}: {row[1]}", flush=True)
+
+        def store(job: Job) -> None:
+            if not is_from_github(job, secret):
+                print(f"offset {job.offset}: forged", flush=True)
+                return
+            # A sender may deliver an event twice, and after a crash this function gets a job again.
+            row = [header(job, "x-github-delivery"), header(job, "x-github-event"), job.text]
+            database.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", row)
+            print(f"offset {job.offset}: {row[1]}", flush=True)
+
+        stop = threading.Event()
+        signal.signal(signal.SIGINT, lambda *_: stop.set())
+        kraft.work("github", store, group="duckdb", stop=stop)  # retention waits for a queue, but not for a consumer
         print(database.sql("SELECT kind, count(*) FROM events GROUP BY kind").fetchall())
 
 

@@ -6,6 +6,7 @@ A queue is a topic, a task is a JSON record, and `run_after` makes a schedule. T
 """
 
 import datetime as dt
+import functools
 import inspect
 import json
 import sys
@@ -24,7 +25,9 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
-from kraft_log.core.queues.finished_jobs import resolve_delete_finished
+from kraft_log.core.queues.adoption import FirstJobs, log
+from kraft_log.core.queues.finished_jobs import resolve_delete_finished, settings_for
+from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tasks.task_calls import TaskRecord
 from kraft_log.core.tasks.task_sends import retry_for_space, send_call
 from kraft_log.records import Message
@@ -34,6 +37,7 @@ _clients: dict[str, tuple[dict[str, Any], Client]] = {}
 """The options and the client of each alias. Django makes a backend for each thread and each async request, and all of
 these share one client, so that they share its connections and batches."""
 _checked_modules: set[str] = set()
+_first_jobs = FirstJobs()
 
 
 class TaskCall(TaskRecord, kw_only=True):
@@ -64,7 +68,8 @@ class TaskCall(TaskRecord, kw_only=True):
 class KraftBackend(BaseTaskBackend):
     """Writes each task to the topic of its queue.
 
-    `OPTIONS` has the arguments of `Client`, and three more: `topic_prefix` goes before the name of each queue, and
+    `OPTIONS` has the arguments of `Client`, and four more: `topic_prefix` goes before the name of each queue, and
+    `group` is the workers' queue, to which the first task adds its topic, so that retention keeps the tasks.
     `imports` lists the modules with tasks that a worker must import besides those of the installed applications.
     With `delete_finished`, or else `KRAFT_DELETE_FINISHED`, a worker makes its topics delete the finished tasks.
     """
@@ -79,6 +84,7 @@ class KraftBackend(BaseTaskBackend):
         super().__init__(alias, params)
         self._client_options = dict(self.options)
         self.topic_prefix: str = self._client_options.pop("topic_prefix", "")
+        self.group: str | None = self._client_options.pop("group", None)
         self.imports: list[str] = self._client_options.pop("imports", [])
         delete_finished = self._client_options.pop("delete_finished", None)
         if not isinstance(delete_finished, bool | None):
@@ -90,7 +96,7 @@ class KraftBackend(BaseTaskBackend):
 
     def check(self, **_: Any) -> list[checks.Error]:
         """Return an error for each unknown option. `manage.py check` calls this."""
-        hint = f"The options are topic_prefix, imports, delete_finished, {', '.join(_CLIENT_OPTIONS)}."
+        hint = f"The options are topic_prefix, group, imports, delete_finished, {', '.join(_CLIENT_OPTIONS)}."
         return [
             checks.Error(f"TASKS[{self.alias!r}] has the unknown option {name!r}.", hint=hint, id="kraft.E001")
             for name in self._client_options
@@ -132,8 +138,26 @@ class KraftBackend(BaseTaskBackend):
         else:
             due = at if timezone.is_aware(at) else at.astimezone()
             retry_for_space(client, lambda: client.schedule(topic, value, id=call.id, at=due))
+        self._enlist(topic)
         task_enqueued.send(type(self), task_result=result)
         return result
+
+    def _enlist(self, topic: str) -> None:
+        """Add the topic to the workers' queue, or warn once that this backend does not know that queue."""
+        if not self.group:
+            _warn_of_missing_group(self.alias)
+        elif _first_jobs.is_due(self.group, topic):
+            wanted = settings_for(self.group) if self.delete_finished else {}
+            run(_first_jobs.enlist(self.client._parts.session, self.group, topic, wanted))  # noqa: SLF001 - as in `Queue`
+
+
+@functools.cache
+def _warn_of_missing_group(alias: str) -> None:
+    log.warning(
+        "TASKS[%r] lacks the option group, so retention keeps its tasks only if a worker has run: set it to the -g of "
+        "kraft work",
+        alias,
+    )
 
 
 def declared_task(path: str) -> Task | None:

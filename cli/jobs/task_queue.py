@@ -6,18 +6,17 @@ from collections.abc import Sequence
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
 from kraft_log.core.queues.finished_jobs import set_up_topic
 from kraft_log.core.runtimes.blocking_runtime import run
-from kraft_log.core.tasks.task_declaration import Declaration, declare_for_worker, declare_periodic_later
+from kraft_log.core.tasks.task_declaration import Declaration, declare_for_worker, keep_declaring
 
 
 def declare_task_queue(access: ClusterAccess, wanted: Declaration, stop: threading.Event) -> None:
-    """Declare the queue and its periodic tasks, which on a full disk continues until `stop`. Raises KraftError."""
+    """Declare the queue and its periodic tasks, and renew those until `stop`. Raises KraftError."""
     session = WorkerSession(access)
     try:
         is_declared = run(declare_for_worker(session, wanted))
     finally:
         run(session.runtime.close())
-    if not is_declared:
-        declare_periodic_later(lambda: WorkerSession(access), wanted, stop)
+    keep_declaring(lambda: WorkerSession(access), wanted, stop, is_declared=is_declared)
 
 
 def set_up_topics(access: ClusterAccess, topics: Sequence[str], group: str) -> None:

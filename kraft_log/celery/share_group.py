@@ -7,19 +7,18 @@ from collections.abc import Iterable
 from typing import Final
 
 from kraft_log._clock import monotonic
-from kraft_log.celery.application import Application, start_thread, warn_once
+from kraft_log.celery.application import TASK_TOPIC_SETTINGS, Application, start_thread, warn_once
 from kraft_log.client import Client
-from kraft_log.core.queues.finished_jobs import set_up_topic
+from kraft_log.core.queues.adoption import DENIED, ENLISTED_S, RETRY_S, enlist, is_denial, warn_of_adoption
+from kraft_log.core.queues.finished_jobs import set_up_topic, settings_for
 from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
-from kraft_log.errors import Refused
+from kraft_log.errors import KraftError, Refused
 
 DELIVERY_LIMIT: Final = "share.delivery.count.limit"
 DEFAULT_DELIVERY_LIMIT: Final = "5"
 SETTINGS: Final = {"share.retry.delays.ms": "0,1000,10000,60000", DELIVERY_LIMIT: "20"}
 """A killed worker costs each of its prefetched tasks a delivery, so Celery needs more of them than other queues."""
-ENLISTED_S: Final = 3600.0
-RETRY_S: Final = 30.0
 LAST_ENLISTMENT_S: Final = 2.0
 
 
@@ -31,6 +30,8 @@ def declare(application: Application, client: Client, topics: list[str]) -> None
             run(set_up_topic(client._parts.session, topic, application.group))  # noqa: SLF001 - as in `Client`
     api = client.api
     group = application.group
+    with contextlib.suppress(KraftError):  # the declaration raises what lasts
+        run(warn_of_adoption(client._parts.session, group, topics, TASK_TOPIC_SETTINGS))  # noqa: SLF001 - as above
     settings = dict(SETTINGS)
     try:
         if api.get_group_config(group, DELIVERY_LIMIT)["source"] != "DEFAULT_CONFIG":
@@ -46,13 +47,8 @@ def declare(application: Application, client: Client, topics: list[str]) -> None
             warn_once(text, group, options)
 
 
-def is_denial(error: Exception) -> bool:
-    """Whether a permission may be missing. An anonymous client gets 401 for that."""
-    return isinstance(error, Refused) and error.status in (401, 403)
-
-
 class Enlistment:
-    """Adds topics to the group before any worker asks for them, so that their backlog and expired tasks are seen.
+    """Adds topics to the group before any worker asks for them, so that retention keeps their tasks.
 
     A thread does that, so that a send neither waits for the group's coordinator nor fails with it.
     """
@@ -81,12 +77,15 @@ class Enlistment:
         return now_s >= self._due_s.get(topic, -math.inf) or topic in self._application.created_topics
 
     def _enlist(self, topics: list[str]) -> None:
-        api = self._application.client.api
+        session = self._application.client._parts.session  # noqa: SLF001 - as in `declare`
         group = self._application.group
+        wanted = TASK_TOPIC_SETTINGS | (settings_for(group) if self._application.settings.delete_finished else {})
         for topic in topics:  # one at a time, because a refusal is for the whole request
             try:
-                api.declare_share_group(group, {"topics": [topic]})
+                run(enlist(session, group, topic, wanted))
             except Exception as error:  # noqa: BLE001 - also a token function's
-                log.debug("can't add %s to group %s: %s", topic, group, error)
-                if not is_denial(error):
+                if is_denial(error):
+                    warn_once(DENIED, topic, group, str(error))
+                else:
+                    log.debug("can't add %s to group %s: %s", topic, group, error)
                     self._due_s[topic] = monotonic() + RETRY_S

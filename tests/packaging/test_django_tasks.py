@@ -99,6 +99,21 @@ def write(folder, files):
         (folder / name).write_text(source, encoding="utf-8")
 
 
+@pytest.mark.parametrize("group", ["shop", None])
+def test_the_first_task_adds_its_topic_to_the_workers_queue_or_warns_once(python, tmp_path, group):
+    write(tmp_path, FILES | {"settings.py": FILES["settings.py"] + f"OPTIONS['group'] = {group!r}"})
+    code = (
+        "import django, logging, sys; django.setup(); logging.basicConfig(stream=sys.stdout); "
+        "from reports import report; report.enqueue(); report.enqueue()"
+    )
+    with cluster() as nodes, Client(nodes.http_servers) as kraft:
+        kraft.create_topic("shop.default", partitions=1)
+        setup = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
+        assert run(python, "-c", code, **setup).count("lacks the option group") == (group is None)
+        if group:
+            assert [one["topic_name"] for one in kraft.api.get_share_group(group)["partitions"]] == ["shop.default"]
+
+
 @pytest.mark.regression
 def test_declared_tasks_run_and_nothing_else(python, tmp_path):
     write(tmp_path, FILES)

@@ -42,7 +42,8 @@ def resolve_delete_finished(*, option: bool | None) -> bool:
     raise ValueError(f"KRAFT_DELETE_FINISHED must be true or false, not {text!r}")
 
 
-def _settings_for(group: str) -> dict[str, str]:
+def settings_for(group: str) -> dict[str, str]:
+    """Return the settings of a topic that deletes the jobs which this queue has finished."""
     return {RETENTION_QUEUE: group, "retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": str(SEGMENT_BYTES)}
 
 
@@ -55,7 +56,7 @@ async def create_topic(
 ) -> None:
     """Create a topic unless it exists. With a `group`, the topic deletes the jobs that this queue has finished."""
     try:
-        settings = {**configs, **_settings_for(group)} if group else configs
+        settings = {**configs, **settings_for(group)} if group else configs
         await session.create_topic(topic, partitions, None, settings, exist_ok=True)
     except Refused as error:
         if not _is_too_old(error):
@@ -66,7 +67,7 @@ async def create_topic(
 
 async def set_up_topic(session: Session, topic: str, group: str) -> None:
     """Give an existing topic the settings, unless it names a queue already. Only warn if the cluster refuses that."""
-    settings = _settings_for(group)
+    settings = settings_for(group)
     try:
         rows = (await session.ask(CALLS.list_topic_configs(topic)))["data"]
         if not (named := next((row["value"] for row in rows if row["name"] == RETENTION_QUEUE), None)):

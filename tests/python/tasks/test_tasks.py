@@ -7,11 +7,14 @@ import re
 import threading
 import time
 from datetime import UTC
+from types import SimpleNamespace
 
 import pytest
 
 from kraft_log import AsyncClient, Client, Job, Refused, Reject, Retry, Unavailable
 from kraft_log.core.queues.handlers import call_function
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.core.tasks import task_declaration
 from kraft_log.tasks import Queue, current_job
 from tests.waiting import wait_until
 
@@ -54,6 +57,79 @@ def test_a_delayed_job_is_cancelled_by_its_id_also_if_it_is_deduplicated(name, k
     assert kraft_client.cancel_schedule(name, jobs[0].id)
     assert kraft_client.cancel_schedule(name, jobs[2].id)
     assert list(kraft_client.schedules(name)) == []
+
+
+def test_a_worker_cancels_an_unknown_periodic_task_only_when_nobody_renews_it(name, kraft_client, monkeypatch):
+    def after(seconds, step, queue):
+        now_s[0] += seconds
+        run(step(kraft_client._parts.session, queue._declaration()))
+        return {one.id: one.cron for one in kraft_client.schedules(name)}
+
+    now_s = [1_800_000_000]
+    monkeypatch.setattr(task_declaration, "time", SimpleNamespace(time=lambda: now_s[0]))
+    start, renew = task_declaration.declare_for_worker, task_declaration.renew_periodic
+    old, new, newest = Queue(name), Queue(name), Queue(name)
+    new.task(name="digest", cron="0 3 1 1 *", timezone=UTC)(lambda: None)
+    newest.task(name="digest", cron="0 4 1 1 *", timezone=UTC)(lambda: None)
+    scheduled = {"task:digest": "0 3 1 1 *"}
+    assert after(0, start, new) == after(200, start, old) == scheduled
+    assert after(0, renew, new) == after(299, renew, old) == scheduled
+    assert after(1, renew, old) == {}
+    assert after(0, renew, new) == scheduled, "a task that was cancelled by mistake comes back"
+    assert after(0, start, newest) == after(60, renew, new) == {"task:digest": "0 4 1 1 *"}
+
+
+@pytest.mark.ci
+def test_a_running_worker_renews_its_periodic_tasks(name, kraft_client, monkeypatch):
+    monkeypatch.setattr(task_declaration, "RENEWAL_S", 0.01)
+    queue, stop = Queue(name), threading.Event()
+    queue.task(name="yearly", cron="@yearly", timezone=UTC)(lambda: None)
+    queue.declare()
+    worker = threading.Thread(target=queue.work, kwargs={"stop": stop})
+    worker.start()
+    try:
+        for _ in range(3):
+            wait_until(lambda: kraft_client.cancel_schedule(name, "task:yearly"))
+    finally:
+        stop.set()
+        worker.join()
+
+
+@pytest.mark.parametrize(
+    ("configs", "advice"),
+    [
+        ({}, None),
+        ({"retention.ms": -1}, None),
+        ({"retention.ms": 3_600_000}, "retention.waits=true"),
+        ({"retention.bytes": 10**9}, "retention.bytes=-1"),
+        ({"cleanup.policy": "compact"}, "cleanup.policy=delete"),
+    ],
+)
+def test_the_first_job_adds_an_existing_topic_to_its_queue_and_changes_no_setting(
+    name, kraft_client, caplog, configs, advice
+):
+    kraft_client.create_topic(name, configs=configs)
+    before = kraft_client.api.list_topic_configs(name)["data"]
+    for _ in range(2):  # two processes
+        Queue(name, max_deliveries=9).task(name="job")(lambda: None).using(key="k").enqueue()
+    group = kraft_client.api.get_share_group(name)
+    assert {partition["topic_name"] for partition in group["partitions"]} == {name}
+    assert group["settings"]["share.delivery.count.limit"] == "5"
+    assert kraft_client.api.list_topic_configs(name)["data"] == before
+    assert [message.rpartition(" -c ")[2] for message in caplog.messages] == ([advice] if advice else [])
+
+
+def test_a_producer_that_may_not_add_its_topic_sends_and_warns_once(name, kraft_client, caplog, monkeypatch):
+    async def deny(*_):
+        raise Refused("no permission", 403, {})
+
+    monkeypatch.setattr("kraft_log.core.queues.adoption.enlist", deny)
+    kraft_client.create_topic(name)
+    task = Queue(name).task(name="job")(lambda: None)
+    task.enqueue()
+    task.enqueue()
+    assert len(list(kraft_client.read(name))) == 2
+    assert [f"can't add topic {name} to queue {name}" in message for message in caplog.messages] == [True]
 
 
 def test_only_a_declaration_creates_and_cancels_periodic_tasks(name, kraft_client, caplog):
