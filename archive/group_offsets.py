@@ -38,6 +38,8 @@ class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, om
     has_presets: bool | None
     """Whether the group got presets at its first use, as from an HTTP worker. None if it has had no worker."""
     letters: SealedLetters | None = None
+    has_preset_delays: bool = True
+    """False if the group has presets without retry delays, as from a Kafka client."""
 
 
 class GroupOffset(Struct, frozen=True, array_like=True, gc=False):

@@ -4,6 +4,8 @@ Brokers write dead letters, and may create their topic, without a client. So the
 checked once, when the name is set. A stored name keeps working whatever changes later.
 """
 
+import hashlib
+import re
 from typing import Final
 
 from metadata import features
@@ -17,12 +19,26 @@ from metadata.group_configs import (
 )
 from metadata.image import Image, Topic
 from metadata.topic_configs import TAKES_DEAD_LETTERS
-from metadata.topic_names import check_name
+from metadata.topic_names import MAX_NAME_LENGTH, check_name
 from metadata.versions import check_version
 from wire.errors import ErrorCode, RefusedError
 
 INTERNAL_PREFIX: Final = "__"
 """As in Kafka, dead letters go to no topic whose name begins like that of an internal topic."""
+_HASH_LENGTH: Final = 16
+
+
+def preset_name(group_id: str) -> str:
+    """Return `dlq.GROUP`. If that is no valid name of a topic, return a similar name that ends with the group's hash.
+
+    Kafka allows any text as a group's name, and such a group needs its dead letters too.
+    """
+    name = DEAD_LETTER_PREFIX + group_id
+    valid = re.sub(r"[^A-Za-z0-9._-]", "-", name)
+    if valid == name and len(name) <= MAX_NAME_LENGTH:
+        return name
+    digest = hashlib.sha256(group_id.encode(errors="surrogatepass")).hexdigest()[:_HASH_LENGTH]
+    return f"{valid[: MAX_NAME_LENGTH - _HASH_LENGTH - 1]}-{digest}"
 
 
 def newly_named(image: Image, group_id: str, setting: str, text: str | None) -> str | None:
@@ -35,7 +51,7 @@ def newly_named(image: Image, group_id: str, setting: str, text: str | None) -> 
         return None
     name = text.strip()  # as it is stored
     stored = image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC)
-    return None if name in ("", DEAD_LETTER_PREFIX + group_id, stored) else name
+    return None if name in ("", preset_name(group_id), stored) else name
 
 
 def dead_letter_topics(image: Image) -> list[Topic]:

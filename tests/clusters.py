@@ -39,6 +39,8 @@ NO_RETENTION = f"log.retention.check.interval.ms={2**62}"
 """Tests write records of 1970, which a node would delete a second after its start."""
 ANY_DISK = "auto.replica.moves.max.disk.percent=100"
 """Otherwise the placement of replicas would depend on how full the disk of this machine is."""
+ONE_REPLICA = "default.replication.factor=1"
+"""Replicas cost time, so a test that needs them asks for them."""
 
 
 class Directories:
@@ -60,7 +62,7 @@ class Directories:
         """One that has not started."""
         directory = self[node_id]
         own = [f"node.id={node_id}", f"node.directory={directory}", f"controller.quorum.voters={self.voters}"]
-        config, _ = load_config(None, {}, [*own, NO_RETENTION, ANY_DISK, *settings])
+        config, _ = load_config(None, {}, [*own, NO_RETENTION, ANY_DISK, ONE_REPLICA, *settings])
         identity = read_meta_properties(directory)
         assert isinstance(identity, MetaProperties)
         return Node(config, identity, read_formation(directory))

@@ -130,8 +130,8 @@ class ExpiryWatch:
             yield Finding(
                 Condition.OFFSETS_EXPIRED,
                 f"the offsets of group {family.first_text}{similar}: its next run will skip records or read them "
-                f"again. The log of node {self._node.broker_id} has the old offsets; raise offsets.retention.minutes "
-                "to keep offsets longer",
+                f"again. The log of node {self._node.broker_id} has the old offsets; to keep offsets longer, raise "
+                "offsets.retention.minutes if it is set, and otherwise the nodes' memory",
             )
         if more := sum(family.count for family in families[NOTICES_MAX:]):
             yield Finding(

@@ -16,6 +16,8 @@ from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
 from broker.state_limits import GROUP_BYTES, MEMBER_BYTES
 from wire.errors import ErrorCode
 
+LONG_IDLE_MS: Final = 7 * 86_400_000
+"""The idleness after which a group raises no alert, and loses its offsets if the node needs their memory."""
 CONSUMER: Final = "consumer"
 """The protocol type of groups whose members read topics."""
 
@@ -128,6 +130,19 @@ class Group(ABC):
         self.offsets = GroupOffsets()
         self.stored_count = 0
         """A counter that rises when the group writes its members. 0 means that the log has at most its offsets."""
+
+    def active_times_ms(self) -> Iterator[int]:
+        """Yield the wall times of the last member's leave and of the commits, for a group without members."""
+        if self.protocol_type is not None:
+            yield self.state_since_ms
+        for _, committed in self.offsets:
+            yield committed.commit_timestamp_ms
+
+    def is_long_idle(self, wall_ms: int) -> bool:
+        """Whether the group has offsets, but has had neither a member nor a commit for `LONG_IDLE_MS`."""
+        if self.members or not self.offsets:
+            return False
+        return all(active_ms <= wall_ms - LONG_IDLE_MS for active_ms in self.active_times_ms())
 
     @property
     def can_be_removed(self) -> bool:

@@ -143,7 +143,10 @@ class _Tally:
 
 
 class OvertakenGroups:
-    """Counts the records that were removed before the groups of this broker had committed them."""
+    """Counts the records that were removed before the groups of this broker had committed them.
+
+    Long-idle groups are left out, because tools and tests leave groups behind that retention overtakes for ever.
+    """
 
     def __init__(self, node: NodeContext, groups: GroupHost, calls: BrokerCalls) -> None:
         self._node = node
@@ -160,12 +163,13 @@ class OvertakenGroups:
         for start in call.starts:
             by_topic.setdefault(start.topic_id, []).append(start)
         shards = self._groups.loaded_shards()
+        wall_ms = self._node.clock.wall_ms()
         for topic_id, starts in by_topic.items():
             if (topic := self._node.image.topics.get(topic_id)) is None:
                 continue
             for shard in shards:
                 for group_id in shard.offsets.groups_of(topic.name):
-                    if (group := shard.groups.get(group_id)) is not None:
+                    if (group := shard.groups.get(group_id)) is not None and not group.is_long_idle(wall_ms):
                         self._count(group_id, topic, group.offsets.by_topic.get(topic.name, {}), starts)
                     await pace.pause_if_due()
             await pace.pause_if_due()

@@ -48,7 +48,6 @@ from broker.shares.calls import (
     WorkerName,
 )
 from broker.shares.context import ShareContext
-from broker.shares.presets import make_dead_letter_topic
 from broker.shares.rate_limit import PORTION_MS, PermitBucket
 from broker.steps import Pace
 from metadata.requests import AlterConfigsRequest, ConfigChange
@@ -133,29 +132,11 @@ class ShareCoordinatorDriver:
 
     def heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
         """Handle a member's heartbeat. A refusal is returned as the error code of the response, and is not raised."""
-        request = heartbeat.request
         try:
-            if self._groups.shard(request.group_id).core.shares.would_get_presets(request):
-                # A bug stops the node, because it could leave the group with only a part of its presets.
-                return self._context.tasks.start(self._begin_with_presets(heartbeat), "start of a share group")
-            return self._pass_heartbeat(heartbeat)
+            answer = self._ask(heartbeat.request.group_id, lambda core, now: core.heartbeat(heartbeat, now))
         except RefusedError as refused:
             return _heartbeat_response(refused)
-
-    def _pass_heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
-        answer = self._ask(heartbeat.request.group_id, lambda core, now: core.heartbeat(heartbeat, now))
         return then(answer, _heartbeat_response)
-
-    async def _begin_with_presets(self, heartbeat: Heartbeat) -> ShareGroupHeartbeatResponse:
-        """Handle the heartbeat that gives a group its presets, after creating the group's topic of dead letters.
-
-        The topic comes first, so that a crash can't leave the group without that topic.
-        """
-        try:
-            await make_dead_letter_topic(self._context.node, heartbeat.request.group_id)
-            return await result_of(self._pass_heartbeat(heartbeat))
-        except RefusedError as refused:
-            return _heartbeat_response(refused)
 
     async def _start(self, shard: GroupShard, group_id: str) -> None:
         """Have the leaders choose where the group starts in its new partitions."""

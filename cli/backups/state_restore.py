@@ -34,7 +34,14 @@ from cli.client.smaller_requests import ask_in_parts
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
-from kraft_log.api_types import AlteredConfig, AlteredQuota, NewAcl, OffsetToCommit, RestoredPartition
+from kraft_log.api_types import (
+    AlteredConfig,
+    AlteredQuota,
+    NewAcl,
+    OffsetToCommit,
+    RestoredPartition,
+    ShareGroupRestore,
+)
 from kraft_log.core.protocol.calls import Call
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, Permission
@@ -284,7 +291,7 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
                 if jobs.first_offset < end
             ],
         }
-        del partition["has_presets"], partition["letters"]
+        del partition["has_presets"], partition["has_preset_delays"], partition["letters"]
         if queue.letters is not None:
             partition |= {"seal_key": queue.letters.seal_key, "waiting_letters": queue.letters.waiting}
             partition |= {"copied_letters": queue.letters.copied} if queue.letters.copied else {}
@@ -292,6 +299,9 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
         partitions.append(cast("RestoredPartition", partition))  # the stored state has the names of the route
         entries_count += 1 + len(queue.unfinished)
         if entries_count >= offsets_at_once(group_id) or index == len(kept) - 1:
-            yield queue_restore_call(group_id, {"partitions": partitions, "has_presets": queue.has_presets})
+            body: ShareGroupRestore = {"partitions": partitions, "has_presets": queue.has_presets}
+            if not queue.has_preset_delays:
+                body["has_preset_delays"] = False
+            yield queue_restore_call(group_id, body)
             partitions = []
             entries_count = 0

@@ -20,7 +20,7 @@ from metadata.topic_configs import TAKES_DEAD_LETTERS
 
 def _source_text(row: TopicConfigData | GroupConfigData) -> str:
     if row.get("future_preset"):
-        return "preset, unless a Kafka client starts the queue"
+        return "preset, once the queue has a worker"
     return str(row["source"]).removesuffix("_CONFIG").lower().replace("_", " ")
 
 

@@ -13,8 +13,8 @@ Invariants:
 - A partition that the instance gets again in the very next generation keeps its position, because no other member had
   it. Otherwise the partition starts at the committed offset.
 - Positions and commits belong to a topic's id. The instance is lost once a topic that it has read is recreated (S17).
-- If there is no committed offset, `latest` means the end offset at the time of the subscription, however late the first
-  poll comes.
+- `latest` means the end offset at the time of the subscription, however late the first poll comes. It applies only to a
+  topic in which the group had no offset then, and it never moves a position past a record that the log still has.
 - An automatic commit never covers the records of the last poll, unless the client deletes the instance.
 - A partition does not start while a transaction may still change its committed offset, at this coordinator or at a
   successor (T5).
@@ -26,6 +26,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.consumers.request_order import RequestOrder
@@ -200,11 +201,14 @@ class ConsumerInstance:
         """Remember the current end offsets of these partitions, if `auto.offset.reset` is `latest`.
 
         Call it before the subscription or assignment is answered, so that the client gets every record that is written
-        after that answer.
+        after that answer. Topics in which the group has an offset are left out, so their other partitions are read from
+        the start.
         """
         if self.settings.auto_offset_reset != "latest":
             return
-        named = {self._topic_id_and_partition(partition): partition for partition in partitions}
+        begun = self._shard.offsets.committed(self.group_id).by_topic
+        unread = (partition for partition in partitions if partition.topic not in begun)
+        named = {self._topic_id_and_partition(partition): partition for partition in unread}
         missing = {named[key]: key for key in named.keys() - self._end_offsets.keys() if key is not None}
         bounds = await self._bounds_of(missing)
         for partition, key in missing.items():
@@ -548,8 +552,8 @@ class ConsumerInstance:
     def _latest(self, partition: TopicPartition, now: Bounds) -> int:
         """Return the start for `latest`: the end offset when the client subscribed, kept within the log's bounds.
 
-        A partition that was created since then is read from its start. If the leader did not answer at that time, the
-        current end is used.
+        A partition without such an end is read from its start: it was created since then, or the group had begun its
+        topic. If the leader did not answer at that time, the current end is used.
         """
         key = self._topic_id_and_partition(partition)
         end = now.earliest if key is None else self._end_offsets.get(key, now.earliest)
@@ -594,8 +598,13 @@ class ConsumerInstance:
         )
 
     def reset_offset(self, partition: TopicPartition, error: ApiError) -> int:
-        """Return where `auto.offset.reset` moves a position that is out of range. Raise `error` if it is `none`."""
+        """Return where a position that is out of range moves. Raise `error` if `auto.offset.reset` is `none`.
+
+        A position that retention or a trim has overtaken moves to the oldest record, also with `latest`.
+        """
         where = self.settings.auto_offset_reset
+        if where == "latest" and self.positions.get(partition, math.inf) < error.details.get("earliest_offset", 0):
+            where = "earliest"
         if where == "none" or f"{where}_offset" not in error.details:
             error.details |= {"topic": partition.topic, "partition": partition.partition}
             raise error

@@ -34,7 +34,7 @@ class NewInstance(Struct, forbid_unknown_fields=True):
     format: str = "binary"
     """The format of records if `Accept` names none: `binary`, `json`, `avro`, `jsonschema` or `protobuf`."""
     auto_offset_reset: str | UnsetType = field(default=UNSET, name="auto.offset.reset")
-    """Where to start without a valid committed offset: `earliest`, `latest`, or `none` (an error).
+    """Where to start without a committed offset: `earliest`, `latest`, or `none` (an error).
 
     The default is `latest`, unless `http.proxy.dialect` changes it.
     """

@@ -5,7 +5,8 @@ the lags, from the first scrape on and for as long as scrapes go on. A scrape on
 
 The number of series is limited. Beyond `SERIES_MAX` committed offsets, the lags of further groups become one sum
 without a group label. Lags in topics that have no series of their own become one sum for each group.
-`kraft_groups_omitted` counts the groups that a limit leaves out.
+`kraft_groups_omitted` counts the groups that a limit leaves out. Long-idle groups have no lags, so that a group that
+was left behind raises no alert.
 """
 
 from __future__ import annotations
@@ -143,9 +144,13 @@ class GroupSeries:
         pace = Pace(SLICE_S)
         committed = list[_CommittedOffset]()
         omitted_count = 0
+        wall_ms = self._context.node.clock.wall_ms()
         by_topic: dict[str, set[TopicPartition]] = {}
         for shard in self._context.node.groups.shards():
             for group_id, group in list(shard.groups.items()):
+                if group.is_long_idle(wall_ms):
+                    await pace.pause_if_due()
+                    continue
                 shown = group_id if len(committed) + len(group.offsets) <= SERIES_MAX else ""
                 omitted_count += bool(group.offsets) and shown != group_id
                 for partition, at in list(group.offsets):

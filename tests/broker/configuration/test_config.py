@@ -45,7 +45,7 @@ def test_set_wins_over_environment_over_file_over_default(tmp_path):
     assert config.num_partitions == 4
     assert config.rack == "environment"
     assert config.log_level == "debug"
-    assert config.default_replication_factor == 1
+    assert config.default_replication_factor == -1
 
 
 def test_toml_and_properties_files_give_the_same_configuration(tmp_path):

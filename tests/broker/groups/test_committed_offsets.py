@@ -92,6 +92,28 @@ def test_the_retention_of_offsets_starts_when_the_last_member_leaves():
     assert (group.core.groups, group.successor().core.groups) == ({}, {})
 
 
+@pytest.mark.parametrize(
+    ("needs_memory", "idle_days", "file", "is_kept"),
+    [
+        (False, 3_650, {}, True),
+        (False, 3_650, {"offsets.retention.minutes": "10080"}, True),  # what a node of 0.14.0 states
+        (True, 6, {}, True),
+        (True, 7, {}, False),
+        (True, 7, {"offsets.retention.minutes": "60"}, False),
+        (True, 6, {"offsets.retention.minutes": "60"}, True),
+        (True, 29, {"offsets.retention.minutes": "43200"}, True),
+    ],
+)
+def test_l10_by_default_offsets_expire_only_for_memory_and_after_a_week(needs_memory, idle_days, file, is_kept):
+    group = Conversation()
+    group.commit(3)
+    group.image = structs.replace(group.image, file_defaults={2: file})
+    group.now_ms += idle_days * DAY_MS
+    group.core.offsets.expire(["g"], group.now, needs_memory=needs_memory)
+    group.carry_out()
+    assert group.offset() == (3 if is_kept else None)
+
+
 def test_offsets_expire_by_the_longest_retention_of_all_files_once_those_are_known():
     group = Conversation(offsets_retention_ms=DAY_MS)
     a = group.stable("a")["a"]

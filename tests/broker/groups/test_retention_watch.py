@@ -1,5 +1,6 @@
 """Retention or a trim overtakes a consumer group: health has a notice, a metric counts, and the cluster stays well."""
 
+import asyncio
 from itertools import count
 
 import pytest
@@ -76,3 +77,20 @@ async def test_retention_counts_once_and_its_notice_ends(tmp_path, monkeypatch):
         assert "'stopped' has lost up to 1 record of" in notice
         monkeypatch.setattr(retention_watch, "NOTICE_MS", 0)
         assert (node.health().notices, counts(node)) == ([], {"stopped": 1})
+
+
+async def test_a_long_idle_group_raises_no_alert(tmp_path, monkeypatch):
+    async with group_cluster(tmp_path, size=1) as api:
+        (node,) = api.cluster.running_nodes
+        await api.ready("t", 1)
+        await api.produce("t", 0, *"abc")
+        await commit(api, "idle", 0)
+        await commit(api, "active", 0)
+        monkeypatch.setattr(node.groups.shard("idle").groups["idle"], "active_times_ms", lambda: iter([0]))
+        await trim(api, 2)
+        await until(lambda: counts(node))
+        assert counts(node) == {"active": 2}
+        async with asyncio.timeout(30):  # a scrape reports the lags that an earlier one has asked for
+            while not (scraped := await Scraped.all(api)).sum("kafka_consumergroup_lag", consumergroup="active"):
+                pass
+        assert scraped.sum("kafka_consumergroup_lag", consumergroup="idle") is None

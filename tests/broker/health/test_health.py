@@ -167,13 +167,16 @@ def test_a_quorum_without_a_leader_and_an_offline_disk_are_named(leader_id):
     assert not found.healthy
 
 
-def test_a_cluster_that_has_grown_or_was_recovered_names_what_is_still_on_one_node():
+def test_a_cluster_of_several_nodes_names_what_is_still_on_one_node():
     world = World(brokers=3)
     world.create("pay", (1,))
     assert "`kraft quorum keep 3`" in health(world, view=view(voters=(1,))).keeping[0]
     assert "`kraft partition move pay -r 3 --to 1,2,3`" in health(world, wanted_voters=3).keeping[0]
     world.image = structs.replace(world.image, first_voters_count=3)
-    assert [len(health(world, wanted_voters=3, view=view(generation=n)).keeping) for n in (0, 1)] == [0, 1]
+    assert "pay has only one replica" in health(world, view=view(voters=(1, 2, 3))).keeping[0]
+    meant = structs.replace(world.image.topic("pay"), configs={"min.insync.replicas": "1"})
+    world.image = structs.replace(world.image, topics={meant.topic_id: meant})
+    assert health(world, wanted_voters=3).keeping == []
 
 
 def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():

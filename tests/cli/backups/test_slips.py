@@ -229,6 +229,7 @@ async def test_a_restore_protects_a_topic_only_when_it_opens_it(source, target, 
 
 async def test_offsets_that_expire_before_unread_records_are_reported_among_throwaway_groups(source, monkeypatch):
     monkeypatch.setattr(expiry_watch, "GATHERING_S", 0)
+    monkeypatch.setattr("broker.groups.host.CROWDED_RATIO", 0)
     await aged_topic(source)
     throwaway = [f"test-{uuid.UUID(int=number * 7**44 % 2**128)}" for number in range(1, 13)]
     for group, offset in (("monthly-report", 4), ("caught-up", 10), *((name, 0) for name in throwaway)):

@@ -157,7 +157,7 @@ def test_m5_offsets_last_while_their_topic_is_a_mirror_and_for_their_retention_a
         group.carry_out()
         return group.offset()
 
-    group = Conversation()
+    group = Conversation(offsets_retention_ms=7 * 86_400_000)
     set_mirror(group, is_mirror=True)
     group.commit(6)
     assert [wait(3), wait(0.5)] == [6, 6]

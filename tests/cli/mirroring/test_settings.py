@@ -116,12 +116,11 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         await configure(source, "jobs", "share.paused", "true")
         await configure(source, "not-begun", START, "earliest")
         await configure(target, "tuned", LOCK, "90000")
-        await target.http("PUT", f"/broker-configs/{PRESETS_FOR_ALL}", json={"value": "true"})
+        await target.http("PUT", f"/broker-configs/{PRESETS_FOR_ALL}", json={"value": "false"})
 
         said = await mirror()
-        assert "offsets.retention.minutes is not copied: it is 43200 at the source, and 10080 here." in said
-        assert f"{PRESETS_FOR_ALL} is not copied: it is false at the source, and true here." in said
-        assert "group jobs keeps share.isolation.level=read_committed" in said
+        assert "offsets.retention.minutes is not copied" not in said, "this cluster keeps offsets longer"
+        assert f"{PRESETS_FOR_ALL} is not copied: it is true at the source, and false here." in said
         assert f"group tuned keeps {LOCK}=90000, which it has here already, but at the source it has {LOCK}=6" in said
         assert "jobs that they have finished may run again: jobs, tuned." in said
         assert dict(target.node.image.group_configs) == {

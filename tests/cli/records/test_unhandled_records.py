@@ -57,6 +57,7 @@ def test_a_group_commits_only_what_the_reader_of_its_pipe_has_outlived(nodes, na
         ("allowed", {"retention.ms": 7 * DAY_MS}, "--allow-expiry", False),
         ("longer", {"retention.ms": 31 * DAY_MS}, "", False),
         ("unlimited", {"retention.ms": -1}, "", False),
+        ("waiting", {"retention.ms": 7 * DAY_MS, "retention.waits": "true"}, "", False),
         ("default", {}, "", False),
         ("compacted", {"retention.ms": 7 * DAY_MS, "cleanup.policy": "compact"}, "", False),
         ("stamped", {"retention.ms": 7 * DAY_MS, "message.timestamp.type": "LogAppendTime"}, "", False),

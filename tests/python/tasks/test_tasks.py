@@ -101,6 +101,7 @@ def test_a_running_worker_renews_its_periodic_tasks(name, kraft_client, monkeypa
         ({}, None),
         ({"retention.ms": -1}, None),
         ({"retention.ms": 3_600_000}, "retention.waits=true"),
+        ({"retention.ms": 3_600_000, "retention.waits": "true"}, None),
         ({"retention.bytes": 10**9}, "retention.bytes=-1"),
         ({"cleanup.policy": "compact"}, "cleanup.policy=delete"),
     ],

@@ -107,6 +107,29 @@ def test_high_memory_names_the_connections_only_if_they_can_be_its_cause(count, 
 
 
 @pytest.mark.ci
+async def test_l10_the_longest_idle_groups_make_room_and_no_others(tmp_path, monkeypatch):
+    async with group_cluster(tmp_path, size=1) as api:
+        node = api.cluster.running_nodes[0]
+        await api.ready("t", 1)
+        names = ["g3", "g1", "g4", "g2", "g0"]
+        for name in names:
+            await api.commit(name, OFFSETS)
+            committed_ms = node.clock.wall_ms()
+            await until(lambda committed_ms=committed_ms: node.clock.wall_ms() > committed_ms)
+        await until(lambda: len(node.groups.loaded_shards()) == 6)
+
+        async def left_after(days, ratio):
+            monkeypatch.setattr(node.clock_check, "deletion_ms", lambda: node.clock.wall_ms() + days * 86_400_000)
+            fill(node, node.groups, ratio)
+            await node.groups.expire_offsets()
+            return [name for name in names if name in node.groups.shard(name).groups]
+
+        assert await left_after(days=400, ratio=0.7) == names
+        assert await left_after(days=6, ratio=0.99) == names
+        assert await left_after(days=8, ratio=0.99) == names[2:]
+
+
+@pytest.mark.ci
 async def test_l10_new_groups_of_every_kind_are_refused_while_existing_ones_grow(tmp_path):
     async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
         node = api.cluster.running_nodes[0]

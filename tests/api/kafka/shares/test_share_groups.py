@@ -1,14 +1,18 @@
 """Share groups over Kafka's protocol: members, sessions, acknowledgements and offsets (Q1, Q3)."""
 
 import asyncio
-from contextlib import closing
+import re
+from contextlib import asynccontextmanager, closing
+from types import SimpleNamespace
 
 import pytest
 import pytest_asyncio
 
 from broker.fetches.large_batches import Turn
 from broker.groups.share import assignor
+from broker.health.conditions import Condition
 from broker.replication.replica import ACKS_ALL
+from broker.shares.admin.dropping_queues import DroppingQueues
 from metadata.access.acls import Operation, ResourceType
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import C, group_cluster
@@ -38,6 +42,7 @@ from wire.record_batch import Compression, build_batch, iterate_batches
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 EARLIEST = {"share_auto_offset_reset": "earliest"}
+PRESETS = f"{C}/broker-configs/group.share.presets.enable"
 
 
 @pytest.fixture(autouse=True)
@@ -49,6 +54,7 @@ def nothing_left_open():
 async def node(tmp_path_factory):
     async with group_cluster(tmp_path_factory.mktemp("shares"), size=1) as api:
         await coordinate(api.cluster.running_nodes[0])
+        assert (await api("PUT", PRESETS, json={"value": False})).status == 204  # most tests expect Kafka's defaults
         api.clients = []
         yield api
         for client in api.clients:
@@ -167,28 +173,68 @@ async def test_q9_a_member_gets_one_job_of_each_key_at_a_time(node):
     assert await member.fetch((0, 0, ACCEPT)) == {1: 1}
 
 
-@pytest.mark.ci
-async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
-    earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
-    await join(earlier)
-    setting = f"{C}/broker-configs/group.share.presets.enable"
-    assert (await node("PUT", setting, json={"value": True})).status == 204
+@asynccontextmanager
+async def default_presets(node):
+    assert (await node("DELETE", PRESETS)).status in (200, 204)
     try:
-        announced = await node("GET", f"{C}/groups/{queue.name}/configs/share.auto.offset.reset")
-        assert announced.body["value"] == "earliest"
-        member = await join(queue)
-        await join(earlier, "second")
-        request = ShareGroupHeartbeatRequest("no topic's name", "m", 0, None, [queue.name])
-        refusal = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request)
-        assert refusal.error_code == ErrorCode.INVALID_GROUP_ID
+        yield
     finally:
-        await node("DELETE", setting)
-    assert await member.fetch() == {0: 1}
+        await node("PUT", PRESETS, json={"value": False})
+
+
+async def test_a_new_group_gets_earlier_jobs_and_its_first_dead_letter_creates_the_topic(node):
+    queue = await HttpQueue(node).create("old")
+    async with default_presets(node):
+        member = await join(queue)
+    assert await member.fetch(wait_ms=30_000) == {0: 1}
+    assert await member.fetch((0, 0, RELEASE)) == {0: 2}, "there is no retry delay"
+    assert (await queue.described())["settings"]["share.isolation.level"] == "read_committed"
+    assert node.cluster.running_nodes[0].image.topic(f"dlq.{queue.name}") is None
+    listed = await node("GET", f"{C}/share-groups/{queue.name}/dead-letters")
+    assert listed.status == 200, listed.body
     assert await member.acknowledge((0, 0, REJECT)) == ErrorCode.NONE
     await queue.described(dead_count=1)
     assert await node.values(f"dlq.{queue.name}") == ["old"]
-    assert (await earlier.described())["presets"] == {}
-    assert node.cluster.running_nodes[0].image.topic(f"dlq.{earlier.name}") is None
+    shard = node.cluster.running_nodes[0].groups.shard(queue.name)
+    (copy,) = shard.core.shares.groups[queue.name].copies()
+    assert (copy.queue.has_presets, copy.queue.has_preset_delays) == (True, False)
+
+
+async def test_a_restored_group_of_a_kafka_client_gets_no_retry_delays(node):
+    queue = await HttpQueue(node).create("old")
+    partitions = [{"topic_name": queue.name, "partition_id": 0, "next_offset": 0}]
+    body = {"partitions": partitions, "has_presets": True, "has_preset_delays": False}
+    assert (await node("POST", f"{C}/share-groups/{queue.name}/offsets:restore", json=body)).status == 204
+    settings = (await queue.described())["settings"]
+    assert (settings["share.retry.delays.ms"], settings["share.auto.offset.reset"]) == ("", "earliest")
+
+
+@pytest.mark.parametrize("group_id", ["my group:1", "x" * 249, "grüße"])
+async def test_a_group_whose_name_suits_no_topic_gets_a_valid_dead_letter_topic(node, group_id):
+    queue = await HttpQueue(node).create("old")
+    client = (await join(queue)).client
+    async with default_presets(node):
+        request = ShareGroupHeartbeatRequest(group_id, "m", 0, None, [queue.name])
+        assert (await client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request)).error_code == ErrorCode.NONE
+    group = node.cluster.running_nodes[0].groups.shard(group_id).core.shares.groups[group_id]
+    assert re.fullmatch(r"dlq\.[A-Za-z0-9-]{1,245}", group.presets["errors.deadletterqueue.topic.name"])
+
+
+@pytest.mark.ci
+async def test_health_names_a_queue_without_dead_letters_until_somebody_chooses(node):
+    broker = node.cluster.running_nodes[0]
+    queue = await HttpQueue(node).create()
+    await join(queue)
+    shard = broker.groups.shard(queue.name)
+    groups = {queue.name: shard.core.shares.groups[queue.name]}
+    host = SimpleNamespace(
+        loaded_shards=lambda: [SimpleNamespace(core=SimpleNamespace(shares=SimpleNamespace(groups=groups)))]
+    )
+    (finding,) = DroppingQueues(broker, host).findings()
+    assert f"queue '{queue.name}' has no dead-letter queue, so it drops" in finding.text
+    await until(lambda: Condition.QUEUE_DROPS_JOBS in dict(broker.health().findings))
+    await queue.configure(errors_deadletterqueue_topic_name="")
+    assert DroppingQueues(broker, host).findings() == []
 
 
 async def test_a_group_may_start_some_time_back(node):

@@ -17,19 +17,21 @@ import org.apache.kafka.server.IntegrationTestUtils;
 /** One node: its settings, its process, and the requests with which the stand-in looks at it. */
 class KraftNode {
     /** The settings of each node, unless its test has others. */
-    static final Map<String, String> DEFAULTS = Map.of(
+    static final Map<String, String> DEFAULTS = Map.ofEntries(
         // The tests expect Kafka's defaults, and that no replica, leader or vote moves by itself.
-        "auto.create.topics.enable", "true",
-        "broker.session.timeout.ms", "9000",
-        "auto.replica.moves", "off",
-        "controller.quorum.wanted.voters", "0",
-        "slow.disk.handover.enable", "false",
+        Map.entry("auto.create.topics.enable", "true"),
+        Map.entry("default.replication.factor", "1"),
+        Map.entry("group.share.presets.enable", "false"),
+        Map.entry("broker.session.timeout.ms", "9000"),
+        Map.entry("auto.replica.moves", "off"),
+        Map.entry("controller.quorum.wanted.voters", "0"),
+        Map.entry("slow.disk.handover.enable", "false"),
         // Tests write records of 1970. A node first checks retention a second after its start, and Kafka after 30 s.
-        "log.retention.check.interval.ms", "9000000000000",
+        Map.entry("log.retention.check.interval.ms", "9000000000000"),
         // Each test has a new cluster, whose start should be cheap.
-        "log.redo.bytes", "1048576",
-        "offsets.topic.num.partitions", "5",
-        "transaction.state.log.num.partitions", "5");
+        Map.entry("log.redo.bytes", "1048576"),
+        Map.entry("offsets.topic.num.partitions", "5"),
+        Map.entry("transaction.state.log.num.partitions", "5"));
     private static final String STAND_IN_LISTENER = "STANDIN";
     private static int portsUsed;
 

@@ -109,9 +109,6 @@ class HttpJobs(Scenario):
 class ShareConsumer(HttpJobs):
     """Sends the rejection in a request of its own, and all other verdicts with its next fetch."""
 
-    dead_letters = frozenset()
-    """A group that a Kafka client has begun has no topic for them."""
-
     async def act(self) -> None:
         groups = KafkaClient(self.world, GROUPS)
         await groups.ask(
