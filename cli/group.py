@@ -1,24 +1,19 @@
-"""`kraft group`: list, describe, configure and seek groups."""
+"""`kraft group`: list, describe and configure groups."""
 
-import contextlib
-import time
 from collections.abc import Sequence
 from typing import Final
 
 import click
 
-from cli.client.absolute_changes import reset_offsets
 from cli.client.cluster_partitions import OfPartition, name_of, without_links
-from cli.client.completion import complete_groups, complete_topics
+from cli.client.completion import complete_groups
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import change_or_show
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.terminal.advice import SETTING
-from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.offsets import Point, as_unix_time_ms, parse_span
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, Document, age, count, print_rows
@@ -28,10 +23,7 @@ from kraft_log.api_types import (
     ConsumerData,
     ConsumerGroupData,
     ConsumerLagData,
-    GroupOffsetReset,
-    GroupPartition,
     HttpWorkerData,
-    ResetOffsetData,
     ShareGroupData,
     SharePartitionData,
 )
@@ -41,7 +33,7 @@ COMMANDS: Final = {
     "list": (f"{_HERE}:list_groups", "List groups with their states."),
     "describe": (f"{_HERE}:describe", "Show a group's offsets, lag and members."),
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
-    "seek": (f"{_HERE}:seek", "Reset the committed offsets of a group without members."),
+    "seek": ("cli.group_seek:seek", "Reset the committed offsets of a group without members."),
     "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show one job."),
     "run-now": ("cli.jobs.job_actions:run_now", "Make delayed jobs available now."),
     "cancel": ("cli.jobs.job_actions:cancel", "Cancel a delayed or waiting job, or the jobs of one key."),
@@ -410,131 +402,3 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
     group. "preset" means that the queue got the value automatically when its first worker started.
     """  # noqa: D301 - click's mark for "keep these lines"
     change_or_show("group", name, settings=settings, deleted=deleted)
-
-
-# -- seek -------------------------------------------------------------------------------------------------------------
-
-_SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
-    Column("GROUP", lambda row: row["consumer_group_id"]),
-    Column("TOPIC", lambda row: row["topic_name"]),
-    Column("PARTITION", lambda row: row["partition_id"]),
-    Column("OLD-OFFSET", lambda row: row["old_offset"]),
-    Column("NEW-OFFSET", lambda row: row["new_offset"]),
-)
-
-
-@command(argument_advice="Name the position with --to, and topics with -t.")
-@click.argument("name", metavar="GROUP", shell_complete=complete_groups)
-@click.option(
-    *("--to", "to_text"),
-    metavar="WHERE",
-    help="Move the offsets to start, end, an offset such as 47, or a time such as @-1h.",
-)
-@click.option("--as-kafka", is_flag=True, hidden=True)  # for the shim: follow the rules of Kafka's tool
-@click.option("--by", "shift", type=int, metavar="N", help="Move the offsets forward by N, or back with -N.")
-@click.option(
-    *("-t", "--topics", "topics_text"),
-    metavar="TOPIC[:N,N][,...]",
-    multiple=True,
-    shell_complete=complete_topics,
-    help="Change only these topics, or only some partitions, as in orders:0,2.  "
-    "[default: all topics in which the group has committed offsets]",
-)
-@click.option(
-    *("--queue", "is_queue"),
-    is_flag=True,
-    help="If the group does not exist, create it as a share group (a queue) for the topics that -t names.",
-)
-@click.option("--dry-run", is_flag=True, help="Show the new offsets without changing them.")
-def seek(
-    *,
-    name: str,
-    to_text: str | None,
-    as_kafka: bool,
-    shift: int | None,
-    topics_text: tuple[str, ...],
-    is_queue: bool,
-    dry_run: bool,
-) -> None:
-    """Reset a group's committed offsets, to replay or skip records. Stop its consumers first.
-
-    \b
-      kraft group seek billing --to start
-      kraft group seek billing --to @-1h -t orders
-      kraft group seek billing --to 47 -t orders:0,2 --dry-run
-      kraft group seek billing --by -100
-      kraft group seek senders --to end -t mails --queue
-
-    Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset that is out of range becomes the
-    partition's start or end, but a number beyond the end that looks like a Unix time is refused.
-
-    If the group does not exist, a seek with -t creates it as a consumer group, which the workers of a queue can't use.
-    Add --queue to create a share group instead, whose workers then start at these offsets.
-    """  # noqa: D301 - click's mark for "keep these lines"
-    invocation, client = _start()
-    if (to_text is None) == (shift is None):
-        raise click.UsageError("Give either --to or --by.")
-    request: GroupOffsetReset = {"dry_run": dry_run}
-    request |= {"shift": shift} if to_text is None else _parse_target(to_text)
-    request |= _parse_topics(client, topics_text)
-    if (offset := request.get("offset")) is not None and not as_kafka:
-        _refuse_unix_time(client, name, request, offset, is_queue=is_queue)
-    rows = [without_links(offset) for offset in reset_offsets(client, name, request, is_queue=is_queue)]
-    if rows or invocation.is_machine_readable:
-        print_rows(invocation, _SEEK_COLUMNS, rows)
-    if not rows:
-        invocation.notice(f"Group {printable(name)} has no committed offsets there.")
-    elif dry_run:
-        invocation.notice("Dry run: nothing was changed.")
-    elif not is_queue and all(row["old_offset"] is None for row in rows):  # the group may be new
-        _advise_queue(invocation, client, name)
-
-
-def _refuse_unix_time(client: HttpClient, name: str, request: GroupOffsetReset, offset: int, *, is_queue: bool) -> None:
-    """Refuse an offset beyond a partition's end that was probably meant as a time. It would skip all records."""
-    if (time_ms := as_unix_time_ms(offset, now_s=time.time())) is None:
-        return
-    for row in reset_offsets(client, name, request | {"dry_run": True}, is_queue=is_queue):
-        if row["new_offset"] < offset:
-            raise click.UsageError(
-                f"--to {offset} is beyond the end of {name_of(row)}, and looks like a Unix time. "
-                f"For that time, write --to @{time_ms}. To skip all records, write --to end."
-            )
-
-
-def _advise_queue(invocation: Invocation, client: HttpClient, name: str) -> None:
-    with contextlib.suppress(Failure):  # the offsets are set, so the command must not fail for a hint
-        if client.api.using(retry=False).get_consumer_group(name)["type"] != SHARE:
-            invocation.notice(f"{printable(name)} is a consumer group. For a queue, delete it and seek with --queue.")
-
-
-def _parse_target(text: str) -> GroupOffsetReset:
-    try:
-        span = parse_span(text, now_ms=time.time_ns() // 1_000_000)
-    except ValueError as error:
-        raise click.UsageError(f"--to {text}: {error}") from None
-    point: Point = span.start
-    if span.until is not None or (point.value and point.kind in ("start", "end")):
-        raise click.UsageError(f"--to {text}: expected start, end, an offset or @ and a time; for a distance use --by.")
-    if point.kind in ("start", "end"):
-        return {"to": "earliest" if point.kind == "start" else "latest"}
-    return {"timestamp": point.value} if point.kind == "timestamp" else {"offset": point.value}
-
-
-def _parse_topics(client: HttpClient, texts: Sequence[str]) -> GroupOffsetReset:
-    """Parse `orders`, `orders,events` or `orders:0,2`, as Kafka's tool does."""
-    topics: list[str] = []
-    partitions: list[GroupPartition] = []
-    for text in texts:
-        name, colon, numbers = text.partition(":")
-        if not colon:
-            topics += [topic.strip() for topic in text.split(",")]
-            continue
-        if not all(number.strip().isdecimal() for number in numbers.split(",")):
-            raise click.UsageError(f"-t {text}: expected partition numbers after the colon, such as {name}:0,2.")
-        partitions += [{"topic_name": name, "partition_id": int(number)} for number in numbers.split(",")]
-    if not partitions:
-        return {"topics": topics} if topics else {}
-    for name, listed in zip(topics, ask_each(client, client.api.list_partitions, topics), strict=True):
-        partitions += [{"topic_name": name, "partition_id": partition["partition_id"]} for partition in listed["data"]]
-    return {"partitions": partitions}

@@ -48,7 +48,7 @@ def _checked_id(schedule_id: str) -> str:
     return schedule_id
 
 
-@command(needs={"--timezone": "--cron"})
+@command(needs={"--timezone": "--cron", "--if-not-exists": "--id"})
 @click.argument("topic", shell_complete=complete_topics)
 @click.argument("value", type=any_text)
 @click.option(
@@ -56,6 +56,7 @@ def _checked_id(schedule_id: str) -> str:
     metavar="ID",
     help="The schedule's id. It replaces the topic's pending schedule with that id. A recurring schedule needs one.",
 )
+@click.option("--if-not-exists", is_flag=True, help="Keep a pending schedule with this --id, instead of replacing it.")
 @click.option(
     "--deduplication-id",
     metavar="TEXT",
@@ -76,6 +77,7 @@ def create(
     topic: str,
     value: str,
     schedule_id: str | None,
+    if_not_exists: bool,
     deduplication_id: str | None,
     delay: float | None,
     at: dt.datetime | None,
@@ -114,6 +116,8 @@ def create(
     given = {"id": schedule_id, "every_s": every, "cron": cron, "timezone": timezone}
     given["deduplication_id"] = deduplication_id
     entry |= timing_of(delay, at) | {name: content for name, content in given.items() if content is not None}
+    if if_not_exists:
+        entry["if_absent"] = True
     receipt = ask_once(HttpClient.of(invocation), CALLS.create_schedule(topic, {}), entry)
     for warning in receipt.get("warnings", ()):
         click.echo(f"Warning: {printable(warning)}", err=True)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qs, urlsplit
 
@@ -9,7 +10,7 @@ import click
 
 from cli.client.cluster_partitions import name_of, parse_partition, without_links
 from cli.client.completion import complete_partitions, complete_transactions
-from cli.client.http_client import HttpClient
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.questions import confirm_loss
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -199,13 +200,28 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
 def _abort_by_id(invocation: Invocation, name: str) -> None:
     shown = printable(name)
     client = HttpClient.of(invocation)
-    confirm_loss(client, f"Abort the transaction of '{shown}'?")
-    found = without_links(client.api.abort_transaction(name))
+    meant = _find_open(client, name) if invocation.may_ask else None
+    confirm_loss(client, f"Abort the transaction of '{shown}'?", lambda: _description(meant) if meant else ())
+    start_ms = meant.get("start_timestamp") if meant else None  # a node of release 0.14.0 does not send it
+    found = without_links(client.api.abort_transaction(name, start_timestamp=start_ms))
     lines = [f"The transaction of '{shown}' is aborted."]
     if found["state"] == "PrepareAbort":
         partitions = count(found["partitions_count"], "partition")
         lines += [f"It is not complete yet in its {partitions}:", *_description(found)]
     print_document(invocation, found, [] if invocation.quiet else lines)
+
+
+def _find_open(client: HttpClient, name: str) -> TransactionData | None:
+    """Return the transaction that the question is about, or None if the user may only abort it."""
+    try:
+        found = client.api.get_transaction(name)
+    except RequestFailure as failure:
+        if failure.status == HTTPStatus.FORBIDDEN:
+            return None
+        raise
+    if found["state"] == "Empty":
+        raise Failure(f"'{printable(name)}' has begun no transaction", ExitCode.CONFLICT)
+    return found
 
 
 def _abort_orphan(invocation: Invocation, topic: str, partition: int, producer_id: int) -> None:

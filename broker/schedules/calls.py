@@ -48,6 +48,8 @@ class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
     """The digest of the client's request. A call with a known digest changes nothing, and gets the first answer."""
     deduplicated_ids: list[str] = field(default_factory=list)
     """The ids that are derived from a deduplication id. Only these may occur twice (metadata version 9)."""
+    kept_ids: list[str] = field(default_factory=list)
+    """The ids whose pending schedules stay, so that the new ones count as duplicates (metadata version 15)."""
 
 
 class CancelSchedule(BrokerCall[bool], frozen=True):

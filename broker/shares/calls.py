@@ -378,7 +378,7 @@ class DiscardLettersOnce(BrokerCall[int], frozen=True, array_like=True):
     group_id: str
     partition: SharedPartition
     letters_total: int
-    """How many letters the queue had ever had when the operator asked. Nothing happens once so many are cleared."""
+    """How many letters the queue had ever had when the operator asked. Nothing happens if it has had more since."""
 
 
 class DiscardLetters(BrokerCall[int], frozen=True, array_like=True):

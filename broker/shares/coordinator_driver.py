@@ -22,7 +22,14 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.mirrored_offsets import PresentOffset, marks_own_offsets, takes_copy
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
-from broker.groups.share.coordinator import Heartbeat, PlannedReset, Result, ShareAnswer, ShareCoordinator
+from broker.groups.share.coordinator import (
+    Heartbeat,
+    PlannedReset,
+    Result,
+    ShareAnswer,
+    ShareCoordinator,
+    check_not_trimmed,
+)
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_COPIED, NOT_STARTED, SET_HERE, Opened, SharedPartition, ShareState
@@ -208,8 +215,20 @@ class ShareCoordinatorDriver:
             raise not_coordinator()
         shard.core.shares.check_unused(group_id, shard.now())
 
-    async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
-        """Make the group start again at these offsets. The group is created if it does not exist."""
+    async def reset(
+        self,
+        group_id: str,
+        offsets: Mapping[SharedPartition, int],
+        requester: Identity | None,
+        *,
+        skipping: Collection[SharedPartition] = (),
+        check: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Make the group start again at these offsets. The group is created if it does not exist.
+
+        The partitions in `skipping` only finish the jobs before their offsets. `check` is called in the same step of
+        the loop as the change, and can refuse it with RefusedError.
+        """
         image = self._context.node.image
         states = {}
         pace = Pace()
@@ -218,7 +237,18 @@ class ShareCoordinatorDriver:
             topic = image.topics.get(partition.topic_id)
             is_own = topic is not None and marks_own_offsets(image, topic.name)
             states[partition] = ShareState(next_offset=offset, copied_offset=SET_HERE if is_own else NOT_COPIED)
-        await self.restore(group_id, states, requester, None, keeps_letters=True)
+        await self.restore(group_id, states, requester, None, keeps_letters=True, skipping=skipping, check=check)
+
+    async def check_reset(
+        self, group_id: str, offsets: Mapping[SharedPartition, int], *, skipping: Collection[SharedPartition]
+    ) -> None:
+        """Raise as `reset` would, but change nothing."""
+        await self._let_leaders_finish(group_id, offsets)
+        shard = self._groups.shard(group_id)
+        self._check_change(shard.core.shares, group_id, offsets, shard.now())
+        if (group := shard.core.shares.groups.get(group_id)) is not None:
+            for partition in offsets.keys() - skipping:
+                check_not_trimmed(group.state_of(partition), partition.partition, offsets[partition])
 
     async def copy_starts(
         self,
@@ -255,11 +285,14 @@ class ShareCoordinatorDriver:
         keeps_letters: bool = False,
         only_forward: bool = False,
         is_kept: Callable[[ShareGroup, SharedPartition], bool] = lambda _group, _partition: False,
+        skipping: Collection[SharedPartition] = (),
+        check: Callable[[], None] = lambda: None,
     ) -> None:
         """Replace the group's states in these partitions, as `ShareCoordinator.reset` describes.
 
         With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4), or
         if `is_kept` returns True for it. With `keeps_letters`, the change waits for unwritten dead letters.
+        `skipping` and `check` are those of `reset`.
         """
         topics = self._context.node.image.topics
         pace = Pace()
@@ -273,7 +306,7 @@ class ShareCoordinatorDriver:
         position = self._position(group_id)
         plans = dict(
             await pace.collect(
-                (partition, shares.plan_reset(group_id, partition, state, position))
+                (partition, shares.plan_reset(group_id, partition, state, position, is_skip=partition in skipping))
                 for partition, state in states.items()
             )
         )
@@ -281,9 +314,13 @@ class ShareCoordinatorDriver:
         old = dict(await pace.collect(_start_offsets(shares.groups.get(group_id), states)))
 
         def reset(core: ShareCoordinator, now: Now) -> None:
+            check()
             if core is not shares:  # another broker has coordinated meanwhile, and may have given out later epochs
                 for partition, state in states.items():
-                    plans[partition] = core.plan_reset(group_id, partition, state, self._position(group_id))
+                    is_skip = partition in skipping
+                    plans[partition] = core.plan_reset(
+                        group_id, partition, state, self._position(group_id), is_skip=is_skip
+                    )
             chosen = plans
             group = core.groups.get(group_id)
             if only_forward and group is not None:
@@ -341,17 +378,12 @@ class ShareCoordinatorDriver:
         node = self._context.node
 
         def checked_change(core: ShareCoordinator, now: Now) -> None:
-            core.check_unused(group_id, now)
+            self._check_change(core, group_id, replaced, now)
             if (group := core.groups.get(group_id)) is not None:
-                if self._has_dead_letters(group):
-                    check_letters_written(group, replaced, node.image)
                 self.lost_letters.note(group, node.image.topics, now.monotonic_ms)
             change(core, now)
 
-        # These calls only get the leaders' latest reports, and let them finish. The change checks again, and refuses.
-        with suppress(RefusedError):
-            await self.check_unused(group_id)
-            await self._wait_for_letters(self.group(group_id), replaced)
+        await self._let_leaders_finish(group_id, replaced)
         # A change of thousands of partitions gets an iteration of the loop to itself.
         await asyncio.sleep(0)
         shard = self._groups.shard(group_id)
@@ -364,6 +396,20 @@ class ShareCoordinatorDriver:
         # that the change was meant for (S23).
         if not has_written:
             await shard.confirm()
+
+    def _check_change(
+        self, core: ShareCoordinator, group_id: str, replaced: Collection[SharedPartition], now: Now
+    ) -> None:
+        core.check_unused(group_id, now)
+        group = core.groups.get(group_id)
+        if group is not None and self._has_dead_letters(group):
+            check_letters_written(group, replaced, self._context.node.image)
+
+    async def _let_leaders_finish(self, group_id: str, replaced: Collection[SharedPartition]) -> None:
+        """Get the leaders' latest reports, and let them write their dead letters. `_check_change` then decides."""
+        with suppress(RefusedError):
+            await self.check_unused(group_id)
+            await self._wait_for_letters(self.group(group_id), replaced)
 
     async def _wait_for_letters(self, group: ShareGroup, partitions: Iterable[SharedPartition]) -> None:
         """Wait until no job in these partitions waits for its dead letter, but at most for `LETTERS_WAIT_S`."""

@@ -71,10 +71,12 @@ class AwaitEnd(BrokerCall[Transaction], frozen=True):
     wait_ms: int = REPLICAS_WAIT_MS
 
 
-class AbortTransaction(BrokerCall[Transaction], frozen=True):
+class AbortTransaction(BrokerCall[Transaction], frozen=True, omit_defaults=True):
     """An operator's request to abort the ongoing transaction of an id. It fences the producer, as a timeout would."""
 
     transactional_id: str
+    start_ms: int | None = None
+    """The start of the transaction that is meant, or None for any. It is None before metadata version 15."""
 
 
 class MarkedPartition(NamedTuple):

@@ -168,6 +168,7 @@ class TransactionCoordinator:
 
     def abort(self, call: Call[TransactionAnswer], asked: AbortTransaction, now: Now) -> None:
         def rule(known: Transaction, _: Now) -> Transaction:
+            transitions.check_start(known, asked.start_ms)
             return transitions.abort(known, self._new_producer)
 
         self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms, always_writes=True), now)

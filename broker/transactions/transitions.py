@@ -113,6 +113,13 @@ def fence(known: Transaction, new: NewProducer) -> Transaction:
     )
 
 
+def check_start(known: Transaction, start_ms: int | None) -> None:
+    """Raise INVALID_TXN_STATE if an operator means the transaction that began at `start_ms`, and this is another."""
+    if start_ms is not None and known.start_ms != start_ms:
+        reason = "that transaction has ended, and its producer has gone on: nothing was aborted; look at it again"
+        raise RefusedError(ErrorCode.INVALID_TXN_STATE, reason)
+
+
 def abort(known: Transaction, new: NewProducer) -> Transaction:
     """Abort the ongoing transaction for an operator; returns `known` if the last transaction was aborted already."""
     return fence(known, new) if known.state is State.ONGOING else _repeat(known, commits=False)

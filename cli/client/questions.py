@@ -3,7 +3,9 @@
 import sys
 import threading
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, TypeVar
+
+import click
 
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import Failure
@@ -11,6 +13,8 @@ from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 
 COUNTING_S_MAX: Final = 2.0
+
+T = TypeVar("T")
 
 FindLosses = Callable[[], Iterable[str]]
 """Asks the cluster what a change would destroy, and returns or yields a whole sentence for each loss.
@@ -53,6 +57,20 @@ def confirm_loss(client: HttpClient, question: str, find_losses: FindLosses = tu
     invocation = current()
     facts = [f"On {name_cluster(client)}:", *count_losses(find_losses)] if invocation.may_ask else []
     invocation.confirm("\n".join([*facts, question]))
+
+
+def confirm_unchanged(read: Callable[[], T], ask: Callable[[T], None]) -> T:
+    """Ask about the state that `read` returns, and return it. Ask again if it has changed while the operator thought.
+
+    This is for actions whose request can't name what was shown.
+    """
+    shown = read()
+    while True:
+        ask(shown)
+        if not current().may_ask or (present := read()) == shown:
+            return shown
+        click.echo("That has changed meanwhile, so nothing was done yet.", err=True)
+        shown = present
 
 
 def name_cluster(client: HttpClient) -> str:

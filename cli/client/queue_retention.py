@@ -65,21 +65,35 @@ def _failed_job_losses(topic: str, group: str, queue: ShareGroupData | None) -> 
 
 
 def confirm_seek(client: HttpClient, group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool) -> None:
-    """Ask or warn if the seek skips jobs that their topic then deletes. Raise Failure if the operator declines."""
+    """Ask or warn if the seek runs a queue's finished jobs again, or skips jobs that their topic then deletes.
+
+    Raise Failure if the operator declines.
+    """
+    replays = any(row.get("dead_count") is not None and (row["replayed_count"] or row["dead_count"]) for row in planned)
     starts: dict[str, dict[int, int]] = {}
     for row in planned:
         if row["new_offset"] > (row["old_offset"] or 0):
             starts.setdefault(row["topic_name"], {})[row["partition_id"]] = row["new_offset"]
 
     def find_losses() -> Iterator[str]:
-        if not is_queue and not find_queue(client, group):
+        if replays:
+            yield queue_effects(planned)
+        if not starts or (not is_queue and not find_queue(client, group)):
             return
         for topic, offsets in starts.items():
             if _named_queue(client, topic) == group:
                 yield from _losses(client, topic, group, offsets)
 
-    if starts:
+    if starts or replays:
         ask_or_warn(client, f"Seek queue {group}", find_losses)
+
+
+def queue_effects(planned: Sequence[ResetOffsetData]) -> str:
+    """Return a sentence that says what a queue's seek replays, skips and clears."""
+    replayed = count(sum(row["replayed_count"] for row in planned), "finished job")
+    skipped = count(sum(row["skipped_count"] for row in planned), "unfinished job")
+    letters = count(sum(row["dead_count"] or 0 for row in planned), "dead letter")
+    return f"The seek runs up to {replayed} again, skips up to {skipped}, and clears {letters}."
 
 
 def _named_queue(client: HttpClient, topic: str) -> str | None:

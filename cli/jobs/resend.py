@@ -28,6 +28,13 @@ def concerns_one_letter(failure: Failure) -> bool:
     return failure.exit_code is not ExitCode.UNAVAILABLE and failure.status != HTTPStatus.UNAUTHORIZED
 
 
+def why_not_resent(client: HttpClient, group: str, letter_topic: str, letter: DeadLetter) -> str | None:
+    """Return why `resend_letter` would keep the letter before it writes anything, or None."""
+    if (copy := _read_copy(client, letter_topic, letter)) is None:
+        return f"it has left {letter_topic}"
+    return client.api.check_share_group_letter_copy(group, copy)["problem"]
+
+
 def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: DeadLetter) -> str | None:
     """Write the letter's copy as a new job, and discard the letter. Return None, or why the letter is kept.
 

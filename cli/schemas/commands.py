@@ -14,7 +14,7 @@ import click
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login, ServerAccess
 from cli.client.other_registry import registry_client
-from cli.client.questions import confirm_loss
+from cli.client.questions import confirm_loss, confirm_unchanged
 from cli.schemas.registry_copies import RegistryReader, import_copy
 from cli.schemas.registry_import import importable_copy, left_out_lines, setting_lines
 from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, read_text
@@ -370,14 +370,15 @@ def delete(*, subject: str, version: str | None, permanent: bool) -> None:
     invocation = current()
     client = HttpClient.of(current())
     if version is None:
-        client.api.list_subject_versions(subject, deleted=True)
         number = None
         name = printable(subject)
     else:
         number = _find(client, subject, version)["version"]
         name = f"version {number} of {printable(subject)}"
-    confirm_loss(
-        client, f"Delete {name} permanently? Its records cannot be read then." if permanent else f"Delete {name}?"
+    question = f"Delete {name} permanently? Its records cannot be read then." if permanent else f"Delete {name}?"
+    confirm_unchanged(
+        lambda: client.api.list_subject_versions(subject, deleted=True) if number is None else None,
+        lambda _: confirm_loss(client, question),
     )
 
     def remove(*, permanent: bool | None) -> list[int]:

@@ -1,7 +1,7 @@
 """The routes under `/acls`, which list, create and delete ACLs as Confluent's REST API does.
 
 `/acls:check` says whether one user may do one operation. Names of types and operations may be lower case. In a filter,
-a parameter that is missing or empty matches everything. But DELETE must give the resource type, the pattern type, the
+a parameter that is missing matches everything. But DELETE must give the resource type, the pattern type, the
 operation and the permission, even if only as `ANY`.
 """
 

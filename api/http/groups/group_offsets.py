@@ -1,18 +1,14 @@
-"""The routes with which administrators list, commit, reset and delete the committed offsets of a group.
+"""The routes with which administrators list, commit and delete the committed offsets of a group.
 
-Every offset is the next offset to read. A commit or reset needs an empty group, and gets 409 otherwise, because a
+Every offset is the next offset to read. A commit needs an empty group, and gets 409 otherwise, because a
 running consumer would overwrite the offsets with its next commit.
 
-Invariants: a commit or reset changes all offsets or none, and is answered after all in-sync replicas have it
-(acks=all). A reset never sets an offset outside of the log.
+Invariant: a commit changes all offsets or none, and is answered after all in-sync replicas have it (acks=all).
 """
 
-import asyncio
-import datetime as dt
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from itertools import starmap
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 
 from msgspec import Meta, Struct
 
@@ -22,36 +18,30 @@ from api.http.forwarding.coordinating import GroupRequest, at_coordinator, confi
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import group_path
 from api.http.protocol.answers import Listing, Resource
-from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, StaleRouteError, bad_request, topic_not_found
-from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
+from api.http.protocol.errors import ApiError, bad_request, topic_not_found
+from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import (
     IF_HAS_MEMBERS,
     OTHER_PROTOCOL,
     coordinator_error,
     coordinator_unavailable,
     group_not_empty,
-    share_errors,
 )
-from api.http.protocol.long_lists import ListReply, list_reply
+from api.http.protocol.long_lists import ListReply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import check_partition
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
-from api.http.topics.partitions import offsets_at_leader
 from broker.access.audit import REQUESTER
-from broker.groups.group import GroupState, GroupType
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
-from broker.groups.share.state import SharedPartition
 from broker.now_or_later import result_of
-from broker.steps import Pace, collect, gather, sort
-from metadata import features
+from broker.steps import Pace, sort
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
-from metadata.versions import check_groups, check_version
 from runtime.background.client_tasks import pause
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
@@ -61,10 +51,7 @@ if TYPE_CHECKING:
 
 OFFSETS_MAX: Final = 10_000
 """How many offsets one request may have. They become a single write to the coordinator's log."""
-AT_ONCE: Final = 16
-"""For how many partitions a reset asks the leaders at the same time."""
 OffsetField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
-ShiftField = Annotated[int, Meta(ge=-MAX_INT64, le=MAX_INT64)]
 
 
 class GroupPartition(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -92,35 +79,6 @@ class GroupOffsetDeletion(Struct, forbid_unknown_fields=True, omit_defaults=True
     partitions: Annotated[list[GroupPartition], Meta(min_length=1, max_length=OFFSETS_MAX)]
 
 
-class NewOffset(GroupPartition):
-    offset: OffsetField
-    """The next offset to read."""
-
-
-class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
-    """Says what to reset, and to where. Give exactly one of `to`, `offset`, `timestamp`, `shift` and `offsets`.
-
-    Without `topics` or `partitions`, all partitions with a committed offset are reset.
-    """
-
-    topics: Annotated[list[str], Meta(max_length=OFFSETS_MAX)] | None = None
-    """Reset all partitions of these topics."""
-    partitions: Annotated[list[GroupPartition], Meta(max_length=OFFSETS_MAX)] | None = None
-    """Reset these partitions, each given by its `topic_name` and `partition_id`."""
-    to: Literal["earliest", "latest"] | None = None
-    """Reset to the beginning or the end of each partition."""
-    offset: OffsetField | None = None
-    """Reset to this offset."""
-    timestamp: TimestampField | dt.datetime | None = None
-    """Reset to the first record at or after this time, given in milliseconds since 1970 or as a date."""
-    shift: ShiftField | None = None
-    """Move each committed offset forward by this many offsets, or back if the number is negative."""
-    offsets: Annotated[list[NewOffset], Meta(max_length=OFFSETS_MAX)] | None = None
-    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to retry."""
-    dry_run: bool = False
-    """If true, the response shows the new offsets, but nothing is changed."""
-
-
 class ConsumerGroupOffsetData(Resource, tag="KafkaConsumerGroupOffset"):
     consumer_group_id: str
     topic_name: str
@@ -145,16 +103,6 @@ class CommittedOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
     data: list[CommittedOffsetData]
 
 
-class ResetOffsetData(ConsumerGroupOffsetData, tag="KafkaConsumerGroupOffset"):
-    old_offset: int | None
-    new_offset: int
-
-
-class ResetOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
-    data: list[ResetOffsetData]
-    dry_run: bool = False
-
-
 D = TypeVar("D", bound=ConsumerGroupOffsetData)
 
 
@@ -168,7 +116,7 @@ async def list_offsets(received: GroupRequest) -> ListReply[CommittedOffsetDataL
     # A client may start to read at these offsets, so a replaced coordinator must not return them (S23).
     await confirm_coordinator(received)
     data = (
-        _resource(
+        offset_resource(
             CommittedOffsetData,
             links,
             group.group_id,
@@ -181,7 +129,7 @@ async def list_offsets(received: GroupRequest) -> ListReply[CommittedOffsetDataL
         for partition, committed in offsets
         if rights.may_see(ResourceType.TOPIC, partition.topic)
     )
-    return await links.reply(CommittedOffsetDataList, _path(group.group_id), data)
+    return await links.reply(CommittedOffsetDataList, offsets_path(group.group_id), data)
 
 
 @route(
@@ -266,10 +214,17 @@ async def commit_forward(
     return ahead
 
 
-async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
-    """Commit the offsets without a member id, as a consumer without a subscription does. The group must be empty."""
+async def commit(
+    received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset], check: Callable[[], None] = lambda: None
+) -> None:
+    """Commit the offsets without a member id, as a consumer without a subscription does. The group must be empty.
+
+    `check` is called in the same step of the loop as the commit, and can refuse it.
+    """
     to_commit = _to_commit(received, offsets)
-    await _commit_now(received, to_commit, await received.context.node.groups.prepare(to_commit))
+    prepared = await received.context.node.groups.prepare(to_commit)
+    check()
+    await _commit_now(received, to_commit, prepared)
 
 
 def _to_commit(
@@ -342,182 +297,13 @@ async def post_delete(received: GroupRequest, body: GroupOffsetDeletion) -> List
     return await _offsets_reply(received, dict.fromkeys(partitions))
 
 
-@route(
-    "POST",
-    GROUP + "/offsets:reset",
-    "resetKafkaConsumerGroupOffsets",
-    needs=READ_IN_GROUP,
-    second_copy=SecondCopy.RESOLVES_AGAIN,
-    via=partial(at_coordinator, makes_topic=True),
-    example={"topics": ["orders"], "to": "earliest"},
-    errors=IF_HAS_MEMBERS,
-)
-async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> ListReply[ResetOffsetDataList]:
-    """Reset the offsets of a group that has no members.
-
-    Name the target with `to`, `offset`, `offsets`, `timestamp` or `shift`. A target outside a partition becomes its
-    nearer end. Without `topics` and `partitions`, all committed offsets move.
-    """
-    return await reset_offsets(received, body)
-
-
-async def reset_offsets(
-    received: GroupRequest, wanted: GroupOffsetReset, *, is_share: bool = False
-) -> ListReply[ResetOffsetDataList]:
-    """Move the group's offsets as `wanted` says, and answer with the old and new offsets.
-
-    Set `is_share` if the group is a share group, or is to be created as a share group.
-    """
-    _check_one_way(wanted)
-    if wanted.offsets is not None:
-        check_version(received.context.node.image, features.RESET_TO_OFFSETS, "a reset with `offsets`")
-    group = received.context.node.groups.group(received.group_id)
-    is_share = is_share or (group is not None and group.type is GroupType.SHARE)
-    committed: dict[TopicPartition, CommittedOffset]
-    if group is None:
-        committed = {}
-    elif is_share:
-        committed = await _share_offsets(received)
-    else:
-        committed = dict(group.offsets)
-    targets = await _targets(received, wanted, committed)
-    if group is not None and group.state is not GroupState.EMPTY and not wanted.dry_run:
-        # The commit checks this too, but checking here saves asking the leaders.
-        raise group_not_empty(received.group_id, len(group.members))
-    moves = await _moves(received.context, wanted, targets, committed)
-    if wanted.dry_run and wanted.shift is not None:
-        # The client may set these offsets next, so a replaced coordinator must not compute them (S23).
-        await confirm_coordinator(received)
-    elif moves and not wanted.dry_run:
-        await _set_offsets(received, moves, is_share=is_share)
-    links = Links(received.request)
-
-    def resource(partition: TopicPartition, new: int) -> ResetOffsetData:
-        old = committed[partition].offset if partition in committed else None
-        now = old if wanted.dry_run else new
-        return _resource(
-            ResetOffsetData, links, received.group_id, partition, offset=now, old_offset=old, new_offset=new
-        )
-
-    answer = links.list_of(ResetOffsetDataList, _path(received.group_id), ())
-    answer.dry_run = wanted.dry_run
-    return await list_reply(received.request, answer, starmap(resource, moves.items()))
-
-
-async def _set_offsets(received: GroupRequest, moves: Mapping[TopicPartition, int], *, is_share: bool) -> None:
-    try:
-        if is_share:
-            await _reset_share_group(received, moves)
-        else:
-            await commit(received, {partition: CommittedOffset(offset) for partition, offset in moves.items()})
-    except StaleRouteError as error:
-        # The next coordinator may find this write in its log, so the reset must not be computed again there (P4).
-        raise ApiError(503, RETRIABLE, error.message, outcome=Outcome.UNKNOWN) from None
-
-
-async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, CommittedOffset]:
-    """Return the first unfinished offset of each partition in which the share group has started."""
-    with share_errors(received.group_id, creates=True):
-        views = await received.context.node.shares.coordinator.inspect(received.group_id)
-    return dict(await collect((view.named, CommittedOffset(view.start_offset)) for view in views if view.is_started))
-
-
-async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartition, int]) -> None:
-    context = received.context
-    check_groups(context.node.image, "a share group")
-    topic_ids = {name: topic_by_name(context, name).topic_id for name in {partition.topic for partition in moves}}
-    offsets = dict(
-        await collect(
-            (SharedPartition(topic_ids[partition.topic], partition.partition), at) for partition, at in moves.items()
-        )
-    )
-    with share_errors(received.group_id, creates=True):
-        await context.node.shares.coordinator.reset(received.group_id, offsets, REQUESTER.get())
-
-
-def _check_one_way(wanted: GroupOffsetReset) -> None:
-    """Raise 400 unless the reset has exactly one destination, and at most one of `topics` and `partitions`."""
-    ways = (wanted.to, wanted.offset, wanted.timestamp, wanted.shift, wanted.offsets)
-    if sum(way is not None for way in ways) != 1:
-        raise bad_request(
-            'give exactly one target: "to" ("earliest" or "latest"), "offset", "timestamp", "shift" or "offsets"'
-        )
-    if wanted.offsets is not None and (wanted.topics is not None or wanted.partitions is not None):
-        raise bad_request("offsets names its partitions itself: leave out topics and partitions")
-    if wanted.topics is not None and wanted.partitions is not None:
-        raise bad_request(
-            "topics and partitions exclude each other: give one, or none for all that the group committed"
-        )
-
-
-async def _targets(
-    received: GroupRequest, wanted: GroupOffsetReset, committed: Iterable[TopicPartition]
-) -> list[TopicPartition]:
-    """Return the partitions to reset, sorted: those that the body names, or else all with a committed offset."""
-    context = received.context
-    if wanted.offsets is not None:
-        rows = ((entry.topic_name, entry.partition_id, CommittedOffset(entry.offset)) for entry in wanted.offsets)
-        found = list(await check_offsets(received, rows))
-    elif wanted.partitions is not None:
-        found = await collect(
-            find_topic_partition(context, entry.topic_name, entry.partition_id) for entry in wanted.partitions
-        )
-    elif wanted.topics is not None:
-        topics = await collect(topic_by_name(context, name) for name in dict.fromkeys(wanted.topics))
-        _check_reset_count(sum(len(topic.partitions) for topic in topics))
-        found = [TopicPartition(topic.name, index) for topic in topics for index in range(len(topic.partitions))]
-    else:
-        find_group(received)
-        image = context.node.image
-        found = [partition for partition in committed if image.topic(partition.topic) is not None]
-        client_rights().check(ResourceType.TOPIC, [partition.topic for partition in found], are_named=False)
-    _check_reset_count(len(found))
-    return await sort(set(found))
-
-
-def _check_reset_count(count: int) -> None:
-    if count > OFFSETS_MAX:
-        raise bad_request(f"these are {count} partitions: reset at most {OFFSETS_MAX} at once")
-
-
-async def _moves(
-    context: Context,
-    wanted: GroupOffsetReset,
-    targets: Iterable[TopicPartition],
-    committed: Mapping[TopicPartition, CommittedOffset],
-) -> dict[TopicPartition, int]:
-    """Return the new offset of each partition, within its log. A shift skips partitions without a committed offset."""
-    moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
-    slots = asyncio.Semaphore(AT_ONCE)
-    given = {(entry.topic_name, entry.partition_id): entry.offset for entry in wanted.offsets or ()}
-
-    async def move(partition: TopicPartition) -> int:
-        async with slots:
-            topic = topic_by_name(context, partition.topic)
-            bounds, _ = await offsets_at_leader(context, topic, partition.partition, moment)
-        earliest = bounds["earliest_offset"]
-        latest = bounds["latest_offset"]
-        if wanted.to is not None:
-            return int(earliest if wanted.to == "earliest" else latest)
-        if moment is not None:
-            return int(bounds["offset"])
-        if wanted.shift is not None:
-            offset = committed[partition].offset + wanted.shift
-        else:
-            offset = given[partition] if wanted.offset is None else wanted.offset
-        return int(max(earliest, min(latest, offset)))
-
-    moving = [partition for partition in targets if wanted.shift is None or partition in committed]
-    return dict(zip(moving, await gather(map(move, moving)), strict=True))
-
-
-def _path(group_id: str) -> str:
+def offsets_path(group_id: str) -> str:
     return f"{group_path(group_id)}/offsets"
 
 
-def _resource(kind: type[D], links: Links, group_id: str, partition: TopicPartition, **fields: Any) -> D:
+def offset_resource(kind: type[D], links: Links, group_id: str, partition: TopicPartition, **fields: Any) -> D:
     return kind(
-        metadata=links.metadata(f"{_path(group_id)}/{partition.topic}/partitions/{partition.partition}"),
+        metadata=links.metadata(f"{offsets_path(group_id)}/{partition.topic}/partitions/{partition.partition}"),
         cluster_id=links.cluster_id,
         consumer_group_id=group_id,
         topic_name=partition.topic,
@@ -532,7 +318,7 @@ async def _offsets_reply(
     links = Links(received.request)
     group_id = received.group_id
     data = (
-        _resource(ConsumerGroupOffsetData, links, group_id, partition, offset=offset)
+        offset_resource(ConsumerGroupOffsetData, links, group_id, partition, offset=offset)
         for partition, offset in offsets.items()
     )
-    return await links.reply(ConsumerGroupOffsetDataList, _path(group_id), data)
+    return await links.reply(ConsumerGroupOffsetDataList, offsets_path(group_id), data)

@@ -12,7 +12,7 @@ from api.http.access.needs import DESCRIBE_CONFIGS, DESCRIBE_TOPIC_CONFIGS
 from api.http.access.rights import client_rights
 from api.http.previews.job_losses import NewStart, NewStarts, count_lost_jobs
 from api.http.protocol.answers import Answer
-from api.http.protocol.query import Query
+from api.http.protocol.query import AnyText, Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, TOPIC
@@ -43,7 +43,7 @@ KEEP_NOTHING: Final = Limits(age_ms=0, size_bytes=-1)
 
 
 class RetentionQuery(Query):
-    cleanup_policy: str | None = None
+    cleanup_policy: AnyText | None = None
     """The new `cleanup.policy`, or `default` to reset it."""
     retention_ms: str | None = None
     """The new `retention.ms`, or `default` to reset it."""

@@ -2,14 +2,15 @@
 
 A field is a `str`, an `int`, a `bool`, `bytes` or a `Literal` of strings. The percent-escapes of a `bytes` parameter
 need not be UTF-8. The limits of an integer are in the field's `Meta`. An unknown, repeated or missing parameter, or a
-wrong value, is refused with a 400 that names the parameter.
+wrong value, is refused with a 400 that names the parameter. So is an empty `str`, unless its type is `AnyText`, because
+an unset variable must never select everything.
 """
 
 from __future__ import annotations
 
 import re
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 from urllib.parse import unquote, unquote_to_bytes
 
 from msgspec import Meta, Struct, inspect
@@ -29,6 +30,8 @@ INTEGER_DIGITS_MAX: Final = 20
 SHOWN_MAX: Final = 64
 REQUIRED_IN_DOCUMENT: Final = Meta(extra={"is_required_in_document": True})
 """Marks an optional parameter without which the response has another type than generated clients expect."""
+AnyText = Annotated[str, Meta(min_length=0)]
+"""A text parameter that may be empty, such as the position before the first page."""
 _IS_PLAIN: Final = re.compile(r"[\w=&,.-]*", re.ASCII).fullmatch
 
 
@@ -119,10 +122,13 @@ def integer_limits(kind: inspect.IntType) -> tuple[int, int]:
 @cache
 def _readers(kind: type[Query]) -> dict[str, tuple[str, Reader]]:
     """Return the attribute of each parameter of `kind` and the function that parses it, by the parameter's name."""
-    return {name: (field.name, _reader_of(field)) for name, field in fields_of(kind).items()}
+    return {
+        name: (field.name, _reader_of(field, is_lenient=issubclass(kind, LenientQuery)))
+        for name, field in fields_of(kind).items()
+    }
 
 
-def _reader_of(field: inspect.Field) -> Reader:
+def _reader_of(field: inspect.Field, *, is_lenient: bool) -> Reader:
     match type_of(field):
         case inspect.IntType() as kind:
             return partial(_integer, *integer_limits(kind))
@@ -132,7 +138,15 @@ def _reader_of(field: inspect.Field) -> Reader:
             return _octets
         case inspect.LiteralType(values=allowed):
             return lambda name, text, _raw: _choice(name, text, allowed)
+        case inspect.StrType(min_length=None) if not is_lenient:
+            return _text
     return lambda _name, text, _raw: text
+
+
+def _text(name: str, text: str, _raw: str) -> str:
+    if not text:
+        raise bad_request(f"{name} is empty: give it a value, or leave it out")
+    return text
 
 
 def _choice(name: str, text: str, allowed: Collection[Any]) -> str:

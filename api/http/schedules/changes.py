@@ -63,6 +63,8 @@ class NewSchedule(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_onl
 
     A repeating schedule needs an id. For any other schedule the node generates one.
     """
+    if_absent: bool = False
+    """Store nothing if the topic has a pending schedule with this `id`. The receipt then has `is_duplicate`."""
     deduplication_id: str | None = None
     """Store nothing if this topic got the same text within ten minutes, or if that schedule is still pending.
 
@@ -112,7 +114,10 @@ class ScheduleReceipt(Answer):
     missed_count: int
     """How many records a repeating schedule has skipped, if it was declared again unchanged. Otherwise 0."""
     is_duplicate: bool
-    """Whether nothing was stored because of `deduplication_id`. `id` and `due` are then those of the first schedule."""
+    """Whether nothing was stored because of `deduplication_id` or `if_absent`.
+
+    `id` and `due` are then those of the first schedule.
+    """
     next_times: list[str] | UnsetType = UNSET
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: str | UnsetType = UNSET
@@ -214,6 +219,8 @@ async def _store(
     def schedule_of(index: int, entry: _ParsedSchedule) -> Schedule:
         timing = _timing_of(entry)
         schedule_id = entry.id
+        if entry.if_absent and entry.id is None:
+            raise bad_request("if_absent needs an id")
         if entry.deduplication_id is not None:
             _check_deduplication(entry.deduplication_id, is_allowed=entry.id is None and not timing.repeats)
             deduplicated_ids.add(schedule_id := deduplicated_id(entry.deduplication_id))
@@ -236,7 +243,10 @@ async def _store(
     for schedule_id, count in ids.most_common(1):
         if count > 1:
             raise ApiError(422, BATCH, f"the id {schedule_id!r} is given to two entries: each needs its own")
-    stored = await node.coordinators.schedules.client.store(topic, schedules, digest, frozenset(deduplicated_ids))
+    kept_ids = frozenset(entry.id for entry in entries if entry.if_absent and entry.id is not None)
+    stored = await node.coordinators.schedules.client.store(
+        topic, schedules, digest, frozenset(deduplicated_ids), kept_ids
+    )
     return await collect(_receipt_of(schedule, state) for schedule, state in zip(schedules, stored, strict=True))
 
 
@@ -251,7 +261,7 @@ def _check_deduplication(text: str, *, is_allowed: bool) -> None:
 
 
 def _receipt_of(schedule: Schedule, state: Stored) -> ScheduleReceipt:
-    timing = schedule.timing
+    timing = Timing() if state.is_duplicate else schedule.timing  # a duplicate's times are not those that are stored
     times = [date_time(time_ms) or "" for time_ms in next_times(timing, state.due_ms)]
     return ScheduleReceipt(
         id=schedule.schedule_id,

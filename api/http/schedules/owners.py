@@ -18,7 +18,7 @@ from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import ListReply
-from api.http.protocol.query import Query
+from api.http.protocol.query import AnyText, Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
@@ -61,7 +61,7 @@ class ScheduleOwnerList(Listing, tag="KraftScheduleOwnerList"):
 
 
 class OwnerQuery(Query):
-    after: str = ""
+    after: AnyText = ""
     """Where the page begins, from the link `metadata.next` of the previous page."""
 
 

@@ -18,7 +18,7 @@ from api.http.protocol.fields import OffsetField, date_time
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.media import OCTET_STREAM, STORE_FILE
-from api.http.protocol.query import Query
+from api.http.protocol.query import AnyText, Query
 from api.http.protocol.replies import body_reply
 from api.http.reads.record_rendering import FetchedData, FetchedHeader, as_auto
 from api.http.routing.context import Context, context_of
@@ -82,7 +82,7 @@ class ScheduleList(Listing, tag="KraftScheduleList"):
 class ScheduleQuery(Query):
     limit: Annotated[int, Meta(ge=1, le=1_000)] = 100
     """The most schedules on a page."""
-    after: str = ""
+    after: AnyText = ""
     """Where the page begins, from the link `metadata.next` of the previous page."""
     only_tasks: bool = False
     """Only the periodic tasks, whose ids begin with `task:`. It needs metadata version 10."""

@@ -13,7 +13,7 @@ from api.http.protocol.errors import bad_request
 from broker.groups.share.state import SharedPartition
 
 _CURSOR: Final = re.compile(
-    r"(\d{1,9})-(\d{1,18})-(\d{1,18})?(?:([rd])((?:,[0-9a-f.]{1,44}:\d{1,18}){0,10000}))?(?:s([0-9a-f]{8}))?", re.ASCII
+    r"(\d{1,9})-(\d{1,18})-(\d{1,18})?(?:([rd])((?:,[0-9a-f.]{1,44}:\d{1,18}){0,20000}))?(?:s([0-9a-f]{8}))?", re.ASCII
 )
 
 
@@ -31,12 +31,17 @@ class LetterCursor(NamedTuple):
     """What "all letters" meant at the dry run, by `limit_key`. A partition without an entry had no letters.
 
     A retry has the end offsets of the topic of dead letters. A discard also clears letters that have left that topic,
-    so it has the number of letters that each partition of jobs had ever had.
+    so it has the number of letters that each partition of jobs had ever had. It has the end offsets too, by
+    `end_key`, to tell those letters from later ones.
     """
     is_of_discard: bool = False
     """Whether the action is a discard without filters. One with filters reads the letters, as a retry does."""
     selection: str = ""
     """The digest of the filters, or empty if there are none."""
+
+    def end_key(self, partition: SharedPartition) -> str:
+        """Return the key in `limits` of a partition of dead letters. The queue may read that partition too."""
+        return f".{limit_key(partition)}" if self.is_of_discard else limit_key(partition)
 
     def text(self) -> str:
         position = f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"

@@ -11,8 +11,8 @@ from api.http.access.needs import READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, on_gro
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups.consumer_groups import delete_share_group
 from api.http.groups.group_listing import GroupQuery, list_facts
-from api.http.groups.group_offsets import GroupOffsetReset, ResetOffsetDataList, reset_offsets
 from api.http.groups.group_resources import GroupFacts, StateName, facts_of
+from api.http.groups.offset_resets import GroupOffsetReset, ResetOffsetDataList, reset_offsets
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.group_errors import IF_IN_USE, share_errors, share_group_not_found
@@ -216,8 +216,9 @@ def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
 async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> ListReply[ResetOffsetDataList]:
     """Reset the offsets of a share group that has no workers.
 
-    The body is the same as for consumer groups. Every record from the new offset on becomes a job again, and earlier
-    records count as finished. A group that does not exist is created.
+    The body is the same as for consumer groups. A reset forwards only finishes the jobs that it passes. A reset
+    backwards or to `earliest` is a replay: every record from the new offset on becomes a job again. A group that does
+    not exist is created.
     """
     return await reset_offsets(received, body, is_share=True)
 

@@ -26,6 +26,7 @@ from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, ApiError, bad_r
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
+from api.http.protocol.query import AnyText
 from api.http.protocol.sending import check_connected
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.batch_records import RecordRuns
@@ -85,7 +86,7 @@ class StreamQuery(SearchQuery):
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
     topic_id: str | None = None
     """Refuse with 404 unless the topic has this id, so that a stream never resumes in a recreated topic."""
-    last_event_id: str | None = field(default=None, name=LAST_EVENT_ID_PARAMETER)
+    last_event_id: AnyText | None = field(default=None, name=LAST_EVENT_ID_PARAMETER)
     """The same as the header `Last-Event-ID`, for libraries that send it in the query. The header overrides it."""
 
 

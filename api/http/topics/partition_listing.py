@@ -14,7 +14,7 @@ from msgspec import Meta
 from api.http.access.needs import SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import bad_request, topic_not_found
-from api.http.protocol.query import SHOWN_MAX, Query, parse_integer
+from api.http.protocol.query import SHOWN_MAX, AnyText, Query, parse_integer
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -47,7 +47,7 @@ STATES: Final[dict[StateName, Callable[[Condition], bool]]] = {
 class PageQuery(Query):
     limit: Annotated[int, Meta(ge=1)] = PAGE_DEFAULT
     """The most entries to return on one page. A value above 2,000 counts as 2,000."""
-    after: str | None = None
+    after: AnyText | None = None
     """Continue after this topic and partition, the last of the previous page, as in `orders/7`."""
 
 

@@ -12,7 +12,7 @@ from api.http.access.needs import NamedIn, Need
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Outcome
-from api.http.protocol.query import Query
+from api.http.protocol.query import AnyText, Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
@@ -28,6 +28,8 @@ from broker.transactions import host
 from broker.transactions.calls import AbortTransaction, AwaitEnd
 from broker.transactions.search import Entry, Selection
 from broker.transactions.transaction import ENDING, NO_TIME, State, TransactionPartition
+from broker.transactions.transitions import check_start
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 
@@ -43,6 +45,11 @@ _STATES: Final[dict[str | None, frozenset[State]]] = {
 TRANSACTION: Final = CLUSTER + "/transactions/{transactional_id}"
 
 
+class AbortQuery(Query):
+    start_timestamp: int | None = None
+    """Abort only the transaction with this `start_timestamp`, and never a later one. A retry is then safe."""
+
+
 class TransactionQuery(Query):
     state: StateName | None = None
     """List only ids in this state. `open` stands for `Ongoing`, `PrepareCommit` and `PrepareAbort`."""
@@ -50,7 +57,7 @@ class TransactionQuery(Query):
     """Only ids that contain this text."""
     limit: Annotated[int, Meta(ge=1, le=PAGE_MAX)] = PAGE_MAX
     """How many ids a page has at most."""
-    after: str | None = None
+    after: AnyText | None = None
     """The id after which the page begins. The link in `metadata.next` of the previous page sets it."""
 
 
@@ -74,6 +81,8 @@ class TransactionData(Resource, tag="KraftTransaction"):
     timeout_ms: int
     open_ms: int | None
     """How many ms the transaction has been open, by the wall clock. Null if no transaction is open."""
+    start_timestamp: int | None
+    """When the current or last transaction began, in ms since 1970. Null if the producer has begun none."""
     update_timestamp: int
     partitions_count: int
     partitions: list[TransactionPartitionData] | UnsetType = UNSET
@@ -141,10 +150,10 @@ async def get_transaction(request: web.Request) -> TransactionData:
     TRANSACTION + "/abort",
     "abortKraftTransaction",
     needs=(Need(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, or_on_cluster=Operation.ALTER),),
-    second_copy=SecondCopy.ACTS_AGAIN,
-    errors={409: "The transaction is committed, or none has begun."},
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    errors={409: "The transaction is committed or not the one that was meant, or none has begun."},
 )
-async def abort_transaction(request: web.Request, context: Context) -> TransactionData:
+async def abort_transaction(request: web.Request, context: Context, query: AbortQuery) -> TransactionData:
     """Abort the ongoing transaction, as its timeout would.
 
     The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.
@@ -154,7 +163,10 @@ async def abort_transaction(request: web.Request, context: Context) -> Transacti
     name = found.transaction.transactional_id
     try:
         with transaction_errors(), audited({"change": "abort transaction", "name": name}):
-            aborted = await transactions.call_coordinator(name, AbortTransaction(name))
+            check_start(found.transaction, query.start_timestamp)
+            can_check = context.node.image.cluster_metadata_version >= features.CONFIRMED_ACTIONS
+            call = AbortTransaction(name, query.start_timestamp if can_check else None)
+            aborted = await transactions.call_coordinator(name, call)
     except RefusedError as refused:
         if refused.code in host.RETRIABLE:  # S15: the decision may be in the log
             raise ApiError(503, RETRIABLE, refused.message, outcome=Outcome.UNKNOWN) from None
@@ -197,6 +209,7 @@ def _resource(links: Links, entry: Entry, now_ms: int) -> TransactionData:
         open_ms=None
         if transaction.is_idle or transaction.start_ms == NO_TIME
         else max(0, now_ms - transaction.start_ms),
+        start_timestamp=None if transaction.start_ms == NO_TIME else transaction.start_ms,
         update_timestamp=transaction.update_ms,
         partitions_count=len(transaction.partitions),
     )

@@ -164,6 +164,10 @@ class Settings:
             raise ValueError("give either user and password, or a token")
         if tls is not None and (ca_file or certificate):
             raise ValueError("give either tls, or ca_file and certificate")
+        # An unset variable must not make the client fall back on another cluster or login.
+        for name, value in (("user", user), ("config_file", config_file), ("ca_file", ca_file)):
+            if value == "":
+                raise ValueError(f"{name} is empty: give it a value, or pass None")
         self.timeout_s = timeout_s
         self.finds_nodes = finds_nodes
         self._can_await = can_await

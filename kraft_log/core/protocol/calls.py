@@ -163,6 +163,8 @@ def build(request: str, query: Mapping[str, object] | None = None, body: object 
     Query parameters that are None are left out. A body that is not bytes is encoded as JSON.
     """
     method, _, target = request.partition(" ")
+    if method != "GET" and target.endswith("/"):  # a node would drop the slash, and act on the whole collection
+        raise ValueError(f"the name at the end of {request} is empty")
     given = {
         name: str(value).lower() if isinstance(value, bool) else value
         for name, value in (query or {}).items()

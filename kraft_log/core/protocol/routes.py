@@ -32,13 +32,16 @@ class Routes:
         )
 
     @route
-    def abort_transaction(self, transactional_id: str) -> Call[api_types.TransactionData]:
+    def abort_transaction(
+        self, transactional_id: str, *, start_timestamp: int | None = None
+    ) -> Call[api_types.TransactionData]:
         """Abort the ongoing transaction, as its timeout would.
 
         The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.
         """
         return build(
             f"POST /v3/clusters/-/transactions/{segment(transactional_id)}/abort",
+            {"start_timestamp": start_timestamp},
             is_repeatable=False,
             shapes=("kind metadata cluster_id",),
         )
@@ -2020,7 +2023,7 @@ class Routes:
         """Reset the offsets of a group that has no members.
 
         Name the target with `to`, `offset`, `offsets`, `timestamp` or `shift`. A target outside a partition
-        becomes its nearer end. Without `topics` and `partitions`, all committed offsets move.
+        becomes its nearer end. Without `topics` and `partitions`, all partitions of the group's topics move.
         """
         return build(
             f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:reset",
@@ -2035,8 +2038,9 @@ class Routes:
     ) -> Call[api_types.ResetOffsetDataList]:
         """Reset the offsets of a share group that has no workers.
 
-        The body is the same as for consumer groups. Every record from the new offset on becomes a job again, and
-        earlier records count as finished. A group that does not exist is created.
+        The body is the same as for consumer groups. A reset forwards only finishes the jobs that it passes. A
+        reset backwards or to `earliest` is a replay: every record from the new offset on becomes a job again. A
+        group that does not exist is created.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:reset",

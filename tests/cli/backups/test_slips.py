@@ -17,6 +17,7 @@ from kraft_log.core.protocol import routes
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType
 from metadata.topic_names import is_internal
+from tests.api.http.harness.open_transactions import Transactions
 from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
 from wire.errors import RefusedError
@@ -191,6 +192,8 @@ async def test_the_log_has_the_old_settings_of_the_registry(source):
 async def test_other_questions_before_a_loss_name_the_cluster(source, kraft, monkeypatch):
     await source.cluster.client.post(source.cluster.url("/subjects/s/versions"), json={"schema": '"long"'})
     await kraft(source, "acl", "grant", "bob", "read", "t")
+    await source.create("t", 1, 1)
+    await (await Transactions(source.cluster).start()).begin("x", "t")
     asked = []
     monkeypatch.setattr(Invocation, "may_prompt", True)
     monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))

@@ -77,7 +77,7 @@ function openList(root, route) {
     const [ids, hanging] = await Promise.all([
       call(
         "listKraftTransactions",
-        { state: route.query.get("state"), contains: route.query.get("search") },
+        { state: route.query.get("state"), contains: route.query.get("search") || null },
         { signal },
       ),
       call("listKraftHangingTransactions", {}, { signal }).catch((error) => {

@@ -164,5 +164,5 @@ async def test_contradictory_resets_and_cursors_are_refused(nodes):
     one = {"topic_name": name, "partition_id": 0, "offset": 1}
     for body in ({"offsets": [one, one]}, {"offsets": [one], "shift": 1}, {"offsets": [one], "topics": [name]}):
         assert (await nodes("POST", f"{C}/consumer-groups/{name}/offsets:reset", json=body)).status == 400
-    for body in ({"cursor": "0-0-d"}, {"cursor": "0-0-r,1"}, {"dry_run": True, "letters": []}):
+    for body in ({"cursor": "0-0-d"}, {"cursor": "0-0-r,1"}, {"dry_run": True, "cursor": "0-0-"}):
         assert (await nodes("POST", f"{C}/share-groups/{name}/dead-letters:retry", json=body)).status == 400

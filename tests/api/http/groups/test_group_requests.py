@@ -37,7 +37,7 @@ async def test_a_reset_moves_to_its_target_and_never_beyond_a_partition(api):
         assert answer.status == 200, answer
         return [(one["partition_id"], one["old_offset"], one["new_offset"]) for one in answer.body["data"]]
 
-    assert await reset(to="earliest", dry_run=True) == [(0, 5, 0)]
+    assert await reset(to="earliest", dry_run=True) == [(0, 5, 0), (1, None, 0)]
     assert await api.committed("g") == {("t", 0): 5}, "a dry run changes nothing"
     assert await reset(shift=-2) == [(0, 5, 3)]
     assert await reset(shift=-1000) == [(0, 3, 0)]

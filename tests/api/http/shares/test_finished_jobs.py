@@ -240,7 +240,7 @@ async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_an
     code, output = await run_command(nodes, capfd, *configure)
     assert (code, "About 3 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
     assert "Warning" not in (await run_command(nodes, capfd, *configure))[1]
-    assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", -1))[1]
+    assert "will go" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", -1))[1]
     code, output = await run_command(nodes, capfd, "group", "seek", queue.name, "--to", "end")
     assert (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
 
