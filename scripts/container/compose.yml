@@ -1,5 +1,6 @@
 # Three nodes: docker compose -f scripts/container/compose.yml up --build
 # The host reaches them at localhost:9092, :9102 and :9112, other services of this file at kafka-1:19092.
+# Clients need no login, so the ports are published only on this machine.
 x-node: &node
   image: kraft:8
   build:
@@ -16,7 +17,7 @@ services:
   kafka-1:
     <<: *node
     hostname: kafka-1
-    ports: ["9092:9092", "8082:8082"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8082:8082"]
     volumes: ["data-1:/var/lib/kafka/data"]
     environment:
       <<: *cluster
@@ -25,7 +26,7 @@ services:
   kafka-2:
     <<: *node
     hostname: kafka-2
-    ports: ["9102:9102"]
+    ports: ["127.0.0.1:9102:9102"]
     volumes: ["data-2:/var/lib/kafka/data"]
     environment:
       <<: *cluster
@@ -34,7 +35,7 @@ services:
   kafka-3:
     <<: *node
     hostname: kafka-3
-    ports: ["9112:9112"]
+    ports: ["127.0.0.1:9112:9112"]
     volumes: ["data-3:/var/lib/kafka/data"]
     environment:
       <<: *cluster

@@ -56,6 +56,10 @@ tls:
   # The name of a Secret with the `password` of the user `admin`. Name both Secrets or neither, at the installation.
   adminSecret: ""
 
+# Who may connect, as the `from` of a NetworkPolicy: `[{podSelector: {}}]` means the pods of this namespace. It is
+# required without `tls`, because these clients may then do everything.
+allowFrom: []
+
 # The requests and limits of each node. The processes that check schemas may together take half of the memory limit.
 resources:
   requests: {cpu: 500m, memory: 512Mi}

@@ -13,6 +13,7 @@ from tests.kubernetes.writers import PARTITIONS, SERVICE, TOPIC
 
 PROJECT = CHART.parents[1]
 EXEC = "kubectl exec -n shop kraft-0 --"
+ALLOW_FROM = "allowFrom[0].podSelector.matchLabels.app=shop"
 LONG_TIMEOUT_VALUES = {
     "image": IMAGE,
     "dnsCacheSeconds": 0,  # so /caughtupz alone paces an upgrade
@@ -31,6 +32,7 @@ class Release:
 
     def begin_install(self, values: str, *options: str, chart: Path = CHART, succeeds: bool = True) -> str:
         note(f"install {values}")
+        values += f",{ALLOW_FROM}" if chart == CHART else ""
         command = ("helm", "install", "kraft", chart, "--values=-", f"--set={values}", *options)
         return self.plane.run(*command, stdin=json.dumps(LONG_TIMEOUT_VALUES), succeeds=succeeds)
 
@@ -47,14 +49,19 @@ class Release:
         self.wait_for_pods()
         return printed
 
-    def follow(self, heading: str, *, blocks: slice = slice(None)) -> str:
-        """Run the commands below a heading of the manual, up to the next heading; returns what they have printed."""
+    def follow(self, heading: str, *, blocks: slice = slice(None), values: str = "") -> str:
+        """Run the commands below a heading of the manual, up to the next heading; returns what they have printed.
+
+        `values` are added to each upgrade.
+        """
         note(f"follow {heading!r}")
         page = (PROJECT / "docs/operate/kubernetes.md").read_text()
         (section,) = re.findall(rf"^#+ {heading}\n(.*?)(?=^##+ |\Z)", page, re.MULTILINE | re.DOTALL)
         commands = re.findall(r"^ *```sh\n(.*?)^ *```", section, re.MULTILINE | re.DOTALL)[blocks]
         assert commands, section
         script = f'cd "{PROJECT}"\n' + "".join(map(textwrap.dedent, commands))
+        if values:
+            script = script.replace("helm upgrade", f"helm upgrade --set={shlex.quote(values)}")
         if EXEC in script:  # the stand-in for the kubelet has no server that `kubectl exec` could reach
             script = script.replace(EXEC, f"</dev/null {shlex.join(self.kubelet.running('kraft-0').exec_prefix)}")
         return self.plane.run("bash", "-eu", "-o", "pipefail", "-c", script)

@@ -3,6 +3,7 @@
 from collections import Counter
 
 from tests.kubernetes.control_plane import CHART, TIMEOUT_S, ControlPlane
+from tests.kubernetes.release import ALLOW_FROM
 from tests.waiting import wait_until
 
 ZONE = "topology.kubernetes.io/zone"
@@ -37,7 +38,7 @@ def zones_of(plane: ControlPlane, release: str) -> dict[str, str]:
 
 
 def install(plane: ControlPlane, release: str, *values: str) -> dict[str, str]:
-    all_values = ",".join(("image=kraft", "zones=true", "storage.className=zonal", *values))
+    all_values = ",".join(("image=kraft", "zones=true", "storage.className=zonal", ALLOW_FROM, *values))
     plane.run("helm", "install", release, CHART, f"--set={all_values}")
     return zones_of(plane, release)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from kraft_log.core.release import VERSION
 from tests.kubernetes.control_plane import CHART, ControlPlane
 from tests.kubernetes.kubelet import ASSIGNED_USER, IMAGE, REGISTRY
-from tests.kubernetes.release import Release, note
+from tests.kubernetes.release import ALLOW_FROM, Release, note
 from tests.kubernetes.writers import TOPIC, Writers
 
 OLD_RELEASE = "old-release"
@@ -86,7 +86,7 @@ def upgrade_from_an_old_release(plane: ControlPlane) -> None:
 
     before = identity()
     release.wait(lambda: release.get("health")["healthy"], "all is well")
-    release.follow("Upgrade", blocks=slice(2))
+    release.follow("Upgrade", blocks=slice(2), values=ALLOW_FROM)
     release.wait_for_pods()
     release.wait(lambda: {VERSION} == versions(), "all nodes are of this release")
     assert identity() == before
@@ -116,6 +116,7 @@ def subcharts(plane: ControlPlane) -> None:
     old = parent_chart(plane.folder / "old", plane.folder / OLD_RELEASE / "scripts/kubernetes", "kraft")
     helm("install", "app", old)
     before, settings = clusters(), plane.get("configmaps/app")["data"]["server.properties"]
+    settings = settings.replace("auto.replica.moves", "auto.create.topics.enable=false\nauto.replica.moves")
     new = parent_chart(plane.folder / "new", CHART, "kraft")
     for _ in ("from 0.3.0", "from this release"):
         helm("upgrade", "app", new)
@@ -136,7 +137,8 @@ def parent_chart(folder: Path, chart: Path, *aliases: str) -> Path:
     needed = [{"name": "kraft", "version": "*", "alias": one, "condition": f"{one}.enabled"} for one in aliases]
     description = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": needed}
     (folder / "Chart.yaml").write_text(json.dumps(description))
-    (folder / "values.yaml").write_text(json.dumps({one: {"image": IMAGE} for one in aliases}))
+    values = {"image": IMAGE, "allowFrom": [{"podSelector": {}}]} if chart == CHART else {"image": IMAGE}
+    (folder / "values.yaml").write_text(json.dumps(dict.fromkeys(aliases, values)))
     return folder
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from cli.security.authority import Authority
 from tests.kubernetes import scheduling, second_day
 from tests.kubernetes.control_plane import CHART, NAMESPACE, PORT, ControlPlane
-from tests.kubernetes.release import Release, note
+from tests.kubernetes.release import ALLOW_FROM, Release, note
 from tests.kubernetes.writers import SERVICE, TOPIC, Writers
 
 PASSWORD = 'a "pass\\word" of $(admin)'
@@ -31,11 +31,11 @@ def dry_run(plane: ControlPlane) -> None:
         "replicas=1,backup.claim=backups,platformChoosesUid=true",
         f"replicas=5,storage.className=fast,pod.nodeSelector.disk=ssd,{EVERYTHING},{EXTRAS}",
     ):
-        objects = plane.run("helm", "template", "kraft", CHART, f"--set=image=kraft:8,{values}")
+        objects = plane.run("helm", "template", "kraft", CHART, f"--set=image=kraft:8,{ALLOW_FROM},{values}")
         checks = ("--dry-run=server", "--validate=strict", "--warnings-as-errors")
-        assert len(plane.run("kubectl", "create", *checks, "--filename=-", stdin=objects).splitlines()) == 8
-    notes = plane.run("helm", "install", "kraft", CHART, "--set=image=kraft:8", "--dry-run=server")
-    assert "Anyone who reaches the Service or a pod may do everything" in notes
+        assert len(plane.run("kubectl", "create", *checks, "--filename=-", stdin=objects).splitlines()) == 9
+    notes = plane.run("helm", "install", "kraft", CHART, f"--set=image=kraft:8,{ALLOW_FROM}", "--dry-run=server")
+    assert "the clients in allowFrom may do everything" in notes
 
 
 def upgrade_and_losses(plane: ControlPlane) -> None:
@@ -169,7 +169,7 @@ def one_to_three_with_tls(plane: ControlPlane) -> None:
 
 def zones(plane: ControlPlane) -> None:
     """No pod runs. The commands of both containers run here, the first with the real token of the pods' account."""
-    values = "--set=image=kraft:8,zones=true"
+    values = f"--set=image=kraft:8,zones=true,{ALLOW_FROM}"
     plane.run("helm", "install", "kraft", CHART, values)
     pod = plane.get("statefulsets/kraft", "apis/apps/v1")["spec"]["template"]["spec"]
     (first,), (node,), account = pod["initContainers"], pod["containers"], pod["serviceAccountName"]

@@ -29,7 +29,7 @@ def helm(tmp_path):
         """Neither `lint` nor `template` asks a server, and the environment names no kubeconfig."""
         environ = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "KUBECONFIG": os.devnull}
         command = ["helm", *arguments, chart, "--namespace=shop", "--values=-"]
-        text = json.dumps({"image": "kraft:8"} | values)
+        text = json.dumps({"image": "kraft:8", "allowFrom": [{"podSelector": {}}]} | values)
         return subprocess.run(command, env=environ, input=text, capture_output=True, text=True, check=False)
 
     return run
@@ -46,6 +46,25 @@ def test_lint_finds_nothing_and_the_version_is_the_release(helm):
     assert done.returncode == 0, done.stdout
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert chart["version"] == chart["appVersion"] == VERSION
+
+
+def test_an_installation_needs_logins_or_a_list_of_who_may_connect(helm):
+    refused = helm("template", "log", allowFrom=[])
+    assert (refused.returncode, "say who may connect" in refused.stderr) == (1, True)
+    assert "NetworkPolicy" not in rendered(helm, allowFrom=[], tls={"secret": "tls", "adminSecret": "admin"})
+    assert helm("template", "log", allowFrom=[{"podSelector": {"app": "shop"}}]).returncode == 1, "it would match all"
+    clients = [{"podSelector": {"matchLabels": {"app": "shop"}}}]
+    objects = rendered(helm, allowFrom=clients, settings={"listeners": "A://:9094, B://[::]:9095"})
+    policy = objects["NetworkPolicy"]["spec"]
+    own, others = policy["ingress"]
+    assert others == {"from": clients, "ports": [{"port": port} for port in (9092, 8082, 9094, 9095)]}
+    assert policy["podSelector"] == objects["StatefulSet"]["spec"]["selector"]
+    hook_labels = objects["Job"]["spec"]["template"]["metadata"]["labels"]
+    assert own["from"][0]["podSelector"]["matchLabels"].items() <= hook_labels.items()
+
+
+def test_a_typo_creates_no_topic(helm):
+    assert "auto.create.topics.enable=false\n" in rendered(helm)["ConfigMap"]["data"]["server.properties"]
 
 
 def test_a_node_gets_the_store_the_settings_and_a_listener_for_outside(helm, tmp_path):

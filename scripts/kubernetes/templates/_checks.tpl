@@ -36,6 +36,9 @@ map of the values calls this first.
 {{- if ne (empty .Values.tls.secret) (empty .Values.tls.adminSecret) }}
   {{- fail "tls.secret and tls.adminSecret belong together: with TLS every client logs in, so the cluster needs a first user" }}
 {{- end }}
+{{- if not (or .Values.tls.secret .Values.allowFrom) }}
+  {{- fail `without logins, every pod that reaches the cluster could read and delete all records: set tls.secret and tls.adminSecret, or say who may connect, such as the pods of this namespace with --set-json 'allowFrom=[{"podSelector":{}}]'` }}
+{{- end }}
 {{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace $name).data }}
 {{- if and $installed $installed.scheme (ne $installed.scheme (include "kraft.scheme" .)) }}
   {{- fail "an upgrade can't turn TLS on or off, because restarted nodes would not reach the others: keep the values of tls, or install a second release and restore a backup there" }}

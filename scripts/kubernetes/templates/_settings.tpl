@@ -25,6 +25,7 @@ single node that restarted as the cluster grows would refuse writes meanwhile.
   "controller.quorum.wanted.voters" "3"
   "default.replication.factor" "-1"
   "auto.replica.moves" "balance"
+  "auto.create.topics.enable" "false"
 }}
 {{- with .Values.storage.sharedPercent }}
   {{- $_ := set $settings "log.dir.shared.percent" (toString .) }}
@@ -43,6 +44,9 @@ single node that restarted as the cluster grows would refuse writes meanwhile.
     {{- $_ := set $settings (printf "%s.ssl.key" .) "/etc/kafka/secrets/tls/tls.key" }}
     {{- $_ := set $settings (printf "%s.ssl.authorities" .) "/etc/kafka/secrets/tls/ca.crt" }}
   {{- end }}
+{{- else if regexMatch "SASL|SSL" (print (get (.Values.settings | default dict) "listeners") (get (.Values.settings | default dict) "listener.security.protocol.map")) }}
+  {{- /* Beside a secure listener, the image asks for a login over HTTP. But the Jobs have none, and `allowFrom` guards the port. */}}
+  {{- $_ := set $settings "http.anonymous" "any" }}
 {{- end }}
 
 {{- /* The user's settings replace the chart's, except that they extend these lists. */}}
