@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from cli.client.bootstrap import Server
-from cli.client.client_properties import certificates_in
+from cli.client.client_properties import certificates_in, read_authorities
 from cli.client.http_client import HttpClient, RequestFailure, checked_servers
 from cli.client.login import Login, ServerAccess
 from cli.security.client_settings import LANGUAGES, PLACEHOLDER, Connection
@@ -172,4 +172,4 @@ def _authority(access: ServerAccess) -> tuple[str | None, str | None]:
     file = access.authority_file or (Path(given).absolute() if given and access.authority is None else None)
     if file is None:
         return None, access.authority
-    return str(file), certificates_in(file.read_bytes().decode("latin-1"))
+    return str(file), certificates_in(read_authorities(file).decode("latin-1"))

@@ -378,7 +378,7 @@ def checked_servers(invocation: Invocation) -> list[Server]:
 
 
 def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.SSLContext:
-    """Return a TLS context that trusts the given certificate file or PEM text.
+    """Return a TLS context that trusts the given file or folder of certificates, or PEM text.
 
     If neither is given, it trusts the system's authorities.
     """
@@ -386,7 +386,10 @@ def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.
         return public_client_context()
     context = client_context()
     try:
-        context.load_verify_locations(cafile=authority_file, cadata=authority)
+        if authority_file is not None and authority_file.is_dir():
+            context.load_verify_locations(capath=authority_file, cadata=authority)
+        else:
+            context.load_verify_locations(cafile=authority_file, cadata=authority)
     except (OSError, ValueError) as error:  # an SSLError is an OSError
         reason = "contains no PEM certificate" if isinstance(error, ssl.SSLError | ValueError) else error.strerror
         raise Failure(f"the CA certificate ({authority_file or 'in --command-config'}): {reason}") from None

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from cli.client.address_probes import Probes
 from cli.client.bootstrap import Server
-from cli.client.client_properties import certificates_in
+from cli.client.client_properties import certificates_in, read_authorities
 from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import Login, TokenLogin
 from kraft_log.core.access import addresses
@@ -37,7 +37,9 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
     login = client.server.access.login
     accesses = [server.access for server in servers]
     files = {access.authority_file for access in accesses if access.authority_file is not None}
-    texts = [file.read_text("latin-1") for file in files] + [access.authority or "" for access in accesses]
+    texts = [read_authorities(file).decode("latin-1") for file in files] + [
+        access.authority or "" for access in accesses
+    ]
     is_encrypted = any(server.scheme == "https" for server in servers)
     given = [parse_server(exact_address_text(server)) for server in servers if server.learned_by is None]
     settings = Settings(

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from cli.client.client_properties import certificates_in
+from cli.client.client_properties import certificates_in, read_authorities
 from cli.client.http_client import trusting_context
 from cli.client.login import Login, ServerAccess
 from cli.terminal.failure import ExitCode, Failure, failing_with
@@ -167,7 +167,7 @@ class _TlsSettings:
         if not key.endswith(".location"):
             return _with_lines(value).encode()
         try:
-            return Path(value).read_bytes()
+            return read_authorities(Path(value)) if key.endswith("ssl.ca.location") else Path(value).read_bytes()
         except OSError as error:
             raise self._refusal(key, f"{value}: {error.strerror}") from None
 

@@ -75,7 +75,7 @@ class BaseClient:
         - `user` and `password`, or `token`, are the credentials. A `token` function is called for each request.
           With `AsyncClient`, that function may be async. A password from KRAFT_PASSWORD_FILE is read again when the
           cluster refuses it.
-        - `ca_file` is a PEM file with the certificate authority to trust.
+        - `ca_file` is a PEM file with the certificate authority to trust, or a folder of them (`openssl rehash`).
         - `certificate` is the client's certificate and key for mTLS, as one file or as `(chain, key)`.
         - `tls` is an SSL context to use in place of `ca_file` and `certificate`.
         - `config_file` is a file from `kraft client-config`, with the servers, credentials and CA certificate.
@@ -378,7 +378,10 @@ def tls_context(
     try:
         if files:
             for file in files:
-                context.load_verify_locations(cafile=file)
+                if Path(file).is_dir():
+                    context.load_verify_locations(capath=file)
+                else:
+                    context.load_verify_locations(cafile=file)
         elif text:
             context.load_verify_locations(cadata=text)
         else:
