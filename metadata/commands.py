@@ -16,7 +16,8 @@ from metadata import bounds, features
 from metadata.access.access_state import AccessControl, SecretField
 from metadata.access.acls import Acl
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
-from metadata.access.credentials import CredentialChanges, UserField
+from metadata.access.credentials import CredentialChanges, RuleDeletion, UserField
+from metadata.access.lockout import Requester
 from metadata.answers import PartitionRefusal
 from metadata.image import (
     FIRST_METADATA_VERSION,
@@ -343,7 +344,7 @@ class AlterUser(_Command, frozen=True, kw_only=True):
     With `replaces`, the credentials that the command does not name are deleted.
 
     Preconditions: the user exists if `exists` is True, and does not exist if it is False. A credential that the command
-    deletes by name exists.
+    deletes by name exists. The `requester` is not locked out.
     """
 
     METADATA_VERSION: ClassVar[int] = features.ACCESS_CONTROL
@@ -351,6 +352,11 @@ class AlterUser(_Command, frozen=True, kw_only=True):
     credentials: CredentialChanges
     exists: bool | None = None
     replaces: bool = True
+    time_ms: bounds.WallTimeField | UnsetType = UNSET
+    """The time of the request. With it, a credential that is replaced ends the user's others (`user_changes.py`)."""
+    deletes_rules: RuleDeletion | UnsetType = UNSET
+    requester: Requester | UnsetType = UNSET
+    """The fields from `time_ms` to here are left out before metadata version 15."""
 
 
 class AlterAcls(_Command, frozen=True, kw_only=True):
@@ -359,6 +365,8 @@ class AlterAcls(_Command, frozen=True, kw_only=True):
     METADATA_VERSION: ClassVar[int] = features.ACCESS_CONTROL
     added: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
     removed: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
+    requester: Requester | UnsetType = UNSET
+    """Precondition: this client is not locked out. The field is left out before metadata version 15."""
 
 
 class AlterClientQuotas(_Command, frozen=True, kw_only=True):

@@ -94,10 +94,9 @@ class HttpSettings:
     schema_registry_url: str = field(default="", repr=False)
     """The URL of an external schema registry, which may include a user and a password. Empty if there is none."""
     needs_login: bool = False
-    """Whether clients on other machines must log in, even while access control is off.
-
-    The server sets it if other machines can reach a listener, unless the operator has allowed insecure listeners.
-    """
+    """Whether clients on other machines must log in, even while access control is off (`http.anonymous`)."""
+    trusts_own_machine: bool = True
+    """Whether clients on this machine need no login despite `needs_login`. They never do while none is possible."""
     principal_of_certificate: Callable[[bytes], str] | None = None
     """The function that maps a client's certificate (in DER) to its principal.
 

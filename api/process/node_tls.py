@@ -48,8 +48,6 @@ class NodeTls(NamedTuple):
     kafka: Mapping[str, RenewedContext] = {}
     fetcher: RenewedContext | None = None
     peer: RenewedContext | None = None
-    unmet: tuple[str, ...] = ()
-    """A message for each certificate whose key fits none of `ssl.cipher.suites`, so that the setting is ignored."""
     lifetimes: Mapping[str, Sequence[Lifetime]] = {}
     """For each link, the lifetime of the loaded certificate and then those of its authorities. Renewals update it."""
     authorities: Mapping[str, str] = {}
@@ -74,7 +72,6 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
     If other nodes may reject a certificate, append a warning to `warnings`.
     """
     listener = peer = None
-    unmet: list[str] = []
     loaded = _Loaded({}, {})
     if config.http_tls is not None and any(at.tls for at in config.http_listeners):
         certificate, key = _pems("http.ssl", config.http_tls)
@@ -86,7 +83,7 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
             client_auth=config.http_client_auth,
             choice=config.http_tls_choice,
         )
-        listener = _renewed("HTTPS listener", _listener_context, _with_usable_suites(https, unmet), loaded)
+        listener = _renewed("HTTPS listener", _listener_context, _with_usable_suites(https), loaded)
     if config.peer_tls is not None:
         certificate, key = _pems("peer.ssl", config.peer_tls)
         authorities = Pem("peer.ssl.authorities", config.peer_tls.authorities)
@@ -94,7 +91,7 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
         peer = _renewed("peer link", _broker_context, files, loaded)
         _check_peer_link(config.peer_tls, config.node_id, warnings)
     kafka = {
-        name: _renewed(f"listener {name}", _listener_context, _with_usable_suites(tls, unmet), loaded)
+        name: _renewed(f"listener {name}", _listener_context, _with_usable_suites(tls), loaded)
         for name, tls in config.kafka_tls.items()
     }
     return NodeTls(
@@ -103,7 +100,6 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
         kafka,
         _fetcher_context(config, warnings),
         peer,
-        tuple(dict.fromkeys(unmet)),
         loaded.lifetimes,
         loaded.authorities,
     )
@@ -132,10 +128,10 @@ def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Im
     tls.kafka[name].on_connection = on_connection
 
 
-def _with_usable_suites(tls: ListenerTls, unmet: list[str]) -> ListenerTls:
-    """Return `tls`, but without its `ssl.cipher.suites` if no client could connect with them.
+def _with_usable_suites(tls: ListenerTls) -> ListenerTls:
+    """Return `tls`, or raise ConfigError if no client could connect with its `ssl.cipher.suites`.
 
-    That happens if TLS 1.3 is off and all the suites need another kind of key. The reason is then appended to `unmet`.
+    That happens if TLS 1.3 is off and all the suites need another kind of key.
     """
     if tls.choice.has_1_3 or not tls.choice.ciphers:
         return tls
@@ -145,8 +141,8 @@ def _with_usable_suites(tls: ListenerTls, unmet: list[str]) -> ListenerTls:
     try:
         _handshake(_listener_context(replace(tls, client_auth=ClientAuth.NONE)), client)
     except ssl.SSLError:
-        unmet.append(f"{SUITES} does not hold: none of them fits the key of {tls.certificate}; name one that does")
-        return replace(tls, choice=replace(tls.choice, ciphers=()))
+        reason = f"none of them fits the key of {tls.certificate}; name one that does"
+        raise ConfigError(f"{SUITES} does not hold: {reason}") from None
     return tls
 
 

@@ -5,13 +5,17 @@ ACLs, may end halfway with an error, and can then be repeated.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final
 
+from msgspec import UNSET, UnsetType, structs
+
 from broker.steps import keep, sort
+from metadata.access.access_state import AccessState
 from metadata.access.acl_filter import AclFilter
 from metadata.access.acl_set import AclSet
-from metadata.access.acls import Acl
+from metadata.access.acls import Acl, ResourceType
+from metadata.access.lockout import Requester, check_not_locked_out
 from metadata.answers import AdminAnswer
 from metadata.bounds import MAX_ACLS_PER_COMMAND, MAX_COMMAND_BYTES
 from metadata.requests import BARRIER, AdminRequest, AlterAclsRequest
@@ -31,20 +35,27 @@ async def select_acls(acl_filter: AclFilter, acls: AclSet) -> list[Acl]:
     return await sort(await keep(acl_filter.matches, acl_filter.candidates(acls)))
 
 
-async def add_acls(ask: Ask, acls: Iterable[Acl]) -> None:
-    """Add the ACLs to the cluster. An existing ACL is no error. Raises RefusedError or OutcomeUnknownError."""
-    for some in commands_of(acls):
-        await ask(AlterAclsRequest(added=some))
+async def add_acls(
+    ask: Ask, current: Callable[[], AccessState], acls: Iterable[Acl], requester: Requester | UnsetType = UNSET
+) -> None:
+    """Add the ACLs to the cluster. An existing ACL is no error. Raises RefusedError or OutcomeUnknownError.
+
+    `current` returns the users and ACLs in this node's image. The change must not lock `requester` out.
+    """
+    requests = [AlterAclsRequest(added=some, requester=requester) for some in commands_of(acls)]
+    await _ask_all(ask, current(), requests)
 
 
-async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable[AclFilter]) -> list[list[Acl]]:
+async def remove_acls(
+    ask: Ask, current: Callable[[], AccessState], filters: Iterable[AclFilter], requester: Requester | UnsetType = UNSET
+) -> list[list[Acl]]:
     """Remove the ACLs that match any filter, and return for each filter the ACLs that it has matched.
 
-    `current` returns the ACLs in this node's image. Raises RefusedError or OutcomeUnknownError.
+    The other arguments and the errors are those of `add_acls`.
     """
     # The barrier brings this node's image up to date, so the filters see every ACL that any node has acknowledged.
     await ask(BARRIER)
-    acls = current()
+    acls = current().acls
     found = list[list[Acl]]()
     matches_left = len(acls) + REPEATED_MATCHES_MAX
     for acl_filter in filters:
@@ -54,9 +65,24 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
             message = "the filters match the same ACLs again and again: send filters that overlap less"
             raise RefusedError(ErrorCode.INVALID_REQUEST, message)
         await asyncio.sleep(0)
-    for some in commands_of(dict.fromkeys(acl for matching in found for acl in matching)):
-        await ask(AlterAclsRequest(removed=some))
+    removed = dict.fromkeys(acl for matching in found for acl in matching)
+    requests = [AlterAclsRequest(removed=some, requester=requester) for some in commands_of(removed)]
+    await _ask_all(ask, current(), requests)
     return found
+
+
+async def _ask_all(ask: Ask, state: AccessState, requests: Sequence[AlterAclsRequest]) -> None:
+    """Send the parts of one change. If a later part would lock the requester out, refuse before the first."""
+    if len(requests) > 1 and (requester := requests[0].requester) is not UNSET:
+        added = await keep(_is_of_cluster, [acl for request in requests for acl in request.added])
+        removed = await keep(_is_of_cluster, [acl for request in requests for acl in request.removed])
+        check_not_locked_out(requester, structs.replace(state, acls=state.acls.changed(added=added, removed=removed)))
+    for request in requests:
+        await ask(request)
+
+
+def _is_of_cluster(acl: Acl) -> bool:
+    return acl.pattern.resource_type is ResourceType.CLUSTER
 
 
 def commands_of(acls: Iterable[Acl]) -> Iterator[tuple[Acl, ...]]:

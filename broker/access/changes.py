@@ -185,6 +185,11 @@ def _configs(request: AlterConfigsRequest | AlterBrokerConfigsRequest | AlterGro
     return [change.name for change in request.changes]
 
 
+def _alter_user(request: AlterUserRequest) -> Fields:
+    fields: Fields = {"change": "set credentials" if request.credentials else "delete user", "name": request.name}
+    return (fields | {"deletes_rules": True}) if request.deletes_rules else fields
+
+
 def _alter_acls(request: AlterAclsRequest) -> Fields:
     return {
         "change": "alter ACLs",
@@ -219,7 +224,7 @@ _CHANGES: Final[Mapping[type, Callable[[Any], Fields]]] = {
     ChangeVoterRequest: lambda it: {"change": "add voter" if it.is_voter else "remove voter", "node": it.node_id},
     SetMetadataVersionRequest: lambda it: {"change": "raise metadata version", "version": it.version},
     SetReplicationThrottleRequest: lambda it: {"change": "limit replication", "bytes_per_s": it.bytes_per_s},
-    AlterUserRequest: lambda it: {"change": "set credentials" if it.credentials else "delete user", "name": it.name},
+    AlterUserRequest: _alter_user,
     AlterAclsRequest: _alter_acls,
     AlterClientQuotasRequest: _alter_quotas,
     SetTransactionVersionRequest: lambda it: {"change": "set transaction version", "version": it.version},

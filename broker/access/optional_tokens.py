@@ -1,6 +1,6 @@
 """Creates the checker of tokens only on nodes that accept tokens, because importing PyJWT takes long."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Container
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING
 
@@ -20,6 +20,7 @@ def tokens_for(
     threads: Callable[[int, str], Executor],
     metadata_version: Callable[[], int | None],
     other_issuers: Callable[[], Collection[str]],
+    password_users: Callable[[], Container[str] | None],
 ) -> "Tokens | None":
     """Return the node's checker of tokens, or None if no URL for the signing keys is configured."""
     if not settings.keys_url:
@@ -27,5 +28,11 @@ def tokens_for(
     from broker.access.tokens import Tokens  # noqa: PLC0415 - see above
 
     return Tokens(
-        settings, tasks, clock=clock, threads=threads, metadata_version=metadata_version, other_issuers=other_issuers
+        settings,
+        tasks,
+        clock=clock,
+        threads=threads,
+        metadata_version=metadata_version,
+        other_issuers=other_issuers,
+        password_users=password_users,
     )

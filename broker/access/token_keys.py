@@ -14,7 +14,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from contextlib import suppress
 from http.client import HTTPException
@@ -36,6 +36,10 @@ ALGORITHMS: Final = (
 )  # fmt: skip
 """The accepted algorithms, all of which sign with a private key. A token's header can never add another algorithm."""
 KEY_TYPES: Final = ("RSA", "EC", "OKP")
+THUMBPRINTS: Final = ("x5t", "x5t#S256")
+"""The fields by which a token may name its key's certificate, instead of the key's `kid`."""
+KEYS_TRIED_MAX: Final = 8
+"""The most keys that are tried for one token, which bounds the work that any client can cause."""
 KEY_SET_BYTES_MAX: Final = 1 << 20
 READ_DEADLINE_S: Final = 5.0
 CHUNK_BYTES: Final = 64 * 1024
@@ -49,9 +53,9 @@ _log: Final = logger()
 
 
 class SigningKey(NamedTuple):
-    key_id: str | None
-    algorithms: tuple[str, ...]
-    public_key: Any
+    names: Mapping[str, object]
+    """The key's `kid` and `THUMBPRINTS`, as far as it has them. Several keys may share a `kid`."""
+    by_algorithm: Mapping[str, PyJWK]
 
 
 class KeysNotReadError(Exception):
@@ -83,18 +87,18 @@ class TokenKeys:
         """The state of the rate limit for the reads that unknown keys cause. Each such read moves this time one
         interval ahead, and it may be at most `UNKNOWN_KEY_READS_AT_ONCE` intervals ahead of the present."""
 
-    async def find(self, key_id: str | None) -> SigningKey | None:
-        """Return the key with this id, or None. For an unknown id, the key set is read again if the rate limit allows.
+    async def find(self, header: Mapping[str, Any]) -> list[PyJWK]:
+        """Return the keys that may have signed a token with this header, whose `alg` must be in `ALGORITHMS`.
 
-        A token without a key id gets the set's key if the set has exactly one. Raises KeysNotReadError.
+        If there are none, the key set is read again if the rate limit allows. Raises KeysNotReadError.
         """
-        if (found := self._known(key_id)) is not None:
+        if found := self._known(header):
             return found
         has_read = False
         with suppress(TimeoutError):
             async with asyncio.timeout(UNKNOWN_KEY_WAIT_S):
-                has_read = await self._look_for(key_id)
-        if (found := self._known(key_id)) is None and not has_read:
+                has_read = await self._look_for(header)
+        if not (found := self._known(header)) and not has_read:
             raise KeysNotReadError
         return found
 
@@ -103,12 +107,16 @@ class TokenKeys:
             if work is not None:
                 work.cancel()
 
-    def _known(self, key_id: str | None) -> SigningKey | None:
-        if key_id is None:
-            return self._keys[0] if len(self._keys) == 1 else None
-        return next((key for key in self._keys if key.key_id == key_id), None)
+    def _known(self, header: Mapping[str, Any]) -> list[PyJWK]:
+        """Return the keys that the header names. Without a `kid`, those are else all that it does not rule out."""
+        names = _names_in(header)
+        keys = [key for key in self._keys if header["alg"] in key.by_algorithm]
+        fitting = [key for key in keys if any(key.names.get(field) == name for field, name in names.items())]
+        if not fitting and "kid" not in names:
+            fitting = [key for key in keys if not key.names.keys() & names.keys()]
+        return [key.by_algorithm[header["alg"]] for key in fitting[:KEYS_TRIED_MAX]]
 
-    async def _look_for(self, key_id: str | None) -> bool:
+    async def _look_for(self, header: Mapping[str, Any]) -> bool:
         """Wait for a read of the key set that could bring this key, unless the rate limit forbids another read.
 
         A read that is under way may have begun before the key was published, so a second read may follow it.
@@ -116,7 +124,7 @@ class TokenKeys:
         """
         if self._reading is not None:
             await asyncio.wait({self._reading})
-            if self._known(key_id) is not None or not self.are_current:
+            if self._known(header) or not self.are_current:
                 return False
         if self._reading is None and not self._take_read():
             return False
@@ -174,10 +182,16 @@ def _signing_key(entry: dict[str, Any]) -> SigningKey | None:
     algorithms = ALGORITHMS if entry.get("alg") is None else tuple({entry["alg"]}.intersection(ALGORITHMS))
     # "d" is the private part of a key. If a set has it by mistake, PyJWK would build the private key.
     public = {name: value for name, value in entry.items() if name != "d"}
-    try:
-        return SigningKey(entry.get("kid"), algorithms, PyJWK.from_dict(public).key) if algorithms else None
-    except PyJWTError:
-        return None
+    by_algorithm = {}
+    for algorithm in algorithms:
+        with suppress(PyJWTError):  # the algorithm needs another type of key
+            by_algorithm[algorithm] = PyJWK.from_dict(public, algorithm)
+    return SigningKey(_names_in(entry), by_algorithm) if by_algorithm else None
+
+
+def _names_in(fields: Mapping[str, Any]) -> dict[str, object]:
+    """Return the fields of a key, or of a token's header, that identify the key."""
+    return {field: fields[field] for field in ("kid", *THUMBPRINTS) if fields.get(field) is not None}
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):

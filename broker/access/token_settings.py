@@ -5,9 +5,13 @@ from typing import Final
 
 AUDIENCE_KEY: Final = "sasl.oauthbearer.expected.audience"
 ANY_AUDIENCE: Final = "*"
+ANY_ISSUER: Final = "*"
 WITHOUT_AUDIENCE: Final = (
     f"{AUDIENCE_KEY} is not set, so tokens that name an audience (aud) are refused from metadata version 4 on: set it "
     f"to the audience of this cluster's tokens, or to {ANY_AUDIENCE} for any, which older releases take literally"
+)
+UNPROTECTED_KEYS: Final = (
+    "others could replace the keys on their way; use https://, or accept the risk with insecure.listeners=true"
 )
 
 
@@ -18,6 +22,7 @@ class TokenSettings:
     audiences: tuple[str, ...] = ()
     """The accepted audiences, of which a token must name one. If there are none, a token must not name an audience."""
     issuer: str = ""
+    """The accepted issuer, or `ANY_ISSUER`. A node with `keys_url` does not start without it."""
     clock_skew_s: int = 30
     user_claim: str = "sub"
     refresh_ms: int = 3_600_000

@@ -1,25 +1,27 @@
 """Checks the signed tokens (JWT, RFC 7519) of OAUTHBEARER logins and of HTTP's `Authorization: Bearer`.
 
 A token is refused if it is unsigned, signed with a shared secret, expired, of another issuer or for another audience.
-If no audience is configured, every token that names an audience is refused. A node imports this module only if
-`sasl.oauthbearer.jwks.endpoint.url` is set.
+If no audience is configured, every token that names an audience is refused. So is a token for a user who has a
+password, because whoever gets that name at the provider would otherwise be that user. A node imports this module only
+if `sasl.oauthbearer.jwks.endpoint.url` is set.
 """
 
 import json
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Container, Sequence
 from concurrent.futures import Executor
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from jwt import PyJWS
+from jwt import PyJWK, PyJWS
 from jwt.exceptions import PyJWTError
 
 from broker.access.identity import user_principal
-from broker.access.token_keys import ALGORITHMS, KeysNotReadError, SigningKey, TokenKeys
-from broker.access.token_settings import ANY_AUDIENCE, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
+from broker.access.token_keys import ALGORITHMS, KeysNotReadError, TokenKeys
+from broker.access.token_settings import ANY_AUDIENCE, ANY_ISSUER, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
 from broker.clock import Clock
 from broker.event_log import logger
 from metadata import features
-from metadata.access.user_names import has_control_character
+from metadata.access.user_names import RESERVED, has_control_character
 from runtime.background.tasks import Tasks
 
 TOKEN_CHARACTERS_MAX: Final = 64 * 1024
@@ -51,15 +53,18 @@ class Tokens:
         threads: Callable[[int, str], Executor],
         metadata_version: Callable[[], int | None],
         other_issuers: Callable[[], Collection[str]] = tuple,
+        password_users: Callable[[], Container[str] | None] = tuple,
         read: Callable[[str], bytes] | None = None,
     ) -> None:
         """`metadata_version` returns the cluster's metadata version, or None while the node does not know it.
 
-        `other_issuers` returns the issuers of other nodes, which count if this node has none (S35).
+        `other_issuers` returns the issuers of other nodes, which count if this node accepts any (S35).
+        `password_users` returns the names of the users with a password, or None while the node does not know them.
         `read` returns the key set at a URL, and is `read_key_set` by default.
         """
         self._metadata_version = metadata_version
         self._other_issuers = other_issuers
+        self._password_users = password_users
         self._logged_audiences: set[str] = set()
         self._settings = settings
         self._clock = clock
@@ -71,19 +76,20 @@ class Tokens:
         """Check a token, and return its principal and its remaining lifetime. Raises TokenError if it is refused."""
         if len(text) > TOKEN_CHARACTERS_MAX:
             raise TokenError("the token is too long")
-        claims = _claims(self._payload(text, await self._key_of(text)))
+        claims = _claims(self._payload(text, await self._keys_of(text)))
         self._check_parties(claims)
         lifetime_ms = self._lifetime_ms(claims)
         user = claims.get(self._settings.user_claim)
         if not isinstance(user, str) or not user.strip() or has_control_character(user):
             raise TokenError(f"the token names no user ({self._settings.user_claim})")
+        self._check_user(user)
         return VerifiedToken(user_principal(user), lifetime_ms)
 
     def close(self) -> None:
         self._keys.close()
         self._executor.shutdown(wait=False, cancel_futures=True)
 
-    async def _key_of(self, text: str) -> SigningKey:
+    async def _keys_of(self, text: str) -> Sequence[PyJWK]:
         try:
             header = self._signatures.get_unverified_header(text)
         except (PyJWTError, ValueError, RecursionError):
@@ -91,25 +97,35 @@ class Tokens:
         if header.get("alg") not in ALGORITHMS:
             raise TokenError(f"the token is not signed with a private key: use one of {', '.join(ALGORITHMS)}")
         try:
-            key = await self._keys.find(header.get("kid"))
+            keys = await self._keys.find(header)
         except KeysNotReadError:
             reason = "the keys that sign tokens can't be read now: try again, or ask the operator"
             if self._keys.are_current:
                 reason = "the token is signed with an unknown key, and the node must wait to look for it: try again"
             raise UndecidedTokenError(reason) from None
-        if key is None:
+        if not keys:
             raise TokenError("the token is signed with an unknown key")
-        return key
+        return keys
 
-    def _payload(self, text: str, key: SigningKey) -> bytes:
-        try:
-            payload: bytes = self._signatures.decode(text, key.public_key, algorithms=list(key.algorithms))
-        except (PyJWTError, ValueError, TypeError):
-            raise TokenError("the token's signature is wrong") from None
-        return payload
+    def _payload(self, text: str, keys: Sequence[PyJWK]) -> bytes:
+        for key in keys:
+            with suppress(PyJWTError, ValueError):
+                payload: bytes = self._signatures.decode(text, key, algorithms=[key.algorithm_name])
+                return payload
+        raise TokenError("the token's signature is wrong")
+
+    def _check_user(self, user: str) -> None:
+        password_users = self._password_users()
+        if password_users is None:
+            raise UndecidedTokenError("this node is starting: try again soon")
+        if user in password_users:
+            raise TokenError("the token names a user who has a password: log in with that, or delete that user")
+        if user in RESERVED:
+            raise TokenError(f"the token names no user ({self._settings.user_claim})")
 
     def _check_parties(self, claims: dict[str, Any]) -> None:
-        issuers = [self._settings.issuer] if self._settings.issuer else list(self._other_issuers())
+        own = self._settings.issuer
+        issuers = list(self._other_issuers()) if own == ANY_ISSUER else [own]
         if issuers and claims.get("iss") not in issuers:
             raise TokenError("the token is of another issuer")
         audience = claims.get("aud")

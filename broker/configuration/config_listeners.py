@@ -233,7 +233,7 @@ def check_kafka_reach(config: NodeConfig, way_out: str, warnings: list[str]) -> 
             continue
         mechanisms = config.listener_security[listener.name].mechanisms
         tls = config.kafka_tls.get(listener.name)
-        if not mechanisms and (tls is None or tls.client_auth is not ClientAuth.REQUIRED):
+        if config.is_anonymous(listener.name):
             raise ConfigError(
                 f"listeners={listener}: any client that reaches it could do anything; make it SASL_SSL, or SSL with "
                 f"ssl.client.auth=required, {way_out}"

@@ -8,9 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlsplit
 
-from broker.access.token_settings import WITHOUT_AUDIENCE
+from broker.access.token_settings import UNPROTECTED_KEYS, WITHOUT_AUDIENCE
 from broker.configuration.config_file import Setting, refuse
 from broker.configuration.config_listeners import (
     ALL_ADDRESSES,
@@ -18,7 +17,7 @@ from broker.configuration.config_listeners import (
     kafka_listeners,
     shared_tls,
 )
-from broker.configuration.config_values import ConfigError, Listener, format_endpoint, is_loopback
+from broker.configuration.config_values import ConfigError, Listener, format_endpoint, is_loopback, is_unprotected_url
 from broker.configuration.listener_keys import MAPPING_RULES, ListenerSettings
 from broker.configuration.listener_tls import ClientAuth, tls_choice
 from broker.configuration.node_config import PARTS, NodeConfig, PeerTlsFiles, TlsFiles
@@ -75,6 +74,8 @@ def assemble(
     config = _with_internal_replicas(NodeConfig(**fields), values)
     config = _with_request_bounds(config, values)
     config = _with_tiering_default(config, settings)
+    if "http_anonymous" not in values and config.insecure_listeners and config.has_anonymous_listener:
+        config = replace(config, http_anonymous="any")
     _check_tls(config, warnings)
     _check_reach(config, warnings)
     _check_tokens(config, settings, warnings)
@@ -229,12 +230,8 @@ def _check_reach(config: NodeConfig, warnings: list[str]) -> None:
 
 
 def _check_tokens(config: NodeConfig, settings: Mapping[str, Setting], warnings: list[str]) -> None:
-    keys = urlsplit(config.tokens.keys_url)
-    if keys.scheme == "http" and not is_loopback(keys.hostname or "") and not config.insecure_listeners:
-        raise refuse(
-            settings[KEYS_URL],
-            "others could replace the keys on their way; use https://, or accept the risk with insecure.listeners=true",
-        )
+    if is_unprotected_url(config.tokens.keys_url) and not config.insecure_listeners:
+        raise refuse(settings[KEYS_URL], UNPROTECTED_KEYS)
     if config.tokens.keys_url and not config.tokens.audiences:
         warnings.append(WITHOUT_AUDIENCE)
 

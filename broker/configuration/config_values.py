@@ -222,6 +222,12 @@ def http_url(text: str) -> str:
     raise ValueError("one address, as https://host:port or https://user:password@host:port")
 
 
+def is_unprotected_url(url: str) -> bool:
+    """Whether this is an `http://` URL of another machine."""
+    parts = urlsplit(url)
+    return parts.scheme == "http" and not is_loopback(parts.hostname or "")
+
+
 def principals(text: str) -> tuple[str, ...]:
     """Parse Kafka's list of principals, such as `User:admin;User:ops`.
 

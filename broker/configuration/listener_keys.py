@@ -34,7 +34,8 @@ LISTENER_KEYS: Final = {key.name: key for key in (
         "The SASL mechanisms that listeners offer: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER`.",
         default_text="all; `OAUTHBEARER` if there are keys for tokens", part=PART, field="mechanisms", kind="list"),
     Key(REAUTHENTICATION, Integer(0, MAX_INT64),
-        "Clients of SASL listeners must log in again after this time. With `0` they never have to.",
+        "Clients of SASL listeners must log in again after this time. "
+        "With `0`, only a token's expiry makes them.",
         default=0, part=PART, field="reauthentication_ms"),
     Key("connection.failed.authentication.delay.ms", Integer(0, MAX_INT32),
         "How long the node waits before it responds to a failed login.",

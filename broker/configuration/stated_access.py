@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from broker.access.token_settings import AUDIENCE_KEY
+from broker.access.token_settings import ANY_ISSUER, AUDIENCE_KEY
 from broker.configuration.config_keys import KEYS
 from broker.configuration.config_values import split_list
 from broker.configuration.listener_keys import MAPPING_RULES, REAUTHENTICATION, listener_key
@@ -29,6 +29,7 @@ _COMPARED: Final = (
     "http.ssl.client.auth",
     "http.allowed.origins",
     "insecure.listeners",
+    "http.anonymous",
     "delete.topic.enable",
 )
 """The settings of a whole node whose parsed values are stated as digests."""
@@ -49,7 +50,7 @@ def node_wide_access(settings: Mapping[str, str]) -> dict[str, str]:
         AUTHORIZER: json.dumps(bool(_value(settings, AUTHORIZER))),
         SUPER_USERS: _within_limit(";".join(_value(settings, SUPER_USERS) or ())),
         ALLOW_EVERYONE: json.dumps(_value(settings, ALLOW_EVERYONE)),
-        ISSUER: _within_limit(_value(settings, ISSUER) or ""),
+        ISSUER: _within_limit(_issuer(settings)),
         KEYS_URL: digest(_without_secrets(settings.get(KEYS_URL, ""))),
         MAPPING_RULES: digest(settings.get(MAPPING_RULES, "DEFAULT")),
         _ADDRESS_LIMITS: digest(sorted(split_list(settings.get(_ADDRESS_LIMITS, "")))),  # its parser looks names up
@@ -68,6 +69,12 @@ def _value(settings: Mapping[str, str], key: str) -> Any:
     if isinstance(value, tuple | list):
         return sorted(set(value)) or None
     return value
+
+
+def _issuer(settings: Mapping[str, str]) -> str:
+    """Return the expected issuer, or "" for any: other nodes borrow a stated issuer, and would take `*` literally."""
+    issuer = settings.get(ISSUER, "")
+    return "" if issuer == ANY_ISSUER else issuer
 
 
 def _within_limit(value: str) -> str:

@@ -1,6 +1,6 @@
 """Chooses the TLS versions and cipher suites of a listener: those that Kraft has and that Kafka's two settings allow.
 
-No value is refused. A restriction that can't be applied is reported in `TlsChoice.unmet`.
+No value is refused here. A restriction that can't be applied is reported in `TlsChoice.unmet`.
 """
 
 from collections.abc import Collection

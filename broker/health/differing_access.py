@@ -10,6 +10,7 @@ from typing import Final
 
 from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import name_nodes
+from metadata.access.access_state import AccessControl
 from metadata.access.file_access import (
     ALLOW_EVERYONE,
     AUTHORIZER,
@@ -28,6 +29,7 @@ from metadata.image import Image
 MAKE_EQUAL: Final = "make the files equal, and restart the changed nodes"
 CHOOSE_MODE: Final = "run `kraft acl enforce on`, or `kraft acl enforce off` if the cluster is meant to be open"
 NOT_ENFORCED: Final = f"the cluster has ACLs, but no node enforces them: {CHOOSE_MODE}"
+ONLY_REPORTED: Final = f"every client may do everything, because the mode report overrides {AUTHORIZER}: {CHOOSE_MODE}"
 _SHOWN_CHARACTERS_MAX: Final = 200
 
 
@@ -42,6 +44,8 @@ def access_notices(image: Image) -> Iterator[Finding]:
         broker.fenced or broker.broker_id in files for broker in image.brokers.values()
     )
     has_undecided_acls = image.access.control is None and len(image.access.acls) > 0
+    if image.access.control is AccessControl.REPORT and nodes_with_authorizer(files):
+        yield Finding(Condition.ACLS_NOT_ENFORCED, ONLY_REPORTED)
     if not files or nodes_with_authorizer(files):
         return
     # A node of 0.11.0 states its defaults, but no access settings. So a rollback withdraws that node's authorizer.
@@ -80,7 +84,7 @@ def _values_text(name: str, nodes_by_value: Mapping[str, list[int]]) -> str:
         elif value.startswith(DIGEST_PREFIX) or len(value) > _SHOWN_CHARACTERS_MAX:
             shown = "another value" if parts else "one value"
         else:
-            shown = value or "not set"
+            shown = value or ("any" if name == ISSUER else "not set")
         parts.append(f"{shown} on {name_nodes(node_ids)}")
     return "; ".join(parts)
 

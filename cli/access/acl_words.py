@@ -6,11 +6,14 @@ the group.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import click
 
-from kraft_log.api_types import NewAcl
+from cli.terminal.rendering import count
+from kraft_log.api_types import AclData, NewAcl
+from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
+from metadata.access.rule_flaws import acl_flaw, never_applies
 
 OPERATIONS: Final[Mapping[str, Sequence[str]]] = {
     "TOPIC": ("read", "write", "create", "describe", "delete", "alter", "describe-configs", "alter-configs"),
@@ -47,9 +50,12 @@ class Resource(NamedTuple):
     pattern_type: str = "LITERAL"
 
     @classmethod
-    def of(cls, resource_type: str, text: str) -> "Resource":
-        """Parse a resource name: `orders` is a literal name, `orders-*` a prefix, and `*` the literal wildcard."""
-        if text.endswith("*") and text != "*":
+    def of(cls, resource_type: str, text: str, *, is_literal: bool = False) -> "Resource":
+        """Parse a resource name: `orders` is a literal name, `orders-*` a prefix, and `*` the literal wildcard.
+
+        With `is_literal`, a `*` at the end is part of the name.
+        """
+        if text.endswith("*") and text != "*" and not is_literal:
             return cls(resource_type, text[:-1], "PREFIXED")
         return cls(resource_type, text)
 
@@ -59,8 +65,7 @@ EVERYTHING: Final = (
     CLUSTER,
     *(Resource(resource_type, "*") for resource_type in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")),
 )
-NAMED_MAX: Final = 10
-UNMATCHED_ADVICE: Final = "grant them again, then remove them with kraft acl revoke NAME --unmatched"
+UNMATCHED_ADVICE: Final = "grant what was meant, and then remove them with kraft acl revoke NAME --unmatched"
 
 
 def principal_of(user: str) -> str:
@@ -81,20 +86,31 @@ def stored_principals(user: str) -> list[str]:
     return [principal_of(user), *([user] if ":" in user and not is_user(user) else [])]
 
 
-def type_warning(user: str) -> str | None:
-    """Return a warning if the name begins with a word that the operator has probably meant as a type."""
-    kind, colon, _ = user.partition(":")
-    if not colon or is_user(user) or kind.lower() not in ("user", "group", "role"):
+def unmatched_problem(acls: Iterable[AclData]) -> str | None:
+    """Say how many of the ACLs can never apply, and why the first one can't. Return None if all can."""
+    unmatched = [(acl, reason) for acl in acls if (reason := why_unmatched(acl))]
+    if not unmatched:
         return None
-    return f"All of {user} counts as the name of one user, because the only type is User:, with a capital letter."
+    acl, reason = unmatched[0]
+    return f"{count(len(unmatched), 'ACL')} can never apply, such as `{sentence(plain(acl))}` ({reason})"
 
 
-def unmatched_problem(principals: Iterable[str]) -> str | None:
-    """Name those of the ACLs' principals that no client can have, or return None if there are none."""
-    names = sorted({principal for principal in principals if not is_user(principal)})
-    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
-    shown = ", ".join(map(repr, names[:NAMED_MAX]))
-    return f"ACLs for {shown}{more} match no client, because they lack the type User" if names else None
+def why_unmatched(acl: AclData) -> str | None:
+    """Return why a stored ACL can never apply, or None if it can. Nodes of release 0.14.0 do not say it themselves."""
+    return acl.get("never_applies") or never_applies(acl_flaw(_stored_acl(acl)))
+
+
+def _stored_acl(acl: AclData) -> Acl:
+    pattern = ResourcePattern(
+        ResourceType[acl["resource_type"]], PatternType[acl["pattern_type"]], acl["resource_name"]
+    )
+    entry = AclEntry(acl["principal"], acl["host"], Operation[acl["operation"]], Permission[acl["permission"]])
+    return Acl(pattern, entry)
+
+
+def plain(acl: AclData) -> NewAcl:
+    """Return a listed ACL with only the fields that describe it."""
+    return cast("NewAcl", {name: value for name, value in acl.items() if name in NewAcl.__annotations__})
 
 
 def rights(operations: str, resources: Sequence[Resource]) -> list[tuple[str, Resource]]:
@@ -141,7 +157,7 @@ def new_acl(principal: str, operation: str, resource: Resource, *, host: str, de
 
 def user_text(principal: str) -> str:
     """Return the name of a principal's user, or the whole principal with a mark if it is not a user."""
-    return principal.removeprefix("User:") if is_user(principal) else f"{principal} (unmatched)"
+    return principal.removeprefix("User:") if is_user(principal) else f"{principal} (no user)"
 
 
 def who(principal: str) -> str:
@@ -170,9 +186,11 @@ def wanted_text(operation: str, resource: Resource) -> str:
     return f"{'do everything with' if operation == ALL else operation} {_resource_text(resource)}"
 
 
-def name_text(binding: NewAcl) -> str:
+def name_text(name: str, pattern_type: str) -> str:
     """Return an ACL's resource name as the operator types it, with a `*` at the end if it is a prefix."""
-    return binding["resource_name"] + ("*" if binding["pattern_type"] == "PREFIXED" else "")
+    if pattern_type == "PREFIXED":
+        return f"{name}*"
+    return f"{name} (literal)" if name.endswith("*") and name != "*" else name
 
 
 def _resource_text(resource: Resource) -> str:
@@ -181,7 +199,7 @@ def _resource_text(resource: Resource) -> str:
         return noun
     if resource.name == "*" and resource.pattern_type == "LITERAL":
         return f"every {noun}"
-    return f"{noun} {resource.name}{'*' if resource.pattern_type == 'PREFIXED' else ''}"
+    return f"{noun} {name_text(resource.name, resource.pattern_type)}"
 
 
 def _no_such_right(operation: str, resource: Resource) -> click.UsageError:

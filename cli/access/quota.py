@@ -1,6 +1,6 @@
 """`kraft quota`: how much users, applications and addresses may use of each node."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, cast
 
 import click
@@ -11,8 +11,10 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, Columns, print_rows, size
-from kraft_log.api_types import QuotaData, QuotaEntityData
+from cli.terminal.rendering import Column, Columns, count, print_rows, size
+from kraft_log.api_types import AlteredQuotas, QuotaData, QuotaEntityData
+from metadata.access.client_quotas import QuotaEntity
+from metadata.access.rule_flaws import never_applies, quota_flaw
 
 COMMANDS: Final = {
     "set": ("cli.access.quota:set_quota", "Limit a user, an application or an address."),
@@ -98,6 +100,11 @@ def _number(text: str) -> float | None:
 @command(epilog=EXAMPLES)
 @_whom
 @click.option(
+    *("--literal", "is_literal"),
+    is_flag=True,
+    help="Take the names exactly as they are, even if they look like a pattern or a list.",
+)
+@click.option(
     *("--write", "producer_byte_rate"),
     type=_rate,
     metavar="RATE",
@@ -125,7 +132,13 @@ def _number(text: str) -> float | None:
     help="Limit how many connections Kafka clients may open per second from an address.",
 )
 def set_quota(
-    *, name: str | None, client: str | None, address: str | None, defaults: tuple[str, ...], **given: float | None
+    *,
+    name: str | None,
+    client: str | None,
+    address: str | None,
+    defaults: tuple[str, ...],
+    is_literal: bool,
+    **given: float | None,
 ) -> None:
     """Limit a user, an application or an address. Limits that you do not name stay as they are.
 
@@ -139,7 +152,7 @@ def set_quota(
     if not limits:
         raise click.UsageError("Give a limit: --write, --read, --request-time, --partitions or --connections.")
     invocation = current()
-    _alter(HttpClient.of(invocation), entity, limits)
+    _alter(HttpClient.of(invocation), entity, limits, is_literal=is_literal)
     if not invocation.is_machine_readable:
         click.echo(f"Changed the quota of {_entity_text(entity)}.")
 
@@ -159,8 +172,11 @@ def delete(*, name: str | None, client: str | None, address: str | None, default
         click.echo(f"Deleted the quota of {_entity_text(entity)}.")
 
 
-def _alter(http: HttpClient, entity: Entity, limits: Mapping[str, float | None]) -> None:
-    http.api.update_quotas({"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]})
+def _alter(http: HttpClient, entity: Entity, limits: Mapping[str, float | None], *, is_literal: bool = False) -> None:
+    changes: AlteredQuotas = {"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]}
+    if is_literal:
+        changes["literal"] = True
+    http.api.update_quotas(changes)
 
 
 def _entity_text(entity: Entity) -> str:
@@ -195,6 +211,8 @@ COLUMNS: Final[Columns[QuotaData]] = (
     Column("PARTITIONS", _limit("controller_mutation_rate", lambda value: f"{value:g}/s"), spare=1),
     Column("CONNECTIONS", _limit("connection_creation_rate", lambda value: f"{value:g}/s"), spare=1),
 )
+MARK: Final[Column[QuotaData]] = Column("NOTE", lambda row: "unmatched" if _why_unmatched(row) else "")
+UNMATCHED_ADVICE: Final = "set what was meant, and then remove them with kraft quota delete"
 
 
 @command(only_prints=True)
@@ -205,7 +223,21 @@ def list_quotas() -> None:
     if not rows and not invocation.is_machine_readable:
         invocation.notice("There are no quotas, so no client is throttled.")
         return
-    print_rows(invocation, COLUMNS, rows)
+    problem = unmatched_quotas_problem(rows)
+    print_rows(invocation, (*COLUMNS, MARK) if problem else COLUMNS, rows)
+    if problem:
+        invocation.notice(f"{problem}: {UNMATCHED_ADVICE}")
+
+
+def unmatched_quotas_problem(quotas: Iterable[QuotaData]) -> str | None:
+    """Say how many of the quotas can never apply, and why the first one can't. Return None if all can."""
+    reasons = [reason for row in quotas if (reason := _why_unmatched(row))]
+    return f"{count(len(reasons), 'quota')} can never apply ({reasons[0]})" if reasons else None
+
+
+def _why_unmatched(row: QuotaData) -> str | None:
+    """Return why a stored quota can never apply, or None if it can. Nodes of 0.14.0 do not say it themselves."""
+    return never_applies(quota_flaw(QuotaEntity(**row["entity"])))
 
 
 def _read(http: HttpClient) -> list[QuotaData]:

@@ -6,7 +6,9 @@ prompt, a file or stdin. Or it is chosen at random and printed once, as the only
 
 import contextlib
 import secrets
+import shlex
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +25,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
-from cli.terminal.rendering import Column, Columns, print_document, print_rows
+from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
 from kraft_log.core.access.saved_text import NotTextError, decode_text
 
 COMMANDS: Final = {
@@ -75,6 +77,7 @@ def create(*, name: str, file: str | None, is_random: bool) -> None:
     _mention_spaces(invocation, chosen)
     client.api.create_user({"user_name": name, "password": chosen})
     _report(invocation, name, f"Created user {name}", chosen if is_random else None)
+    _mention_acls(invocation, client, name, "Found")
 
 
 @command()
@@ -128,15 +131,30 @@ def list_all() -> None:
 @command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, shell_complete=complete_users)
 @click.option("--if-exists", is_flag=True, help="Succeed if a user does not exist.")
-def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
-    """Delete users. Their ACLs and quotas stay."""
+@click.option("--keep-rules", is_flag=True, help="Keep the ACLs and quotas, for a token or a certificate of that name.")
+@click.option("--force", is_flag=True, help="Delete even the user that you are logged in as.")
+def delete(*, names: tuple[str, ...], if_exists: bool, keep_rules: bool, force: bool) -> None:
+    """Delete users, with their quotas and the ACLs that allow them something. ACLs that deny stay."""
     invocation = current()
     client = HttpClient.of(invocation)
     login = client.server.access.login
     if login is not None and login.user in names:
+        if not force:  # the node would refuse it too, but only after the users before it are deleted
+            problem = f"{login.user} would be locked out, as you are logged in as that user"
+            raise Failure(f"{problem}: let another administrator delete it, or add --force", ExitCode.CONFLICT)
         confirm_loss(client, f"Delete {login.user}, the user that you are logged in as?")
-    delete_each("user", names, client.api.delete_user, field="user_name", if_exists=if_exists)
+    delete_user = partial(client.api.delete_user, keep_rules=keep_rules or None, force=force or None)
+    delete_each("user", names, delete_user, field="user_name", if_exists=if_exists)
+    for name in () if keep_rules else names:
+        _mention_acls(invocation, client, name, "Kept")
     warn_of_orphaned_schedules(client, names)
+
+
+def _mention_acls(invocation: Invocation, client: HttpClient, name: str, verb: str) -> None:
+    """Print a notice if ACLs name this user, who has just been created or deleted."""
+    with contextlib.suppress(Failure):  # the command's own work has succeeded, and may have ended its login
+        if acls := client.api.using(retry=False).list_acls(principal=f"User:{name}")["data"]:
+            invocation.notice(f"{verb} {count(len(acls), 'ACL')} for this name: kraft acl list {shlex.quote(name)}")
 
 
 def _new_password(invocation: Invocation, name: str, *, file: str | None, is_random: bool) -> str:

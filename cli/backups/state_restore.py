@@ -16,6 +16,7 @@ import msgspec
 from archive.checkpoints import GROUP_SETTINGS, SCHEDULES, SCHEMAS, AccessCopy, Checkpoint, group_settings_of
 from archive.group_offsets import GroupOffset
 from broker.steps import runs
+from cli.access.copied_rules import create_acls, set_quotas
 from cli.backups.checkpoint_texts import lines_text, names_text
 from cli.backups.group_requests import (
     any_prefix_call,
@@ -37,7 +38,6 @@ from cli.terminal.plain_text import printable
 from kraft_log.api_types import (
     AlteredConfig,
     AlteredQuota,
-    NewAcl,
     OffsetToCommit,
     RestoredPartition,
     ShareGroupRestore,
@@ -131,9 +131,9 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
 
 def _create_acls(client: HttpClient, acls: list[Acl]) -> list[str]:
     return _send_all(
-        lambda some: client.api.batch_create_acls({"data": some}),
-        [acl_document(acl) for acl in acls],
-        lambda acl: f"the ACL of {acl['principal']} on {group_text(acl['resource_name'])}",
+        lambda some: create_acls(client, some, current().notice),
+        acls,
+        lambda acl: f"the ACL of {acl.entry.principal} on {group_text(acl.pattern.name)}",
     )
 
 
@@ -146,18 +146,6 @@ def _create_user(client: HttpClient, name: str, credentials: Credentials) -> Non
     except RequestFailure as failure:
         if failure.status != 409:
             raise
-
-
-def acl_document(acl: Acl) -> NewAcl:
-    return {
-        "resource_type": acl.pattern.resource_type.name,
-        "resource_name": acl.pattern.name,
-        "pattern_type": acl.pattern.pattern_type.name,
-        "principal": acl.entry.principal,
-        "host": acl.entry.host,
-        "operation": acl.entry.operation.name,
-        "permission": acl.entry.permission.name,
-    }
 
 
 async def restore_settings(
@@ -223,7 +211,7 @@ def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) 
                 )
             )
     return _send_all(
-        lambda some: client.api.update_quotas({"data": some}),
+        lambda some: set_quotas(client, some),
         changes,
         lambda change: f"the quota of {change['entity']}",
     )

@@ -142,4 +142,4 @@ def removal_openings(client: HttpClient, node_ids: Collection[int]) -> Iterator[
         if any(file.super_users for file in before) and not any(file.super_users for file in after):
             yield f"{without}, no file has {SUPER_USERS}, so only ACLs can make a user an administrator."
     if any(shared_issuers(own, files.values()) and not shared_issuers(own, staying) for own in staying):
-        yield f"{without}, the nodes that lack {ISSUER} accept tokens of any issuer."
+        yield f"{without}, the nodes that name no single {ISSUER} accept tokens of any issuer."

@@ -39,7 +39,7 @@ def warn_of_orphaned_schedules(client: HttpClient, deleted_users: Collection[str
     _warn(
         client,
         lambda row: row["owner"].removeprefix("User:") in deleted_users,
-        "These schedules of deleted users keep running only while those users' ACLs exist:",
+        "These schedules of deleted users write only while the ACLs allow it, or are not enforced:",
         "Cancel them, or give them a new owner",
         even_if_open=True,
     )

@@ -7,20 +7,24 @@ from typing import Final, NamedTuple
 
 from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
+from broker.configuration.from_kafka.prohibitions import is_protection
 from broker.health.conditions import Condition
-from cli.access.acl_words import UNMATCHED_ADVICE, unmatched_problem
 from cli.client.access_settings import AccessReport, check_access
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
+from cli.client.file_defaults import static_values
 from cli.client.http_client import HttpClient, NotANode, RequestFailure, trusting_context
 from cli.client.node_servers import learn
 from cli.cluster import read_version, state_text
+from cli.diagnosis.access_findings import NO_START, read_rules, setting_findings, upgrade_notices
 from cli.diagnosis.disks import space_finding
 from cli.diagnosis.finding import Finding
 from cli.diagnosis.network import HTTP, KAFKA, PEER, Address
 from cli.diagnosis.node_file import limit_finding
 from cli.terminal.failure import Failure
 from kraft_log.api_types import BrokerData, HealthData
+from metadata import features
+from metadata.access.file_access import KEYS_URL
 
 NODE_ANSWER_S: Final = 5.0
 RESERVED_BYTES: Final = 64 * 2**20
@@ -38,7 +42,7 @@ class ClusterReport(NamedTuple):
     findings: list[Finding]
     addresses: list[Address]
     notices: list[str]
-    """The notices of health that are about the nodes' settings."""
+    """What is worth knowing about the nodes' settings and the rules of access, but is no problem."""
     unchecked: list[str]
 
 
@@ -49,7 +53,6 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     version = read_version(client)
     if version is not None and version["version"] < version["latest_version"]:
         findings.append(Finding.of_text("versions", state_text(version).replace(". ", ": ", 1)))
-    findings += _acl_findings(client)
     access_report = _access_report(client, health)
     findings += [Finding.of_text("settings", problem) for problem in access_report.problems]
     cluster = client.api.get_cluster()
@@ -70,10 +73,21 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
         for broker in brokers
         if not broker["is_fenced"]
     }
-    for node_id, server in learn(client, brokers, advertised).items():
-        findings += _node_findings(node_id, server)
     notices = [condition["message"] for condition in health.get("conditions", ()) if condition["name"] in OF_SETTINGS]
-    return ClusterReport(findings, addresses, notices, access_report.unchecked)
+    files: list[Mapping[str, str]] = []
+    for node_id, server in learn(client, brokers, advertised).items():
+        findings += _node_findings(node_id, server, files)
+    if version is not None and version["version"] < features.GUARDED_ACCESS:
+        notices += dict.fromkeys(notice for file in files for notice in upgrade_notices(file, protocols))
+    rule_findings, rule_notices = read_rules(client, has_only_passwords=not any(map(_has_other_logins, files)))
+    return ClusterReport(findings + rule_findings, addresses, notices + rule_notices, access_report.unchecked)
+
+
+def _has_other_logins(settings: Mapping[str, str]) -> bool:
+    """Whether tokens or certificates log in at a node with these settings."""
+    return any(
+        key == KEYS_URL or (key.endswith("ssl.client.auth") and value != "none") for key, value in settings.items()
+    )
 
 
 def _access_report(client: HttpClient, health: HealthData) -> AccessReport:
@@ -82,16 +96,6 @@ def _access_report(client: HttpClient, health: HealthData) -> AccessReport:
         return check_access(client, health, client.api.using(retry=False).get_access_control())
     except Failure as failure:
         return AccessReport([], [f"access control: {failure.problem}"])
-
-
-def _acl_findings(client: HttpClient) -> Iterator[Finding]:
-    """Yield a finding if ACLs match no client. A cluster that can't list its ACLs must still get its other checks."""
-    try:
-        acls = client.api.using(retry=False).list_acls()["data"]
-    except Failure:
-        return
-    if problem := unmatched_problem(acl["principal"] for acl in acls):
-        yield Finding("cluster", problem, UNMATCHED_ADVICE)
 
 
 def _addresses(broker: BrokerData, protocols: Mapping[str, str], context: ssl.SSLContext | None) -> Iterator[Address]:
@@ -121,15 +125,16 @@ def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
             )
 
 
-def _node_findings(node_id: int, server: Server) -> Iterator[Finding]:
+def _node_findings(node_id: int, server: Server, files: list[Mapping[str, str]]) -> Iterator[Finding]:
     """Yield the problems that a node's metrics show: unenforced settings, low disk space and a low open-file limit.
 
-    A node that does not answer yields nothing here, because the check of the network reports that.
+    The node's own settings are appended to `files`. A node that does not answer yields nothing here, because the check
+    of the network reports that.
     """
     client = HttpClient([server], timeout_s=NODE_ANSWER_S)
     try:
         samples = _SAMPLE.findall(client.api.using(retry=False).get_metrics().decode())
-        configs = {row["name"]: row["value"] or "" for row in client.api.list_broker_configs(node_id)["data"]}
+        rows = client.api.list_broker_configs(node_id)["data"]
     except Failure as failure:
         if isinstance(failure, NotANode):
             advice = "run this where that address leads to the node, or change its advertised.http.listeners"
@@ -140,12 +145,14 @@ def _node_findings(node_id: int, server: Server) -> Iterator[Finding]:
         return
     finally:
         client.close()
+    configs = {row["name"]: row["value"] or "" for row in rows}
+    files.append({key: value for key, value in static_values(rows).items() if value})
+    yield from setting_findings(node_id, files[-1])
     values = {(name, path): float(value) for name, path, value in samples}
     for (name, path), free in values.items():
         if name == "kraft_setting_not_enforced":
-            yield Finding(
-                "settings", f"{path} is set, but the node does not enforce it as written", NOT_ENFORCED, node_id
-            )
+            advice = f"{NOT_ENFORCED}; {NO_START}" if is_protection(path) else NOT_ENFORCED
+            yield Finding("settings", f"{path} is set, but the node does not enforce it as written", advice, node_id)
         elif name == "kraft_log_directory_free_bytes":
             total = values["kraft_log_directory_size_bytes", path]
             reserved = int(configs.get("log.dir.reserved.bytes") or RESERVED_BYTES)

@@ -9,6 +9,7 @@ from broker.configuration.config_values import ConfigError, is_loopback
 from broker.configuration.descriptors import OTHERS
 from broker.configuration.meta_properties import check_meta_properties, read_meta_properties
 from broker.configuration.node_config import NodeConfig
+from cli.diagnosis.access_findings import NO_START
 from cli.diagnosis.certificate_files import certificate_findings
 from cli.diagnosis.disks import disk_findings, owner_findings
 from cli.diagnosis.finding import Finding
@@ -39,6 +40,7 @@ def file_findings(path: Path, config: NodeConfig, *, starts_from_here: bool) -> 
     then is that limit checked.
     """
     yield from (Finding.of_text("settings", text, config.node_id) for text in config.unmet_prohibitions)
+    yield from (Finding.of_text("settings", f"{text}; {NO_START}", config.node_id) for text in config.start_refusals)
     yield from _addresses(config)
     yield from _ports(path, config)
     if starts_from_here:

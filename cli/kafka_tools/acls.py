@@ -7,9 +7,10 @@ from itertools import groupby, product
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 import click
+from click.core import ParameterSource
 
 from cli.access.acl import notice_control
-from cli.access.acl_words import OPERATIONS, principal_of, stored_principals, type_warning
+from cli.access.acl_words import OPERATIONS, principal_of, stored_principals
 from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, shim
 from cli.terminal.invocation import Invocation
@@ -100,7 +101,8 @@ Wanted = Mapping[Pattern, Sequence[Entry]]
     type=click.Choice(["any", "match", "literal", "prefixed"], case_sensitive=False),
     default="literal",
     help="How names are matched: literal or prefixed. --list and --remove also take any, for both kinds, and match, "
-    "for every ACL that applies to the name.",
+    "for every ACL that applies to the name. With --add, an explicit literal also accepts names that look like a "
+    "pattern or a list.",
 )
 @click.option(
     *("--operation", "operations"),
@@ -268,9 +270,8 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
             raise click.UsageError(
                 "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs."
             )
-    for principal in sorted({entry.principal for entries in wanted.values() for entry in entries}):
-        if warning := type_warning(principal):
-            Invocation().notice(warning)
+    # Kafka's tool has no option --literal. The default pattern type marks the names if it is spelled out.
+    is_typed = click.get_current_context().get_parameter_source("pattern_type") is ParameterSource.COMMANDLINE
     for pattern, typed in wanted.items():
         entries = [entry._replace(principal=principal_of(entry.principal)) for entry in typed]
         existing = {entry for _, entry in _find(client, pattern)}
@@ -280,7 +281,8 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
         if new := [entry for entry in entries if entry not in existing]:
             click.echo(f"Adding ACLs for resource `{pattern}`: \n {_lines(new)}\n")
             client.api.batch_create_acls(
-                {"data": [cast("NewAcl", pattern._asdict() | entry._asdict()) for entry in new]}
+                {"data": [cast("NewAcl", pattern._asdict() | entry._asdict()) for entry in new]},
+                literal=(is_typed and pattern.pattern_type == "LITERAL") or None,
             )
     notice_control(Invocation(), client)
 

@@ -194,6 +194,7 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
     """Set and delete a user's SCRAM credentials.
 
     New credentials are added first, so that a user who changes from one mechanism to another exists all the time.
+    Replacing a credential may delete the other one already.
     """
     added = [
         parse_scram("--add-config", f"{key}={value}", known=("password", "iterations"))
@@ -202,6 +203,8 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
     ]
     if not all("password" in credential.parts for credential in added):
         raise click.UsageError("--add-config: a credential needs a password: 'SCRAM-SHA-512=[password=secret]'.")
+    deleted = [key for key, value in changes.items() if value is None]
+    had = _mechanisms_of(client, user) if added and deleted else []
     for credential in added:
         document: NewPassword = {
             "password": credential.parts["password"],
@@ -209,8 +212,13 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
             "iterations": credential.iterations,
         }
         client.api.update_user_password(user, document)
-    for mechanism in [key for key, value in changes.items() if value is None]:
-        client.api.delete_user(user, mechanism=cast("Literal['SCRAM-SHA-256', 'SCRAM-SHA-512']", mechanism))
+    for mechanism in deleted:
+        if mechanism not in had or mechanism in _mechanisms_of(client, user):
+            client.api.delete_user(user, mechanism=cast("Literal['SCRAM-SHA-256', 'SCRAM-SHA-512']", mechanism))
+
+
+def _mechanisms_of(client: HttpClient, user: str) -> list[str]:
+    return next((row["mechanisms"] for row in client.api.list_users()["data"] if row["user_name"] == user), [])
 
 
 def _describe_clients(client: HttpClient, entities: Entities) -> None:

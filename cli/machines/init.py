@@ -98,7 +98,7 @@ def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[
 
 
 def _check_settings(invocation: Invocation, settings: Sequence[str]) -> None:
-    from cli.local.formation import check_settings  # noqa: PLC0415 - slow to import
+    from cli.local.formation import check_access_settings, check_settings  # noqa: PLC0415 - slow to import
 
     for setting in settings:
         key, _, value = setting.partition("=")
@@ -110,6 +110,7 @@ def _check_settings(invocation: Invocation, settings: Sequence[str]) -> None:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
     for warning in check_settings(others, environment):
         invocation.notice(f"kraft: {warning}")
+    check_access_settings(others, environment)
 
 
 def _report(

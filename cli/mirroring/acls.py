@@ -1,9 +1,11 @@
 """Adds the source's ACLs to this cluster, and names the users that the operator must create. It removes no ACL."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from broker.steps import runs
-from cli.backups.state_restore import ENTRIES_AT_ONCE, acl_document
+from cli.access.copied_rules import create_acls
+from cli.backups.state_restore import ENTRIES_AT_ONCE
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
@@ -32,12 +34,20 @@ class AclCopier:
         new = sorted(acls - self._copied, key=lambda acl: (acl.entry.permission is Permission.ALLOW, acl))
         # The ACLs that deny come first, so that the cluster never allows more than the source does.
         for some in runs(new, ENTRIES_AT_ONCE):
-            await self._target.change_in_parts(CALLS.batch_create_acls({"data": [acl_document(acl) for acl in some]}))
+            await self._create(some)
         if new:
             await self._advise(acls, new)
         self._copied = acls
         if refused:
             raise Failure(f"{count(len(refused), 'ACL')} of the source can't be copied, such as {refused[0]}")
+
+    async def _create(self, acls: Sequence[Acl]) -> None:
+        notices: list[str] = []
+        try:
+            await self._target.call(lambda client: create_acls(client, acls, notices.append, retry=False))
+        finally:
+            for notice in notices:
+                self._troubles.notice_once(notice)
 
     async def _read(self) -> tuple[set[Acl], list[str]]:
         """Return the source's ACLs, and a description of each ACL that Kraft can't represent."""

@@ -1,16 +1,17 @@
 """The part of the image that says who may do what. A cluster has it from metadata version 2 on."""
 
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from metadata.access.acl_set import NO_ACLS, AclSet
 from metadata.access.acls import Acl
 from metadata.access.client_quotas import ClientQuotas, QuotaEntity, QuotaValues
-from metadata.access.credentials import Credentials, UserField, Users
+from metadata.access.credentials import Credentials, ScramMechanism, UserField, Users
 
 SecretField = Annotated[bytes, Meta(min_length=16, max_length=64)]
+LoneCredentials: TypeAlias = dict[tuple[str, ScramMechanism], int]
 
 
 class AccessControl(StrEnum):
@@ -32,6 +33,8 @@ class AccessState(Struct, frozen=True, kw_only=True):
     users: Users = {}
     acls: AclSet = NO_ACLS
     quotas: ClientQuotas = {}
+    lone_credentials: LoneCredentials = {}
+    """When a request has lately set a user's credential on its own, in ms since the epoch (`user_changes.py`)."""
 
     def __repr__(self) -> str:
         """Describe the state without its secrets."""
@@ -49,6 +52,8 @@ class StoredAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     users: dict[UserField, Credentials]
     acls: tuple[Acl, ...]
     quotas: tuple[tuple[QuotaEntity, QuotaValues], ...]
+    lone_credentials: tuple[tuple[UserField, ScramMechanism, int], ...] | UnsetType = UNSET
+    """The field is left out while it is empty, as always before metadata version 15."""
 
     def __repr__(self) -> str:
         """Describe the state without its secrets."""
@@ -62,6 +67,7 @@ class StoredAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             users=dict(state.users),
             acls=tuple(sorted(state.acls)),
             quotas=tuple(state.quotas.items()),
+            lone_credentials=tuple((*key, set_ms) for key, set_ms in state.lone_credentials.items()) or UNSET,
         )
 
     def state(self) -> AccessState:
@@ -71,4 +77,5 @@ class StoredAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             users=self.users,
             acls=AclSet(self.acls),
             quotas=dict(self.quotas),
+            lone_credentials={(user, mechanism): set_ms for user, mechanism, set_ms in self.lone_credentials or ()},
         )

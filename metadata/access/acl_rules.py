@@ -10,7 +10,17 @@ import ipaddress
 from typing import Final, NamedTuple
 
 from metadata.access.acl_set import AclSet
-from metadata.access.acls import ANY_NAME, Acl, Operation, PatternType, Permission, ResourcePattern, ResourceType
+from metadata.access.acls import (
+    ANY_NAME,
+    CLUSTER_NAME,
+    Acl,
+    Operation,
+    PatternType,
+    Permission,
+    ResourcePattern,
+    ResourceType,
+)
+from metadata.access.rule_flaws import is_client_address
 
 ANY_PRINCIPAL: Final = "User:*"
 DECISIONS_KEPT: Final = 10_000
@@ -61,6 +71,39 @@ class AclRules:
             self._keep(key, is_allowed=is_allowed)
         return is_allowed
 
+    def decide_any_way(
+        self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
+    ) -> Decision:
+        """Decide as `decide` does, but allow the operation if the principal has any way to do it.
+
+        The host `*` stands for any address. As in requests, CREATE on the cluster is enough to create a topic, and
+        WRITE on any topic is enough to write idempotently.
+        """
+        asked = [(operation, resource_type, name)]
+        if (operation, resource_type) == (Operation.CREATE, ResourceType.TOPIC):
+            asked.append((operation, ResourceType.CLUSTER, CLUSTER_NAME))
+        elif operation is Operation.IDEMPOTENT_WRITE:
+            topics = sorted({acl.pattern.name for acl in self._acls_of(principal, ResourceType.TOPIC)})
+            asked += [(Operation.WRITE, ResourceType.TOPIC, topic) for topic in (*topics, _UNNAMED)]
+        for right in asked:
+            for address in self._named_hosts(principal, *right[1:]) if host == ANY_NAME else [host]:
+                if (decision := self.decide(principal, address, *right)).is_allowed:
+                    return decision
+        return self.decide(principal, host, operation, resource_type, name)
+
+    def _acls_of(self, principal: str, resource_type: ResourceType) -> list[Acl]:
+        return [acl for who in (principal, ANY_PRINCIPAL) for acl in self.acls.about(resource_type, who)]
+
+    def _named_hosts(self, principal: str, resource_type: ResourceType, name: str) -> list[str]:
+        """Return `*`, and then the addresses that the principal's ACLs for this resource name."""
+        hosts = {
+            acl.entry.host
+            for who in (principal, ANY_PRINCIPAL)
+            for acls in self.acls.matching(resource_type, name, who)
+            for acl in acls
+        }
+        return [ANY_NAME, *sorted(host for host in hosts if is_client_address(host))]
+
     def decide(
         self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
     ) -> Decision:
@@ -102,8 +145,7 @@ class AclRules:
         host = canonical_host(host)
         acls = [
             acl
-            for who in (principal, ANY_PRINCIPAL)
-            for acl in self.acls.about(resource_type, who)
+            for acl in self._acls_of(principal, resource_type)
             if acl.entry.operation in (operation, Operation.ALL) and _is_from(acl.entry.host, host)
         ]
         denied = {acl.pattern for acl in acls if acl.entry.permission is Permission.DENY}

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct
 
@@ -39,5 +39,7 @@ class ScramCredential(Struct, frozen=True, array_like=True, forbid_unknown_field
 Credentials = Annotated[Mapping[ScramMechanism, ScramCredential], Meta(max_length=len(ScramMechanism))]
 CredentialChanges = Annotated[Mapping[ScramMechanism, ScramCredential | None], Meta(max_length=len(ScramMechanism))]
 """New credentials by mechanism. None deletes the credential of that mechanism."""
+RuleDeletion: TypeAlias = Literal["all", "but last ACLs"]
+"""Which of a user's allowing ACLs and quotas are deleted with the user (`user_changes.without_rules_of`)."""
 Users: TypeAlias = Mapping[str, Credentials]
 """The credentials of each user, by name. Every user has at least one credential."""

@@ -148,6 +148,7 @@ def add_acls(node: Node, count: int) -> None:
     switch = acl("ANONYMOUS", "ALL", "CLUSTER", "kafka-cluster")
     others = [acl(f"user-{number % 100}", "READ", "TOPIC", f"topic-{number}") for number in range(count - 3)]
     with node.connect() as connection:
+        connection.client.api.update_access_control({"control": "off"})  # ACLs need a mode
         connection.client.api.batch_create_acls({"data": [*own, switch, *others]})
 
 

@@ -337,6 +337,7 @@ async def test_one_creates_a_user_with_a_right_and_a_quota(tab, cluster):
     await dialog.get_by_label("Password").fill("a long password")
     await button(dialog, "Create").click()
     await row(tab, "Users", "zoë")
+    ask(cluster, "PUT", "/access-control", {"control": "off"})
     await button(tab, "Add ACL").click()
     await dialog.get_by_label("User").fill("zoë")
     await dialog.get_by_label("Operation").select_option("write")

@@ -44,6 +44,7 @@ def node(tmp_path_factory):
         create(made, "long")
         write(made, "long", *[{"value": text("x")}] * 1000)
         acquire(made, "z-longest", "long", 1)
+        ask(made, "PUT", "/access-control", {"control": "report"})
         for user, on_topics in ("root", "ALL"), ("reader", "READ"), ("watcher", "DESCRIBE"):
             ask(made, "POST", "/users", {"user_name": user, "password": f"password of {user}"})
             acl = {"principal": f"User:{user}", "pattern_type": "LITERAL", "host": "*", "permission": "ALLOW"}

@@ -117,6 +117,7 @@ def close_to_others(made):
         for user in ("root", "alice"):
             body = {"user_name": user, "password": f"päss of {user}"}
             assert client.request("POST", "/v3/clusters/-/users", json.dumps(body).encode()).status == 201
+        assert client.request("PUT", "/v3/clusters/-/access-control", b'{"control": "report"}').status == 200
         for user, kind, name, operation in (
             ("root", "CLUSTER", "kafka-cluster", "ALL"),
             ("root", "TOPIC", "*", "ALL"),

@@ -22,7 +22,10 @@ def closed(tmp_path_factory):
     directory = tmp_path_factory.mktemp("logins")
     keys = [jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True) | {"kid": "a"}]
     (directory / "keys.json").write_text(json.dumps({"keys": keys}))
-    settings = [f"sasl.oauthbearer.jwks.endpoint.url=file:{directory / 'keys.json'}"]
+    settings = [
+        f"sasl.oauthbearer.jwks.endpoint.url=file:{directory / 'keys.json'}",
+        "sasl.oauthbearer.expected.issuer=*",
+    ]
     settings += ["listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "offsets.topic.num.partitions=1"]
     found = Cluster(directory / "cluster", 1, settings)
     try:

@@ -82,6 +82,31 @@ def test_the_http_api_is_open_only_beside_an_open_kafka_listener():
     assert str(node_config(logins).http_listeners[0]) == "http://127.0.0.1:8082"
 
 
+MIXED = {
+    "KAFKA_LISTENERS": "PUBLIC://:9092,BROKER://:9094,CONTROLLER://:9093",
+    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PUBLIC:SASL_PLAINTEXT,BROKER:PLAINTEXT,CONTROLLER:PLAINTEXT",
+}
+PLAIN = MIXED | {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PUBLIC:PLAINTEXT,BROKER:PLAINTEXT,CONTROLLER:PLAINTEXT,X:SSL"}
+WAIVED = MIXED | {"KAFKA_INSECURE_LISTENERS": "true"}
+
+
+def test_a_listener_with_sasl_ends_the_waiver_of_the_http_login_and_plain_listeners_still_start():
+    assert [node_config(environ).http_anonymous for environ in ({}, PLAIN, MIXED, WAIVED)] == [
+        "any",
+        "any",
+        "auto",
+        "any",
+    ]
+
+
+def test_a_listener_with_sasl_needs_https_for_the_keys_of_tokens():
+    keys = {"KAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL": "http://keycloak:8080/certs"}
+    with pytest.raises(ConfigError, match="use https://"):
+        node_config(MIXED | keys)
+    assert node_config(WAIVED | keys).tokens.keys_url == "http://keycloak:8080/certs"
+
+
 def test_several_servers_instead_of_voters_are_refused_with_the_setting_that_works():
     with pytest.raises(ConfigError, match="KAFKA_CONTROLLER_QUORUM_VOTERS=1@kafka-1:9093"):
         node_config({"KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "a:9093,b:9093"})
@@ -97,7 +122,8 @@ def test_the_nodes_of_the_compose_file_know_each_other_and_the_ports_of_the_host
         assert config.replication_listener == "NETWORK"
         assert advertised(config)[0] == f"NETWORK://{name}:19092"
         host_port = config.advertised_kafka[1].port
-        assert f"{host_port}:{config.kafka_listeners[1].port}" in service["ports"]
+        assert f"127.0.0.1:{host_port}:{config.kafka_listeners[1].port}" in service["ports"]
+        assert all(port.startswith("127.0.0.1:") for port in service["ports"]), "clients need no login"
 
 
 def test_the_image_gets_all_files_that_the_wheel_is_made_of():

@@ -83,6 +83,7 @@ async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(sit
     await site.schedule("other", "u", id="other", delay_s=2 * HOUR_S)
     for name in "abcde":
         await site.schedule(name, id=name, delay_s=HOUR_S)
+    await kraft(site, "acl", "enforce", "off")
     await kraft(site, "acl", "grant", "ANONYMOUS", "alter,describe", "--cluster")
     await kraft(site, "acl", "grant", "ANONYMOUS", "read", "t", "u")
     assert (await kraft(site, "acl", "enforce")).err == ""
@@ -103,6 +104,6 @@ async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(sit
 
     assert "5 schedules of shop in t" in (await kraft(site, "acl", "revoke", "shop", "write", "t")).err
     await kraft(site, "acl", "grant", "shop", "write", "t")
-    assert "5 schedules of shop in t" in (await kraft(site, "user", "delete", "shop")).err
+    assert "5 schedules of shop in t" in (await kraft(site, "user", "delete", "shop", "--keep-rules")).err
     site.move_time(HOUR_S + 1)
     assert await site.delivered() == [*"abcde"]

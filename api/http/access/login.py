@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
     from aiohttp import web
 
+    from api.http.settings import HttpSettings
     from broker.node import Node
 
 BASIC: Final = 'Basic realm="kraft", charset="UTF-8"'
@@ -50,6 +51,7 @@ class Login(Struct, frozen=True):
     """
     ends_at_s: float | None = None
     """When the token expires, by the loop's clock."""
+    uses_password: bool = False
 
     def check(self) -> None:
         """Raise 401 if the login has ended."""
@@ -92,12 +94,22 @@ async def log_in(
     )
 
 
-def check_login(login: Login, request: web.Request, control: AccessControl) -> None:
-    """Raise 401 for an anonymous client on another machine, unless ACLs are enforced and decide instead."""
+def check_login(login: Login, request: web.Request, node: Node, settings: HttpSettings) -> None:
+    """Raise 401 for an anonymous client that must log in, unless ACLs are enforced and decide instead.
+
+    They do not decide if resources without an ACL are open to everyone, which is meant for those who have logged in.
+    """
+    if login.identity.principal != ANONYMOUS:
+        return
+    if node.authorizer.control is AccessControl.ON and not node.authorizer.allows_everyone:
+        return
     # Use the socket's address, because a client can put any address into a header, and so into `identity.host`.
-    is_unknown = login.identity.principal == ANONYMOUS and not is_loopback(request.remote or "")
-    if is_unknown and control is not AccessControl.ON:
+    if not is_loopback(request.remote or ""):
         raise not_authenticated("clients on other machines must log in", login.challenge or BASIC)
+    can_log_in = bool(login.challenge) or settings.principal_of_certificate is not None
+    if can_log_in and not settings.trusts_own_machine:
+        reason = "all clients must log in, because every Kafka listener of this node needs a login (http.anonymous)"
+        raise not_authenticated(reason, login.challenge or BASIC)
 
 
 async def _by_password(node: Node, credentials: str, host: str) -> Login:
@@ -113,7 +125,8 @@ async def _by_password(node: Node, credentials: str, host: str) -> Login:
     if not await node.passwords.check(user, password, address=host):
         node.audit.login_failed(FailedLogin(host, "HTTP", "Basic", None if checked is None else user, WRONG))
         raise not_authenticated(WRONG, challenge)
-    return Login(Identity(user_principal(user), host), challenge, lambda: node.image.access.users.get(user) != checked)
+    identity = Identity(user_principal(user), host)
+    return Login(identity, challenge, lambda: node.image.access.users.get(user) != checked, uses_password=True)
 
 
 async def _by_token(node: Node, token: str, host: str) -> Login:
@@ -130,7 +143,12 @@ async def _by_token(node: Node, token: str, host: str) -> Login:
         raise not_authenticated(str(error), challenge) from None
     clock = asyncio.get_running_loop().time
     ends_at_s = clock() + verified.lifetime_ms / 1000
-    return Login(Identity(verified.principal, host), challenge, lambda: clock() >= ends_at_s, ends_at_s)
+    user = verified.principal.removeprefix("User:")
+
+    def has_ended() -> bool:
+        return clock() >= ends_at_s or user in node.image.access.users
+
+    return Login(Identity(verified.principal, host), challenge, has_ended, ends_at_s)
 
 
 def _by_certificate(node: Node, request: web.Request, principal_of: Callable[[bytes], str] | None, host: str) -> Login:

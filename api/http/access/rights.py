@@ -10,6 +10,8 @@ import asyncio
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
+from msgspec import UNSET, UnsetType
+
 from api.http.access.needs import NOTHING, NamedIn
 from api.http.protocol.errors import NOT_AUTHORIZED, ApiError, not_authenticated
 from broker.access.identity import ANONYMOUS
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from broker.access.authorizer import Authorizer
     from broker.access.identity import Identity
     from metadata.access.acls import Operation
+    from metadata.access.lockout import Requester
 
 PARAMETERS: Final = {
     ResourceType.TOPIC: "topic",
@@ -63,6 +66,10 @@ class Rights:
         """The seconds until the client's token expires, or None for a login that does not expire."""
         ends_at_s = self._login.ends_at_s
         return None if ends_at_s is None else ends_at_s - asyncio.get_running_loop().time()
+
+    def requester(self, *, force: bool) -> Requester | UnsetType:
+        """Return the client as the one whom a change of users or ACLs must not lock out, or UNSET if it forces it."""
+        return UNSET if force else self._authorizer.requester(self.identity, uses_password=self._login.uses_password)
 
     def check_path(self, parameter: Callable[[str], str]) -> None:
         """Refuse the request unless the client has the needed rights on the resources that the path names.

@@ -5,16 +5,18 @@ a parameter that is missing matches everything. But DELETE must give the resourc
 operation and the permission, even if only as `ANY`.
 """
 
+from collections.abc import Iterable
 from enum import IntEnum
 from typing import Annotated, Final, TypeVar
 from urllib.parse import urlencode
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
-from api.http.protocol.errors import bad_request
+from api.http.protocol.errors import bad_request, lockout_as_conflict
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, Query, fields_of
 from api.http.routing.context import Context
@@ -25,12 +27,18 @@ from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.access.acl_changes import add_acls, remove_acls, select_acls
 from broker.access.identity import Identity
+from broker.access.rule_checks import RuleChecks
 from broker.steps import collect
 from metadata.access.access_state import AccessControl
 from metadata.access.acl_filter import ANY, MATCH, AclFilter, acl_of_codes
 from metadata.access.acls import ANY_NAME, CLUSTER_NAME, Acl, Operation, PatternType, Permission, ResourceType
+from metadata.access.rule_flaws import never_applies
+from metadata.requests import BARRIER
+from wire.errors import ErrorCode, RefusedError
 
 ACLS_MAX: Final = 10_000
+_LOCKS_OUT: Final = "you could no longer alter the cluster afterwards"
+_CREATION_ERRORS: Final = {409: f"{_LOCKS_OUT}, or it has no access control"}
 Kind = TypeVar("Kind", bound=IntEnum)
 _AN_ACL: Final = {
     "resource_type": "TOPIC",
@@ -85,6 +93,15 @@ class AclDeletionQuery(AclQuery, kw_only=True):
     pattern_type: str
     operation: str
     permission: str
+    force: bool = False
+    """Delete the ACLs even if you could no longer alter the cluster afterwards."""
+
+
+class AclCreationQuery(Query):
+    literal: bool = False
+    """Accept names of users, groups and transactional ids that look like a pattern or a list, as exact names."""
+    force: bool = False
+    """Create the ACLs even if you could no longer alter the cluster afterwards."""
 
 
 class AclCheckQuery(Query):
@@ -96,7 +113,7 @@ class AclCheckQuery(Query):
     resource_name: str | None = None
     """The name of the resource. It is required unless the resource is the cluster."""
     host: str = ANY_NAME
-    """The client's IP address."""
+    """The client's IP address. With `*`, the operation counts as allowed if it is allowed from any one address."""
 
 
 class AclMetadata(Answer):
@@ -114,6 +131,8 @@ class AclData(Answer, tag_field="kind", tag="KafkaAcl"):
     host: str
     operation: str
     permission: str
+    never_applies: str | UnsetType = UNSET
+    """Why the ACL can never apply, and how to write it instead. Other ACLs lack this field."""
 
 
 class AclDataList(Listing, tag="KafkaAclList"):
@@ -122,7 +141,9 @@ class AclDataList(Listing, tag="KafkaAclList"):
 
 class AclDecision(Answer):
     is_allowed: bool
-    """Whether the ACLs allow the operation. The response is the same whether access control is on or not."""
+    """Whether the user may do the operation now. That is always so unless access control is on."""
+    is_allowed_by_acls: bool
+    """Whether the user may do the operation while access control is on."""
     is_super_user: bool
     acl: AclData | None
     """The ACL that decides. Null if no ACL matches, or if the user is a super user."""
@@ -137,7 +158,8 @@ async def list_acls(request: web.Request, context: Context, query: AclQuery) -> 
     """
     links = Links(request)
     acls = await select_acls(_filter(query), context.node.image.access.acls)
-    data = (_resource(links, acl) for acl in acls)
+    checks = _checks(context, is_literal=True)
+    data = (_resource(links, acl, checks) for acl in acls)
     return await links.reply(AclDataList, "/acls", data)
 
 
@@ -150,11 +172,14 @@ async def list_acls(request: web.Request, context: Context, query: AclQuery) -> 
     example=_AN_ACL,
     answers={201: None},
     answer_headers={"Location": "The address of a list that has only this ACL."},
+    errors=_CREATION_ERRORS,
 )
-async def post_acl(request: web.Request, context: Context, body: NewAcl) -> web.Response:
-    """Create an ACL."""
-    acl = _acl(body)
-    await add_acls(context.admin, [acl])
+async def post_acl(request: web.Request, context: Context, body: NewAcl, query: AclCreationQuery) -> web.Response:
+    """Create an ACL.
+
+    An ACL that could never apply is refused, such as one whose host is a name or a range.
+    """
+    (acl,) = await _create(context, [body], query)
     return web.Response(status=201, headers={"Location": _url(Links(request), acl)})
 
 
@@ -166,15 +191,31 @@ async def post_acl(request: web.Request, context: Context, body: NewAcl) -> web.
     second_copy=SecondCopy.HARMLESS,
     example={"data": [_AN_ACL, _AN_ACL | {"operation": "READ"}]},
     answers={201: None},
+    errors=_CREATION_ERRORS,
 )
-async def post_acls(context: Context, body: NewAcls) -> web.Response:
+async def post_acls(context: Context, body: NewAcls, query: AclCreationQuery) -> web.Response:
     """Create several ACLs, up to 10,000.
 
     They are stored 1,000 at a time: after an error, retry all of them.
     """
-    # If any ACL is invalid, none is created.
-    await add_acls(context.admin, dict.fromkeys(await collect(map(_acl, body.data))))
+    await _create(context, body.data, query)
     return web.Response(status=201)
+
+
+async def _create(context: Context, wanted: Iterable[NewAcl], query: AclCreationQuery) -> list[Acl]:
+    """Create the ACLs, and return them. If any of them is invalid, none is created."""
+    node = context.node
+    checks = _checks(context, is_literal=query.literal)
+    acls = await collect(checks.check_acl(_acl(acl)) for acl in wanted)
+    if not node.authorizer.has_control:
+        await context.admin(BARRIER)  # another node may just have set the mode
+    if not node.authorizer.has_control:
+        message = "the cluster has no access control, so this ACL would do nothing: run kraft acl enforce report first"
+        raise RefusedError(ErrorCode.SECURITY_DISABLED, message)
+    requester = client_rights().requester(force=query.force)
+    with lockout_as_conflict():
+        await add_acls(context.admin, lambda: node.image.access, dict.fromkeys(acls), requester)
+    return acls
 
 
 @route(
@@ -185,6 +226,7 @@ async def post_acls(context: Context, body: NewAcls) -> web.Response:
     second_copy=SecondCopy.HARMLESS,
     query=AclDeletionQuery,
     example={"resource_type": "TOPIC", "pattern_type": "LITERAL", "operation": "ANY", "permission": "ANY"},
+    errors={409: _LOCKS_OUT},
 )
 async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDataList]:
     """Delete the ACLs that match a filter, and return them."""
@@ -192,10 +234,13 @@ async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDa
     # A misspelled parameter gets the parser's error instead, which lists the valid ones.
     if missing and request.query.keys() <= fields_of(AclDeletionQuery).keys():
         raise bad_request(f"the query must have {', '.join(sorted(missing))}: ANY matches all")
-    acl_filter = _filter(query_of(request, AclDeletionQuery))
-    (removed,) = await remove_acls(context.admin, lambda: context.node.image.access.acls, [acl_filter])
+    query = query_of(request, AclDeletionQuery)
+    requester = client_rights().requester(force=query.force)
+    with lockout_as_conflict():
+        (removed,) = await remove_acls(context.admin, lambda: context.node.image.access, [_filter(query)], requester)
     links = Links(request)
-    return await links.reply(AclDataList, "/acls", (_resource(links, acl) for acl in removed))
+    checks = _checks(context, is_literal=True)
+    return await links.reply(AclDataList, "/acls", (_resource(links, acl, checks) for acl in removed))
 
 
 @route(
@@ -206,8 +251,7 @@ async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDa
     example={"principal": "User:alice", "operation": "WRITE", "resource_name": "orders"},
 )
 async def check_right(request: web.Request, context: Context, query: AclCheckQuery) -> AclDecision:
-    """Check whether the ACLs give a user a permission, and which ACL decides."""
-    # This works even while access control is off.
+    """Check whether a user has a permission, and which ACL decides."""
     resource_type = _of_name(ResourceType, "resource_type", query.resource_type or "TOPIC")
     operation = _of_name(Operation, "operation", query.operation)
     name = query.resource_name or (CLUSTER_NAME if resource_type is ResourceType.CLUSTER else "")
@@ -215,14 +259,19 @@ async def check_right(request: web.Request, context: Context, query: AclCheckQue
         raise bad_request("the query must have principal, such as User:alice, operation and resource_name")
     authorizer = context.node.authorizer
     identity = Identity(query.principal, query.host or ANY_NAME)
-    decision = authorizer.decide(identity, operation, resource_type, name)
+    decision = authorizer.decide(identity, operation, resource_type, name, any_way=True)
     links = Links(request)
     return AclDecision(
-        is_allowed=decision.is_allowed,
-        is_super_user=authorizer.is_super_user(identity),
-        acl=None if decision.acl is None else _resource(links, decision.acl),
+        is_allowed=decision.is_allowed or authorizer.control is not AccessControl.ON,
+        is_allowed_by_acls=decision.is_allowed,
+        is_super_user=authorizer.is_super_user_anywhere(identity),
+        acl=None if decision.acl is None else _resource(links, decision.acl, _checks(context, is_literal=True)),
         access_control=authorizer.control,
     )
+
+
+def _checks(context: Context, *, is_literal: bool) -> RuleChecks:
+    return RuleChecks(context.node.authorizer, context.node.image.access.users, is_literal=is_literal)
 
 
 def _filter(query: AclQuery) -> AclFilter:
@@ -284,5 +333,10 @@ def _url(links: Links, acl: Acl) -> str:
     return f"{links.url('/acls')}?{urlencode(_fields(acl), safe='*')}"
 
 
-def _resource(links: Links, acl: Acl) -> AclData:
-    return AclData(metadata=AclMetadata(self=_url(links, acl)), cluster_id=links.cluster_id, **_fields(acl))
+def _resource(links: Links, acl: Acl, checks: RuleChecks) -> AclData:
+    return AclData(
+        metadata=AclMetadata(self=_url(links, acl)),
+        cluster_id=links.cluster_id,
+        never_applies=never_applies(checks.acl_flaw(acl)) or UNSET,
+        **_fields(acl),
+    )

@@ -18,10 +18,12 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
+from broker.access.rule_checks import RuleChecks
 from broker.steps import sort
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity, QuotaKey
 from metadata.access.quota_changes import FIELDS, checked_changes, checked_entity
 from metadata.access.quota_rules import ANY, list_position
+from metadata.access.rule_flaws import never_applies, quota_flaw
 from metadata.bounds import MAX_ACLS_PER_COMMAND
 from metadata.requests import AlterClientQuotasRequest
 
@@ -51,11 +53,15 @@ class AlteredQuotas(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
     data: list[AlteredQuota]
     validate_only: bool = False
+    literal: bool = False
+    """Accept names of users and client ids that look like a pattern or a list, as exact names."""
 
 
 class QuotaData(Resource, tag="KraftQuota"):
     entity: QuotaEntityData
     limits: dict[QuotaKey, float]
+    never_applies: str | UnsetType = UNSET
+    """Why the quota can never apply, and how to write it instead. Other quotas lack this field."""
 
 
 class QuotaDataList(Listing, tag="KraftQuotaList"):
@@ -74,6 +80,7 @@ async def list_quotas(request: web.Request, context: Context) -> ListReply[Quota
             cluster_id=links.cluster_id,
             entity=_entity_data(entity),
             limits=dict(sorted(quotas[entity].items())),
+            never_applies=never_applies(quota_flaw(entity)) or UNSET,
         )
         for entity in entities
     )
@@ -91,11 +98,13 @@ async def list_quotas(request: web.Request, context: Context) -> ListReply[Quota
 async def alter_quotas(context: Context, body: AlteredQuotas) -> None:
     """Change quotas, all or none.
 
-    Limits that the request does not name stay. `validate_only` only checks it.
+    Limits that the request does not name stay. `validate_only` only checks it. A quota that could never apply is
+    refused, such as one for the user `*`.
     """
     if (count := len(body.data)) > MAX_ACLS_PER_COMMAND:
         raise bad_request(f"data has {count} entities, at most {MAX_ACLS_PER_COMMAND} are allowed: send fewer")
     changes: dict[QuotaEntity, QuotaChanges] = {}
+    checks = RuleChecks(context.node.authorizer, context.node.image.access.users, is_literal=body.literal)
     for quota in body.data:
         entity = checked_entity(
             (kind, name) for kind, field in FIELDS.items() if (name := getattr(quota.entity, field)) is not UNSET
@@ -103,6 +112,7 @@ async def alter_quotas(context: Context, body: AlteredQuotas) -> None:
         if entity in changes:
             raise bad_request(f"data has {msgspec.to_builtins(quota.entity)} twice: name it once")
         changes[entity] = checked_changes(entity, quota.limits)
+        checks.check_quota(entity, changes[entity])
     if changes and not body.validate_only:
         await context.admin(AlterClientQuotasRequest(quotas=tuple(changes.items())))
 

@@ -8,11 +8,13 @@ from typing import Annotated, Final
 from urllib.parse import quote
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing, Resource
+from api.http.protocol.errors import lockout_as_conflict
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply, json_reply
@@ -27,6 +29,7 @@ from metadata.access.credentials import (
     MIN_ITERATIONS,
     Credentials,
     KeyField,
+    RuleDeletion,
     ScramCredential,
     ScramMechanism,
 )
@@ -41,7 +44,11 @@ _VERIFIER: Final = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "A" * 
 class NewPassword(Struct, forbid_unknown_fields=True):
     password: PasswordField
     mechanism: ScramMechanism | None = None
-    """If given, the password is set for this mechanism only, and the user is created if it does not exist."""
+    """If given, the password is set for this mechanism only, and the user is created if it does not exist.
+
+    If that replaces a password, the one of the other mechanism ends, unless it was set in this way in the last ten
+    minutes.
+    """
     iterations: Annotated[int, Meta(ge=MIN_ITERATIONS, le=MAX_ITERATIONS)] = MIN_ITERATIONS
     """How many iterations the password's hash takes."""
 
@@ -76,7 +83,11 @@ class RestoredUser(Struct, forbid_unknown_fields=True):
 
 class DeletionQuery(Query):
     mechanism: ScramMechanism | None = None
-    """If given, only the password for this mechanism is deleted. Deleting a user's last password deletes the user."""
+    """If given, only the password for this mechanism is deleted, and ACLs and quotas stay even if it is the last."""
+    keep_rules: bool = False
+    """Keep the user's ACLs and quotas, for a token or a certificate of that name."""
+    force: bool = False
+    """Delete the user even if you are logged in as that user."""
 
 
 class UserData(Resource, tag="KraftUser"):
@@ -155,17 +166,34 @@ async def put_password(request: web.Request, context: Context, body: NewPassword
     else:
         check_user_name(name, for_http=False)
         changed = {body.mechanism: credentials[body.mechanism]}
-        await context.admin(AlterUserRequest(name=name, credentials=changed, replaces=False))
+        time_ms = context.node.clock_check.wall_ms()
+        await context.admin(AlterUserRequest(name=name, credentials=changed, replaces=False, time_ms=time_ms))
 
 
 @route(
-    "DELETE", CLUSTER + "/users/{user}", "deleteKraftUser", needs=ALTER_CLUSTER, second_copy=SecondCopy.FINDS_IT_DONE
+    "DELETE",
+    CLUSTER + "/users/{user}",
+    "deleteKraftUser",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    errors={409: "you could no longer alter the cluster afterwards"},
 )
 async def delete_user(request: web.Request, context: Context, query: DeletionQuery) -> None:
-    """Delete a user. ACLs and quotas of that name stay."""
+    """Delete a user, with its quotas and the ACLs that allow it something."""
     deleted = {} if query.mechanism is None else {query.mechanism: None}
-    name = path_text(request, "user")
-    await context.admin(AlterUserRequest(name=name, credentials=deleted, exists=True, replaces=not deleted))
+    deletes_rules: RuleDeletion | UnsetType = UNSET
+    if not (deleted or query.keep_rules):
+        deletes_rules = "but last ACLs" if context.node.authorizer.may_allow_everyone else "all"
+    deletion = AlterUserRequest(
+        name=path_text(request, "user"),
+        credentials=deleted,
+        exists=True,
+        replaces=not deleted,
+        deletes_rules=deletes_rules,
+        requester=client_rights().requester(force=query.force),
+    )
+    with lockout_as_conflict():
+        await context.admin(deletion)
 
 
 async def _credentials(context: Context, password: str, iterations: int = MIN_ITERATIONS) -> Credentials:

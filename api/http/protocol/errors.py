@@ -11,18 +11,25 @@ from __future__ import annotations
 
 import enum
 import math
-from typing import Any, Final
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Final
 
 from broker.access.quota_usage import AboveQuotaError
+from broker.access.rule_checks import FlawedRuleError
 from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError, StoreUnavailableError
 from broker.write_refusals import refused_records
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from wire.errors import ErrorCode, RefusedError
 
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
 RETRY_AFTER_S: Final = 1
 
 BAD_REQUEST: Final = 40002
 NODE_ONLY: Final = 40003
+NEVER_APPLIES: Final = 40005
+UNLIKELY_NAME: Final = 40006
 TOPIC_NOT_FOUND: Final = 40401
 PARTITION_NOT_FOUND: Final = 40402
 NOT_FOUND: Final = 404
@@ -38,6 +45,7 @@ OUT_OF_ORDER_SEQUENCE: Final = 40901
 WRITTEN_BEFORE: Final = 40902
 LOCKED_OUT: Final = 40903
 STALE_SEQUENCE: Final = 40907
+NO_ACCESS_CONTROL: Final = 40914
 MIRROR_STATE: Final = 40920
 OTHER_HISTORY: Final = 40921
 EXPECTED_OFFSET: Final = 41201
@@ -158,6 +166,7 @@ _STATUS: Final[dict[ErrorCode, tuple[int, int]]] = {
     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS: (404, NOT_FOUND),
     ErrorCode.RESOURCE_NOT_FOUND: (404, NOT_FOUND),
     ErrorCode.DUPLICATE_RESOURCE: (409, EXISTS),
+    ErrorCode.SECURITY_DISABLED: (409, NO_ACCESS_CONTROL),
     ErrorCode.UNKNOWN_SERVER_ERROR: (500, SERVER_ERROR),
 }
 """The HTTP status and the error code for each of Kafka's codes. A code in no table here gets the status 400."""
@@ -217,6 +226,8 @@ def from_refusal(refused: RefusedError, *, outcome: Outcome | None = None) -> Ap
         return ApiError(416, OFFSET_OUT_OF_RANGE, refused.message, outcome=outcome, details=details)
     if isinstance(refused, DamagedRangeError):
         return damaged_range_error(refused.message, refused.offset, refused.next_offset)
+    if isinstance(refused, FlawedRuleError):
+        return ApiError(400, UNLIKELY_NAME if refused.flaw.is_legal else NEVER_APPLIES, refused.message)
     return _from_code(refused, outcome)
 
 
@@ -237,6 +248,17 @@ def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
     if records := refused_records(refused):
         error.details[RECORD_ERRORS] = [{"index": index, "message": message} for index, message in records]
     return error
+
+
+@contextmanager
+def lockout_as_conflict() -> Iterator[None]:
+    """Raise 409 if the change of users or ACLs in the block is refused because it would lock the client out."""
+    try:
+        yield
+    except RefusedError as refused:
+        if refused.code is not ErrorCode.POLICY_VIOLATION:
+            raise
+        raise ApiError(409, LOCKED_OUT, refused.message) from None
 
 
 def invalid_records(error: ApiError) -> dict[int, ApiError]:

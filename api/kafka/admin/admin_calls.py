@@ -14,6 +14,7 @@ from api.client_changes import admin_for_client
 from api.kafka.context import Caller
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
+from metadata.access.lockout import Requester
 from metadata.answers import AdminAnswer
 from metadata.image import Topic
 from metadata.requests import AdminRequest
@@ -46,6 +47,7 @@ class AdminCall:
         context = caller.listener.context
         self.node = context.node
         REQUESTER.set(caller.identity)
+        self._caller = caller
         self._loop = asyncio.get_running_loop()
         bound_s = context.settings.admin_timeout_s
         self._until_s = self._loop.time() + (bound_s if timeout_ms is None else min(timeout_ms / 1000, bound_s))
@@ -54,6 +56,11 @@ class AdminCall:
     def left_s(self) -> float:
         """The seconds until the deadline. After the deadline it is zero or negative."""
         return self._until_s - self._loop.time()
+
+    @property
+    def requester(self) -> Requester:
+        """The client, as the one whom a change of users or ACLs must not lock out."""
+        return self.node.authorizer.requester(self._caller.identity, uses_password=self._caller.uses_password)
 
     async def ask(self, request: AdminRequest) -> AdminAnswer:
         """Send a request to the controller, and return the answer once this node has applied the change.

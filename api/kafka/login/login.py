@@ -325,12 +325,15 @@ class Login:
     def is_revoked(self) -> bool:
         """Return whether the login has become invalid, because the user was deleted or has another password.
 
+        A token's login is revoked when a user of that name gets a password.
         A follower that was accepted without a login is revoked as soon as the cluster has a secret to log in with.
         """
         if (proof := self.proof) is None:
             return False
         if proof.principal == UNPROVEN_FOLLOWER:
             return bool(self._node.image.access.secret)
+        if proof.lifetime_ms is not None:
+            return proof.principal.removeprefix("User:") in self._node.image.access.users
         return proof.credential is not None and not proof.credential.is_valid(self._node.image.access)
 
     def accept_follower(self) -> bool:

@@ -11,9 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from broker.access.token_settings import UNPROTECTED_KEYS
 from broker.configuration.config_values import (
     ConfigError,
     Listener,
+    is_unprotected_url,
     listener_protocols,
     listeners,
     split_list,
@@ -21,6 +23,7 @@ from broker.configuration.config_values import (
 )
 from broker.configuration.host_placeholders import KEYS_WITH_PLACEHOLDERS, with_host_name
 from kraft_log.core.access.saved_text import NotTextError, decode_text
+from metadata.access.file_access import KEYS_URL
 
 SHARED_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
 """The id of a cluster with several voters and no CLUSTER_ID, as in `apache/kafka`. A single voter makes its own id."""
@@ -35,6 +38,7 @@ _KEY_PASSWORD_FILE: Final = "KAFKA_SSL_KEY_CREDENTIALS"  # noqa: S105 - a variab
 _EVERYWHERE: Final = "0.0.0.0"  # noqa: S104 - of the container; its host publishes ports one by one
 _ALL_ADDRESSES: Final = ("", _EVERYWHERE, "::")
 _PEER_PORTS: Final = range(9093, 9193)
+_SECURE_PROTOCOLS: Final = ("SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _BOOTSTRAP: Final = "controller.quorum.bootstrap.servers"
 
 
@@ -99,14 +103,23 @@ class ContainerSettings:
     @property
     def has_open_listener(self) -> bool:
         """Whether Kafka clients of other containers need no login."""
-        try:
-            protocols = listener_protocols(self["listener.security.protocol.map"])
-        except ValueError:
-            protocols = {}
         own = {listener.name.upper() for listener in self.listeners("listeners") if not listener.is_loopback}
         return self["insecure.listeners"].lower() == "true" and any(
-            protocols.get(name, name) == "PLAINTEXT" for name in own - self.controller_names
+            self._protocol(name) == "PLAINTEXT" for name in own - self.controller_names
         )
+
+    @property
+    def has_secure_listener(self) -> bool:
+        """Whether any listener has SASL or TLS, which shows that the container is not meant to be open."""
+        protocols = {self._protocol(listener.name.upper()) for listener in self.listeners("listeners")}
+        has_https = any(listener.tls for listener in self.listeners("http.listeners", "http", "https"))
+        return has_https or bool(self["peer.ssl.certificate"]) or not protocols.isdisjoint(_SECURE_PROTOCOLS)
+
+    def _protocol(self, name: str) -> str:
+        try:
+            return listener_protocols(self["listener.security.protocol.map"]).get(name, name)
+        except ValueError:
+            return name
 
 
 def container_settings(environ: Mapping[str, str], in_file: Mapping[str, str], host_name: str) -> ContainerSettings:
@@ -129,8 +142,9 @@ def container_settings(environ: Mapping[str, str], in_file: Mapping[str, str], h
     if not (settings["log.dir"] or settings["node.directory"]):
         settings.default("log.dirs", DATA_DIRECTORY)
     settings.default("auto.create.topics.enable", "true")
-    settings.default("insecure.listeners", "true")
     _set_listeners(settings, host_name)
+    if not settings["insecure.listeners"]:
+        _allow_plain_listeners(settings)
     _set_peer_listener(settings, host_name)
     _set_http_listener(settings, host_name)
     return settings
@@ -175,6 +189,20 @@ def _set_listeners(settings: ContainerSettings, host_name: str) -> None:
     ]
     if added:
         settings["advertised.listeners"] = ",".join([*map(str, public), *added])
+
+
+def _allow_plain_listeners(settings: ContainerSettings) -> None:
+    """Let listeners start without a login. Beside a secure listener, withhold what else `insecure.listeners` allows."""
+    settings["insecure.listeners"] = "true"
+    if not settings.has_secure_listener:
+        return
+    settings.default("http.anonymous", "auto")
+    try:
+        is_unprotected = is_unprotected_url(settings[KEYS_URL])
+    except ValueError:
+        return
+    if is_unprotected:
+        raise ConfigError(f"{KEYS_URL} is an http:// URL: {UNPROTECTED_KEYS}")
 
 
 def _set_peer_listener(settings: ContainerSettings, host_name: str) -> None:

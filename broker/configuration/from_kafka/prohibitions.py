@@ -1,7 +1,7 @@
 """Handles Kafka's settings that forbid something. A node enforces each of them or reports it, and never ignores one.
 
-A setting that is not enforced neither stops a node nor changes its listeners, because a file that starts Kafka must
-start a node.
+A node does not start if it would ignore a *protection*: a setting of encryption, logins, permissions or policy that
+asks for more than the node gives. Other settings, such as limits, are only reported.
 """
 
 import re
@@ -12,8 +12,10 @@ from broker.configuration.address_limits import address_limits
 from broker.configuration.config_file import Setting, shown
 from broker.configuration.config_values import boolean, listener_protocols, split_list
 from broker.configuration.listener_keys import ListenerSettings, split_listener_key
-from broker.configuration.listener_tls import tls_choice
+from broker.configuration.listener_tls import ClientAuth, tls_choice
 from broker.configuration.node_config import NodeConfig
+from broker.configuration.tls_choice import PROTOCOLS, SUITES
+from metadata.access.file_access import STANDARD_AUTHORIZER
 from metadata.integers import MAX_INT32, MAX_INT64
 
 INTER_BROKER_PROTOCOL: Final = "security.inter.broker.protocol"
@@ -31,10 +33,18 @@ class _Unenforced(NamedTuple):
 
     reason: str
     harmless: str = ""
+    is_protection: bool = False
 
 
-def _java(consequence: str, harmless: str = "") -> _Unenforced:
-    return _Unenforced(f"a node runs no Java classes, so {consequence}", harmless)
+class Unmet(NamedTuple):
+    """A setting that forbids something that this node allows. `text` is one line, which says what to do about it."""
+
+    text: str
+    is_protection: bool
+
+
+def _java(consequence: str, harmless: str = "", *, is_protection: bool = True) -> _Unenforced:
+    return _Unenforced(f"a node runs no Java classes, so {consequence}", harmless, is_protection)
 
 
 _OF_KAFKA: Final = r"org\.apache\.kafka\..*"
@@ -42,7 +52,7 @@ _ONE_GROUP_SIZE: Final = "groups of all kinds share one limit; set group.max.siz
 _UNENFORCED: Final = {
     "create.topic.policy.class.name": _java("no policy checks new topics; limit who creates them with ACLs"),
     "alter.config.policy.class.name": _java("no policy checks settings; limit who changes them with ACLs"),
-    "client.quota.callback.class": _java("only the quotas of `kraft quota` hold"),
+    "client.quota.callback.class": _java("only the quotas of `kraft quota` hold", is_protection=False),
     "principal.builder.class": _java("principals are the names of users and certificates", _OF_KAFKA),
     "sasl.server.callback.handler.class": _java("the cluster's own users and tokens log in", _OF_KAFKA),
     "sasl.oauthbearer.jwt.validator.class": _java("only the sasl.oauthbearer settings check tokens", _OF_KAFKA),
@@ -71,11 +81,21 @@ _UNENFORCED: Final = {
 _OF_ONE_LISTENER: Final = _UNENFORCED | {
     "max.connections": _Unenforced("all listeners share one limit; set max.connections", str(MAX_INT32))
 }
+_OTHER_PROTECTIONS: Final = ("authorizer.class.name", "controller.listener.names", INTER_BROKER_PROTOCOL, SUITES)
+_OLD_PROTOCOLS: Final = re.compile(r"((TLSv1(\.[01])?|SSLv[23]\w*)[ ,]*)+", re.IGNORECASE)
+"""Versions of TLS that are weaker than all that a node has."""
 
 
 def is_only_reported(key: str) -> bool:
     """Whether the key configures nothing here, but its value may forbid something."""
     return key == INTER_BROKER_PROTOCOL or _unenforced(key) is not None
+
+
+def is_protection(key: str) -> bool:
+    """Whether a node that does not enforce this key may refuse to start for that reason."""
+    at = split_listener_key(key)
+    rule = _unenforced(key)
+    return (key if at is None else at.key) in _OTHER_PROTECTIONS or (rule is not None and rule.is_protection)
 
 
 def with_valid_values(settings: Mapping[str, Setting], unmet: list[str]) -> dict[str, Setting]:
@@ -91,38 +111,50 @@ def with_valid_values(settings: Mapping[str, Setting], unmet: list[str]) -> dict
     return found
 
 
-def unmet_prohibitions(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[str]:
-    """Yield one line for each setting that forbids something that this node allows, with what to do about it."""
+def unmet_prohibitions(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[Unmet]:
+    """Yield each setting that forbids something that this node allows."""
     for key, setting in settings.items():
         rule = _unenforced(key)
         if rule is not None and setting.value and not re.fullmatch(rule.harmless, setting.value, re.IGNORECASE):
-            yield _text(setting, rule.reason)
+            advice = "; remove the setting to accept that" if rule.is_protection else ""
+            yield Unmet(_text(setting, rule.reason + advice), rule.is_protection)
     if config.authorizer_class_name and not _KAFKAS_AUTHORIZER.fullmatch(config.authorizer_class_name):
-        reason = _java("the cluster's own ACLs decide; copy the rules with `kraft acl`").reason
-        yield _text(settings["authorizer.class.name"], reason)
+        consequence = f"the cluster's own ACLs decide; set {STANDARD_AUTHORIZER}, and copy the rules with `kraft acl`"
+        yield _protection(settings["authorizer.class.name"], _java(consequence).reason)
     yield from _between_nodes(settings, config)
-    names = [*config.kafka_tls, *([""] if any(at.tls for at in config.http_listeners) else [])]
-    for own in (ListenerSettings(name, settings) for name in names):
-        yield from (_text(own.own.get(key) or own.common[key], reason) for key, reason in tls_choice(own).unmet)
+    has_https = any(at.tls for at in config.http_listeners)
+    if config.http_client_auth is ClientAuth.REQUIRED and not has_https:
+        yield _protection(settings["http.ssl.client.auth"], "only https:// can ask for it; change http.listeners")
+    for own in (ListenerSettings(name, settings) for name in [*config.kafka_tls, *([""] if has_https else [])]):
+        for key, reason in tls_choice(own).unmet:
+            setting = own.own.get(key) or own.common[key]
+            asks_for_less = key == PROTOCOLS and _OLD_PROTOCOLS.fullmatch(setting.value) is not None
+            yield Unmet(_text(setting, reason), is_protection=not asks_for_less)
 
 
-def _between_nodes(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[str]:
+def _between_nodes(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[Unmet]:
     name = config.replication_listener
     setting = settings.get(INTER_BROKER_PROTOCOL)
     if name is not None and setting is not None:
         has = {"SSL": name in config.kafka_tls, "SASL": bool(config.listener_security[name].mechanisms)}
         if any(part in setting.value.upper() and not is_there for part, is_there in has.items()):
-            yield _text(setting, f"brokers replicate over {name}; set inter.broker.listener.name on all nodes")
+            yield _protection(setting, f"brokers replicate over {name}; set inter.broker.listener.name on all nodes")
     common = ListenerSettings("", settings)
     if config.peer_tls is not None and not tls_choice(common).has_1_3:
         setting = common.common.get("ssl.enabled.protocols") or common.common["ssl.cipher.suites"]
-        yield _text(setting, "the peer link always uses TLS 1.3; allow it, or set this for each listener")
+        reason = "the peer link always uses TLS 1.3; allow it, or set this for each listener"
+        yield Unmet(_text(setting, reason), is_protection=False)
     if config.peer_tls is None and (setting := settings.get("controller.listener.names")) is not None:
         mapped = settings.get("listener.security.protocol.map")
         protocols = {} if mapped is None else listener_protocols(mapped.value)
         for name in split_list(setting.value.upper()):
             if (protocol := protocols.get(name, name)) in ("SSL", "SASL_SSL", "SASL_PLAINTEXT"):
-                yield _text(setting, f"{name} is {protocol}, but the peer link is open; set peer.ssl.* on all nodes")
+                reason = f"{name} is {protocol}, but the peer link is open; set peer.ssl.* on all nodes"
+                yield _protection(setting, reason)
+
+
+def _protection(setting: Setting, reason: str) -> Unmet:
+    return Unmet(_text(setting, reason), is_protection=True)
 
 
 def _unenforced(key: str) -> _Unenforced | None:

@@ -118,12 +118,14 @@ class Routes:
         )
 
     @route
-    def batch_create_acls(self, body: api_types.NewAcls) -> Call[None]:
+    def batch_create_acls(
+        self, body: api_types.NewAcls, *, literal: bool | None = None, force: bool | None = None
+    ) -> Call[None]:
         """Create several ACLs, up to 10,000.
 
         They are stored 1,000 at a time: after an error, retry all of them.
         """
-        return build("POST /v3/clusters/-/acls:batch", body=body, shapes=())
+        return build("POST /v3/clusters/-/acls:batch", {"literal": literal, "force": force}, body=body, shapes=())
 
     @route
     def cancel_schedule(self, topic: str, schedule_id: str) -> Call[api_types.Cancellation]:
@@ -165,7 +167,7 @@ class Routes:
         resource_name: str | None = None,
         host: str | None = None,
     ) -> Call[api_types.AclDecision]:
-        """Check whether the ACLs give a user a permission, and which ACL decides."""
+        """Check whether a user has a permission, and which ACL decides."""
         return build(
             "GET /v3/clusters/-/acls:check",
             {
@@ -175,7 +177,7 @@ class Routes:
                 "resource_name": resource_name,
                 "host": host,
             },
-            shapes=("is_allowed is_super_user acl",),
+            shapes=("is_allowed is_allowed_by_acls is_super_user",),
         )
 
     @route
@@ -359,9 +361,14 @@ class Routes:
         return build("GET /v3/clusters/-/schedules", shapes=("kind metadata data",))
 
     @route
-    def create_acls(self, body: api_types.NewAcl) -> Call[None]:
-        """Create an ACL."""
-        return build("POST /v3/clusters/-/acls", body=body, shapes=())
+    def create_acls(
+        self, body: api_types.NewAcl, *, literal: bool | None = None, force: bool | None = None
+    ) -> Call[None]:
+        """Create an ACL.
+
+        An ACL that could never apply is refused, such as one whose host is a name or a range.
+        """
+        return build("POST /v3/clusters/-/acls", {"literal": literal, "force": force}, body=body, shapes=())
 
     @route
     def create_checkpoint(self) -> Call[api_types.CheckpointData]:
@@ -453,6 +460,7 @@ class Routes:
         pattern_type: str,
         operation: str,
         permission: str,
+        force: bool | None = None,
     ) -> Call[api_types.AclDataList]:
         """Delete the ACLs that match a filter, and return them."""
         return build(
@@ -465,6 +473,7 @@ class Routes:
                 "pattern_type": pattern_type,
                 "operation": operation,
                 "permission": permission,
+                "force": force,
             },
             shapes=("kind metadata data",),
         )
@@ -583,11 +592,19 @@ class Routes:
 
     @route
     def delete_user(
-        self, user: str, *, mechanism: Literal["SCRAM-SHA-256", "SCRAM-SHA-512"] | None = None
+        self,
+        user: str,
+        *,
+        mechanism: Literal["SCRAM-SHA-256", "SCRAM-SHA-512"] | None = None,
+        keep_rules: bool | None = None,
+        force: bool | None = None,
     ) -> Call[None]:
-        """Delete a user. ACLs and quotas of that name stay."""
+        """Delete a user, with its quotas and the ACLs that allow it something."""
         return build(
-            f"DELETE /v3/clusters/-/users/{segment(user)}", {"mechanism": mechanism}, is_repeatable=False, shapes=()
+            f"DELETE /v3/clusters/-/users/{segment(user)}",
+            {"mechanism": mechanism, "keep_rules": keep_rules, "force": force},
+            is_repeatable=False,
+            shapes=(),
         )
 
     @route
@@ -2435,7 +2452,8 @@ class Routes:
     def update_quotas(self, body: api_types.AlteredQuotas) -> Call[None]:
         """Change quotas, all or none.
 
-        Limits that the request does not name stay. `validate_only` only checks it.
+        Limits that the request does not name stay. `validate_only` only checks it. A quota that could never apply
+        is refused, such as one for the user `*`.
         """
         return build("POST /v3/clusters/-/quotas:alter", body=body, shapes=())
 

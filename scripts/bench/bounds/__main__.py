@@ -201,6 +201,7 @@ def fill(target: Target, *, partitions: int, topics: int, groups: int) -> None:
     acl = {"pattern_type": "LITERAL", "principal": "User:*", "host": "*", "operation": "ALL", "permission": "ALLOW"}
     resources = {"TOPIC": "*", "GROUP": "*", "TRANSACTIONAL_ID": "*", "CLUSTER": "kafka-cluster"}
     data = [{**acl, "resource_type": kind, "resource_name": name} for kind, name in resources.items()]
+    target.call("PUT", f"{C}/access-control", {"control": "report"})
     target.call("POST", f"{C}/acls:batch", {"data": data})
     target.call("PUT", f"{C}/access-control", {"control": "on", "force": True})
     target.call("POST", f"/consumers/{WIDE}", {"name": "0", "format": "binary"})

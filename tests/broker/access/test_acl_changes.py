@@ -3,6 +3,7 @@
 import asyncio
 
 from broker.access.acl_changes import remove_acls
+from metadata.access.access_state import AccessState
 from metadata.access.acl_filter import AclFilter
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
@@ -32,7 +33,7 @@ async def test_other_tasks_run_between_the_filters_of_a_deletion():
         removed.extend(request.removed)
 
     busy = asyncio.ensure_future(others())
-    found = await remove_acls(ask, lambda: AclSet(ACLS), [AclFilter(name=name) for name in "abcx"])
+    found = await remove_acls(ask, lambda: AccessState(acls=AclSet(ACLS)), [AclFilter(name=name) for name in "abcx"])
     busy.cancel()
     assert found == [[ACLS[0]], [ACLS[1]], [ACLS[2]], []]
     assert removed == ACLS

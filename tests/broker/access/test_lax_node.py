@@ -115,15 +115,17 @@ async def test_one_node_neither_allows_everyone_nor_takes_any_issuer(tmp_path):
     (tmp_path / "keys").write_text(json.dumps(key_set(("a", RSA))))
     tokens = f"sasl.oauthbearer.jwks.endpoint.url=file:{tmp_path}/keys", "sasl.oauthbearer.expected.audience=kafka"
     strict = (*STRICT, *tokens, "sasl.oauthbearer.expected.issuer=https://idp")
-    async with nodes_with(tmp_path, (*STRICT, *tokens, EVERYONE), strict, strict) as cluster:
+    async with nodes_with(
+        tmp_path, (*STRICT, *tokens, EVERYONE, "sasl.oauthbearer.expected.issuer=*"), strict, strict
+    ) as cluster:
         await all_have_stated(cluster)
         assert await status(cluster, 1, "POST", "/acls", GRANT) in (401, 403)
         with closing(await RawClient.connect(cluster.members[1].clients.port)) as client:
             response = await client.ask(ApiKey.DESCRIBE_ACLS, DescribeAclsRequest())
         assert response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         for issuer, expected in (("https://idp", 200), ("https://another", 401)):
-            token = signed(sub="admin", iss=issuer, iat=time.time(), exp=time.time() + 600)
-            assert await status(cluster, 1, "GET", "/acls", login={"Authorization": f"Bearer {token}"}) == expected
+            token = signed(sub="robot", iss=issuer, iat=time.time(), exp=time.time() + 600)
+            assert await status(cluster, 1, "GET", "/brokers", login={"Authorization": f"Bearer {token}"}) == expected
         notices = " ".join(cluster.running_nodes[1].health().notices)
         assert "(true on node 1; false on nodes 2 and 3), and it is ignored" in notices
         assert "the others take the issuer from the file of nodes 2 and 3" in notices

@@ -42,12 +42,18 @@ def issuer():
 async def make_tokens(clock, issuer):
     made = []
 
-    def make(version=4, **settings):
-        settings = TokenSettings(keys_url="https://idp/keys", **{"audiences": ("x", "kafka")} | settings)
+    def make(version=4, users=(), **settings):
+        settings = TokenSettings(keys_url="https://idp/keys", **{"audiences": ("x", "kafka"), "issuer": "*"} | settings)
         threads = lambda count, _: ThreadPoolExecutor(count)  # noqa: E731 - an argument
         made.append(
             Tokens(
-                settings, Tasks(raise_bug), clock=clock, threads=threads, metadata_version=lambda: version, read=issuer
+                settings,
+                Tasks(raise_bug),
+                clock=clock,
+                threads=threads,
+                metadata_version=lambda: version,
+                password_users=lambda: users,
+                read=issuer,
             )
         )
         return made[-1]
@@ -92,6 +98,10 @@ async def test_a_signed_token_proves_its_user_until_it_expires(tokens):
     ({"aud": "other"}, "another audience"),
     ({"aud": None}, "another audience"),
     ({"iss": "https://evil"}, "another issuer"),
+    ({"iss": None}, "another issuer"),
+    ({"iss": "*"}, "another issuer"),
+    ({"sub": "*"}, "names no user"),
+    ({"sub": "ANONYMOUS"}, "names no user"),
     ({"sub": " "}, "names no user"),
     ({"sub": 7}, "names no user"),
     ({"sub": "half \ud800 a pair"}, "names no user"),
@@ -123,6 +133,19 @@ async def test_a_star_stands_for_any_audience_in_the_setting_but_not_in_a_token(
     assert "another audience" in await refusal(make_tokens(), signed(aud="*"))
 
 
+async def test_a_star_stands_for_any_issuer(make_tokens):
+    assert (await make_tokens(issuer="*").verify(signed(iss="https://other"))).principal == "User:alice"
+    assert "another issuer" in await refusal(make_tokens(issuer=""), signed())
+
+
+async def test_a_token_never_logs_in_as_a_user_who_has_a_password(make_tokens):
+    tokens = make_tokens(users={"admin"})
+    assert "has a password" in await refusal(tokens, signed(sub="admin"))
+    await tokens.verify(signed(sub="robot"))
+    with pytest.raises(UndecidedTokenError):
+        await make_tokens(users=None).verify(signed(sub="admin"))
+
+
 async def test_a_clock_that_differs_a_little_does_no_harm(tokens):
     assert (await tokens.verify(signed(exp=NOW_S - 25, nbf=NOW_S + 25))).lifetime_ms == 5000
 
@@ -136,7 +159,7 @@ async def test_the_token_does_not_choose_how_it_is_checked(tokens):
     signature = base64.urlsafe_b64encode(hmac.digest(public, body.encode(), "sha256")).rstrip(b"=").decode()
     assert "not signed with a private key" in await refusal(tokens, f"{body}.{signature}")
     assert "signature is wrong" in await refusal(tokens, signed(rsa.generate_private_key(65537, 2048)))
-    assert "signature is wrong" in await refusal(tokens, signed(EC, "a", "ES256"))
+    assert "unknown key" in await refusal(tokens, signed(EC, "a", "ES256"))
     head, _, mark = signed().split(".")
     assert "signature is wrong" in await refusal(tokens, f"{head}.{encoded(CLAIMS | {'sub': 'admin'})}.{mark}")
 
@@ -148,6 +171,25 @@ async def test_what_is_no_token_is_refused(tokens, text):
 
 
 # -- the issuer's keys -----------------------------------------------------------------------------------------------
+
+
+async def test_each_key_that_fits_a_token_is_tried(tokens, issuer):
+    first, second, by_thumbprint = (ec.generate_private_key(ec.SECP256R1()) for _ in range(3))
+    issuer.keys = key_set(("shared", RSA), ("shared", first), ("shared", second), (None, by_thumbprint))
+    issuer.keys["keys"][-1]["x5t"] = "print"
+    for key in (first, second):
+        await tokens.verify(signed(key, "shared", "ES256"))
+    await tokens.verify(signed(RSA, "shared"))
+    await tokens.verify(jwt.encode(CLAIMS, by_thumbprint, "ES256", {"x5t": "print"}))
+    await tokens.verify(jwt.encode(CLAIMS, second, "ES256"))
+    assert "signature is wrong" in await refusal(tokens, signed(by_thumbprint, "shared", "ES256"))
+    assert "signature is wrong" in await refusal(tokens, jwt.encode(CLAIMS, first, "ES256", {"x5t": "print"}))
+
+
+async def test_a_token_is_checked_with_only_a_few_keys(tokens, issuer):
+    others = [("same", ec.generate_private_key(ec.SECP256R1())) for _ in range(8)]
+    issuer.keys = key_set(*others, ("same", EC))
+    assert "signature is wrong" in await refusal(tokens, signed(EC, "same", "ES256"))
 
 
 async def test_all_who_come_with_a_new_key_wait_for_one_read(tokens, issuer):
@@ -230,7 +272,7 @@ def test_only_public_keys_for_signatures_count():
     keys = key_set(("a", RSA))["keys"]
     secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "s"}
     found = parse_key_set(json.dumps({"keys": [*keys, secret, keys[0] | {"use": "enc"}, {"kty": "RSA"}]}).encode())
-    assert [key.key_id for key in found] == ["a"]
+    assert [key.names for key in found] == [{"kid": "a"}]
     for content in (b"", b"[]", b'{"keys": 1}', json.dumps({"keys": [secret]}).encode(), b'{"keys": [1]}', b"[" * 9999):
         with pytest.raises(ValueError, match="JSON Web Key Set"):
             parse_key_set(content)

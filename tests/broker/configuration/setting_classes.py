@@ -53,6 +53,7 @@ ACCESS = {
     "ssl.enabled.protocols": "TLSv1.3",
     "ssl.cipher.suites": "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_AES_128_GCM_SHA256",
     "insecure.listeners": "true",
+    "http.anonymous": "local",
     "delete.topic.enable": "false",
     "max.connections.per.ip.overrides": "127.0.0.2:0",
 }

@@ -1,4 +1,4 @@
-"""A setting of Kafka that forbids something holds or is reported, and never stops a node or moves its replication."""
+"""A setting of Kafka that forbids something holds or is reported. Only an ignored protection stops a node."""
 
 import ssl
 from contextlib import closing
@@ -8,7 +8,7 @@ import pytest
 
 from api.connection_count import ConnectionCount
 from api.process.node_tls import admit_older_brokers
-from broker.configuration.config import load_config
+from broker.configuration.config import ConfigError, load_config
 from cli.diagnosis.node_file import file_findings
 from runtime.tls.contexts import CIPHERS, client_context, server_context
 from tests.api.certificate_kinds import NAMES, ROOT, Kind, issue
@@ -42,10 +42,12 @@ def test_what_cannot_hold_is_reported_from_every_source(tmp_path, setting):
     variable = "KAFKA_" + key.upper().replace("_", "__").replace(".", "_")
     (file := tmp_path / "server.properties").write_text(f"log.dirs=data\n{setting}")
     for config, warnings in (load_config(None, {variable: value}, [TWO]), load_config(file, {}, [TWO])):
-        (unmet,) = config.unmet_prohibitions
+        protects = key.startswith(("security.", "controller.")) or (".class" in key and "quota" not in key)
+        (unmet,) = config.start_refusals if protects else config.unmet_prohibitions
+        assert len(config.start_refusals + config.unmet_prohibitions) == 1
         assert unmet.startswith(f"{setting} (")
         assert (config.replication_listener, warnings) == ("PLAINTEXT", [])
-    assert unmet in [one.text for one in file_findings(file, config, starts_from_here=False)]
+    assert any(one.text.startswith(unmet) for one in file_findings(file, config, starts_from_here=False))
 
 
 def test_values_that_ask_for_what_a_node_does_are_no_error():
@@ -58,7 +60,27 @@ def test_values_that_ask_for_what_a_node_does_are_no_error():
         "group.consumer.migration.policy=BIDIRECTIONAL", "group.consumer.max.size=2147483647",
         "group.share.max.size=200",
     ]  # fmt: skip
-    assert load_config(None, {}, settings)[0].unmet_prohibitions == ()
+    for asked in (settings, ["security.inter.broker.protocol=PLAINTEXT"]):
+        config, _ = load_config(None, {}, asked)
+        assert config.unmet_prohibitions == config.start_refusals == ()
+
+
+@pytest.mark.parametrize(("setting", "advice"), [
+    ("sasl.oauthbearer.jwks.endpoint.url=https://idp/keys", "expected.issuer is not set"),
+    ("super.users=User:admin,User:ops", "semicolons"),
+    ("super.users=User:admin User:ops", "semicolons"),
+    ("super.users=user:admin", "write User:admin"),
+    ("super.users=Group:ops", "name each user"),
+    ("super.users=User:*", "name each user"),
+])  # fmt: skip
+def test_a_node_does_not_start_with_tokens_of_any_issuer_or_a_super_user_that_matches_nobody(setting, advice):
+    (refused,) = load_config(None, {}, [setting])[0].start_refusals
+    assert advice in refused
+
+
+def test_commas_in_a_super_users_certificate_are_legal():
+    config, warnings = load_config(None, {}, ["super.users=User:CN=ops,O=Shop\\, Inc,C=DE;User:admin"])
+    assert (config.start_refusals, warnings) == ((), [])
 
 
 @pytest.mark.parametrize("key", ["rsm.config.storage.aws.secret.access.key", "rlmm.config.security.protocol"])
@@ -118,13 +140,16 @@ def offered(listener, files) -> set[str]:
     (f"ssl.cipher.suites={AES_256},TLS_RSA_WITH_AES_128_CBC_SHA", {"256"}),
     (f"ssl.cipher.suites={AES_256},{ALL_1_3}", {"1.3", "256"}),
     ("ssl.cipher.suites=TLS_AES_256_GCM_SHA384", {"1.3"}),
-    ("ssl.cipher.suites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", {"256", "128"}),
 ])  # fmt: skip
 def test_listeners_offer_only_what_is_allowed_and_nodes_still_reach_each_other(files, setting, expected):
     tls, _ = node_tls(files, setting)
     assert offered(tls.kafka["SSL"], files) == offered(tls.listener, files) == expected
     assert [refusal(tls.kafka["SSL"], tls.fetcher), refusal(tls.listener, tls.proxy)] == [None, None]
-    assert bool(tls.unmet) is ("ECDHE_RSA" in setting)
+
+
+def test_a_node_does_not_start_with_suites_that_do_not_fit_its_key(files):
+    with pytest.raises(ConfigError, match="none of them fits the key"):
+        node_tls(files, "ssl.cipher.suites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384")
 
 
 @pytest.mark.parametrize(("setting", "reason"), [
@@ -135,7 +160,8 @@ def test_listeners_offer_only_what_is_allowed_and_nodes_still_reach_each_other(f
 ])  # fmt: skip
 def test_a_choice_that_cannot_hold_is_reported(files, setting, reason):
     stores = [f"{link}.ssl.{name}={path}" for link in ("kafka", "peer") for name, path in files.items()]
-    (unmet,) = load_config(None, {}, [*stores, "listeners=SSL://127.0.0.1:0", setting])[0].unmet_prohibitions
+    config, _ = load_config(None, {}, [*stores, "listeners=SSL://127.0.0.1:0", setting])
+    (unmet,) = config.start_refusals if "suites" in setting else config.unmet_prohibitions
     assert unmet.startswith(setting)
     assert reason in unmet
 

@@ -9,11 +9,11 @@ from structlog.testing import capture_logs
 
 from api.http.settings import HttpSettings
 from broker.access.identity import Identity
-from cli.access.acl_words import Resource, new_acl
 from cli.main import run
-from kraft_log import Client
 from metadata.access.access_state import AccessControl
-from metadata.access.acls import Operation, ResourceType
+from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
+from metadata.access.client_quotas import QuotaEntity, QuotaKey
+from metadata.requests import AlterAclsRequest, AlterClientQuotasRequest
 from tests.clusters import RealCluster
 
 ACCOUNT = "system:serviceaccount:shop:app"
@@ -49,10 +49,16 @@ class Cluster:
 
 
 @pytest.fixture
-async def kraft(tmp_path, monkeypatch, capfd):
+def settings():
+    """A cluster that enforces ACLs, which anonymous clients manage as super users."""
+    return ["authorizer.class.name=kafka.Authorizer", "super.users=User:ANONYMOUS"]
+
+
+@pytest.fixture
+async def kraft(settings, tmp_path, monkeypatch, capfd):
     monkeypatch.chdir(tmp_path)
     with capture_logs():  # stdout has only what the command prints
-        async with RealCluster(tmp_path, http=HttpSettings()) as cluster:
+        async with RealCluster(tmp_path, settings=settings, http=HttpSettings()) as cluster:
             yield Cluster(cluster.nodes[0], capfd)
 
 
@@ -126,10 +132,15 @@ async def test_words_without_a_meaning_are_refused(kraft, words, reason):
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("settings", [[]])
 async def test_from_open_to_closed(kraft):
     """Under `report` an operator sees what is missing, and cannot switch off their own access."""
+    refused = await kraft("acl", "grant", "zoe", "write", "orders", "--deny")
+    assert (refused.code, "kraft acl enforce report" in refused.err) == (4, True)
+    assert (await kraft.says("acl", "check", "zoe", "write", "orders"))[0].startswith("write topic orders: yes, since")
     assert "Access control is off" in (await kraft.says("acl", "enforce"))[0]
     await kraft.says("acl", "enforce", "report")
+    assert "it is denied, since no ACL allows it" in (await kraft.says("acl", "check", "zoe", "write", "orders"))[0]
     authorizer = kraft.node.authorizer
     assert authorizer.may(ANYBODY, Operation.WRITE, ResourceType.TOPIC, "orders")
     listed = [line.split() for line in await kraft.says("acl", "enforce")]
@@ -219,17 +230,75 @@ async def test_a_name_with_colons_means_that_user(kraft):
 
 @pytest.mark.ci
 async def test_a_stored_acl_without_a_type_gives_no_right_and_is_named_until_it_is_revoked(kraft):
-    stored = [new_acl(ACCOUNT, "write", Resource("TOPIC", name), host="*", denies=False) for name in "ab"]
-    with Client(kraft.address) as client:
-        await asyncio.to_thread(client.api.batch_create_acls, {"data": stored})
+    entry = AclEntry(ACCOUNT, "*", Operation.WRITE, Permission.ALLOW)
+    stored = tuple(Acl(ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, name), entry) for name in "ab")
+    await kraft.node.admin(AlterAclsRequest(added=stored), timeout_s=5)
     assert (await kraft("acl", "check", ACCOUNT, "write", "a")).code == 1
     listed = await kraft("acl", "list", ACCOUNT)
-    assert listed.out.count(f"{ACCOUNT} (unmatched)") == 2
-    assert f"ACLs for '{ACCOUNT}' match no client" in listed.err
+    assert listed.out.count("unmatched") == 2
+    assert "2 ACLs can never apply" in listed.err
     assert ACCOUNT in (await kraft("doctor")).out
     await kraft.says("acl", "revoke", ACCOUNT, "write", "b")
     await kraft.says("acl", "grant", ACCOUNT, "write", "a")
     removed = await kraft.says("acl", "revoke", ACCOUNT, "--unmatched", "--yes")
-    assert removed == [f"Removed: {ACCOUNT} (unmatched) may write topic a."]
+    assert removed == [f"Removed: {ACCOUNT} (no user) may write topic a."]
     await kraft.says("acl", "check", ACCOUNT, "write", "a")
     assert (await kraft("acl", "list")).err == ""
+
+
+@pytest.mark.ci
+async def test_stored_rules_that_never_apply_are_marked_and_can_be_deleted(kraft):
+    def deny(name, host):
+        entry = AclEntry("User:alice", host, Operation.READ, Permission.DENY)
+        return Acl(ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, name), entry)
+
+    stored = (deny("pay-*", "*"), deny("cards", "localhost"), deny("cards", "*"))
+    await kraft.node.admin(AlterAclsRequest(added=stored), timeout_s=5)
+    quota = (QuotaEntity("User:alice"), {QuotaKey.PRODUCER_BYTE_RATE: 1000.0})
+    await kraft.node.admin(AlterClientQuotasRequest(quotas=(quota,)), timeout_s=5)
+    assert [line.endswith("unmatched") for line in await kraft.says("acl", "list")] == [False, False, True, True]
+    assert (await kraft.says("quota", "list"))[1].endswith("unmatched")
+    diagnosis = (await kraft("doctor")).out
+    assert "2 ACLs can never apply" in diagnosis
+    assert "1 quota can never apply" in diagnosis
+    removed = await kraft.says("acl", "revoke", "alice", "read", "pay-*", "--deny", "--literal")
+    assert removed == ["Removed: alice may not read topic pay-* (literal)."]
+    await kraft.says("acl", "revoke", "alice", "--unmatched", "--yes")
+    await kraft.says("quota", "delete", "User:alice")
+    assert (set(kraft.node.image.access.acls), kraft.node.image.access.quotas) == ({stored[2]}, {})
+
+
+@pytest.mark.ci
+async def test_check_says_yes_if_the_user_has_any_way(kraft):
+    await kraft.says("acl", "grant", "alice", "write", "orders", "--host", "10.0.0.9")
+    await kraft.says("acl", "grant", "alice", "create", "--cluster")
+    assert (await kraft.says("acl", "check", "alice", "write", "orders"))[0].endswith("from 10.0.0.9")
+    assert (await kraft("acl", "check", "alice", "write", "orders", "--host", "10.0.0.8")).code == 1
+    assert (await kraft.says("acl", "check", "alice", "create", "news"))[0].endswith("may create the cluster")
+    await kraft.says("acl", "check", "alice", "idempotent-write", "--cluster")
+    assert (await kraft("acl", "check", "bob", "idempotent-write", "--cluster")).code == 1
+
+
+@pytest.mark.ci
+async def test_a_deleted_user_leaves_only_its_denies_unless_its_rules_are_kept(kraft):
+    for name in ("kim", "robot"):
+        await kraft.says("user", "create", name, "--random")
+        await kraft.says("acl", "grant", name, "admin")
+        await kraft.says("acl", "grant", name, "read", "salaries", "--deny")
+        await kraft.says("quota", "set", name, "--client", "app", "--write", "1kB/s")
+    await kraft.says("user", "delete", "kim")
+    await kraft.says("user", "delete", "robot", "--keep-rules")
+    assert [line.split()[:2] for line in await kraft.says("acl", "list", "kim")][1:] == [["kim", "deny"]]
+    assert len(await kraft.says("acl", "list", "robot")) == 1 + 5
+    assert [entity.user for entity in kraft.node.image.access.quotas] == ["robot"]
+    assert "ACLs allow something to 'robot'" in (await kraft("doctor")).out
+    assert "Found 5 ACLs" in (await kraft("user", "create", "robot", "--random")).err
+
+
+@pytest.mark.ci
+async def test_kafka_configs_changes_one_mechanism_and_deletes_the_other(kraft):
+    await kraft.says("user", "create", "bob", "--random")
+    server = ("--bootstrap-server", f"http://{kraft.address}", "--entity-type", "users", "--entity-name", "bob")
+    changes = ("--add-config", "SCRAM-SHA-512=[password=new]", "--delete-config", "SCRAM-SHA-256")
+    await kraft.says("shims", "kafka-configs", *server, "--alter", *changes)
+    assert list(kraft.node.image.access.users["bob"]) == ["SCRAM-SHA-512"]

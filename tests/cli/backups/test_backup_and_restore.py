@@ -8,6 +8,10 @@ import random
 import pytest
 
 from metadata.access.access_state import AccessControl
+from metadata.access.acls import Operation, ResourceType
+from metadata.access.client_quotas import QuotaEntity, QuotaKey
+from metadata.requests import AlterClientQuotasRequest
+from tests.api.kafka.harness.rights import allow, deny, set_acls
 from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
 from wire.record_batch import Compression
@@ -129,6 +133,7 @@ async def test_users_rights_quotas_and_settings_return_and_access_control_comes_
     await target.http("POST", "/users", json={"user_name": "alice", "password": "a newer password"})
     await source.create("t", segment_bytes="100000")
     await source.fill(3)
+    await kraft(source, "acl", "enforce", "report")
     await kraft(source, "acl", "grant", "root", "admin")
     quotas = [{"entity": {"user": None, "client_id": "c"}, "limits": {"producer_byte_rate": 10**6}}]
     await source.http("POST", "/quotas:alter", json={"data": quotas})
@@ -160,10 +165,47 @@ async def test_users_rights_quotas_and_settings_return_and_access_control_comes_
 
 
 @pytest.mark.ci
+async def test_a_restore_sets_a_mode_and_skips_only_the_rules_that_never_apply(kraft, source, target, folder):
+    never = [
+        deny("bob", Operation.READ, ResourceType.TOPIC, "*-cards"),
+        allow("bob", Operation.READ, ResourceType.CLUSTER),
+    ]
+    valid = {
+        deny("bob", Operation.READ, ResourceType.GROUP, "a,b"),
+        deny("bob", Operation.READ, ResourceType.TOPIC, "t"),
+    }
+    await set_acls(source.node, *never, *valid)
+    quotas = tuple((QuotaEntity(user), {QuotaKey.PRODUCER_BYTE_RATE: 1e6}) for user in ("*", "a,b"))
+    await source.node.admin(AlterClientQuotasRequest(quotas=quotas), timeout_s=5)
+    await source.create("t")
+    await kraft(source, "backup", folder)
+    said = (await kraft(target, "restore", folder)).err
+    assert (said.count("Skipped"), "TOPIC *-cards" in said) == (3, True)
+    access = target.node.image.access
+    assert (access.control, set(access.acls), list(access.quotas)) == (
+        AccessControl.REPORT,
+        valid,
+        [QuotaEntity("a,b")],
+    )
+
+
+@pytest.mark.ci
+async def test_any_other_refused_deny_stops_a_restore_before_its_first_record(kraft, source, target, folder):
+    await set_acls(source.node, deny("ANONYMOUS", Operation.ALTER, ResourceType.CLUSTER))
+    await source.create("t")
+    await kraft(source, "backup", folder)
+    await kraft(target, "acl", "enforce", "report")
+    await kraft(target, "acl", "grant", "ANONYMOUS", "admin")
+    await kraft(target, "acl", "enforce", "on")
+    assert "an ACL that denies was refused" in (await kraft(target, "restore", folder, code=1)).err
+    assert target.topic_names == []
+
+
+@pytest.mark.ci
 async def test_a_backup_of_some_topics_needs_only_rights_on_them_and_names_one_that_is_missing(
     kraft, source, folder, tmp_path
 ):
-    async def allow(operation):
+    async def grant(operation):
         acl = {"resource_type": "TOPIC", "resource_name": "mine", "pattern_type": "LITERAL", "principal": "User:bob"}
         await source.http("POST", "/acls", json=acl | {"host": "*", "operation": operation, "permission": "ALLOW"})
 
@@ -171,13 +213,14 @@ async def test_a_backup_of_some_topics_needs_only_rights_on_them_and_names_one_t
         await source.create(name)
         await source.commit("hidden", 0, name)
     await source.http("POST", "/users", json={"user_name": "bob", "password": "bob's password"})
+    await kraft(source, "acl", "enforce", "report")
     await kraft(source, "acl", "grant", "ANONYMOUS", "admin")
     await source.http("PUT", "/access-control", json={"control": "on"})
     (tmp_path / "password").write_text("bob's password")
     command = "backup", folder, "--topics", ".*", "--user", "bob", "--password-file", "password", "--format", "json"
-    await allow("READ")
+    await grant("READ")
     assert "mine needs DESCRIBE_CONFIGS" in (await kraft(source, *command, code=6)).err
-    await allow("DESCRIBE_CONFIGS")
+    await grant("DESCRIBE_CONFIGS")
     facts = json.loads((await kraft(source, *command)).out)
     assert (facts["topics"], facts["groups_count"], facts["users_count"]) == (["mine"], 0, 0)
 

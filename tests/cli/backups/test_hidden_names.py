@@ -15,6 +15,7 @@ async def nightly(kraft, source, folder, tmp_path):
     """Runs the backup of the user `team`, which has backed up two topics and a group once."""
     await source.http("POST", "/users", json={"user_name": "team", "password": "the team's password"})
     (tmp_path / "password").write_text("the team's password")
+    await kraft(source, "acl", "enforce", "report")
     await kraft(source, "acl", "grant", "ANONYMOUS", "admin")
     for name in ("shop-orders", "shop-payments"):
         await source.create(name)

@@ -16,6 +16,7 @@ async def as_team(kraft, source, tmp_path):
     """Runs a command as the user `team`, who has no right yet. The topic `t` exists, and anonymous clients may all."""
     await source.http("POST", "/users", json={"user_name": "team", "password": PASSWORD})
     (tmp_path / "password").write_text(PASSWORD)
+    await kraft(source, "acl", "enforce", "report")
     await kraft(source, "acl", "grant", "ANONYMOUS", "admin")
     await source.create("t")
     await source.http("PUT", "/access-control", json={"control": "on"})

@@ -191,6 +191,7 @@ async def test_the_log_has_the_old_settings_of_the_registry(source):
 
 async def test_other_questions_before_a_loss_name_the_cluster(source, kraft, monkeypatch):
     await source.cluster.client.post(source.cluster.url("/subjects/s/versions"), json={"schema": '"long"'})
+    await kraft(source, "acl", "enforce", "report")
     await kraft(source, "acl", "grant", "bob", "read", "t")
     await source.create("t", 1, 1)
     await (await Transactions(source.cluster).start()).begin("x", "t")

@@ -232,8 +232,9 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
         allow("alice", Operation.READ, ResourceType.TOPIC, "orders-", pattern_type=PatternType.PREFIXED),
         deny("bob", Operation.ALL, ResourceType.GROUP, "*"),
         allow("*", Operation.DESCRIBE, ResourceType.CLUSTER),
+        deny("bob", Operation.READ, ResourceType.GROUP, "a,b"),
     }
-    await set_acls(source.node, *acls)
+    await set_acls(source.node, *acls, deny("bob", Operation.READ, ResourceType.TOPIC, "a,b"))
     await set_acls(target.node, own := allow("carol", Operation.ALL, ResourceType.CLUSTER))
     await target.http("POST", "/users", json={"user_name": "bob", "password": "bob's password"})
     assert "The source has no access control" in (await mirror("--acls")).err
@@ -243,6 +244,8 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
     ended = await mirror("--acls")
     assert set(target.node.image.access.acls) == acls | {own}
     assert "(`kraft user create`): alice.\n" in ended.err
+    assert "Skipped DENY User:bob READ TOPIC a,b" in ended.err
+    assert target.node.image.access.control.value == "report"
     assert "apply after `kraft acl enforce on`" in ended.err
 
 

@@ -81,6 +81,7 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
         password = tmp_path / "password"
         password.write_text("secret\n")
         cluster.kraft("user", "create", "admin", "--new-password-file", str(password))
+        cluster.kraft("acl", "enforce", "report")
         cluster.kraft("acl", "grant", "admin", "admin")
         cluster.kraft("acl", "grant", "*", "all", TOPIC)
         cluster.kraft("acl", "grant", "*", "describe", "--cluster")

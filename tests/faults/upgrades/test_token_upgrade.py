@@ -35,7 +35,11 @@ def test_tokens_for_other_applications_log_in_until_the_upgrade(
     (tmp_path / "keys.json").write_text(json.dumps(key_set(("a", RSA))))
     with monkeypatch.context() as of_old_release:
         of_old_release.setenv("PYTHONPATH", unpack(RELEASE_OF_VERSION_3, tmp_path / "release"))
-        cluster = form(3, f"sasl.oauthbearer.jwks.endpoint.url=file:{tmp_path}/keys.json")
+        cluster = form(
+            3,
+            f"sasl.oauthbearer.jwks.endpoint.url=file:{tmp_path}/keys.json",
+            "sasl.oauthbearer.expected.issuer=https://idp",
+        )
     cluster.kraft("topic", "create", "orders")
     for node in cluster.nodes.values():
         node.kill()

@@ -1,6 +1,8 @@
 """Both clients on a cluster with TLS, logins, rights and quotas."""
 
 import json
+import re
+import subprocess
 import time
 
 import jwt
@@ -12,6 +14,7 @@ from cli.security.authority import Authority
 from kraft_log import Client, Refused, Unavailable
 from kraft_log.tasks import Queue
 from tests.cli.harness.real_cluster import SecureCluster
+from tests.programs import skip_without
 from tests.python.harness.both_clients import values
 
 ISSUER_KEY = ec.generate_private_key(ec.SECP256R1())
@@ -25,6 +28,7 @@ def cluster(tmp_path_factory):
     keys = cluster.folder / "keys.json"
     keys.write_text(json.dumps({"keys": [ECAlgorithm.to_jwk(ISSUER_KEY.public_key(), as_dict=True) | {"kid": "a"}]}))
     logins = ("--set", f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}", "--set", "http.ssl.client.auth=requested")
+    logins += ("--set", "sasl.oauthbearer.expected.issuer=*")
     (cluster.folder / "clients.pem").write_bytes(CLIENTS_AUTHORITY.certificate)
     logins += ("--set", f"http.ssl.authorities={cluster.folder / 'clients.pem'}")
     cluster.run("up", "--secure", "--host", "localhost", "--any-port", "-q", *logins)
@@ -41,7 +45,7 @@ def admin(connect, cluster, monkeypatch):
 @pytest.fixture
 def as_user(connect, admin, cluster, request):
     """Connects as a new user, who may use the topic of the user's name."""
-    name = f"user{len(admin.api.list_users()['data'])}"
+    name = f"user{len(admin.api.list_topics()['data'])}"
     admin.api.create_user({"user_name": name, "password": PASSWORD})
     admin.create_topic(name)
     acl = {
@@ -83,8 +87,9 @@ def test_a_wrong_login_or_authority_fails_at_once_and_shows_no_secret(as_user, c
         connect(f"localhost:{cluster.nodes[0]['http_port']}").api.list_topics()
 
 
-def test_a_token_or_a_certificate_is_a_login_too(as_user, tmp_path):
+def test_a_token_or_a_certificate_is_a_login_too(as_user, admin, tmp_path):
     name, connect = as_user
+    admin.api.delete_user(name, keep_rules=True)
     token = jwt.encode({"sub": name, "iat": time.time(), "exp": time.time() + 600}, ISSUER_KEY, "ES256", {"kid": "a"})
     assert connect(user=None, password=None, token=lambda: token).send(name, "a").offset == 0
     signed = CLIENTS_AUTHORITY.certify_node(7, ["application"])
@@ -173,3 +178,19 @@ def test_tasks_need_only_write_to_enqueue_and_only_read_to_run(cluster, monkeypa
         assert queue_of(worker)[0].drain().accepted == 1
         with pytest.raises(Refused, match="ALTER_CONFIGS"):
             queue_of(worker, rate_limit="1/s")[0].declare()
+
+
+def test_a_folder_of_authorities_works_in_the_client_and_the_command(cluster, tmp_path):
+    skip_without("openssl")
+    (folder := tmp_path / "authorities").mkdir()
+    (folder / "ca.pem").write_bytes((cluster.folder / "kraft-data/security/ca.pem").read_bytes())
+    subprocess.run(["openssl", "rehash", folder], check=True)
+    settings = re.sub("ssl.ca.location=.*", f"ssl.ca.location={folder}", cluster.settings("librdkafka"))
+    (file := tmp_path / "client.properties").write_text(settings)
+    address = f"localhost:{cluster.nodes[0]['http_port']}"
+    with Client(address, config_file=file) as client:
+        client.create_topic("by-folder")
+    elsewhere = SecureCluster(tmp_path)
+    options = ("-b", address, "--command-config", str(file))
+    assert b"by-folder" in elsewhere.run("topic", "list", *options)
+    assert b"BEGIN CERTIFICATE" in elsewhere.run("client-config", "--for", "java", *options)

@@ -39,7 +39,9 @@ def servers(tmp_path_factory):
     file = tmp_path_factory.mktemp("tokens") / "keys.json"
     key = jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True) | {"kid": "a"}
     file.write_text(json.dumps({"keys": [key]}))
-    with testing.cluster(settings={"sasl.oauthbearer.jwks.endpoint.url": file.as_uri()}) as cluster:
+    with testing.cluster(
+        settings={"sasl.oauthbearer.jwks.endpoint.url": file.as_uri(), "sasl.oauthbearer.expected.issuer": "*"}
+    ) as cluster:
         yield cluster.http_servers
 
 

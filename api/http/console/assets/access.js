@@ -62,7 +62,7 @@ export function open(root) {
     label: "Quotas",
     empty: "There are no quotas, so clients are not throttled",
     columns: [
-      { title: "For", cell: quotaOwner },
+      { title: "For", cell: (one) => marked(quotaOwner(one), one) },
       {
         title: "Limits",
         cell: (one) =>
@@ -140,7 +140,7 @@ export function open(root) {
 }
 
 const rightColumns = [
-  { title: "User", cell: (one) => userText(one.principal), order: (one) => one.principal },
+  { title: "User", cell: (one) => marked(userText(one.principal), one), order: (one) => one.principal },
   {
     title: "",
     cell: (one) => (one.permission === "DENY" ? badge("may not", "bad") : one.permission ? badge("may", "good") : ""),
@@ -156,8 +156,13 @@ const rightColumns = [
   { title: "From", cell: (one) => (one.host === "*" ? "anywhere" : one.host), isWide: true, width: "140px" },
 ];
 
+/** The text, with a mark if the ACL or quota can never apply. */
+function marked(text, rule) {
+  return rule.never_applies ? element("span", { title: rule.never_applies }, `${text} (never applies)`) : text;
+}
+
 function userText(principal) {
-  if (!principal.startsWith("User:")) return `${principal} (matches no client)`;
+  if (!principal.startsWith("User:")) return principal;
   const name = principal.replace(/^User:/, "");
   return { "*": "every user", ANONYMOUS: "anonymous clients" }[name] ?? name;
 }
@@ -165,7 +170,9 @@ function userText(principal) {
 function resourceText(one) {
   if (one.resource_type === "CLUSTER") return "the cluster";
   const name = one.resource_name ?? one.name;
-  return `${one.resource_type.toLowerCase().replaceAll("_", " ")} ${name}${one.pattern_type === "PREFIXED" ? "*" : ""}`;
+  const kind = one.resource_type.toLowerCase().replaceAll("_", " ");
+  if (one.pattern_type === "PREFIXED") return `${kind} ${name}*`;
+  return name.endsWith("*") && name !== "*" ? `${kind} ${name} (literal)` : `${kind} ${name}`;
 }
 
 function quotaOwner({ entity }) {
@@ -175,7 +182,7 @@ function quotaOwner({ entity }) {
     .join(", ");
 }
 
-async function removeRight({ kind, metadata, cluster_id, ...acl }) {
+async function removeRight({ kind, metadata, cluster_id, never_applies, ...acl }) {
   return done(call("deleteKafkaAcls", acl), "Removed the ACL.");
 }
 

@@ -24,6 +24,9 @@ const MB = 1_000_000;
 
 const words = (name) => [name, name.toLowerCase().replaceAll("_", " ")];
 const passwordInput = () => element("input", { type: "password", autocomplete: "new-password", required: true });
+const checkbox = () => element("input", { type: "checkbox" });
+const option = (input, text) => element("label", {}, input, ` ${text}`);
+const LITERAL = "Match literally, even what looks like a pattern or a list";
 
 export function createUser() {
   const name = element("input", { required: true, autofocus: true, autocomplete: "off", spellcheck: "false" });
@@ -47,18 +50,16 @@ export function setPassword(user) {
 }
 
 export function deleteUser(user) {
+  const keepsRules = checkbox();
   return openForm({
     title: `Delete ${user}`,
     action: "Delete user",
     isDangerous: true,
     fields: [
-      element(
-        "p",
-        {},
-        "The user can no longer log in. The user's ACLs stay, and apply to a new user with the same name.",
-      ),
+      element("p", {}, "The user can no longer log in, and loses its quotas and the ACLs that allow it something."),
+      option(keepsRules, "Keep the ACLs and quotas, for a token or a certificate of that name"),
     ],
-    submit: () => call("deleteKraftUser", { user }),
+    submit: () => call("deleteKraftUser", { user, keep_rules: keepsRules.checked || null }),
   });
 }
 
@@ -76,6 +77,7 @@ export function grantRight() {
   const kind = select({ onchange: onKind }, Object.keys(OPERATIONS).map(words), "TOPIC");
   const name = element("input", { required: true, autocomplete: "off", spellcheck: "false" });
   const host = element("input", { placeholder: "anywhere", autocomplete: "off" });
+  const literal = checkbox();
   const nameField = field("Name", name, "“orders”, “orders-*” for a prefix, “*” for all");
 
   function onKind() {
@@ -85,7 +87,7 @@ export function grantRight() {
   }
 
   function acl() {
-    const isPrefix = name.value.endsWith("*") && name.value !== "*";
+    const isPrefix = name.value.endsWith("*") && name.value !== "*" && !literal.checked;
     return {
       resource_type: kind.value,
       resource_name: kind.value === "CLUSTER" ? CLUSTER_NAME : isPrefix ? name.value.slice(0, -1) : name.value,
@@ -110,8 +112,9 @@ export function grantRight() {
       ),
       element("div", { class: "columns" }, field("On", kind), nameField),
       field("From address", host),
+      option(literal, LITERAL),
     ],
-    submit: () => call("createKafkaAcls", {}, { body: acl() }),
+    submit: () => call("createKafkaAcls", { literal: literal.checked || null }, { body: acl() }),
   });
 }
 
@@ -132,6 +135,7 @@ export function setQuota() {
   });
   const megabytes = () => element("input", { type: "number", min: 0.001, step: "any", placeholder: "no limit" });
   const [write, read] = [megabytes(), megabytes()];
+  const literal = checkbox();
   const limit = (input) => (input.value === "" ? null : Number(input.value) * MB);
   return openForm({
     title: "Set quota",
@@ -139,15 +143,13 @@ export function setQuota() {
     fields: [
       element("div", { class: "columns" }, field("For", kind), field("Name", name)),
       element("div", { class: "columns" }, field("Write, MB/s", write), field("Read, MB/s", read)),
+      option(literal, LITERAL),
       element("p", { class: "muted" }, "The limits apply to each node separately."),
     ],
     submit: () => {
       const limits = { producer_byte_rate: limit(write), consumer_byte_rate: limit(read) };
-      return call(
-        "updateKraftQuotas",
-        {},
-        { body: { data: [{ entity: { [kind.value]: name.value || null }, limits }] } },
-      );
+      const data = [{ entity: { [kind.value]: name.value || null }, limits }];
+      return call("updateKraftQuotas", {}, { body: { data, literal: literal.checked } });
     },
   });
 }

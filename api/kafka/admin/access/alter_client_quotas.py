@@ -11,6 +11,7 @@ from api.kafka.declaration import kafka_api
 from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
 from api.kafka.order.request_scope import all_access
 from api.kafka.rights.needs import for_cluster
+from broker.access.rule_checks import RuleChecks
 from broker.steps import Pace
 from metadata import requests
 from metadata.access.acls import Operation
@@ -46,11 +47,14 @@ async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClie
     entities: list[QuotaEntity | None] = []
     # An invalid entry has no entity, so its failure is stored under its index in the request.
     failures: dict[int | QuotaEntity, Failure] = {}
+    call = AdminCall(caller)
+    checks = RuleChecks(call.node.authorizer, call.node.image.access.users, is_literal=True)
     pace = Pace()
     for index, entry in enumerate(request.entries):
         await pace.pause_if_due()
         try:
             entity, changed = _checked(entry)
+            checks.check_quota(entity, changed)
         except RefusedError as refused:
             failures[index] = failure_of(refused)
             entities.append(None)
@@ -60,7 +64,6 @@ async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClie
         changes[entity] = changed
         entities.append(entity)
     valid = [change for change in changes.items() if change[0] not in failures]
-    call = AdminCall(caller)
     if not request.validate_only:
         for some in slices(valid, MAX_ACLS_PER_COMMAND):
             answer = await attempt(call.ask(requests.AlterClientQuotasRequest(quotas=tuple(some))))

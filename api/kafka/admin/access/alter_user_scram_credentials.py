@@ -2,6 +2,9 @@
 
 The changes of one user are applied or refused as a whole. The request has no plain password, because the client, such
 as `kafka-configs --alter --add-config 'SCRAM-SHA-512=[password=...]'`, salts the password itself.
+
+Unlike in Kafka, replacing a credential ends the user's other one (`metadata/access/user_changes.py`). As in Kafka,
+deleting the last credential keeps the user's ACLs and quotas, because the user may now log in another way.
 """
 
 import asyncio
@@ -62,7 +65,7 @@ async def _alter(caller: Caller, request: AlterUserScramCredentialsRequest) -> A
         by_user.setdefault(change.name, []).append(change)
 
     async def alter(user: tuple[str, list[Change]]) -> AdminAnswer:
-        return await call.ask(_admin_request(*user))
+        return await call.ask(_admin_request(call, *user))
 
     outcomes = await call.each(by_user.items(), alter)
     return AlterUserScramCredentialsResponse(
@@ -75,7 +78,7 @@ async def _alter(caller: Caller, request: AlterUserScramCredentialsRequest) -> A
     )
 
 
-def _admin_request(name: str, changes: list[Change]) -> AlterUserRequest:
+def _admin_request(call: AdminCall, name: str, changes: list[Change]) -> AlterUserRequest:
     """Return the request to the controller for one user's changes. Raise RefusedError if a change is invalid."""
     check_user_name(name, for_http=False)
     credentials: dict[ScramMechanism, ScramCredential | None] = {}
@@ -88,7 +91,10 @@ def _admin_request(name: str, changes: list[Change]) -> AlterUserRequest:
         credentials[mechanism] = None
         if isinstance(change, ScramCredentialUpsertion):
             credentials[mechanism] = _credential(change, mechanism)
-    return AlterUserRequest(name=name, credentials=credentials, replaces=False)
+    time_ms = call.node.clock_check.wall_ms()
+    return AlterUserRequest(
+        name=name, credentials=credentials, replaces=False, time_ms=time_ms, requester=call.requester
+    )
 
 
 def _credential(change: ScramCredentialUpsertion, mechanism: ScramMechanism) -> ScramCredential:

@@ -1,7 +1,7 @@
 """CreateAcls (versions 1-3) adds ACLs.
 
-An invalid ACL is refused without affecting the others, and an ACL that already exists stays as it is. Version 2 is
-flexible, and version 3 adds the resource type USER.
+An invalid ACL, or a denying one that could never apply, is refused without affecting the others. An ACL that already
+exists stays as it is. Version 2 is flexible, and version 3 adds the resource type USER.
 """
 
 import asyncio
@@ -14,9 +14,10 @@ from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
 from api.kafka.order.request_scope import all_access
 from api.kafka.rights.needs import for_cluster
 from broker.access.acl_changes import add_acls
+from broker.access.rule_checks import RuleChecks
 from broker.steps import collect
 from metadata.access.acl_filter import acl_of_codes
-from metadata.access.acls import Acl, Operation
+from metadata.access.acls import Acl, Operation, Permission
 from wire.errors import RefusedError
 from wire.messages.create_acls import AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse
 from wire.messages.headers import RequestHeader
@@ -32,9 +33,11 @@ def handle(caller: Caller, _: RequestHeader, request: CreateAclsRequest) -> asyn
 
 
 async def _create(caller: Caller, creations: list[AclCreation]) -> CreateAclsResponse:
-    acls = await collect(_acl_or_failure(caller, creation) for creation in creations)
+    call = AdminCall(caller)
+    checks = RuleChecks(call.node.authorizer, call.node.image.access.users, is_literal=True)
+    acls = await collect(_acl_or_failure(caller, creation, checks) for creation in creations)
     valid = dict.fromkeys(acl for acl in acls if isinstance(acl, Acl))
-    outcome = await attempt(add_acls(AdminCall(caller).ask, valid))
+    outcome = await attempt(add_acls(call.ask, lambda: call.node.image.access, valid, call.requester))
     results = (acl if isinstance(acl, Failure) else outcome for acl in acls)
     return CreateAclsResponse(
         results=[
@@ -46,10 +49,10 @@ async def _create(caller: Caller, creations: list[AclCreation]) -> CreateAclsRes
     )
 
 
-def _acl_or_failure(caller: Caller, creation: AclCreation) -> Acl | Failure:
+def _acl_or_failure(caller: Caller, creation: AclCreation, checks: RuleChecks) -> Acl | Failure:
     try:
         check_enabled(caller)
-        return acl_of_codes(
+        acl = acl_of_codes(
             creation.resource_type,
             creation.resource_pattern_type,
             creation.operation,
@@ -58,5 +61,6 @@ def _acl_or_failure(caller: Caller, creation: AclCreation) -> Acl | Failure:
             principal=creation.principal,
             host=creation.host,
         )
+        return checks.check_acl(acl) if acl.entry.permission is Permission.DENY else acl
     except RefusedError as refused:
         return failure_of(refused)

@@ -41,7 +41,9 @@ async def _delete(caller: Caller, filters: list[DeleteAclsFilter]) -> DeleteAcls
     call = AdminCall(caller)
     wanted = await collect(_filter_or_failure(caller, requested) for requested in filters)
     valid = [parsed for parsed in wanted if isinstance(parsed, AclFilter)]
-    removed = await attempt(remove_acls(call.ask, lambda: call.node.image.access.acls, valid)) if valid else []
+    removed = (
+        await attempt(remove_acls(call.ask, lambda: call.node.image.access, valid, call.requester)) if valid else []
+    )
     if isinstance(removed, Failure):
         results = [_refused(parsed if isinstance(parsed, Failure) else removed) for parsed in wanted]
     else:

@@ -65,6 +65,7 @@ async def client(tmp_path):
 
 
 async def test_acls_are_created_found_and_deleted(client):
+    await client("PUT", f"{C}/access-control", {"control": "report"})
     assert await client("POST", f"{C}/acls", ACL) == (201, None)
     link = client.headers["Location"]
     others = [
@@ -106,10 +107,15 @@ async def test_an_invalid_acl_is_refused_with_its_reason(client, changed, named)
 
 
 async def test_a_filter_that_could_delete_too_much_must_be_complete(client):
+    await client("PUT", f"{C}/access-control", {"control": "report"})
     await client("POST", f"{C}/acls", ACL)
     status, error = await client("DELETE", f"{C}/acls?principal=User:bob")
     assert status == 400
     assert "resource_type" in error["message"]
+    for empty in ("principal=", "resource_name=", "host=", "host"):
+        status, error = await client("DELETE", f"{C}/acls?{EVERY}&{empty}")
+        assert (status, "is empty" in error["message"]) == (400, True)
+    assert (await client("DELETE", f"{C}/acls?{EVERY.replace('operation=ANY', 'operation=')}"))[0] == 400
     assert (await client("GET", f"{C}/acls?operation=FLY"))[0] == 400
     assert (await client("GET", f"{C}/acls?user=alice"))[0] == 400
     assert await client.acls() == [("orders", "User:alice")]
@@ -118,10 +124,15 @@ async def test_a_filter_that_could_delete_too_much_must_be_complete(client):
 async def test_a_check_names_the_acl(client):
     asked = f"{C}/acls:check?principal=User:alice&operation=describe&resource_name=orders"
     status, answer = await client("GET", asked)
-    assert (status, answer["is_allowed"], answer["acl"]) == (200, False, None)
+    assert (status, answer["is_allowed"], answer["is_allowed_by_acls"], answer["acl"]) == (200, True, False, None)
+    await client("PUT", f"{C}/access-control", {"control": "report"})
     await client("POST", f"{C}/acls", ACL)
     _, answer = await client("GET", asked)
-    assert (answer["is_allowed"], answer["acl"]["operation"], answer["access_control"]) == (True, "WRITE", "off")
+    assert (answer["is_allowed_by_acls"], answer["acl"]["operation"], answer["access_control"]) == (
+        True,
+        "WRITE",
+        "report",
+    )
     assert (await client("GET", f"{C}/acls:check?principal=User:alice"))[0] == 400
 
 

@@ -45,7 +45,7 @@ async def closed(two_nodes):
 @pytest.fixture
 def tokens(closed):
     """Accepted by all nodes."""
-    settings = TokenSettings(keys_url="https://idp/keys", audiences=("kafka",), clock_skew_s=0)
+    settings = TokenSettings(keys_url="https://idp/keys", audiences=("kafka",), issuer="https://idp", clock_skew_s=0)
     made = Tokens(
         settings,
         Tasks(raise_bug),

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from tests.api.kafka.harness.raw_client import RawClient
-from tests.api.kafka.login.logins import authenticate, handshake
+from tests.api.kafka.login.logins import authenticate, create_user, handshake
 from tests.clusters import RealCluster
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -24,7 +24,10 @@ SECURITY = ListenerSecurity(mechanisms=(SaslMechanism.OAUTHBEARER,), failure_del
 async def cluster(tmp_path):
     keys = [jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True) | {"kid": "a"}]
     (tmp_path / "keys.json").write_text(json.dumps({"keys": keys}))
-    settings = [f"sasl.oauthbearer.jwks.endpoint.url=file:{tmp_path / 'keys.json'}"]
+    settings = [
+        f"sasl.oauthbearer.jwks.endpoint.url=file:{tmp_path / 'keys.json'}",
+        "sasl.oauthbearer.expected.issuer=*",
+    ]
     async with RealCluster(tmp_path, settings=settings, security={"CLIENTS": SECURITY}) as made:
         yield made
 
@@ -54,6 +57,17 @@ async def test_a_token_proves_its_user_for_its_lifetime(cluster, client):
     (connection,) = cluster.nodes[0].clients._connections
     assert connection.identity.principal == "User:alice"
     assert (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code == ErrorCode.NONE
+
+
+async def test_a_tokens_login_ends_when_a_user_of_its_name_gets_a_password(cluster, client):
+    await authenticate(client, message(token()))
+    (connection,) = cluster.nodes[0].clients._connections
+    assert not connection._login.is_revoked()
+    await create_user(cluster.nodes[0].node, "alice", "secret")
+    assert connection._login.is_revoked()
+    again = await RawClient.connect(cluster.nodes[0].clients.port)
+    await handshake(again, "OAUTHBEARER")
+    assert b"invalid_token" in (await authenticate(again, message(token()))).auth_bytes
 
 
 async def test_a_token_that_cannot_be_checked_yet_closes_the_connection_instead_of_failing(client, tmp_path):

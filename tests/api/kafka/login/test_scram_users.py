@@ -71,9 +71,12 @@ async def test_names_with_commas_and_equals_signs_can_log_in(admin, connect):
 
 
 @pytest.mark.ci
-async def test_one_mechanism_changes_alone_and_the_last_one_takes_the_user_along(admin):
+async def test_a_replaced_credential_ends_the_other_and_the_last_one_takes_the_user_along(admin):
     assert await alter(admin, new("bob", iterations=5000)) == {"bob": ErrorCode.NONE}
-    assert await describe(admin, "bob") == {"bob": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 5000}}
+    assert await describe(admin, "bob") == {"bob": {SCRAM_SHA_512: 5000}}
+    for _ in ("added", "replaced"):
+        assert await alter(admin, new("bob", mechanism=SCRAM_SHA_256)) == {"bob": ErrorCode.NONE}
+        assert await describe(admin, "bob") == {"bob": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 5000}}
     assert await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_256)) == {"bob": ErrorCode.NONE}
     assert await describe(admin) == {"alice": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 4096}, "bob": {SCRAM_SHA_512: 5000}}
     assert await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_512)) == {"bob": ErrorCode.NONE}

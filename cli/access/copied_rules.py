@@ -1,0 +1,86 @@
+"""Creates the ACLs and quotas that a restore or a mirror has copied from another cluster.
+
+Those were stored under other checks. Their names count as literal, and a rule that can never apply is named and
+skipped, because its absence lets nobody in. A cluster without access control first gets the mode `report`.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from broker.access.changes import acl_text
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.smaller_requests import ask_in_parts
+from cli.terminal.invocation import current
+from cli.terminal.plain_text import printable
+from kraft_log.api_types import AlteredQuota, NewAcl
+from kraft_log.core.protocol.error_codes import NEVER_APPLIES, NO_ACCESS_CONTROL, UNLIKELY_NAME
+from kraft_log.core.requests.session import CALLS
+from metadata.access.acls import Acl
+
+REPORTS_NOW: Final = (
+    "This cluster had no access control, and now has the mode report. Only `kraft acl enforce on` enforces the ACLs: "
+    "authorizer.class.name no longer does."
+)
+
+
+def acl_document(acl: Acl) -> NewAcl:
+    return {
+        "resource_type": acl.pattern.resource_type.name,
+        "resource_name": acl.pattern.name,
+        "pattern_type": acl.pattern.pattern_type.name,
+        "principal": acl.entry.principal,
+        "host": acl.entry.host,
+        "operation": acl.entry.operation.name,
+        "permission": acl.entry.permission.name,
+    }
+
+
+def create_acls(
+    client: HttpClient, acls: Sequence[Acl], notice: Callable[[str], object], *, retry: bool = True
+) -> None:
+    """Create all of the ACLs that can apply. Raises RequestFailure if the cluster refuses one for another reason."""
+    documents = [acl_document(acl) for acl in acls]
+
+    def send(*, is_literal: bool) -> None:
+        call = CALLS.batch_create_acls({"data": documents}, literal=is_literal or None)
+        ask_in_parts(client, call, repeatable=True, retry=retry)
+
+    try:
+        _send_literally(send)
+    except RequestFailure as failure:
+        if failure.error_code == NO_ACCESS_CONTROL:
+            client.api.update_access_control({"control": "report"})
+            notice(REPORTS_NOW)
+            create_acls(client, acls, notice, retry=retry)
+        elif failure.error_code != NEVER_APPLIES:
+            raise
+        elif len(acls) == 1:
+            notice(printable(f"Skipped {acl_text(acls[0])}: {failure.message}"))
+        else:
+            middle = len(acls) // 2
+            create_acls(client, acls[:middle], notice, retry=retry)
+            create_acls(client, acls[middle:], notice, retry=retry)
+
+
+def set_quotas(client: HttpClient, quotas: Sequence[AlteredQuota]) -> None:
+    """Set the quotas. Raises RequestFailure if the cluster refuses any, unless a single one can never apply."""
+
+    def send(*, is_literal: bool) -> None:
+        client.api.update_quotas({"data": quotas, "literal": True} if is_literal else {"data": quotas})
+
+    try:
+        _send_literally(send)
+    except RequestFailure as failure:
+        if failure.error_code != NEVER_APPLIES or len(quotas) > 1:
+            raise
+        current().notice(printable(f"Skipped the quota of {quotas[0]['entity']}: {failure.message}"))
+
+
+def _send_literally(send: Callable[..., None]) -> None:
+    """Call `send`, and mark the names as literal only if the node asks for it: nodes of 0.14.0 refuse that mark."""
+    try:
+        send(is_literal=False)
+    except RequestFailure as failure:
+        if failure.error_code != UNLIKELY_NAME:
+            raise
+        send(is_literal=True)
