@@ -70,8 +70,6 @@ class NodeView:
     findings: Collection[Finding] = ()
     """What this node's parts have found and worded themselves."""
     refused_links: Collection[str] = ()
-    generation: int = 0
-    """How often the quorum was recovered."""
     is_in_kubernetes: bool = False
     """Whether this node runs in a pod, whose operator can neither stop it nor reach its files while it is stopped."""
 

@@ -273,8 +273,17 @@ def test_delivery_limit_is_20_unless_the_group_or_the_node_sets_one(app, name, o
         assert kraft.api.get_share_group(name)["settings"]["share.delivery.count.limit"] == expected
 
 
+def test_a_sender_names_what_an_existing_topic_lacks_and_changes_nothing(app, name, kraft_client, caplog):
+    kraft_client.create_topic(topic := f"{name}.celery", configs={"retention.ms": 3_600_000})
+    app.send_task("first")
+    wait_until(lambda: name in [group["share_group_id"] for group in kraft_client.api.list_share_groups()["data"]])
+    advice = {message.rpartition(" -c ")[2] for message in caplog.messages if "adopts topic" in message}
+    assert advice == {"retention.waits=true", "max.message.bytes=8388608", "segment.ms=86400000"}
+    assert kraft_client.api.get_topic_config(topic, "segment.ms")["source"] == "DEFAULT_CONFIG"
+
+
 @pytest.mark.ci
-def test_queue_without_a_worker_shows_its_backlog_and_its_tasks_expire_within_ten_days(app, name):
+def test_queue_without_a_worker_shows_its_backlog_and_has_segments_of_a_day(app, name):
     def metric(series):
         with urllib.request.urlopen(f"http://{own.http_servers}/metrics") as response:
             return sum(map(float, re.findall(rf"(?m)^kraft_share_group_{series}\S* (\S+)$", response.read().decode())))
@@ -285,9 +294,4 @@ def test_queue_without_a_worker_shows_its_backlog_and_its_tasks_expire_within_te
         kraft.send(f"{name}.not-a-queue", "a")
         app.send_task("first")
         wait_until(lambda: metric("lag") == 1 and metric("oldest_job_age_seconds") > 0)
-        (first,) = kraft.read(f"{name}.celery")
-        for day in range(1, 11):
-            own.move_time(dt.timedelta(days=1))
-            kraft.send(f"{name}.celery", {"task": "later"}, timestamp=first.timestamp + day * 86_400_000 - 60_000)
-        wait_until(lambda: "first" not in tasks_in(kraft, f"{name}.celery"))
-        wait_until(lambda: metric(r'failed_jobs_total\S*end="expired"'))
+        assert kraft.api.get_topic_config(f"{name}.celery", "segment.ms")["value"] == "86400000"

@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 
 from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
-from api.http.protocol.errors import ApiError, bad_request
+from api.http.protocol.errors import ApiError
 from api.http.protocol.group_errors import NO_DEAD_LETTERS, OTHER_PROTOCOL
 from api.http.routing.context import Context
 from broker.errors import OutcomeUnknownError
@@ -55,8 +55,6 @@ def _group_errors() -> Iterator[None]:
     except RefusedError as refused:
         if refused.code is ErrorCode.GROUP_ID_NOT_FOUND:
             raise ApiError(409, OTHER_PROTOCOL, refused.message) from None
-        if refused.code is ErrorCode.INVALID_GROUP_ID:
-            raise bad_request(refused.message) from None
         raise
 
 

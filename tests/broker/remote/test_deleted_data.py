@@ -241,7 +241,8 @@ async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder,
     async def fail(*_, **__):
         raise StoreError("the store is down")
 
-    async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
+    settings = (*OFTEN, f"log.cleaner.max.compaction.lag.ms={2**63 - 1}")
+    async with tiered_site(tmp_path / "site", folder, settings=settings) as site:
         await site.create(cleanup_policy="compact")
         for value in ("<gone-value>", "x" * 500):
             await put(site, "key", value)

@@ -262,7 +262,7 @@ async def test_bad_requests_say_what_to_do(nodes):
     assert f"kraft topic config dlq.{other.name} -c errors.deadletterqueue.group.enable=true" in refused.body["message"]
     assert (await nodes("GET", other.path)).status == 404
     await nodes.commit("classic", {(queue.name, 0): 0})
-    for name, topic, code in ("classic", queue.name, 40906), ("a%20b", queue.name, 40002), ("g", "missing", 40401):
+    for name, topic, code in ("classic", queue.name, 40906), ("g", "missing", 40401):
         answer = await nodes("POST", f"{C}/share-groups/{name}/records:acquire", json={"topics": [topic]})
         assert answer.body["error_code"] == code, answer
     (record,) = await queue.acquire()
