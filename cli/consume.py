@@ -126,6 +126,7 @@ def consume(
       -o start | end | 47    from there; +2 after the start, -3 before the end
       -o 10:20 | :end        a range of offsets; its end is not included
       -o @2025-01-31T08:00   from a time, also @1735689600000, @-1h, @-1h:end
+      -o @-2h:@-1h           the records of that time, in whatever order
       -n 10                  wait for 10 records, then exit
       --timeout 5            exit with code 5 after 5 s without a record
 

@@ -188,6 +188,7 @@ class AsyncClient(BaseClient):
         partition: int | None = None,
         follow: bool = False,
         schema: bool = False,
+        end: dt.datetime | None = None,
     ) -> AsyncIterator[Record]:
         """Return an async iterator over a topic's committed records. `Client.read` explains the arguments.
 
@@ -196,7 +197,10 @@ class AsyncClient(BaseClient):
         The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records.
         """
         session = self._parts.lasting_session()
-        return _Items(Reader(session, topic, start, partition, others=other_partitions, follow=follow, schema=schema))
+        reader = Reader(
+            session, topic, start, partition, end=end, others=other_partitions, follow=follow, schema=schema
+        )
+        return _Items(reader)
 
     @lists_keywords
     def consume(

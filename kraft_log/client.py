@@ -236,6 +236,7 @@ class Client(BaseClient):
         partition: int | None = None,
         follow: bool = False,
         schema: bool = False,
+        end: dt.datetime | None = None,
     ) -> Iterator[Record]:
         """Return an iterator over a topic's committed records, without joining a consumer group.
 
@@ -243,12 +244,15 @@ class Client(BaseClient):
 
         The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records. The records of
         each partition come in their order, and `partition` restricts the read to one partition.
-        If the topic is recreated meanwhile, the iterator raises `Refused`. With `follow`, it logs a warning instead,
-        and reads the new topic from its start.
+        If the topic is recreated meanwhile, or the addresses begin to lead to another cluster, the iterator raises
+        `Refused`.
 
         `start` is `"earliest"`, `"latest"`, a datetime, `{partition: offset}`, or an offset if only one partition is
         read. The start and the end are looked up when you ask for the first record. With `schema`, a key or value that
         was encoded with a schema arrives as JSON.
+
+        With the datetime `end`, you get only the records whose timestamp is before `end`, and not before `start` if
+        that is a datetime too. That holds even if their timestamps are out of order.
 
         The partitions that `{partition: offset}` omits start at `other_partitions`, which is `"earliest"` or
         `"latest"`. With `"skip"` they are left out. Without the argument they are left out too, with a warning.
@@ -257,7 +261,10 @@ class Client(BaseClient):
         drop the iterator, as `break` does, or close the client.
         """
         session = self._parts.lasting_session()
-        return _Items(Reader(session, topic, start, partition, others=other_partitions, follow=follow, schema=schema))
+        reader = Reader(
+            session, topic, start, partition, end=end, others=other_partitions, follow=follow, schema=schema
+        )
+        return _Items(reader)
 
     @lists_keywords
     def consume(

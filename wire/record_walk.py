@@ -199,3 +199,21 @@ def shifted_records(record: RecordWalk, shift_ms: int) -> bytes:
         length = varint(1 + len(timestamp) + len(rest))
         shifted.append(b"".join((length, b"\x00", timestamp, rest)))
     return b"".join(shifted)
+
+
+def timestamps_of(batch: RecordBatch) -> list[int]:
+    """Return the timestamps that readers see in a stored batch, without repeating that of a neighbour.
+
+    Raises RefusedError if the records are malformed.
+    """
+    if batch.is_control or not batch.record_count:
+        return []
+    if batch.is_log_append_time:
+        return [batch.max_timestamp]
+    record = RecordWalk(batch, batch.plain_records())
+    timestamps: list[int] = []
+    while record.advance():
+        timestamp_ms = batch.base_timestamp + record.timestamp_delta
+        if not timestamps or timestamp_ms != timestamps[-1]:
+            timestamps.append(timestamp_ms)
+    return timestamps

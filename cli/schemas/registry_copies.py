@@ -3,12 +3,13 @@
 The whole copy is checked before any part of it is written.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from itertools import filterfalse
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -38,6 +39,10 @@ from schemas.model import (
 from schemas.registry import VersionKey
 from schemas.subjects import DEFAULT_CONTEXT, subject_named, topic_of
 
+Item = TypeVar("Item")
+
+PROBED_IDS: Final = 10
+"""How many ids above the highest listed one an import asks for. Some of them may have been deleted for good."""
 EXPORT_ATTEMPTS: Final = 3
 ATTEMPT_S: Final = 30.0
 """How long a node may take to answer. It is long because the node waits for the coordinator's checks of schemas."""
@@ -106,6 +111,14 @@ def export_registry(client: HttpClient) -> RegistryCopy:
         page_name = page.next_page
 
 
+def _all_pages(read_page: Callable[[int | None], Iterable[Item]]) -> list[Item]:
+    """Read a list from ever higher offsets until a page brings nothing new, because a registry may limit its lists."""
+    found: dict[Item, None] = {}
+    while new := [item for item in read_page(len(found) or None) if item not in found]:
+        found.update(dict.fromkeys(new))
+    return list(found)
+
+
 class RegistryReader:
     """Reads any schema registry that has Confluent's API. `base` is the URL path in front of its routes."""
 
@@ -125,9 +138,9 @@ class RegistryReader:
         """
         subjects = list(filter(is_wanted, self._subjects()))
         for subject in subjects:
-            numbers = self._find(CALLS.list_subject_versions(subject, deleted=True), list[Number]) or ()
+            numbers = self._numbers(subject, deleted=True)
             # List the live versions second. Otherwise a version registered in between would count as deleted.
-            live = set(self._find(CALLS.list_subject_versions(subject), list[Number]) or ())
+            live = set(self._numbers(subject, deleted=None))
             for number in numbers:
                 self._add(subject, number, is_deleted=number not in live)
         owners = [subject for subject in subjects if _fault_of_name(subject) is None]
@@ -166,6 +179,7 @@ class RegistryReader:
             for subject in filterfalse(is_wanted, self._subjects()):
                 self._note_ids_of(subject)
         copy.highest_id = max(self._ids.values(), default=None)
+        self._check_no_later_ids(copy.highest_id or 0)
         return ForeignCopy(copy, self._left_out, self._unapplied_settings, self._ids)
 
     def other_levels(
@@ -182,7 +196,30 @@ class RegistryReader:
         return {subject: pair for subject, pair in levels.items() if pair[0] is not pair[1]}
 
     def _subjects(self) -> list[str]:
-        return list(self._get(CALLS.list_subjects(deleted=True), list[str]))
+        return _all_pages(lambda offset: self._get(CALLS.list_subjects(deleted=True, offset=offset), list[str]))
+
+    def _numbers(self, subject: str, *, deleted: bool | None) -> list[int]:
+        """Return the numbers of the subject's versions, which are none if the registry does not have the subject."""
+        call = partial(CALLS.list_subject_versions, subject, deleted=deleted)
+        return _all_pages(lambda offset: self._find(call(offset=offset), list[Number]) or ())
+
+    def _check_no_later_ids(self, highest_id: int) -> None:
+        """Raise Failure if the registry has a schema beyond those that it has listed, whose id would be used again.
+
+        Some registries end their lists at a limit, and have no further pages.
+        """
+        for schema_id in range(highest_id + 1, highest_id + 1 + PROBED_IDS):
+            try:
+                self._get(CALLS.get_schema_by_id(schema_id), dict[str, Any])
+            except RequestFailure as failure:
+                if failure.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+                    continue
+                raise
+            raise Failure(
+                f"{self._client.server} has schema {schema_id}, but its lists of subjects and versions end at schema "
+                f"{highest_id}, and nothing was imported. Raise that registry's limit for lists, let this user read "
+                "all its subjects, or run this again if the schema is new"
+            )
 
     def _version(self, subject: str, number: int) -> _Version:
         version: _Version = self._get(CALLS.get_subject_version(subject, number, deleted=True), _Version)
@@ -195,7 +232,7 @@ class RegistryReader:
         A subject that is forbidden or gone is skipped, because it must not stop an import that does not want it.
         """
         try:
-            for number in self._get(CALLS.list_subject_versions(subject, deleted=True), list[Number]):
+            for number in self._numbers(subject, deleted=True):
                 self._version(subject, number)
         except RequestFailure as failure:
             if failure.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):

@@ -10,6 +10,7 @@ import re
 from typing import Final, NamedTuple
 
 from broker.configuration.units import AmbiguousUnitError, parse_milliseconds
+from kraft_log.core.consuming.time_spans import milliseconds_of
 
 _SECONDS_MAX: Final = 100_000_000_000  # a larger number is milliseconds: as seconds it would be the year 5138
 _YEAR_S: Final = 365 * 86_400
@@ -140,4 +141,4 @@ def _parse_time(text: str, now_ms: int) -> Point | None:
         raise ValueError(f"expected {error}") from None
     except ValueError:
         return None
-    return Point("timestamp", int((moment if moment.tzinfo else moment.astimezone()).timestamp() * 1000))
+    return Point("timestamp", milliseconds_of(moment))

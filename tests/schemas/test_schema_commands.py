@@ -178,6 +178,38 @@ async def test_c1_an_import_copies_what_it_can_and_names_the_rest_whose_ids_it_s
     assert await target.ok("GET", "/config") == {"compatibilityLevel": "BACKWARD", "normalize": True}
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("has_pages", [True, False])
+async def test_c1_an_import_reads_every_page_or_fails_if_a_list_was_cut(kraft, target, has_pages):
+    versions = {
+        (f"s{at // 3}", at % 3 + 1): {"id": at + 1, "schema": text_of(record(name=f"R{at}"))} for at in range(9)
+    }
+    lists = {"/subjects": ["s0", "s1", "s2"], **{f"/subjects/{subject}/versions": [1, 2, 3] for subject, _ in versions}}
+    documents = {
+        **{f"/subjects/{subject}/versions/{number}": version for (subject, number), version in versions.items()},
+        **{f"/schemas/ids/{version['id']}": version for version in versions.values()},
+    }
+
+    async def answer(request):
+        offset = int(request.query.get("offset", 0)) if has_pages else 0
+        if request.path in lists:
+            return web.json_response(lists[request.path][offset : offset + 2])
+        if request.path in documents:
+            return web.json_response(documents[request.path])
+        return web.json_response({"error_code": 40401, "message": "not found"}, status=404)
+
+    async with RawTestServer(answer) as server:
+        done = await kraft(
+            target, "schema", "import", "--from", f"http://127.0.0.1:{server.port}", code=int(not has_pages)
+        )
+    if has_pages:
+        assert await target.ok("GET", "/subjects/s2/versions") == [1, 2, 3]
+        assert await target.register("own", "long") == 10
+    else:
+        assert "has schema 6, but its lists of subjects and versions end at schema 5" in done.err
+        assert await target.ok("GET", "/subjects") == []
+
+
 async def fill(api):
     """A gap in the ids, a reference to a subject that sorts later, a soft-deleted version, and a level."""
     await api.register("gone", "double")

@@ -1,9 +1,10 @@
 """The two formats of a stream: Server-Sent Events, and lines of JSON.
 
 In Server-Sent Events a record is an event without a name, so that a browser's `onmessage` gets it. All other events
-have a name. The `id` of an event is the stream's offsets after that event, and a browser sends it back as
-`Last-Event-ID`. Every event has data, even if it only states the position: common libraries forget the id of an event
-without data, and others deliver such an event as an empty message.
+have a name. The `id` of an event is the stream's offsets after that event, followed by `@` and a short form of the
+topic's id. A browser sends it back as `Last-Event-ID`, and can send nothing else about the topic.
+Every event has data, even if it only states the position: common libraries forget the id of an event without data, and
+others deliver such an event as an empty message.
 
 In lines of JSON a record looks as in a fetch, and every other event is an object with `event` and `id`. An empty line
 keeps the connection open.
@@ -17,9 +18,11 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from api.http.protocol.answers import Answer
-from api.http.protocol.media import EVENT_STREAM, NDJSON
+from api.http.reads.leader_reads import EARLIEST
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from aiohttp import web
 
     from api.http.reads.record_rendering import FetchedRecord
@@ -39,7 +42,8 @@ class StreamEvent(Answer):
     event: Literal["start", "gap", "progress", "end"] | UnsetType = UNSET
     """The kind of event, in a stream of JSON lines.
 
-    A `gap` means that a partition can't be read at the moment, or that it continues at another offset.
+    A `gap` means that a partition can't be read at the moment, or that it continues at another offset. Without
+    `partition_id`, it means that the topic was recreated, and is read from its start.
     """
     id: str | UnsetType = UNSET
     """The next offset of each partition, in a stream of JSON lines."""
@@ -54,7 +58,10 @@ class StreamEvent(Answer):
     earliest_offset: int | UnsetType = UNSET
     latest_offset: int | UnsetType = UNSET
     searched_records: int | UnsetType = UNSET
-    remaining_records: int | UnsetType = UNSET
+    remaining_records: int | UnsetType | None = UNSET
+    """How many offsets a search has left, or null while a partition can't be read."""
+    unanswered_partition_ids: list[int] | UnsetType = UNSET
+    """The partitions that could not be read when the stream ended. Only an `end` event has this field, if any."""
 
 
 class EventFormat(Protocol):
@@ -72,7 +79,23 @@ class EventFormat(Protocol):
     def event(self, name: str, content: dict[str, Any], position: str) -> bytes: ...
 
 
+def _mark_of(topic_id: UUID) -> str:
+    return f"@{topic_id.hex[-8:]}"
+
+
+def position_in(event_id: str, topic_id: UUID) -> tuple[str, bool]:
+    """Return the position in an event's id, and whether the id is of another topic. The position is then `earliest`."""
+    position, separator, _ = event_id.partition("@")
+    if separator and not event_id.endswith(_mark_of(topic_id)):
+        return EARLIEST, True
+    return position, False
+
+
 class ServerSentEvents:
+    def __init__(self, topic_id: UUID | None) -> None:
+        """Without `topic_id`, the positions are used as ids as they are."""
+        self._mark = "" if topic_id is None else _mark_of(topic_id)
+
     def begin(self, position: str) -> bytes:
         return b"retry: %d\n%b" % (RETRY_MS, self.event("start", {}, position))
 
@@ -81,13 +104,13 @@ class ServerSentEvents:
 
     def records(self, records: list[FetchedRecord], around: tuple[str, str]) -> bytes:
         before = around[0].encode()
-        after = around[1].encode()
+        after = (around[1] + self._mark).encode()
         return b"".join(
             b"id: %b%d%b\ndata: %b\n\n" % (before, record.offset + 1, after, _encode(record)) for record in records
         )
 
     def event(self, name: str, content: dict[str, Any], position: str) -> bytes:
-        return b"event: %b\nid: %b\ndata: %b\n\n" % (name.encode(), position.encode(), _encode(content))
+        return b"event: %b\nid: %b\ndata: %b\n\n" % (name.encode(), (position + self._mark).encode(), _encode(content))
 
 
 class Lines:
@@ -104,9 +127,6 @@ class Lines:
         return _encode({"event": name, "id": position, **content}) + b"\n"
 
 
-FORMATS: Final[dict[str, EventFormat]] = {EVENT_STREAM: ServerSentEvents(), NDJSON: Lines()}
-
-
 def last_event_id(request: web.Request) -> str:
     """Return the position at which a client resumes, or "" if it sent none.
 
@@ -120,4 +140,7 @@ def try_again_event(error: dict[str, Any], position: str, *, retry_ms: int) -> b
 
     A browser reconnects after `retry_ms`, and then asks for `position` again.
     """
-    return b"retry: %d\n%b" % (retry_ms, ServerSentEvents().event("end", {"reason": "try again", **error}, position))
+    return b"retry: %d\n%b" % (
+        retry_ms,
+        ServerSentEvents(None).event("end", {"reason": "try again", **error}, position),
+    )

@@ -17,7 +17,8 @@ from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
 from api.http.protocol.in_flight import request_bytes
 from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
 from api.http.reads.tails import Tail
-from metadata.integers import MAX_INT32
+from api.http.reads.time_spans import next_span
+from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.backoff import pause_after_s
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from api.http.reads.tails import Tails
     from api.http.routing.context import Context
     from api.http.streams.positions import Offsets
+    from broker.fetches.time_spans import TimeRange
     from metadata.image import Topic
 
 FETCH_S: Final = 2.0
@@ -58,8 +60,22 @@ class StreamReader:
     """Reads the records for one stream. With `grows`, it also reads the partitions that are added to the topic."""
 
     def __init__(
-        self, context: Context, tails: Tails, topic: Topic, offsets: Offsets, *, isolation: Isolation, grows: bool
+        self,
+        context: Context,
+        tails: Tails,
+        topic: Topic,
+        offsets: Offsets,
+        *,
+        isolation: Isolation,
+        grows: bool,
+        times: TimeRange | None = None,
     ) -> None:
+        """With `times`, the reader passes over the offsets that have no record of that range."""
+        self._times = times
+        self._span_ends: dict[int, int] = {}
+        """With `times`, the offset up to which each partition is read before its next span is looked up."""
+        self.scanned_bytes = 0
+        """How much the leaders have read to find those spans. The stream charges that, and resets it."""
         self.offsets = offsets
         """The next offset to read in each partition. The stream advances it after it has sent the records."""
         self.end_offsets: dict[int, int] = {}
@@ -93,7 +109,8 @@ class StreamReader:
             self._postponed.discard(at)
             self._throttled.discard(at)
             try:
-                batches = await self._fetch(at, max_bytes, max_records)
+                is_searching = await self._pass_other_times(at)
+                batches = await self._fetch(at, 0 if is_searching else max_bytes, max_records)
             except ApiError as error:
                 if self._is_stuck(at, error.status):
                     raise  # the end of the stream redirects the client to another node (L6)
@@ -104,7 +121,7 @@ class StreamReader:
                 continue
             self._failures.pop(at, None)
             self.end_offsets[at] = batches.end_offset
-            if batches.has_moved:
+            if batches.has_moved or is_searching:
                 self._unread[at] = None
                 return Piece(at, batches)
             self.offsets[at] = batches.start_offset
@@ -114,6 +131,17 @@ class StreamReader:
                 self._watch(at, batches.start_offset)
         self._drop_batches()
         return None
+
+    async def _pass_other_times(self, at: int) -> bool:
+        """Move the partition to its next span if it has read the last. Return True if that search is not over yet."""
+        offset = self.offsets[at]
+        if self._times is None or not isinstance(offset, int) or offset < self._span_ends.get(at, 0):
+            return False
+        span = await next_span(self._context, self._topic, at, offset, self._times)
+        self.scanned_bytes += span.scanned_bytes
+        self.offsets[at] = span.start_offset
+        self._span_ends[at] = MAX_INT64 if span.end_offset is None else span.end_offset
+        return span.end_offset == span.start_offset
 
     def postpone(self, at: int, size_bytes: int) -> None:
         """Read the partition again when the stream has its turn for so much memory."""
@@ -203,6 +231,11 @@ class StreamReader:
         """Whether a partition waits for a turn, or is being retried without a gap having been reported for it yet."""
         is_waiting = bool(self._postponed or self._throttled)
         return is_waiting or any(failures < FAILURES_SHOWN for failures in self._failures.values())
+
+    @property
+    def unanswered(self) -> list[int]:
+        """The partitions whose last read has failed, so that their remaining records are unknown."""
+        return sorted(self._failures)
 
     def close(self) -> None:
         for tail, on_change in self._watched.values():

@@ -12,6 +12,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import bad_request
+from api.http.protocol.fields import TimestampField  # noqa: TC001 - msgspec reads the annotations
 from api.http.reads.isolation import IsolationQuery
 from api.http.streams.conditions import Condition, parse_document
 from api.http.streams.expressions import parse_expression
@@ -19,6 +20,7 @@ from api.http.streams.expressions import parse_expression
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from broker.fetches.time_spans import TimeRange
     from wire.records import Record
 
 SCHEMA_ID_BYTES: Final = 5
@@ -101,19 +103,26 @@ class SearchQuery(IsolationQuery):
 
     A name alone, such as `trace`, matches every record that has this header.
     """
+    until: TimestampField | None = None
+    """Return only records whose timestamp is before this time in ms since the epoch, and not before `timestamp`."""
     ignore_case: bool = False
     """Search without regard to upper and lower case."""
 
     @property
     def is_search(self) -> bool:
-        return any(given is not None for given in (self.contains, self.key, self.json, self.header))
+        return any(given is not None for given in (self.contains, self.key, self.json, self.header, self.until))
 
 
 class RecordFilter:
     """The criteria of one search. `may_match` rules out batches quickly, and `matches` tests a single record."""
 
     def __init__(
-        self, query: SearchQuery, decode: Callable[[Record], Record] | None = None, *, is_stored: bool = True
+        self,
+        query: SearchQuery,
+        decode: Callable[[Record], Record] | None = None,
+        *,
+        is_stored: bool = True,
+        times: TimeRange | None = None,
     ) -> None:
         """Parse the search's criteria. Raises ApiError (400) if they are not understood.
 
@@ -122,6 +131,7 @@ class RecordFilter:
         rule out nothing, because the stored bytes are not all that is searched.
         """
         self._decode = decode
+        self._times = times
         self._is_stored = is_stored and decode is None
         if query.contains == b"":
             raise bad_request("contains is empty: give a text, or leave it out")
@@ -158,6 +168,8 @@ class RecordFilter:
         )
 
     def matches(self, record: Record) -> bool:
+        if self._times is not None and not self._times.since_ms <= record.timestamp_ms < self._times.until_ms:
+            return False
         return self._matches(record) or (self._decode is not None and self._matches(self._decode(record)))
 
     def _matches(self, record: Record) -> bool:

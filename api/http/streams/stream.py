@@ -5,7 +5,8 @@ why the stream ends. A change of leader does not end a stream, unless this node 
 waits for a client that reads slowly, and reads nothing more from the log meanwhile.
 
 Invariant: the position in an event is the end of what has been sent, so a stream that resumes there neither skips nor
-repeats a record. If the topic is deleted, the last position is `earliest`, which is right for a new topic (S17).
+repeats a record. If the topic is deleted, the last position is `earliest`, which is right for a new topic. A
+stream that resumes with the id of another topic's event reports a gap, and starts there too (S17).
 """
 
 import asyncio
@@ -36,13 +37,14 @@ from api.http.reads.record_rendering import DecodedForm, FetchedRecord, Form, co
 from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.reads.tails import PIECE_BYTES, TAILS
+from api.http.reads.time_spans import time_range
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import Details, route
 from api.http.routing.overload import claim_of, take_slot
 from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partition, topic_id_header
 from api.http.streams import events
-from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last_event_id
+from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last_event_id, position_in
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Piece, StreamGap, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
@@ -64,8 +66,13 @@ _EVENT: Final = FetchedRecord | events.StreamEvent
 
 
 class StreamQuery(SearchQuery):
-    offset: Annotated[str, Meta(pattern="^(earliest|latest|[0-9]+)(,(earliest|latest|[0-9]+))*$")] | None = None
-    """Where to start: at `latest` (the default), at `earliest`, or at one offset for each partition, as in `6,0`."""
+    offset: (
+        Annotated[str, Meta(pattern="^(earliest|latest|[0-9]+)(,(earliest|latest|[0-9]+))*(@[0-9a-f]{8})?$")] | None
+    ) = None
+    """Where to start: `latest` (the default), `earliest`, an offset for each partition as in `6,0`, or an `id`.
+
+    With `until`, the default is `earliest`.
+    """
     timestamp: TimestampField | None = None
     """Start at the first records with this timestamp or a later one, in ms since the epoch, instead of at offsets."""
     timeout: Annotated[int, Meta(ge=0)] | None = None
@@ -99,6 +106,8 @@ class StreamOptions(NamedTuple):
     wanted: RecordFilter | None
     """The filter of a search, or None if the stream sends all records."""
     decoder: RecordDecoder | None
+    is_recreated: bool
+    """Whether the client has resumed with a position in another topic of this name."""
 
 
 class _EndedError(Exception):
@@ -146,18 +155,28 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
         raise bad_request(
             f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each partition separately"
         )
-    offsets, timestamp_ms = _parse_start(request, query, partitions)
+    last_id, is_recreated = position_in(last_event_id(request), topic.topic_id)
+    if not last_id and query.offset is not None:
+        position, is_recreated = position_in(query.offset, topic.topic_id)
+        query = structs.replace(query, offset=position)
+    offsets, timestamp_ms = _parse_start(last_id, query, partitions)
+    times = None if query.until is None else time_range(query.timestamp, query.until)
+    if times is not None and not last_id and query.offset is None and timestamp_ms is None:
+        offsets = dict.fromkeys(partitions, EARLIEST)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     decode = form.decode if isinstance(form, DecodedForm) else None
     options = StreamOptions(
-        event_format=events.FORMATS[media_type],
+        event_format=events.ServerSentEvents(topic.topic_id) if media_type == EVENT_STREAM else events.Lines(),
         form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
-        wanted=RecordFilter(query, decode, is_stored=query.format != "schema") if query.is_search else None,
+        wanted=RecordFilter(query, decode, is_stored=query.format != "schema", times=times)
+        if query.is_search
+        else None,
         decoder=RecordDecoder(context.node.schemas) if query.format == "schema" else None,
+        is_recreated=is_recreated,
     )
-    is_resumed = bool(last_event_id(request))
+    is_resumed = bool(last_id)
     offsets = await find_offsets(
         context, topic, offsets, query.isolation, timestamp_ms=timestamp_ms, is_resumed=is_resumed
     )
@@ -170,20 +189,22 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
         await answer.prepare(request)
         if request.method != "HEAD":
             tails = request.app[TAILS]
-            reader = StreamReader(context, tails, topic, offsets, isolation=query.isolation, grows=is_whole)
+            reader = StreamReader(
+                context, tails, topic, offsets, isolation=query.isolation, grows=is_whole, times=times
+            )
             await RecordStream(request, answer, reader, topic, options, on_wait=claim.free).run()
     await answer.write_eof()
     return answer
 
 
-def _parse_start(request: web.Request, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:
+def _parse_start(last_id: str, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:
     """Return the offsets at which the stream starts, and the timestamp to start at instead, if the client gave one.
 
     The last event's id, which a client sends when it reconnects, overrides `offset` and `timestamp`.
     """
     if query.offset is not None and query.timestamp is not None:
         raise bad_request("offset and timestamp are both given: leave one out")
-    if last_id := last_event_id(request):
+    if last_id:
         return parse_offsets(last_id, partitions, name=LAST_EVENT_ID, may_lack=True), None
     return parse_offsets(query.offset or LATEST, partitions, name="offset", may_lack=False), query.timestamp
 
@@ -253,6 +274,8 @@ class RecordStream:
             self._reader.close()
         if self._options.wanted is not None:
             why |= self._progress()
+        if self._reader.unanswered:
+            why["unanswered_partition_ids"] = self._reader.unanswered
         position = EARLIEST if why.get("error_code") == TOPIC_NOT_FOUND else self._position
         try:
             async with asyncio.timeout(END_S):
@@ -266,6 +289,10 @@ class RecordStream:
 
     async def _copy(self) -> None:
         await self._send(self._format.begin(self._position))
+        if self._options.is_recreated:
+            message = f"topic {self._topic.name!r} was deleted and recreated: the stream starts at its first record"
+            content = {"error_code": TOPIC_NOT_FOUND, "message": message}
+            await self._send(self._format.event("gap", content, self._position))
         while True:
             await self._copy_next()
             if self._owes_pause:
@@ -389,7 +416,10 @@ class RecordStream:
 
     async def _read_slice(self) -> Piece | StreamGap | None:
         await self._wait_for_quota()
-        return await self._reader.read(self._quota.bound_read(SLICE_BYTES))
+        found = await self._reader.read(self._quota.bound_read(SLICE_BYTES))
+        self._quota.charge_read(self._reader.scanned_bytes)
+        self._reader.scanned_bytes = 0
+        return found
 
     async def _search(self, piece: Piece) -> None:
         """Send the records of a piece that match the search, and move the position past all that was searched."""
@@ -415,11 +445,14 @@ class RecordStream:
             await self._send(self._format.event("progress", self._progress(), self._position))
         self._check_draining()
 
-    def _progress(self) -> dict[str, int]:
+    def _progress(self) -> dict[str, int | None]:
         offsets = self._reader.offsets
         ends = self._reader.end_offsets.items()
         left = sum(max(end - offset, 0) for at, end in ends if isinstance(offset := offsets[at], int))
-        return {"searched_records": self._searched_records, "remaining_records": left}
+        return {
+            "searched_records": self._searched_records,
+            "remaining_records": None if self._reader.unanswered else left,
+        }
 
     # -- the connection ---------------------------------------------------------------------------------------------
 
@@ -431,6 +464,9 @@ class RecordStream:
         wait_s = self._sent_s + HEARTBEAT_S - now_s
         if timeout_s is not None and not self._reader.is_unsettled:
             idle_s = self._active_s + timeout_s - now_s
+            if idle_s <= 0 and (unanswered := self._reader.unanswered):
+                message = f"the partitions {unanswered} can't be read now: resume at this event's id later"
+                raise ApiError(503, RETRIABLE, message)
             if idle_s <= 0:
                 raise _EndedError(FINISHED)
             wait_s = min(wait_s, idle_s)

@@ -27,6 +27,7 @@ from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
 from kraft_log.core.consuming.reader import MAY_BE_RECREATED, TOPIC_ID
+from kraft_log.core.consuming.time_spans import TimeSpans
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.protocol.error_codes import DAMAGED
 from kraft_log.core.requests.session import CALLS
@@ -34,7 +35,14 @@ from kraft_log.core.requests.session import CALLS
 if TYPE_CHECKING:
     from cli.records.consuming.decoded_records import DecodedRecords
     from cli.terminal.offsets import Point
-    from kraft_log.api_types import ConsumedPartition, ConsumeRequest, ConsumeResponse, Error, PartitionData
+    from kraft_log.api_types import (
+        ConsumedPartition,
+        ConsumeRequest,
+        ConsumeResponse,
+        Error,
+        PartitionData,
+        TimeSpanData,
+    )
     from kraft_log.core.protocol.calls import Answer
 
 POLL_RECORDS: Final = 20_000
@@ -64,6 +72,13 @@ Notice = Callable[[str], None]
 
 class _RecreatedError(Exception):
     """The topic has another id than the one to which the consumer's positions belong."""
+
+
+def _time_spans(topic: str, span: Span) -> TimeSpans | None:
+    """Return the spans for a range that ends at a time. Such a range selects records by their timestamps."""
+    if span.until is None or span.until.kind != "timestamp":
+        return None
+    return TimeSpans(topic, span.start.value if span.start.kind == "timestamp" else 0, span.until.value)
 
 
 class TopicConsumer:
@@ -118,6 +133,7 @@ class TopicConsumer:
         self._ends: dict[int, int] = {}
         self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
         self._fetches_batches = False
+        self._spans = _time_spans(topic, span)  # with them, `_ends` has the end of each partition's present span
         listed = self._list_partitions()
         self._first_count = self._partitions_count = len(listed)
         self._count_due_s = time.monotonic() + COUNT_AGE_S
@@ -139,7 +155,8 @@ class TopicConsumer:
     @property
     def is_finished(self) -> bool:
         """Whether all partitions were read to their end."""
-        return not self.positions and not self._without_position
+        is_searching = self._spans is not None and bool(self._spans.due)
+        return not self.positions and not self._without_position and not is_searching
 
     def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
         """Yield the next records of each partition, waiting up to `wait_ms` for the first record.
@@ -166,6 +183,8 @@ class TopicConsumer:
             self._set_positions(self._list_partitions(), notice)
         if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
             self._add_new_partitions()
+        if self._spans is not None:
+            self._find_spans(self._spans, notice)
         has_moved = set[int]()
         behind = self._with_backlog(max_records)
         for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
@@ -179,6 +198,28 @@ class TopicConsumer:
         self._drop_finished()
         if others := [partition for partition in self.positions if partition not in has_moved]:
             yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
+
+    def _find_spans(self, spans: TimeSpans, notice: Notice) -> None:
+        """Move each partition that has finished a span to its next one. A failure is retried at the next pull."""
+
+        def find(partition: int) -> TimeSpanData | RequestFailure:
+            try:
+                span: TimeSpanData = self._client.request(spans.call(partition), patient=True).document()
+            except RequestFailure as failure:
+                return failure
+            return span
+
+        due = list(spans.due)
+        for partition, found in zip(due, ask_each(self._client, find, due), strict=True):
+            if isinstance(found, RequestFailure):
+                if found.status < SERVER_ERROR:
+                    raise found
+                self._mark_unreadable(partition, found.message, notice)
+                continue
+            self.unreadable.pop(partition, None)
+            if offsets := spans.take(partition, found):
+                self.positions[partition] = offsets.start
+                self._ends[partition] = offsets.stop
 
     def _add_new_partitions(self) -> None:
         """Start to read the partitions that were added to the topic. If the request fails, the poll reports why."""
@@ -321,7 +362,8 @@ class TopicConsumer:
         self._ahead_since_s.pop(partition, None)
         self._has_read.update([partition] if records else [])
         self.positions[partition] = max(self.positions[partition], next_offset)
-        return records[bisect_left(offsets, floor) : None if end is None else bisect_left(offsets, end)]
+        records = records[bisect_left(offsets, floor) : None if end is None else bisect_left(offsets, end)]
+        return records if self._spans is None else records.within(self._spans.times)
 
     def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
@@ -346,7 +388,9 @@ class TopicConsumer:
             self.positions[partition] = min(start, bounds[1])
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
                 self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
-            if end is not None:
+            if self._spans is not None:
+                self._spans.begin(partition, self.positions.pop(partition), bounds[1])
+            elif end is not None:
                 self._ends[partition] = end if self._waits else min(end, bounds[1])
                 if end < start:
                     self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
@@ -359,7 +403,7 @@ class TopicConsumer:
     ) -> Iterator[tuple[int, int | None]]:
         """Yield the offsets at which the span starts and ends in each partition of `bounds`."""
         start = self._span.start
-        until = self._span.until
+        until = None if self._spans is not None else self._span.until
 
         def find(partition: int) -> tuple[int, int | None]:
             known = listed[partition], bounds[partition]
@@ -436,7 +480,9 @@ class TopicConsumer:
     def _drop_finished(self) -> None:
         for partition, end in self._ends.items():
             if self.positions.get(partition, end) >= end:
-                self.positions.pop(partition, None)
+                was_reading = self.positions.pop(partition, None) is not None
+                if was_reading and self._spans is not None:
+                    self._spans.on_read(partition, end)
 
     def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
         partition = part["partition_id"]

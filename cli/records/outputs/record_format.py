@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import repeat
+from itertools import compress, repeat
 from json.encoder import encode_basestring
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
@@ -67,6 +67,21 @@ class ConsumedRecords:
             return self
         columns = self.offsets[part], self.timestamps_ms[part], self.keys[part], self.values[part], self.headers[part]
         return ConsumedRecords(self.topic, self.partition, *columns)
+
+    def within(self, times: range) -> ConsumedRecords:
+        """Return the records whose timestamps are in `times`."""
+        are_wanted = [time_ms in times for time_ms in self.timestamps_ms]
+        if all(are_wanted):
+            return self
+        return ConsumedRecords(
+            self.topic,
+            self.partition,
+            list(compress(self.offsets, are_wanted)),
+            list(compress(self.timestamps_ms, are_wanted)),
+            list(compress(self.keys, are_wanted)),
+            list(compress(self.values, are_wanted)),
+            list(compress(self.headers, are_wanted)),
+        )
 
 
 Formatter = Callable[[ConsumedRecords], bytes]

@@ -1,7 +1,7 @@
 """Implements `read`: reads a topic's committed records page by page, without a group. Also parses records in JSON.
 
 Invariant: the records of a partition come in their order, and no record is skipped without an error. Positions belong
-to the topic's id: if the topic is recreated, a reader with `follow` warns and starts again, and any other raises (S17).
+to the topic's id: a reader raises if the topic is recreated, or another cluster has another topic of that name (S17).
 
 While the application works on a page, the request for the next page is already at the node. That request changes
 nothing in the reader until the application asks for its page, and only a successful answer is used. After any failure
@@ -13,7 +13,6 @@ Partitions with few records share a page. A far cluster is asked for larger page
 from __future__ import annotations
 
 import contextlib
-import logging
 import math
 import warnings
 from collections import deque
@@ -25,6 +24,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from kraft_log._clock import monotonic
+from kraft_log.core.consuming.time_spans import TimeSpans, milliseconds_of
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.calls import JSON, MSGPACK
@@ -156,10 +156,6 @@ def partitions_in(body: bytes) -> list[JsonPartition]:
     return _decode_partitions(body).partition_data_list
 
 
-class _RecreatedError(Exception):
-    """The topic has another id than the one to which the reader's positions belong."""
-
-
 class _PageRequest(NamedTuple):
     partitions: list[int]
     """The partitions of the page. It is empty with `follow`, where each page is for all partitions."""
@@ -181,6 +177,7 @@ class Reader:
         start: Start,
         partition: int | None,
         *,
+        end: dt.datetime | None,
         others: OtherPartitions | None,
         follow: bool,
         schema: bool,
@@ -195,6 +192,15 @@ class Reader:
             raise ValueError(f"other_partitions must be 'earliest', 'latest' or 'skip', not {others!r}")
         if others is not None and not isinstance(start, Mapping):
             raise ValueError(f"other_partitions needs start={{partition: offset}}, not start={start!r}")
+        if end is not None and not hasattr(end, "timestamp"):
+            raise ValueError(f"end must be a datetime, not {end!r}")
+        if end is not None and follow:
+            raise ValueError("end and follow exclude each other, because a record of any time may be written later")
+        self._start_ms = None if isinstance(start, str | int | Mapping) else max(0, milliseconds_of(start))
+        self._spans = None if end is None else TimeSpans(topic, self._start_ms or 0, milliseconds_of(end))
+        """With an end time, `_ends` has the end of each partition's present span."""
+        if end is not None and milliseconds_of(end) < (self._start_ms or 0):
+            raise ValueError(f"end={end} is before start={start}")
         self._session = session
         self._topic = topic
         self._start = start
@@ -302,23 +308,11 @@ class Reader:
     def _check_topic_id(self, topic_id: str | None) -> None:
         self._topic_id = self._topic_id or topic_id
         if topic_id not in (None, self._topic_id):
-            raise _RecreatedError
-
-    def _start_again(self) -> None:
-        """Read the recreated topic from its start. Without `follow`, raise Refused: the wanted records are gone."""
-        event = f"topic {self._topic} was deleted and recreated"
-        if not self._follows:
-            message = f"{event} before all its records were read"
+            message = (
+                f"topic {self._topic} was deleted and recreated, or is another cluster's now: the offsets of this read "
+                "do not apply to it, so begin a new read"
+            )
             raise Refused(message, 404, {"error_code": TOPIC_NOT_FOUND, "message": message}) from None
-        logging.getLogger("kraft_log").warning("%s; reading the new topic from its start", event)
-        self._session.forget_size(self._topic)
-        # A reader of the whole topic adds the other partitions by itself, and the new topic may have fewer.
-        partitions = [0] if self._reads_all else self._positions
-        unread = set(partitions)
-        self._positions = dict.fromkeys(partitions, 0)
-        self._unread = unread
-        self._topic_id = None
-        self._failing_since_s = {}
 
     @property
     def _reads_all(self) -> bool:
@@ -332,15 +326,11 @@ class Reader:
         if not self._has_begun:
             await self._begin()
         try:
-            return await self._read_at_positions()
-        except _RecreatedError:
-            self._start_again()
-            return []
-
-    async def _read_at_positions(self) -> list[Record] | None:
-        try:
             if self._behind:
                 return await self._read_behind()
+            if self._spans is not None and self._spans.due:
+                await self._find_span(self._spans)
+                return []
             return await self._read_new() if self._follows else None
         except Refused as error:
             if error.code in MAY_BE_RECREATED:  # an error has no header with the id
@@ -350,6 +340,14 @@ class Reader:
                 raise
             self._positions[partition] = error.details["earliest_offset"]
             return []
+
+    async def _find_span(self, spans: TimeSpans) -> None:
+        partition = next(iter(spans.due))
+        offsets = spans.take(partition, await self._session.ask(spans.call(partition)))
+        if offsets:
+            self._positions[partition] = offsets.start
+            self._ends[partition] = offsets.stop
+            self._behind.append(partition)
 
     async def _begin(self) -> None:
         """Find the start and the end of each partition that is to be read."""
@@ -366,7 +364,10 @@ class Reader:
         if self._warns_of_others:
             self._session.forget_size(self._topic)
             await self._warn_of_others()
-        if not self._follows:
+        if self._spans is not None:
+            for partition, end in self._ends.items():
+                self._spans.begin(partition, self._positions[partition], end)
+        elif not self._follows:
             self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
         self._has_begun = True
 
@@ -395,8 +396,8 @@ class Reader:
             request["offsets"] = [{"partition_id": self._only or 0, "offset": start}]
         elif isinstance(start, Mapping):
             raise ValueError("start names no partition: pass other_partitions='earliest' to read all of them")
-        elif not isinstance(start, str):
-            request["timestamp"] = max(0, round(start.timestamp() * 1000))
+        elif self._start_ms is not None and not isinstance(start, str):
+            request["timestamp"] = self._start_ms
         while not self._are_readable(parts := await self._locate(request)):
             await self._session.runtime.sleep(PAUSE_S)
         for part in parts:
@@ -487,6 +488,10 @@ class Reader:
         self._behind.popleft()
         if following < end:
             self._behind.append(partition)
+        elif self._spans is not None:
+            self._spans.on_read(partition, end)
+        if self._spans is not None:
+            records = [record for record in records if record.timestamp in self._spans.times]
         return records if following <= end else [record for record in records if record.offset < end]
 
     async def _read_new(self) -> list[Record]:

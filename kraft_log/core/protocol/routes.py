@@ -710,6 +710,17 @@ class Routes:
         )
 
     @route
+    def find_partition_time_span(
+        self, topic: str, partition: int, *, offset: int, timestamp: int | None = None, until: int
+    ) -> Call[api_types.TimeSpanData]:
+        """Find the next offsets that have records of a range of time, also if the records' times are out of order."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/time-span",
+            {"offset": offset, "timestamp": timestamp, "until": until},
+            shapes=("start_offset end_offset",),
+        )
+
+    @route
     def get_access_control(self) -> Call[api_types.AccessControlData]:
         """Show whether the nodes apply the ACLs, and what they denied recently."""
         return build("GET /v3/clusters/-/access-control", shapes=("kind metadata cluster_id",))
@@ -2215,6 +2226,7 @@ class Routes:
         key: str | None = None,
         json: str | None = None,
         header: str | None = None,
+        until: int | None = None,
         ignore_case: bool | None = None,
         offset: str | None = None,
         timestamp: int | None = None,
@@ -2237,6 +2249,7 @@ class Routes:
                 "key": key,
                 "json": json,
                 "header": header,
+                "until": until,
                 "ignore_case": ignore_case,
                 "offset": offset,
                 "timestamp": timestamp,
@@ -2262,6 +2275,7 @@ class Routes:
         key: str | None = None,
         json: str | None = None,
         header: str | None = None,
+        until: int | None = None,
         ignore_case: bool | None = None,
         offset: str | None = None,
         timestamp: int | None = None,
@@ -2284,6 +2298,7 @@ class Routes:
                 "key": key,
                 "json": json,
                 "header": header,
+                "until": until,
                 "ignore_case": ignore_case,
                 "offset": offset,
                 "timestamp": timestamp,

@@ -1,4 +1,4 @@
-"""S17: the client and `kraft consume` get every record of a topic that is recreated while they read it, and warn."""
+"""S17: a reader whose topic is recreated raises, or warns and gets every record of the new topic."""
 
 import contextlib
 
@@ -64,14 +64,14 @@ def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("old_count", "partitions"), [(2, 1), (9, 1), (2, 3)])
-def test_a_reader_with_follow_starts_again(kraft_client, topic, caplog, old_count, partitions):
+def test_a_reader_with_follow_raises(kraft_client, topic, old_count, partitions):
     fill(kraft_client, topic, old_count, partitions=partitions)
     records = kraft_client.read(topic, follow=True)
     assert len(values(take(records, old_count))) == old_count
     recreate(kraft_client, topic)
-    assert next(records).text == NEW[0]
-    assert values(take(records, len(NEW) - 1)) == NEW[1:]
-    assert caplog.text.count(WARNING) == 1
+    for _ in range(2):
+        with pytest.raises(Refused, match="deleted and recreated"):
+            next(records)
 
 
 def test_a_reader_with_an_end_raises(kraft_client, topic, monkeypatch):

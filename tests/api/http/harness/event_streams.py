@@ -17,7 +17,9 @@ class Events:
 
     def __init__(self, response):
         self.response = response
+        self.event_id = None
         self.last_id = None
+        """The offsets in `event_id`, without the mark of the topic."""
 
     async def next(self):
         """The next event other than a start or a heartbeat: its name and content."""
@@ -27,7 +29,7 @@ class Events:
 
     async def next_of_any_kind(self):
         """Like common libraries, this takes an id only from an event that has data."""
-        name, data, last_id = "message", None, self.last_id
+        name, data, last_id = "message", None, self.event_id
         async with asyncio.timeout(20):
             while True:
                 line = await self.response.content.readline()
@@ -41,7 +43,8 @@ class Events:
                     data = msgspec.json.decode(text)
                 elif not field:
                     assert data is not None, "libraries drop such an event, or deliver it as an empty message"
-                    self.last_id = last_id
+                    self.event_id = last_id
+                    self.last_id = last_id and last_id.partition("@")[0]
                     msgspec.convert(data, FetchedRecord if name == "message" else StreamEvent)
                     return name, data
 

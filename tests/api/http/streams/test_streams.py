@@ -158,6 +158,26 @@ async def test_s17_a_stream_that_names_its_topics_id_does_not_resume_in_a_recrea
     assert (await api("GET", resumed)).body["error_code"] == 40401
 
 
+@pytest.mark.parametrize("is_in_header", [True, False])
+async def test_s17_a_stream_that_resumes_in_a_recreated_topic_reports_a_gap_and_starts_again(api, is_in_header):
+    await api.topic()
+    async with stream_of(api) as events:
+        await send(api, b"old", b"old")
+        await events.values(2)
+    query = "" if is_in_header else f"offset={events.event_id}"
+    headers = {"Last-Event-ID": events.event_id} if is_in_header else {}
+    async with stream_of(api, query, **headers) as resumed:
+        await send(api, b"same topic")
+        assert await resumed.values(1) == ["same topic"]
+    assert (await api("DELETE", TOPIC)).status == 204
+    await api.topic()
+    await send(api, b"a", b"b", b"c")
+    async with stream_of(api, query, **headers) as resumed:
+        name, gap = await resumed.next()
+        assert (name, gap["error_code"]) == ("gap", 40401)
+        assert await resumed.values(3) == ["a", "b", "c"]
+
+
 async def test_a_stopping_node_ends_its_streams(api):
     await api.topic()
     async with stream_of(api) as events:
