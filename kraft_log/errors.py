@@ -93,7 +93,7 @@ class Retry(Exception):  # noqa: N818 - as above
         """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay.
 
         Pass `uses_delivery=False`, together with `delay_s`, if the job is not at fault, as after another service's 429.
-        A job that always does so never becomes a dead letter, but expires with its topic's retention.
+        A job that always does so never becomes a dead letter, and keeps retention from its partition's later records.
         """
         if isinstance(reason, int | float) or hasattr(reason, "total_seconds"):
             raise TypeError(f"the first argument of Retry is the reason, not {reason!r}: write Retry(delay_s=SECONDS)")

@@ -11,7 +11,7 @@ interrupted at its very end.
 
 import time
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Any, cast
 
 from msgspec.structs import replace
@@ -99,6 +99,8 @@ async def take_over(
     problems += await topics.write_records()
     problems += await restore_schedules(client, checkpoint)
     refused_groups = await state_restore.restore_groups(client, groups)
+    if not choices.allows_expiry:
+        _check_queues_restored(groups, refused_groups)
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
     _send(client, CALLS.take_over_store(plan))
     topics.open()
@@ -269,9 +271,21 @@ def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: se
     if expired:
         heading = (
             "the checkpoint is older than the retention of these topics, and nothing was changed: keep their records "
-            "with -c retention.ms=-1 or another time, or let them expire with --allow-expiry"
+            "with -c retention.ms=-1, or with another time and -c retention.waits=true, or accept their deletion with "
+            "--allow-expiry"
         )
         raise Failure(lines_text(heading, expired), ExitCode.CONFLICT)
+
+
+def _check_queues_restored(checkpoint: Checkpoint, refused: Mapping[str, str]) -> None:
+    """Raise Failure if the cluster has refused a queue, whose old jobs would expire once it owns the store (S37)."""
+    lines = [refused[name] for name in sorted(refused) if any(offset.queue for offset in checkpoint.groups[name])]
+    if lines:
+        heading = (
+            "the take-over is not complete, because retention would delete the old jobs of these queues: remove the "
+            "cause and run this again, or accept that with --allow-expiry"
+        )
+        raise Failure(lines_text(heading, lines), ExitCode.CONFLICT)
 
 
 def _check_compacted(client: HttpClient, checkpoint: Checkpoint, own: set[str]) -> None:

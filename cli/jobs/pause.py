@@ -17,8 +17,8 @@ from metadata.group_configs import SHARE_PAUSED
 def pause(*, name: str) -> None:
     """Pause a queue: no worker gets new jobs until kraft group resume.
 
-    Running jobs finish, and workers keep waiting. Producers and schedules continue. So does retention, which removes
-    the jobs that wait for too long.
+    Running jobs finish, and workers keep waiting. Producers and schedules continue. Waiting jobs expire only if their
+    topic has its own retention.ms or a size limit.
     """
     _set_paused(name, is_paused=True)
 

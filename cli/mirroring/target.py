@@ -20,6 +20,7 @@ from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
+from metadata.image import LATEST_METADATA_VERSION
 
 CLIENTS: Final = 6
 """The number of HTTP clients in each pool, and so the number of requests that a pool sends at the same time."""
@@ -75,6 +76,12 @@ class Target:
         model.close()
         self._pools: dict[int | None, _ClientPool] = {}
         self._others = _ClientPool(model, None)
+
+    async def update_version(self) -> None:
+        """Read the cluster's metadata version again, unless it is the latest, because a mirror outlasts an upgrade."""
+        if self.metadata_version < LATEST_METADATA_VERSION:
+            versions = await self.call(read_version)
+            self.metadata_version = 0 if versions is None else versions["version"]
 
     async def check_is_same(self) -> None:
         """Raise TargetReplacedError if a request has found another cluster at the addresses that the operator gave."""

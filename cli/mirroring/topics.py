@@ -188,6 +188,7 @@ class TopicFollower:
 
     async def _read_settings(self, names: Sequence[str]) -> dict[str, FollowedSettings | Failure]:
         found: dict[str, FollowedSettings | Failure] = {}
+        await self.target.update_version()
         for some in runs(names, SETTINGS_AT_ONCE):
             resources = [DescribeConfigsResource(config_resources.TOPIC, name, None) for name in some]
             answer = await self.source.ask_any(ApiKey.DESCRIBE_CONFIGS, DescribeConfigsRequest(resources))

@@ -22,7 +22,7 @@ from broker.health.conditions import Condition, Finding
 from broker.replication.replica import Replica
 from broker.shares.context import ShareContext
 from broker.shares.retention.held_records import HeldRecords
-from broker.shares.retention.needs import ListNeeds, Need, list_needs
+from broker.shares.retention.needs import ListNeeds, Need, NeedsOfQueues
 from broker.steps import Pace, gather, runs
 from logstore.partition_log import PartitionLog
 from metadata.image import Image
@@ -55,7 +55,7 @@ class NeededRecords:
         self._failing_since_s: float | None = None
         self._is_known = False
         """Whether the last question was about any log, and got all responses."""
-        context.calls.incoming.serve(ListNeeds, lambda call: list_needs(context, call))
+        context.calls.incoming.serve(ListNeeds, NeedsOfQueues(context).list_needs)
 
     async def run(self) -> None:
         node = self._context.node
@@ -159,7 +159,7 @@ class NeededRecords:
             return self.held.findings
         text = (
             f"the default retention waits on node {node.broker_id}, which can't ask all coordinators what their queues "
-            f"need: bring back the partitions of {OFFSETS_TOPIC}, or give a topic without jobs its own retention.ms"
+            f"need: bring back or repair {OFFSETS_TOPIC}, or give a topic without jobs its own retention.ms"
         )
         return [Finding(Condition.RETENTION_WAITS, text)]
 

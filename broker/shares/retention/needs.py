@@ -12,17 +12,18 @@ from contextlib import suppress
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import UUID
+from weakref import WeakKeyDictionary
 
 from msgspec import Struct
 
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
-from broker.groups.share.state import SharedPartition
+from broker.groups.share.state import SharedPartition, ShareState
 from broker.shares.calls import FoundLetter, ReadDeadLetters
 from broker.shares.context import ShareContext
 from broker.shares.letter_book import LetterBook
 from broker.steps import Pace, gather
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
     from broker.groups.shard import GroupShard
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
 SEARCH_S: Final = 0.5
 """How long one call searches for waiting dead letters. What it has not searched counts as needed."""
+PAGE_S: Final = 1.0
 
 
 class Reason(IntEnum):
@@ -61,34 +63,92 @@ class ListNeeds(BrokerCall[Needs], frozen=True):
     partitions: list[SharedPartition]
 
 
-async def list_needs(context: ShareContext, call: ListNeeds) -> Needs:
-    """Answer `ListNeeds` from committed states. Raises RefusedError or OutcomeUnknownError unless that is possible."""
-    shards = context.groups.shards()
-    asked = defaultdict[UUID, list[int]](list)
-    for topic_id, index in call.partitions:
-        asked[topic_id].append(index)
-    lowest: dict[SharedPartition, Need] = {}
-    search_deadline_s = context.node.loop.time() + SEARCH_S
-    pace = Pace()
-    for shard in shards:
-        for group in list(shard.core.shares.groups.values()):
-            has_workers = bool(len(group.members)) or group.has_http_workers(shard.now())
-            found = list(_needed_jobs(group, asked))
-            for partition in _letter_partitions(context, group, asked):
-                offset = await _first_needed_letter(context, group, partition, search_deadline_s)
-                found.append((partition, offset, Reason.LETTERS))
-            for partition, offset, reason in found:
-                if partition not in lowest or offset < lowest[partition].offset:
-                    lowest[partition] = Need(offset, group.group_id, reason, has_workers)
-            await pace.pause_if_due()
-    await gather(map(_confirm, shards))
-    return Needs([shard.replica.partition for shard in shards], list(lowest.items()))
+class _Search(NamedTuple):
+    """How far a partition of a dead-letter topic has been searched for a group. A cleared letter never waits again."""
+
+    history: tuple[int, int]
+    """The partition's leader epoch and the group's latest reset. After a change of either, the search begins again."""
+    offset: int = 0
+    letter: FoundLetter | None = None
+    """The needed letter at `offset`, if the search has found one."""
+
+
+class NeedsOfQueues:
+    """Serves `ListNeeds`. Used on the node's loop."""
+
+    def __init__(self, context: ShareContext) -> None:
+        self._context = context
+        self._searches = WeakKeyDictionary["ShareGroup", dict[SharedPartition, _Search]]()
+
+    async def list_needs(self, call: ListNeeds) -> Needs:
+        """Respond from committed states. Raises RefusedError or OutcomeUnknownError unless that is possible."""
+        context = self._context
+        shards = context.groups.shards()
+        asked = defaultdict[UUID, list[int]](list)
+        for topic_id, index in call.partitions:
+            asked[topic_id].append(index)
+        lowest: dict[SharedPartition, Need] = {}
+        searched = []
+        search_deadline_s = context.node.loop.time() + SEARCH_S
+        pace = Pace()
+        for shard in shards:
+            for group in list(shard.core.shares.groups.values()):
+                has_workers = bool(len(group.members)) or group.has_http_workers(shard.now())
+                found = list(_needed_jobs(group, asked))
+                for partition in _letter_partitions(context, group, asked):
+                    search = await self._search(group, partition, search_deadline_s)
+                    searched.append((group, partition, search))
+                    found.append((partition, search.offset, Reason.LETTERS))
+                for partition, offset, reason in found:
+                    if partition not in lowest or offset < lowest[partition].offset:
+                        lowest[partition] = Need(offset, group.group_id, reason, has_workers)
+                await pace.pause_if_due()
+        await gather(map(_confirm, shards))
+        for group, partition, search in searched:
+            self._searches.setdefault(group, {})[partition] = search
+        return Needs([shard.replica.partition for shard in shards], list(lowest.items()))
+
+    async def _search(self, group: "ShareGroup", partition: SharedPartition, deadline_s: float) -> _Search:
+        """Continue the search for the group's first needed letter, until it is found or the time is over."""
+        node = self._context.node
+        image = node.image
+        state = image.partition(*partition)
+        if state is None:
+            return _Search((-1, -1))
+        reset_epoch = max((own.reset_epoch for own in _states_of(group)), default=0)
+        history = state.leader_epoch, reset_epoch
+        search = self._searches.get(group, {}).get(partition)
+        if search is None or search.history != history:
+            search = _Search(history)
+        if search.letter is not None and any(_needed_letters(group, [search.letter], image.topic_ids)):
+            return search
+        search = search._replace(letter=None)
+        leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
+        with suppress(RefusedError, OutcomeUnknownError):
+            while leader is not None and node.loop.time() < deadline_s:
+                read = ReadDeadLetters(group.group_id, partition, search.offset, None)
+                page = await self._context.ask_leader(leader.broker_id, read, PAGE_S)
+                needed = next(_needed_letters(group, page.letters, node.image.topic_ids), None)
+                search = _Search(history, page.next_offset if needed is None else needed.offset, needed)
+                if needed is not None or search.offset >= page.end_offset:
+                    break
+                await asyncio.sleep(0)
+        return search
 
 
 async def _confirm(shard: "GroupShard") -> None:
-    """Wait until the states that were read are committed, because a group changes in memory first (S23)."""
+    """Wait until the states that were read are committed, because a group changes in memory first (S23).
+
+    Raise RefusedError while damage, whose loss no operator has accepted, may hide a queue.
+    """
     await shard.wait_until_written()
     await shard.confirm()
+    if shard.has_lost_records and shard.replica.log.gaps:
+        raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{shard.replica.name} is damaged")
+
+
+def _states_of(group: "ShareGroup") -> Iterator[ShareState]:
+    return (state for of_topic in group.states.values() for state in of_topic.values())
 
 
 def _needed_jobs(group: "ShareGroup", asked: dict[UUID, list[int]]) -> Iterator[tuple[SharedPartition, int, Reason]]:
@@ -111,36 +171,9 @@ def _letter_partitions(
     topic_id = context.node.image.topic_ids.get(name)
     if topic_id is None or topic_id not in asked:
         return []
-    states = (state for of_topic in group.states.values() for state in of_topic.values())
-    if not any(state.dead_count or state.dying_count for state in states):
+    if not any(state.dead_count or state.dying_count for state in _states_of(group)):
         return []
     return [SharedPartition(topic_id, index) for index in asked[topic_id]]
-
-
-async def _first_needed_letter(
-    context: ShareContext, group: "ShareGroup", partition: SharedPartition, deadline_s: float
-) -> int:
-    """Return an offset of a dead-letter topic before which the group needs no letter."""
-    image = context.node.image
-    if image.partition(*partition) is None or context.node.loop.time() >= deadline_s:
-        return 0
-    leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
-    if leader is None:
-        return 0
-    offset = 0
-    with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
-        async with asyncio.timeout_at(deadline_s):
-            while True:
-                read = ReadDeadLetters(group.group_id, partition, offset, None)
-                page = await context.ask_leader(leader.broker_id, read, SEARCH_S)
-                needed = next(_needed_letters(group, page.letters, context.node.image.topic_ids), None)
-                if needed is not None:
-                    return needed.offset
-                offset = page.next_offset
-                if offset >= page.end_offset:
-                    break
-                await asyncio.sleep(0)
-    return offset
 
 
 def _needed_letters(

@@ -73,7 +73,7 @@ async def test_a_week_copies_only_what_it_must_erase(tmp_path, folder, kraft, mo
     backup = tmp_path / "backup"
     async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
         week = Week(site, backup, monkeypatch)
-        await site.create("expiring")
+        await site.create("expiring", retention_ms="604800000")
         for name in TABLES:
             await site.create(name, cleanup_policy="compact", max_compaction_lag_ms=str(HOUR_MS))
         for key in range(STEPS):

@@ -244,12 +244,12 @@ async def test_a_restore_changes_no_existing_topic_and_no_default_of_other_topic
     await target.http("DELETE", "/topics/t")
     assert "left out: log.retention.ms=86400000" in (await kraft(target, "restore", folder)).err
     assert target.node.image.broker_configs == {}
-    assert target.node.image.topic("t").configs == {"retention.ms": str(DAY_MS)}
+    assert target.node.image.topic("t").configs == {"retention.ms": str(DAY_MS), "retention.waits": "true"}
 
 
 @pytest.mark.ci
 async def test_records_that_retention_would_delete_need_a_decision(kraft, source, folder):
-    await source.create("t")
+    await source.create("t", retention_ms=str(7 * DAY_MS))
     await source.write(records(b"old", age_ms=8 * DAY_MS))
     await source.fill(1)
     await kraft(source, "backup", folder)

@@ -83,7 +83,7 @@ async def test_the_file_stays_small_and_true_in_a_long_log(site, monkeypatch):
 @pytest.mark.ci
 async def test_any_node_finds_the_spans_and_a_search_names_the_partition_that_it_lacks(tmp_path):
     async def search(node_id):
-        path = "/topics/t/records:stream?timeout=0&timestamp=3000&until=4000"
+        path = "/topics/t/records:stream?timeout=0&until=4000"
         return [json.loads(line) for line in (await site.http("GET", path, node=node_id, headers=NDJSON)).splitlines()]
 
     async with running_site(tmp_path / "site", size=3) as site:
@@ -92,10 +92,10 @@ async def test_any_node_finds_the_spans_and_a_search_names_the_partition_that_it
         leader_id, other_id, _ = (partition.leader for partition in topic.partitions)
         await site.http("GET", "/topics/t/partitions/0/time-span?offset=0&timestamp=2&until=1", status=400)
         *lines, end = await search(other_id)
-        assert [line["offset"] for line in lines if "event" not in line] == [*range(15, 20), *range(200, 205)]
+        assert [line["offset"] for line in lines if "event" not in line] == [*range(20), *range(200, 205)]
         assert (end["reason"], end["remaining_records"]) == ("finished", 0)
 
         await site.cluster.members[other_id].stop()
         *lines, end = await search(leader_id)
-        assert len([line for line in lines if "event" not in line]) == 10
+        assert len([line for line in lines if "event" not in line]) == 25
         assert (end["reason"], end["remaining_records"], end["unanswered_partition_ids"]) == ("try again", None, [1])
