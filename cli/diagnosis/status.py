@@ -17,7 +17,7 @@ import click
 from click.core import ParameterSource
 
 from broker.health.conditions import Condition, Finding
-from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at, servers
+from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at
 from cli.client.cluster_partitions import (
     TROUBLES,
     State,
@@ -112,7 +112,7 @@ def _local_cluster(invocation: Invocation, directory: Path) -> LocalCluster | No
     if not names_servers(invocation):
         is_named = click.get_current_context().get_parameter_source("data_directory") is not ParameterSource.DEFAULT
         return require_cluster(directory) if is_named else read_cluster(directory)
-    named = servers(replace(invocation, quiet=True))
+    named = checked_servers(replace(invocation, quiet=True))
     if "bootstrap_servers" in invocation.typed or (cluster := default_cluster_of(named)) is None:
         return None
     return cluster if any(node_process.running_pid(node) for node in nodes_at(cluster, named[:1])) else None

@@ -16,7 +16,7 @@ from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient
 from cli.partitions.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from cli.partitions.disk_space import fits, read_spaces
-from cli.partitions.partition_move import run_moves, throttle_option
+from cli.partitions.partition_move import check_moves, run_moves, throttle_option
 from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -71,7 +71,9 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
     copied_bytes = sum(sizes[move[:2]] * len(move.copied) for move in plan.moves)
     notes = list(_notes(plan, spaces))
     print_document(invocation, _document(plan, copied_bytes, notes), [*_lines(plan, copied_bytes), *notes])
-    if plan.moves and not dry_run:
+    if dry_run:
+        check_moves(client, plan.moves)
+    elif plan.moves:
         invocation.confirm("Start these reassignments?")
         # The question may have waited for long, and a move from an old placement could undo another operator's move.
         present = {key: tuple(row["replica_ids"]) for key, row in _sample(client, ids).items()}

@@ -3,7 +3,7 @@
 Only an in-sync replica can become leader, unless the operator accepts that it may lack records.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -24,7 +24,7 @@ from cli.client.cluster_partitions import (
 from cli.client.completion import complete_partitions
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import confirm_loss
+from cli.client.questions import confirm_loss, confirm_unchanged
 from cli.partitions.partition_move import start_moves
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
@@ -97,8 +97,7 @@ def transfer_leader(
             _report([], rows, f"Every partition{' of ' + ', '.join(names) if names else ''} has a leader.")
             return
         if not invocation.assume_yes:
-            _show_losses(client, request, rows)
-        confirm_loss(client, _question(rows))
+            confirm_unchanged(lambda: list(_losses(client, request, rows)), lambda losses: _ask(client, rows, losses))
         request["accept_data_loss"] = True
     else:
         has_topics = preferred and names
@@ -210,24 +209,30 @@ def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Partit
     return [row for row in partitions_of(client, selections) if row["leader_id"] is None or key_of(row) in named]
 
 
-def _show_losses(client: HttpClient, request: Election, rows: Sequence[PartitionData]) -> None:
-    """Print which leader an unclean election would give to the first partitions, and what that would give up."""
+def _ask(client: HttpClient, rows: Sequence[PartitionData], losses: Sequence[str]) -> None:
+    for line in losses:
+        current().notice(line)
+    confirm_loss(client, _question(rows))
+
+
+def _losses(client: HttpClient, request: Election, rows: Sequence[PartitionData]) -> Iterator[str]:
+    """Yield which leader an unclean election would give to the first partitions, and what that would give up."""
     try:
         planned, failures = _elect(client, request | {"dry_run": True}, rows[:LOSSES_SHOWN_MAX])
     except RequestFailure as failure:
         if failure.status != HTTPStatus.BAD_REQUEST:
             raise
-        current().notice(
+        yield (
             "This node runs a release before 0.4.0, which may elect a shorter log. To lose the fewest records, name "
             "the broker with the partition's highest END-OFFSET in kraft log dirs with --to."
         )
         return
     for row in planned:
-        current().notice(f"{name_of(row)}: broker {row['leader_id']} would lead. {row['loss']}")
+        yield f"{name_of(row)}: broker {row['leader_id']} would lead. {row['loss']}"
     for refused in failures:
-        current().notice(f"{name_of(refused)}: {refused['message']}")
+        yield f"{name_of(refused)}: {refused['message']}"
     if len(rows) > LOSSES_SHOWN_MAX:
-        current().notice(f"... and {count(len(rows) - LOSSES_SHOWN_MAX, 'more partition')}.")
+        yield f"... and {count(len(rows) - LOSSES_SHOWN_MAX, 'more partition')}."
 
 
 def _question(rows: Sequence[PartitionData]) -> str:

@@ -157,6 +157,7 @@ def move(
     _note_kept_leaders(rows, moves, to)
     if dry_run:
         _show(invocation, moves)
+        check_moves(client, moves)
         return
     _show_outcome(invocation, run_moves(invocation, client, moves, throttle=throttle, waits=waits))
 
@@ -279,7 +280,15 @@ def run_moves(
     return rows
 
 
-def start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) -> list[PartitionFailure]:
+def check_moves(client: HttpClient, moves: Sequence[Move]) -> None:
+    """Raise the Failure with which the cluster would refuse the moves, but start none."""
+    if failures := start_moves(client, moves, None, validate_only=True):
+        raise Failure(failures_text(failures, "could not be moved"))
+
+
+def start_moves(
+    client: HttpClient, moves: Sequence[Move], limit: int | None, *, validate_only: bool = False
+) -> list[PartitionFailure]:
     """Start the moves; returns those that were refused."""
     failures: list[PartitionFailure] = []
     for start in range(0, len(moves), AT_ONCE):
@@ -290,6 +299,8 @@ def start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) ->
                 for move in batch
             ]
         }
+        if validate_only:
+            request["validate_only"] = True
         if limit is not None:
             request["throttle_bytes_per_s"] = limit
         failures += client.api.update_reassignments(request)["failures"]
@@ -348,16 +359,13 @@ def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Sel
     if selections:
         wanted = {key_of(row) for row in partitions_of(client, selections)}
         moving = {key: row for key, row in moving.items() if key in wanted}
-    if dry_run:
-        _show_cancellations(invocation, list(moving))
-        return
     cancellations: list[Reassignment] = [
         {"topic_name": topic, "partition_id": partition, "replicas": None} for topic, partition in moving
     ]
     failures: list[PartitionFailure] = []
     for start in range(0, len(cancellations), AT_ONCE):
         answer = client.api.using(repeatable=False).update_reassignments(
-            {"reassignments": cancellations[start : start + AT_ONCE]}
+            {"reassignments": cancellations[start : start + AT_ONCE], "validate_only": dry_run}
         )
         for failure in answer["failures"]:
             moving.pop(key_of(failure), None)
@@ -365,7 +373,9 @@ def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Sel
             if failure["error_code"] not in GONE:
                 failures.append(failure)
     done = [{"topic_name": topic, "partition_id": partition, "state": "cancelled"} for topic, partition in moving]
-    if invocation.is_machine_readable:
+    if dry_run:
+        _show_cancellations(invocation, list(moving))
+    elif invocation.is_machine_readable:
         print_rows(invocation, (), done)
     elif done:
         click.echo(f"Cancelled the reassignment of {count(len(done), 'partition')}.")

@@ -5,6 +5,8 @@ import json
 
 import pytest
 
+from api.http.transactions import transactional_ids
+from broker.transactions import transitions
 from cli.terminal.invocation import Invocation
 from kraft_log import Client
 from tests.api.http.harness.open_transactions import Transactions
@@ -85,10 +87,10 @@ async def test_a_new_acl_needs_another_answer(kraft, source, other, meanwhile):
     assert len(source.node.image.access.acls) == 2
 
 
-@pytest.mark.parametrize("checker", ["api.http.transactions.transactional_ids", "broker.transactions.transitions"])
+@pytest.mark.parametrize("checker", [transactional_ids, transitions], ids=["coordinator", "route"])
 async def test_the_next_transaction_is_not_aborted(kraft, source, meanwhile, monkeypatch, checker):
     """The node that gets the request checks that, and so does the coordinator. Each is tested without the other."""
-    monkeypatch.setattr(f"{checker}.check_start", lambda *_: None)
+    monkeypatch.setattr(checker, "check_start", lambda *_: None)
     await source.create("t", 1, 1)
     transactions = await Transactions(source.cluster).start()
     producer = await transactions.begin("billing", "t")

@@ -166,6 +166,8 @@ class FakeReplication:
             key = (wish["topic_name"], wish["partition_id"])
             if key in self.refused:
                 failures.append({"topic_name": key[0], "partition_id": key[1], "message": self.refused[key]})
+            elif document.get("validate_only"):
+                continue
             elif wish["replicas"] is None:
                 placed = self.placement[key]
                 placed |= {"replica_ids": placed["original"], "adding_replica_ids": [], "removing_replica_ids": []}

@@ -144,6 +144,19 @@ def test_a_move_is_cancelled(kraft, replication, monkeypatch):
     assert kraft("partition", "move", "--all", "--cancel").out == "No reassignment is running.\n"
 
 
+def test_a_dry_run_neither_moves_nor_cancels_and_fails_where_the_action_would(kraft, replication):
+    replication.polls_per_move = 10_000
+    replication.place("a", (1,), (1,))
+    kraft("partition", "move", "a:0", "--to", "3", "--no-wait")
+    assert (
+        "would cancel the reassignment of 1 partition" in kraft("partition", "move", "a", "--cancel", "--dry-run").err
+    )
+    assert kraft("partition", "move", "a:1", "--to", "2", "--dry-run").code == 0
+    replication.refused["a", 1] = "it may not"
+    assert kraft("partition", "move", "a:1", "--to", "2", "--dry-run").code == 1
+    assert moved(replication, "a") == [(3, 1), (1,)]
+
+
 def test_a_move_that_goes_on_or_has_finished_is_not_reported_as_cancelled(kraft, replication, monkeypatch):
     replication.polls_per_move = 10_000
     replication.place("a", (1,), (1,), (1,))

@@ -79,6 +79,7 @@ def test_every_empty_value_is_refused_unless_it_is_data(commands):
         ("topic config orders -c retention.ms=1 -c retention.ms=2", "two values for retention.ms"),
         ("acl revoke alice -g billing -y", "--group needs OPERATION."),
         ("partition move orders --cancel --to 2", "--cancel can't be combined with --to."),
+        ("produce orders --input ndjson --by-key -p 0", "--by-key can't be combined with -p."),
         ("-b 127.0.0.1:1 purge -y", "takes no --bootstrap-server"),
         ("-b 127.0.0.1:1 shims kafka-topics --list", "only the options of Kafka's tool"),
         ("shims kafka-topics --list --delete --topic orders", "--list can't be combined with --delete."),

@@ -10,23 +10,10 @@ import pytest
 
 from cli.kafka_tools.shims import SHIMS
 from tests.clients.installation import MissingError, environment_of, java_tools, kafka_servers
+from tests.clients.shims.tool_classes import CLASSES
 
 pytestmark = pytest.mark.long
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "kafka-commands.md"
-CLASSES = {
-    "kafka-acls": "org.apache.kafka.tools.AclCommand",
-    "kafka-broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand",
-    "kafka-cluster": "org.apache.kafka.tools.ClusterTool",
-    "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
-    "kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
-    "kafka-console-producer": "org.apache.kafka.tools.ConsoleProducer",
-    "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-    "kafka-groups": "org.apache.kafka.tools.GroupsCommand",
-    "kafka-metadata-quorum": "org.apache.kafka.tools.MetadataQuorumCommand",
-    "kafka-server-start": "kafka.Kafka",
-    "kafka-storage": "kafka.tools.StorageTool",
-    "kafka-topics": "org.apache.kafka.tools.TopicCommand",
-}
+GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "kafka-commands.md"
 SHELL_SCRIPTS = {"kafka-server-stop": {"--node-id", "--process-role"}}
 """The options of the tools that have no class and no help."""
 
