@@ -84,6 +84,15 @@ def assign_principals(principals_by_listener: dict[str, str]) -> None:
     Login.__init__ = with_principal
 
 
+def make_super_users_users(order: dict) -> None:
+    """Rename a super user such as `Group:broker` to `User:Group-broker`, because a node starts only with users."""
+    super_users = order["settings"].get("super.users", "").split(";")
+    renamed = {name: f"User:{name.replace(':', '-')}" for name in super_users if name and not name.startswith("User:")}
+    if renamed:
+        order["settings"]["super.users"] = ";".join(renamed.get(name, name) for name in super_users)
+        order["principals"] = {listener: renamed.get(name, name) for listener, name in order["principals"].items()}
+
+
 def run_in_fork(order: dict, config_file: Path) -> None:
     try:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -105,6 +114,7 @@ def main() -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the stand-in would take a zombie for a running node
     for line in sys.stdin:
         order = json.loads(line)
+        make_super_users_users(order)
         config_file = Path(order["folder"], "server.properties")
         config_file.parent.mkdir(parents=True, exist_ok=True)
         with config_file.open("w") as file:
