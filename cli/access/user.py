@@ -143,6 +143,7 @@ def delete(*, names: tuple[str, ...], if_exists: bool, keep_rules: bool, force: 
             problem = f"{login.user} would be locked out, as you are logged in as that user"
             raise Failure(f"{problem}: let another administrator delete it, or add --force", ExitCode.CONFLICT)
         confirm_loss(client, f"Delete {login.user}, the user that you are logged in as?")
+        names = (*(name for name in names if name != login.user), login.user)  # its deletion ends the login
     delete_user = partial(client.api.delete_user, keep_rules=keep_rules or None, force=force or None)
     delete_each("user", names, delete_user, field="user_name", if_exists=if_exists)
     for name in () if keep_rules else names:

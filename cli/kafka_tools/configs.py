@@ -14,6 +14,7 @@ from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
 from cli.terminal.invocation import Invocation
 from cli.terminal.plain_text import printable
+from metadata.access.credentials import ScramMechanism
 
 if TYPE_CHECKING:
     from kraft_log.api_types import AlteredConfig, NewPassword, QuotaEntityData
@@ -204,14 +205,16 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
     if not all("password" in credential.parts for credential in added):
         raise click.UsageError("--add-config: a credential needs a password: 'SCRAM-SHA-512=[password=secret]'.")
     deleted = [key for key, value in changes.items() if value is None]
-    had = _mechanisms_of(client, user) if added and deleted else []
-    for credential in added:
-        document: NewPassword = {
-            "password": credential.parts["password"],
-            "mechanism": credential.mechanism.value,
-            "iterations": credential.iterations,
-        }
-        client.api.update_user_password(user, document)
+    had = _mechanisms_of(client, user) if added and len(changes) > 1 else []
+    documents: list[NewPassword] = [
+        {"password": credential.parts["password"], "iterations": credential.iterations} for credential in added
+    ]
+    if had and len(documents) == len(ScramMechanism) and documents[0] == documents[1]:
+        # One request sets both, because a second one would fail if this is the password that the command uses.
+        client.api.update_user_password(user, documents[0])
+    else:
+        for credential, document in zip(added, documents, strict=True):
+            client.api.update_user_password(user, {**document, "mechanism": credential.mechanism.value})
     for mechanism in deleted:
         if mechanism not in had or mechanism in _mechanisms_of(client, user):
             client.api.delete_user(user, mechanism=cast("Literal['SCRAM-SHA-256', 'SCRAM-SHA-512']", mechanism))

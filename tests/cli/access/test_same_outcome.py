@@ -54,12 +54,13 @@ class Interfaces:
 
     def __init__(self, cluster, kafka, capfd):
         self.node = cluster.nodes[0].node
+        self.url = cluster.url("")
         self._cluster = cluster
         self._kafka = kafka
         self._capfd = capfd
 
     async def command(self, *words):
-        code = await asyncio.to_thread(run, ["-b", self._cluster.url(""), "--user", "carol", *words])
+        code = await asyncio.to_thread(run, ["-b", self.url, "--user", "carol", *words])
         printed = self._capfd.readouterr().err
         return printed if code else ""
 
@@ -213,8 +214,24 @@ async def test_a_lockout_in_a_later_part_of_a_large_change_refuses_all_parts(way
 
 @pytest.mark.parametrize(
     "words",
-    [("acl", "revoke", "carol"), ("acl", "grant", "*", "all", "--cluster", "--deny"), ("user", "delete", "carol")],
+    [
+        ("acl", "revoke", "carol", "admin"),
+        ("acl", "grant", "*", "all", "--cluster", "--deny"),
+        ("user", "delete", "carol", "alice"),
+    ],
 )
 async def test_the_command_can_force_a_lockout(ways, words):
     assert await ways.command(*words, "--force", "--yes") == ""
     assert await ways.http("GET", "/acls")
+
+
+async def test_kafka_configs_changes_both_mechanisms_of_the_user_who_runs_it(ways, tmp_path):
+    login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=carol\nsasl.password=carol\n"
+    (tmp_path / "carol.properties").write_text(login)
+    before = ways.node.image.access.users["carol"]
+    server = ("--bootstrap-server", ways.url, "--entity-type", "users", "--entity-name", "carol")
+    server += ("--command-config", "carol.properties")
+    both = "SCRAM-SHA-512=[password=new],SCRAM-SHA-256=[password=new]"
+    assert await asyncio.to_thread(run, ["shims", "kafka-configs", *server, "--alter", "--add-config", both]) == 0
+    after = ways.node.image.access.users["carol"]
+    assert [after[mechanism] != credential for mechanism, credential in before.items()] == [True, True]

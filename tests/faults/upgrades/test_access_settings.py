@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import subprocess
 from contextlib import closing
 
 import pytest
@@ -10,9 +11,9 @@ from tests.api.http.harness.logins import basic
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.faults.conftest import Form
 from tests.faults.harness.clients.client import Client
-from tests.faults.harness.cluster import Node
+from tests.faults.harness.cluster import KRAFT, Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import RELEASE_OF_VERSION_13, Release
+from tests.faults.harness.upgrades import LAST_RELEASE, RELEASE_OF_VERSION_13, Release
 from tests.waiting import wait_until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -83,3 +84,38 @@ def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(
     restart(2, {}, open_ids=[])
     restart(1, {}, open_ids=[])
     restart(3, {}, open_ids=[1, 2, 3])
+
+
+@pytest.mark.long
+@pytest.mark.suite("upgrades")
+@pytest.mark.parametrize("older", [LAST_RELEASE], indirect=True)
+def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
+    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
+):
+    settings = (
+        "principal.builder.class=com.example.Principals",
+        "sasl.oauthbearer.jwks.endpoint.url=file:/no/keys",
+        "super.users=User:admin,User:ops",
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+    )
+    with monkeypatch.context() as of_older:
+        of_older.setenv("PYTHONPATH", older.path)
+        cluster = form(1, *settings)
+    deny = {"resource_type": "TOPIC", "resource_name": "t", "pattern_type": "LITERAL", "principal": "User:bob"}
+    deny |= {"host": "localhost", "operation": "READ", "permission": "DENY"}
+    ask(cluster[1], "POST", "/acls", deny, status=(201,))
+    quota = {"entity": {"user": "*"}, "limits": {"producer_byte_rate": 1000}}
+    ask(cluster[1], "POST", "/quotas:alter", {"data": [quota]}, status=(204,))
+    ended = subprocess.run([KRAFT, "-b", cluster.servers, "doctor"], capture_output=True, text=True, check=False)
+    said = " ".join(ended.stdout.split())
+    assert (ended.returncode, said.count("does not start with this")) == (5, 3), said
+    for text in (
+        "principal.builder.class is set",
+        "expected.issuer is not set",
+        "super.users has a name that matches nobody",
+        "1 ACL can never apply",
+        "1 quota can never apply",
+        "HTTP clients on a node's own machine must log in",
+        "a token no longer logs in",
+    ):
+        assert text in said
