@@ -18,7 +18,7 @@ KEY = ec.generate_private_key(ec.SECP256R1())
 
 @pytest.fixture(scope="module")
 def closed(tmp_path_factory):
-    """A node whose clients must log in, with the user alice."""
+    """A node whose clients must log in, with the user alice. Tokens are for the user robot, who has no password."""
     directory = tmp_path_factory.mktemp("logins")
     keys = [jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True) | {"kid": "a"}]
     (directory / "keys.json").write_text(json.dumps({"keys": keys}))
@@ -30,6 +30,8 @@ def closed(tmp_path_factory):
     found = Cluster(directory / "cluster", 1, settings)
     try:
         (directory / "password").write_text(PASSWORD)
+        (directory / "token").write_text(token())
+        found.login = ("--token-file", str(directory / "token"))
         found.kraft("user", "create", "alice", "--new-password-file", str(directory / "password"))
         yield found
     finally:
@@ -38,16 +40,14 @@ def closed(tmp_path_factory):
 
 def token():
     now_s = int(time.time())
-    return jwt.encode({"sub": "alice", "iat": now_s, "exp": now_s + 900}, KEY, "ES256", {"kid": "a"})
+    return jwt.encode({"sub": "robot", "iat": now_s, "exp": now_s + 3600}, KEY, "ES256", {"kid": "a"})
 
 
 @pytest.mark.feature("login {mechanism}")
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_a_user_logs_in_and_writes_and_reads(clients, closed, name, mechanism):
-    password = token() if mechanism == "OAUTHBEARER" else PASSWORD
-    client = clients.another(
-        name, closed.kafka_servers, {"mechanism": mechanism, "user": "alice", "password": password}
-    )
+    user, password = ("robot", token()) if mechanism == "OAUTHBEARER" else ("alice", PASSWORD)
+    client = clients.another(name, closed.kafka_servers, {"mechanism": mechanism, "user": user, "password": password})
     topic = f"by-{mechanism.lower()}-{client.name}"
     closed.kraft("topic", "create", topic, "-p", "1")
     sent = numbered(range(100))
