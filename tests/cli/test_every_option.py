@@ -26,7 +26,7 @@ ACTIONS = {
     "acl enforce": ["", "on"],
     "acl grant": ["alice describe t"],
     "acl list": [""],
-    "acl revoke": ["alice", "alice describe --cluster"],
+    "acl revoke": ["alice", "alice describe --transactional-id x"],
     "backup": ["", "backups --keep 1 --dry-run", "backups --check-age 1d"],
     "broker drain": ["1"],
     "group cancel": ["q -o 1", "q --key k"],
@@ -96,7 +96,7 @@ UNSEEN = {
     "user delete alice": "--if-exists",
     # This matters only for a name that ends with a star.
     "acl check alice read t": "--literal",
-    "acl revoke alice describe --cluster": "--literal",
+    "acl revoke alice describe --transactional-id x": "--literal",
     # These can't change the outcome: they say what the action does anyway, or tune what a dry run leaves out.
     "backup backups --keep 1 --dry-run": "--take-over --verify --wait",
     "group delete --matching .*": "--if-exists",
