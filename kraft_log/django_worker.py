@@ -6,7 +6,6 @@ A record can run nothing but a function that `@task` has declared. It can't even
 module runs that module's code.
 """
 
-import functools
 import logging
 import os
 import socket
@@ -36,12 +35,10 @@ from kraft_log.core.queues.handlers import (
     log,
     signature_of,
 )
-from kraft_log.core.tasks.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
+from kraft_log.core.tasks.task_calls import bind_arguments, call_task, resolve_call
 from kraft_log.django_tasks import KraftBackend, TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
-
-REPORTED_JOBS_MAX = 10_000
 
 _django_log = logging.getLogger("django.tasks")
 _django_log.addFilter(escape_traceback)  # with the setting DEBUG, Django prints this log
@@ -55,25 +52,14 @@ def run(job: Job) -> None:
 def _run(job: Job) -> None:
     try:
         running = _running_result(job, *resolve_call(job, TaskCall, _find_task))
-    except Retry as retry:
-        if job.is_last_delivery:
-            _report_last_delivery(job_name(job), escaped(str(retry)[:SHOWN_LENGTH_MAX]))
-        raise
+    except Retry:
+        raise  # the job waits for a newer worker, which costs it no delivery
     except Exception as error:
         # Django logs the failures of a task at its signal, which needs the task. Its errors are mailed to the admins.
         if job.is_last_delivery or isinstance(error, Reject):
             _django_log.exception("Task given up: %s (%s)", escaped(str(error)), job_name(job))
         raise
     call_task(job, lambda: _attempt(running, is_last=job.is_last_delivery))
-
-
-@functools.lru_cache(REPORTED_JOBS_MAX)
-def _report_last_delivery(delivery: str, problem: str) -> None:
-    """Log an error, because the job becomes a dead letter before metadata version 10.
-
-    From that version on, the same delivery returns every few seconds. The cache then prevents a mail for each time.
-    """
-    _django_log.error("Task may be given up: %s (%s)", problem, delivery)
 
 
 def _find_task(call: TaskCall) -> tuple[TaskCall, Task]:

@@ -11,7 +11,7 @@ import ssl
 import sys
 from collections.abc import Sequence
 from contextlib import closing
-from functools import cached_property
+from functools import cached_property, partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Unpack
@@ -29,7 +29,7 @@ from cli.client.bootstrap import (
 )
 from cli.client.login import Login, TokenLogin
 from cli.local.data_directory import ADMIN
-from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.failure import OLDER_NODE, ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
 from kraft_log import errors
@@ -171,6 +171,8 @@ class HttpClient:
         """`cluster` is that of another client of the same command. By default it comes from the servers."""
         cluster = cluster or next((server.learned_by for server in servers if server.learned_by), None)
         self.cluster = cluster or ClusterCheck(servers, _warn_of_cluster)
+        if (context := click.get_current_context(silent=True)) is not None:
+            self.cluster.on_older_node = partial(context.meta.__setitem__, OLDER_NODE)
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.append_bytes_max: int | None = None

@@ -3,6 +3,10 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
+from typing import Final
+
+OLDER_NODE: Final = "kraft.older_node"
+"""The key in the context's `meta` of the notice that a node is older than the command. It is shown after a failure."""
 
 
 class ExitCode(IntEnum):

@@ -12,7 +12,7 @@ from confluent_kafka import Consumer
 
 from cli.main import run
 from cli.records.consuming.command_member import CommandMember
-from kraft_bundle import testing
+from kraft_log import testing
 from tests.cli.harness.real_cluster import Cluster
 from tests.waiting import wait_until
 

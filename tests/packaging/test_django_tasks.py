@@ -348,8 +348,8 @@ def decorated(user): print(user)
     assert project("-c", drain).stdout.splitlines() == ["added", "changed 1", "2 0 0"]
 
 
-def test_an_unknown_task_at_its_last_delivery_is_reported_once(project):
-    """Before metadata version 10, that delivery makes a dead letter. From then on, it returns many times."""
+def test_an_unknown_task_that_waits_for_a_newer_worker_is_no_error(project):
+    """Its last delivery returns every few seconds, and Django would mail each error to the admins."""
     program = """
 import contextlib, logging, sys, time
 from kraft_log import Job, Retry
@@ -359,8 +359,7 @@ for offset, is_last in [(1, False), (2, True), (2, True)]:
     with contextlib.suppress(Retry):
         run(Job(value=b'{"task": "shop.new"}', offset=offset, timestamp=time.time() * 1000, is_last_delivery=is_last))
 """
-    (error,) = project("-c", program).stdout.splitlines()
-    assert error.startswith("Task may be given up: this worker has no task 'shop.new'")
+    assert project("-c", program).stdout == ""
 
 
 def test_the_variable_switches_delete_finished_on_unless_the_backend_says_false(

@@ -14,8 +14,8 @@ from uuid import UUID
 import pytest
 
 from api.kafka.registry import VERSIONS
-from kraft_bundle.testing import ClusterError, cluster
 from kraft_log import Client, ScheduledMessage, testing
+from kraft_log.testing import ClusterError, cluster
 from tests.api.kafka.harness.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.harness.named_requests import NAME, requests
 from tests.api.kafka.harness.raw_client import RawClient

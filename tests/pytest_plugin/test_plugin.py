@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kraft_bundle.testing import cluster
+from kraft_log.testing import cluster
 from tests.waiting import wait_until
 
 pytest_plugins = ["pytester"]
@@ -183,7 +183,7 @@ def test_without_a_test_that_uses_it_nothing_is_imported():
         "before, path = set(sys.modules), list(sys.path)\n"
         "import kraft_bundle.pytest_plugin\n"
         "print(*sorted(set(sys.modules) - before))\n"
-        "import kraft_bundle.testing\n"
+        "import kraft_log.testing\n"
         "print(*sorted({name.partition('.')[0] for name in set(sys.modules) - before} - sys.stdlib_module_names))\n"
         "assert path == sys.path\n"
     )

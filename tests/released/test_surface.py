@@ -17,7 +17,8 @@ import kraft_log.api_types
 import kraft_log.tasks
 from api.http.settings import HttpSettings
 from broker.configuration.config_keys import KEYS
-from kraft_bundle import pytest_plugin, testing
+from kraft_bundle import pytest_plugin
+from kraft_log import testing
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 from tests.api.kafka.harness.raw_client import RawClient

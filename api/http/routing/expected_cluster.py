@@ -18,6 +18,8 @@ from urllib.parse import quote
 
 from api.http.protocol.errors import OTHER_CLUSTER, ApiError, Outcome
 from api.http.routing.route import route_of
+from kraft_log.core.protocol.older_nodes import RELEASE_HEADER, UNKNOWN_TO_NODE
+from kraft_log.core.release import VERSION
 from wire.identifiers import uuid_to_text
 
 if TYPE_CHECKING:
@@ -39,7 +41,7 @@ def check_expected_cluster(request: web.Request, image: Image) -> None:
     own = _identity(image.cluster_id, image.formation_id)
     if expected in (own, "-"):
         return
-    # A node without metadata does not know its formation, and neither does a client that has met only older nodes.
+    # A node without metadata does not know its formation, and neither does a client that has met only such nodes.
     if any(theirs != ours for theirs, ours in zip(expected.split("/", 1), own.split("/"), strict=False)):
         route = route_of(request)
         raise ApiError(
@@ -51,11 +53,17 @@ def check_expected_cluster(request: web.Request, image: Image) -> None:
 
 
 def name_cluster(request: web.Request, response: web.StreamResponse, image: Image) -> None:
-    """Name the cluster in a successful answer, if the client does not know all of its identity yet."""
+    """Name the cluster in a successful answer, if the client does not know all of its identity yet.
+
+    That answer also names the node's release, and so does a refusal that a newer client may have caused.
+    """
     own = _identity(image.cluster_id, image.formation_id)
     route = route_of(request)
     if request.headers[CLUSTER_HEADER] != own and response.status < 300 and route is not None and route.needs:
         response.headers[CLUSTER_HEADER] = own
+        response.headers[RELEASE_HEADER] = VERSION
+    elif response.status in UNKNOWN_TO_NODE:
+        response.headers[RELEASE_HEADER] = VERSION
 
 
 @lru_cache(maxsize=16)

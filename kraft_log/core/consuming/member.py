@@ -409,9 +409,6 @@ class ClientMember:
                 await self._replace_instance(error)
             elif error.code not in (NOT_ASSIGNED, OFFSET_MOVED):
                 raise
-            elif self._skips_damage and not self._instance.can_release:
-                # Without a committed offset, such an instance would go on at its last seek, after the damage.
-                await self._discard_instance()
             else:
                 self._held.forget(ranges)  # the coordinator has rewound them
             return None
@@ -429,8 +426,6 @@ class ClientMember:
             for topic, is_recreated in (await self._instance.find_deleted_topics()).items():
                 self._notices.warn_of_deletion(topic, is_recreated=is_recreated)
         await self._instance.join(lambda: not self.is_stopped)
-        if not self._instance.can_release:
-            self._notices.warn_of_old_cluster()
 
     async def _refill(self, until_s: float) -> None:
         """Commit the finished records, take part in a rebalance, and poll once, at most until `until_s`.
@@ -558,7 +553,7 @@ class ClientMember:
     async def _commit_positions(self) -> None:
         """If all records are committed, also commit what has none: empty partitions, markers and skipped damage.
 
-        The group's lag then falls to 0. A cluster below metadata version 6 also learns where `latest` began.
+        The group's lag then falls to 0.
         """
         instance = self._instance
         is_allowed = self._auto_commit and not self._has_used_batches
@@ -573,21 +568,18 @@ class ClientMember:
     async def _release(self) -> None:
         """Give all uncommitted records back to the group, and the partitions too if a rebalance waits for them."""
         self._forget_records()
-        if self._instance.can_release:
-            await self._send_once(self._instance.release(), may_fail=False)
-        else:
-            await self._instance.delete()
+        await self._send_once(self._instance.release(), may_fail=False)
 
     async def _send_once(self, request: Awaitable[None], *, may_fail: bool) -> None:
         """Await a request about the instance's positions, and give the instance up if they are uncertain afterwards.
 
-        `may_fail` says that the instance stays usable after a failure, unless the request may still arrive late.
+        `may_fail` says that the instance stays usable after a failure. A request that arrives late has an old number,
+        and so changes nothing.
         """
         try:
             await request
         except KraftError as error:
-            may_come_late = isinstance(error, OutcomeUnknown) and not self._instance.is_numbered
-            if not may_fail or error.code == INSTANCE_NOT_FOUND or may_come_late:
+            if not may_fail or error.code == INSTANCE_NOT_FOUND:
                 await self._replace_instance(error)
 
     async def _leave(self) -> None:

@@ -25,7 +25,6 @@ class Notices:
         self.group = group
         self._unconfirmed_count = 0
         self._unconfirmed_s = -math.inf
-        self._has_named_old_cluster = False
 
     def warn(self, text: str, error: BaseException | None = None) -> None:
         """Pass a warning on to the user, with the traceback of `error` if there is one."""
@@ -57,15 +56,6 @@ class Notices:
             )
         else:
             self.warn(f"offset {offset} is beyond the end of {partition}; resuming at {next_offset}")
-
-    def warn_of_old_cluster(self) -> None:
-        """Say once that this cluster's rebalances do not wait for their members."""
-        if not self._has_named_old_cluster:
-            self._has_named_old_cluster = True
-            self.warn(
-                "the cluster is below metadata version 6, so a member that joins may overtake this one and break the"
-                " order of a key; see kraft cluster upgrade"
-            )
 
     def warn_of_unconfirmed(self, records: Sequence[Record]) -> None:
         """Say that these records come again, because the application may have failed to process them."""

@@ -55,7 +55,7 @@ FAR_PAGES_AHEAD: Final = 2
 STAY_S: Final = 3.0
 """How long a reader stays with a node that serves some partitions but not others."""
 TOPIC_ID: Final = "topic-id"
-"""The header with the id of the topic that a node has read. Nodes before release 0.6.0 do not send it."""
+"""The header with the id of the topic that a node has read."""
 MAY_BE_RECREATED: Final = frozenset({TOPIC_NOT_FOUND, PARTITION_NOT_FOUND, OFFSET_OUT_OF_RANGE})
 """The errors that a read at the offsets of an earlier topic of the same name can get."""
 
@@ -527,7 +527,7 @@ class Reader:
         return call._replace(is_write=False, accept=JSON if self._schema else f"{MSGPACK}, {JSON}")
 
     def _parse_partitions(self, answer: Answer) -> list[_Partition]:
-        """Parse the answer to a `_consume_call`. Nodes before release 0.4.0 answer in JSON, whatever it accepts."""
+        """Parse the answer to a `_consume_call`. It is JSON if the records are decoded by their schemas."""
         if answer.headers.get("content-type") == MSGPACK:
             parts = _decode_packed_partitions(answer.body).partition_data_list
             for part in parts:

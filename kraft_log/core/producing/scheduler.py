@@ -173,6 +173,6 @@ def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -
         cron=receipt.get("cron", message.cron),
         timezone=zone_name(message.timezone),
         is_replacement=receipt["is_replacement"],
-        is_duplicate=receipt.get("is_duplicate", False),  # a node of release 0.6.0 does not have the field
+        is_duplicate=receipt["is_duplicate"],
         missed_count=receipt["missed_count"],
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kraft_log.core.requests.session import CALLS
 
@@ -11,9 +11,6 @@ if TYPE_CHECKING:
 
     from kraft_log.api_types import SharePartitionData
     from kraft_log.core.requests.session import Session
-
-ORDERED_JOBS_MAX: Final = 9_900
-"""The most unfinished jobs in a partition of an ordered queue of release 0.7.0, whatever its setting allows."""
 
 
 async def is_drained(session: Session, group_id: str, topics: Collection[str], *, only_ready: bool) -> bool:
@@ -36,14 +33,10 @@ async def _has_ready_jobs(session: Session, partition: SharePartitionData, setti
     """Return whether a job is running, is about to become a dead letter, or waits only for a worker or a rate limit."""
     if partition["acquired_count"] or (partition["dying_count"] and partition["copy_failure"] is None):
         return True
-    blocked_count = partition.get("blocked_count") or 0  # a node of release 0.6.0 does not have the field
+    blocked_count = partition["blocked_count"] or 0
     unblocked_count = (partition["waiting_count"] or 0) - blocked_count
     # No new job is delivered while the jobs that can't run fill the partition's limit of unfinished jobs.
-    if (is_full := partition.get("is_full")) is None:  # a leader of release 0.7.0 does not say
-        limit = int(settings["share.partition.max.record.locks"])
-        limit = min(limit, ORDERED_JOBS_MAX) if settings.get("share.order") == "key" else limit
-        is_full = (partition["lag"] or 0) - unblocked_count >= limit
-    if not unblocked_count or is_full or settings.get("share.paused") == "true":
+    if not unblocked_count or partition["is_full"] or settings["share.paused"] == "true":
         return False
     if settings["share.isolation.level"] != "read_committed":
         return True

@@ -27,7 +27,6 @@ SEGMENT_BYTES: Final = 16 << 20
 """A trim frees only whole segments."""
 WORKER_HEADERS: Final = {"__worker.send": ""}
 """Marks a record that a running job sends, which a topic still accepts after it has used up its share of a disk."""
-_TOO_OLD: Final = "topic %s keeps its finished jobs: delete_finished needs release 0.11.0 and kraft cluster upgrade"
 
 
 def resolve_delete_finished(*, option: bool | None) -> bool:
@@ -47,22 +46,12 @@ def settings_for(group: str) -> dict[str, str]:
     return {RETENTION_QUEUE: group, "retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": str(SEGMENT_BYTES)}
 
 
-def _is_too_old(error: Refused) -> bool:
-    return error.status == 400 and RETENTION_QUEUE in str(error)
-
-
 async def create_topic(
     session: Session, topic: str, group: str | None, *, partitions: int | None, configs: Mapping[str, object]
 ) -> None:
     """Create a topic unless it exists. With a `group`, the topic deletes the jobs that this queue has finished."""
-    try:
-        settings = {**configs, **settings_for(group)} if group else configs
-        await session.create_topic(topic, partitions, None, settings, exist_ok=True)
-    except Refused as error:
-        if not _is_too_old(error):
-            raise
-        log.warning(_TOO_OLD, topic)
-        await session.create_topic(topic, partitions, None, configs, exist_ok=True)
+    settings = {**configs, **settings_for(group)} if group else configs
+    await session.create_topic(topic, partitions, None, settings, exist_ok=True)
 
 
 async def set_up_topic(session: Session, topic: str, group: str) -> None:
@@ -77,10 +66,7 @@ async def set_up_topic(session: Session, topic: str, group: str) -> None:
         elif named != group:
             log.warning("topic %s deletes the jobs that queue %s has finished, even if %s has not", topic, named, group)
     except Refused as error:
-        if _is_too_old(error):
-            log.warning(_TOO_OLD, topic)
-        else:
-            options = " ".join(f"-c {shlex.quote(f'{name}={value}')}" for name, value in settings.items())
-            log.warning(
-                "topic %s may keep its finished jobs (%s): run kraft topic config %s %s", topic, error, topic, options
-            )
+        options = " ".join(f"-c {shlex.quote(f'{name}={value}')}" for name, value in settings.items())
+        log.warning(
+            "topic %s may keep its finished jobs (%s): run kraft topic config %s %s", topic, error, topic, options
+        )

@@ -46,8 +46,6 @@ class JobOutcome(Struct, frozen=True, array_like=True):
     """Whether a released job has failed in a way that can't harm the jobs beside it."""
     traceback: str | None = None
     """The traceback of a function whose job becomes a dead letter. It has no local variables."""
-    awaits_deployment: bool = False
-    """Whether a snoozed job waits for a newer worker. If its delivery must count, it gets the group's longer delays."""
     awaits_space: bool = False
     """Whether a snoozed job waits for a full disk. That verdict also holds for a job that is past its time limit."""
 
@@ -58,10 +56,6 @@ GIVE_BACK: Final = JobOutcome("give_back")
 
 class UnusableHandlerError(TypeError):
     """A function has returned without doing its job, and would do the same with every other job."""
-
-
-class DeploymentRetry(Retry):
-    """The worker does not understand a job's task, which a newer worker may know."""
 
 
 class Handler(Protocol):
@@ -213,7 +207,7 @@ def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
         delay_ms = None if delay_s is None else round(delay_s * 1000)
         reason = text or "its handler asked for a retry"
         if not error.uses_delivery:
-            return JobOutcome("snooze", reason, delay_ms, awaits_deployment=isinstance(error, DeploymentRetry))
+            return JobOutcome("snooze", reason, delay_ms)
         return JobOutcome("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=raised)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")

@@ -23,7 +23,7 @@ from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
 from kraft_log.core.protocol.error_codes import RETRIABLE
 from kraft_log.core.protocol.foreign_answers import is_from_node
-from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name, log
+from kraft_log.core.queues.handlers import ACCEPT, JobOutcome, job_name, log
 from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import Background
@@ -45,9 +45,6 @@ LAST_VERDICTS_S: Final = 30.0
 """The longest time for which a stopping worker keeps trying to send its last verdicts."""
 ACCEPT_WAIT_S: Final = 0.05
 """The longest time for which an accept waits to share a request with the first renewals of the next jobs."""
-OLD_NODE_S: Final = 60.0
-"""For how long the worker leaves out a field that a node has refused. That node may be upgraded meanwhile."""
-_RELEASE_AT_STOP: Final = JobOutcome("release", "the worker was stopped", 0)
 
 
 class _Failure(Struct, gc=False):
@@ -108,10 +105,6 @@ class JobLocks:
         """A signal that is set when the worker may have a free slot again."""
         self.answered_s = monotonic()
         """The time at which a node last answered this worker."""
-        self.can_give_back = True
-        """False once the cluster has refused the verdict `give_back`, which needs metadata version 6."""
-        self.sends_hints_from_s = 0.0
-        """The time from which requests have `renews_first` and `is_ordinary_failure`, which release 0.4.0 refuses."""
         self.expects_jobs = False
         """Whether the worker replaces an accepted job at once, so that the accept may wait for `ACCEPT_WAIT_S`."""
         self.verdict_counts = Counter[str]()
@@ -127,7 +120,6 @@ class JobLocks:
         self._has_news = session.runtime.signal()
         self._asleep_until_s = math.inf
         self._is_closed = False
-        self._sends_reasons_from_s = 0.0
         self._retries: dict[tuple[str, int], Background[None]] = {}
         """The loop that sends the requests for the troubled jobs of each topic and partition."""
 
@@ -239,20 +231,16 @@ class JobLocks:
     async def _acknowledge(self, jobs: list[HeldJob]) -> None:
         """Send the next request for these jobs once, and note its outcome for each job that it names."""
         began_s = monotonic()
-        request, named = _next_request(jobs, began_s, can_give_back=self.can_give_back)
+        request, named = _next_request(jobs, began_s)
         if not named:
             return
-        if began_s < self._sends_reasons_from_s:
-            request.pop("reason", None)
-        if began_s < self.sends_hints_from_s:
-            request.pop("is_ordinary_failure", None)
         attempt_s = min(max(min(map(_lock_s_of, named)) / 3, 1.0), 5.0)
         call = CALLS.acknowledge_share_group_records(self._group, request)
         try:
             answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s)
             failures = {failure.receipt: failure for failure in _decode_acknowledged(answer.body).failures}
         except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
-            await self._on_failed_request(error, request, named)
+            await self._on_failed_request(error, named)
             return
         self.note_success()
         renewed = set(request["renew"])
@@ -280,10 +268,8 @@ class JobLocks:
             if held.is_running and monotonic() > held.renewal_due_s + held.lock_s / 2:
                 self._lose(held, "the cluster refuses the password")
 
-    async def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, jobs: list[HeldJob]) -> None:
+    async def _on_failed_request(self, error: Exception, jobs: list[HeldJob]) -> None:
         """Prepare the next attempt after a request has failed as a whole, or give up the locks that it was for."""
-        if isinstance(error, Refused) and error.status == 400 and self._adapt_to_older_cluster(request):
-            return
         if (pause_s := self.password_pause_s(error)) is not None:
             await self._wait_for_password(jobs, pause_s)
             return
@@ -299,38 +285,6 @@ class JobLocks:
             held.is_troubled = True
             if is_final or (monotonic() > self.answered_s + held.lock_s + extra_s and not self._outlasts_outages):
                 self._lose(held, str(error))
-
-    def _adapt_to_older_cluster(self, request: AcknowledgeRequest) -> bool:
-        """Leave out of the next requests what the cluster may not know. Return False if `request` had no such field."""
-        if snoozed := set(request.get("snooze", ())):
-            # The next job tries the verdict again, so that it takes effect as soon as the cluster is upgraded.
-            for held in self.held_jobs():
-                if held.receipt not in snoozed or held.verdict is None:
-                    continue
-                if held.verdict.delay_ms == 0 and self.can_give_back:
-                    held.verdict = GIVE_BACK  # without a delay, this older verdict does the same
-                else:
-                    delay_ms = None if held.verdict.awaits_deployment else held.verdict.delay_ms
-                    held.verdict = JobOutcome("release", held.verdict.reason, delay_ms, is_ordinary_failure=True)
-                    log.warning(
-                        "%s: this delivery counts (%s), because a retry without a delivery needs metadata version 10. "
-                        "Upgrade all nodes to 0.8.0, and run kraft cluster upgrade.",
-                        *(job_name(held.job), fate_after_failure(held.job)),
-                    )
-            return True
-        if "give_back" in request:
-            self.can_give_back = False
-            for held in self.held_jobs():
-                if held.started_s is None:
-                    held.verdict = None  # giving it back would now cost it a delivery, so the worker may rather run it
-            return True
-        if "is_ordinary_failure" in request:
-            self.sends_hints_from_s = monotonic() + OLD_NODE_S
-            return True
-        if "reason" in request:  # a node of release 0.2.0 knows no reason
-            self._sends_reasons_from_s = monotonic() + OLD_NODE_S
-            return True
-        return False
 
     def _lose(self, held: HeldJob, reason: str) -> None:
         """Mark a job's lock as lost, log the reason, and interrupt the job if it is running."""
@@ -350,9 +304,7 @@ class JobLocks:
             self.slot_freed.set()
 
 
-def _next_request(
-    jobs: list[HeldJob], now_s: float, *, can_give_back: bool
-) -> tuple[AcknowledgeRequest, list[HeldJob]]:
+def _next_request(jobs: list[HeldJob], now_s: float) -> tuple[AcknowledgeRequest, list[HeldJob]]:
     """Return the next request with verdicts and renewals, and the jobs that the request names.
 
     It has all accepts and all renewals that are due. Of the other verdicts it has only those that are equal to the
@@ -379,7 +331,6 @@ def _next_request(
     request["accept"] = receipts["accept"]
     request["renew"] = receipts["renew"]
     if other is not None:
-        other = _RELEASE_AT_STOP if other is GIVE_BACK and not can_give_back else other
         request[other.name] = receipts["other"]
         request["delay_ms"] = other.delay_ms
         if other.reason is not None:

@@ -5,8 +5,8 @@ to another cluster: behind a tunnel it belongs to this side, and after a node ha
 That cluster would acknowledge records and hand out its jobs. It may even have the same cluster id, which is a setting.
 
 So every request names its cluster in a header, by the cluster id and the id of the formation, and a node of another
-cluster refuses the request. Nodes before release 0.4.0 ignore the header. Because of them, a learned address is also
-asked for its cluster id: before its first use, after it has failed to answer, and every `CONFIRMED_S`.
+cluster refuses the request. A program that is no node ignores the header, and must not get records. So a learned
+address is also asked for its cluster id: before its first use, after it has failed to answer, and every `CONFIRMED_S`.
 
 Invariant (N1): only an answer at a given address decides which cluster is the client's own.
 """
@@ -21,6 +21,7 @@ from urllib.parse import quote, unquote
 from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
 from kraft_log.core.protocol.error_codes import OTHER_CLUSTER
+from kraft_log.core.protocol.older_nodes import older_node_notice
 from kraft_log.core.protocol.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtimes.runtime import Address
 
@@ -36,7 +37,7 @@ NO_CLUSTER: Final = "?"
 """A value that every node refuses before it looks at the login. A `?` in a real cluster id is encoded."""
 MISDIRECTED: Final = 421
 OVERLOADED: Final = b"this node is overloaded"
-"""The start of the message with which a node refuses a request for lack of CPU time, since release 0.7.0."""
+"""The start of the message with which a node refuses a request for lack of CPU time."""
 CONFIRMED_S: Final = 60.0
 """For how long the client relies on an address's answer about its cluster."""
 CHECK_TIMEOUT_S: Final = 1.0
@@ -75,6 +76,8 @@ class ClusterCheck(Generic[S]):
         self.changes_count = 0
         self.replacement: str | None = None
         """A sentence about the last time that another cluster has taken the given addresses, if that has happened."""
+        self.on_older_node: Callable[[str], None] | None = None
+        """Is called with a sentence for the user, at the first response from a node of an older release."""
         self._given = {_endpoint(server): server for server in given}
         self._ports: dict[_Endpoint, int] = {}
         """The port that has answered for each given address that had none."""
@@ -90,10 +93,10 @@ class ClusterCheck(Generic[S]):
     def learn(self, cluster_id: str, servers: Iterable[S]) -> None:
         """Allow the servers that the cluster `cluster_id` advertises, wherever they lead to the client's cluster."""
         listed = quote(cluster_id, safe="")
-        if self.identity == UNKNOWN:  # an older node has answered
+        if self.identity == UNKNOWN:  # a proxy has dropped the header
             self.identity = listed
         if _differ(listed, self.identity):
-            self._next_check_s = -math.inf  # either the list is outdated, or an older node has taken a given address
+            self._next_check_s = -math.inf  # the list is outdated, or another cluster has taken a given address
             return
         for endpoint in map(_endpoint, servers):
             if endpoint not in self._given:
@@ -142,7 +145,7 @@ class ClusterCheck(Generic[S]):
         except QuestionThrottledError as throttled:
             if OVERLOADED not in throttled.answer.body:
                 raise
-            # A node that says so is new enough to check the header of the request itself. That request may renew the
+            # Only a node says so, and it checks the header of the request itself. That request may renew the
             # locks of jobs, which an overloaded node still does.
             found = identity
         with self._changing:
@@ -162,6 +165,9 @@ class ClusterCheck(Generic[S]):
 
     def note_answer(self, server: S, answer: Answer) -> None:
         """Take the cluster's identity from an answer, if that has more of it than the client knows."""
+        if (report := self.on_older_node) is not None and (notice := older_node_notice(server, answer)) is not None:
+            self.on_older_node = None
+            report(notice)
         if (found := answer.headers.get("kraft-cluster")) is not None and _endpoint(server) in self._given:
             with self._changing:
                 if self.identity == UNKNOWN or found.startswith(f"{self.identity}/"):
@@ -257,7 +263,8 @@ def _identity_in(answer: Answer) -> str | None:
 def _proves(answer: Answer, identity: str) -> bool:
     """Whether a server's answer to the `Question` shows that it is a node of this cluster.
 
-    A node that has no metadata names no formation, and proves nothing. An older node can only show its cluster id.
+    A node that has no metadata names no formation, and proves nothing. Behind a proxy that drops the header, a node
+    can only show its cluster id.
     """
     found = _identity_in(answer)
     if found is None or _differ(found, identity):

@@ -58,6 +58,7 @@ class Session:
         self.secrets = settings.secrets
         self._settings = settings
         cluster = ClusterCheck(settings.servers, self._forget_cluster)
+        cluster.on_older_node = logging.getLogger("kraft_log").warning
         self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s, cluster)
         self._requester.new_refusal_pause = settings.new_refusal_pause
         self._has_adopted_nodes = False

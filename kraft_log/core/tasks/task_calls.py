@@ -9,8 +9,8 @@ from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
-from kraft_log.core.queues.handlers import DeploymentRetry, escaped, job_name, log
-from kraft_log.errors import Reject, Unavailable
+from kraft_log.core.queues.handlers import escaped, job_name, log
+from kraft_log.errors import Reject, Retry, Unavailable
 from kraft_log.records import Job
 
 DEPLOYMENT_S: Final = 15 * 60
@@ -53,7 +53,7 @@ def resolve_call(job: Job, kind: type[AnyRecord], resolve: Callable[[AnyRecord],
         if abs(time.time() - job.timestamp / 1000) > DEPLOYMENT_S:
             raise
         log.warning("%s waits for a newer worker: %s", job_name(job), escaped(str(error)[:SHOWN_LENGTH_MAX]))
-        raise DeploymentRetry(str(error), delay_s=REDELIVERY_S, uses_delivery=False) from None
+        raise Retry(str(error), delay_s=REDELIVERY_S, uses_delivery=False) from None
 
 
 def bind_arguments(

@@ -156,16 +156,6 @@ async def test_a_stop_timeout_lets_a_job_finish_that_ends_in_time(nodes, worker,
     assert log() == ["begin hold 1", "done hold 1"]
 
 
-@pytest.mark.ci
-@for_kinds("command", "call", "async-call", "AsyncClient", fast=["AsyncClient"])
-async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(nodes, worker, log, monkeypatch):
-    monkeypatch.setattr("metadata.features.GIVING_JOBS_BACK", 99)
-    queue = await HttpQueue(nodes).create("hold", share_retry_delays_ms=3_600_000)
-    async with worker(queue) as process:
-        await interrupt(process, log)
-    assert deliveries(await queue.acquire()) == [("hold", 2)]
-
-
 @pytest.mark.sampled(1)
 @for_kinds(fast=["AsyncClient", "Client"])
 async def test_a_job_past_its_time_limit_fails_and_never_runs_beside_its_retry(nodes, kind, worker, log, go):

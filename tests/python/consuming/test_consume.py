@@ -10,7 +10,6 @@ import time
 import pytest
 
 from kraft_log import AsyncClient, KraftError, Message, Refused
-from kraft_log.core.consuming.instance import Instance
 from kraft_log.testing import cluster
 from tests.python.harness.both_clients import take, values
 from tests.waiting import wait_until
@@ -224,24 +223,6 @@ def test_bad_arguments_are_refused_at_once(kraft):
             call()
     with pytest.raises(RuntimeError, match="`with` block"):
         records.commit()
-
-
-def test_a_cluster_that_refuses_the_rebalance_timeout_is_used_without_it(kraft, topic, monkeypatch, caplog):
-    settings = Instance._settings
-
-    def unknown(*arguments, releases, numbers):
-        return settings(*arguments, releases=False, numbers=False) | (
-            {"a.setting.of.the.future": 1} if releases else {}
-        )
-
-    monkeypatch.setattr(Instance, "_settings", unknown)
-    kraft.send(topic, "a")
-    with kraft.consume(topic, group=topic) as records:
-        next(records)
-        with pytest.raises(ZeroDivisionError), kraft.atomic(commit=records):
-            raise ZeroDivisionError
-        assert next(records).text == "a"
-    assert caplog.text.count("kraft cluster upgrade") == 1
 
 
 # ---- records that may not have been processed

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from kraft_log import OutcomeUnknown, Unavailable
+from kraft_log import Unavailable
 from kraft_log.core.consuming.instance import Instance, Reading
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.protocol.retries import Attempts, NoAnswerError
@@ -20,7 +20,6 @@ class Balancer:
         self.now_s, self.frozen_count, self.waits_s = 0.0, 0, []
         self.freeze_s = 0.0
         """For how long the client's own process is frozen in its next wait."""
-        self.created = {"incarnation": "i"}
 
     async def sleep(self, seconds):
         self.now_s += seconds
@@ -31,7 +30,7 @@ class Balancer:
             if call.number is not None:
                 call.number(call.target)
             if len(self.waits_s) >= self.frozen_count:
-                document = self.created | {"partitions": []}
+                document = {"incarnation": "i", "partitions": []}
                 return Answer(200, {}, b"\x90" if "/records" in call.target else msgspec.json.encode(document))
             self.waits_s.append(attempts.answer_s(self.now_s))
             self.now_s, self.freeze_s = self.now_s + self.waits_s[-1] + self.freeze_s, 0.0
@@ -88,11 +87,3 @@ def test_a_query_that_fails_confirms_nothing(balancer):
     with pytest.raises(Unavailable):
         run(instance.ask_for_rebalance())
     assert instance.confirmed_s < 0
-
-
-def test_a_poll_without_a_number_is_not_interrupted_because_it_cannot_be_retried(balancer):
-    balancer.created = {}
-    instance = join(balancer, then_frozen=1)
-    with pytest.raises(OutcomeUnknown):
-        run(instance.poll(0, None))
-    assert balancer.waits_s == [10]

@@ -77,17 +77,6 @@ async def test_a_stopped_consumer_commits_although_the_successor_loads_for_long(
     assert await api.committed("g") == {("t", 0): 1}
 
 
-async def test_below_version_7_a_consumer_joins_again_and_skips_nothing(api, client, monkeypatch, caplog):
-    monkeypatch.setattr("metadata.features.NUMBERED_REQUESTS", 1_000)
-    monkeypatch.setattr("broker.groups.membership.SESSION_TIMEOUT_MS", 1_000)
-    async with client.consume("t", group="g", auto_commit=False) as records:
-        await records.poll(30)
-        await reload_coordinator(api, "g")
-        assert not await records.commit()
-        assert (await records.poll(30)).text == "a"
-    assert [text.rpartition("; ")[2] for text in warnings_in(caplog)] == ["joining again"]
-
-
 @pytest.mark.long
 async def test_a_consumer_resumes_in_a_group_of_kip_848(api, client, caplog):
     await api.ready("other", 1)

@@ -5,7 +5,6 @@ from datetime import timedelta
 import pytest
 
 from kraft_log import Refused, Reject
-from kraft_log.core.requests.session import Session
 
 
 def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(kraft, topic, caplog):
@@ -95,18 +94,6 @@ def test_a_consumer_group_of_that_name_gets_no_setting(kraft_client, topic):
         kraft_client.declare_queue(topic, topics=topic, max_deliveries=2)
     assert refusal.value.status == 409
     assert kraft_client.api.get_group_config(topic, "share.delivery.count.limit")["is_default"]
-
-
-def test_a_node_without_the_route_is_named_as_too_old(kraft_client, topic, monkeypatch):
-    ask = Session.ask
-
-    async def ask_older_node(session, call, **options):
-        return await ask(session, call._replace(method="PATCH") if call.method == "PUT" else call, **options)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(Session, "ask", ask_older_node)
-        with pytest.raises(Refused, match="upgrade them"):
-            kraft_client.declare_queue(topic, topics=topic)
 
 
 def test_a_group_shows_its_future_presets_until_it_is_a_queue(kraft_client, topic):

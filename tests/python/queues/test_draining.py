@@ -86,8 +86,10 @@ def test_jobs_of_an_open_transaction_are_left(kraft_client, bootstrap_servers, t
 )
 def test_only_a_leaders_counts_end_the_wait(facts, expected):
     counts = dict.fromkeys(("waiting_count", "acquired_count", "delayed_count", "dying_count", "start_offset"), 0)
-    partition = counts | {"topic_name": "t", "lag": 1, "copy_failure": None} | facts
-    settings = {"share.partition.max.record.locks": "2000", "share.isolation.level": "read_uncommitted"}
+    partition = (
+        counts | {"topic_name": "t", "lag": 1, "copy_failure": None, "blocked_count": 0, "is_full": False} | facts
+    )
+    settings = {"share.paused": "false", "share.isolation.level": "read_uncommitted"}
 
     async def ask(*_, **__):
         return {"partitions": [partition], "settings": settings}

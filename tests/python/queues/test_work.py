@@ -113,24 +113,6 @@ def test_the_error_page_of_a_proxy_confirms_no_lock(kraft_client, topic, monkeyp
     assert lost == ["x"]
 
 
-@pytest.mark.parametrize("field", ["renews_first", "is_ordinary_failure"])
-def test_a_worker_leaves_out_what_a_node_of_release_0_4_refuses(kraft_client, topic, monkeypatch, field):
-    ask, refused = Session.request, []
-
-    async def ask_older_node(session, call, *more, **options):
-        if json.dumps(field).encode() in (call.body or b""):
-            refused.append(field)
-            raise Refused("unknown field", 400)
-        return await ask(session, call, *more, **options)
-
-    monkeypatch.setattr(Session, "request", ask_older_node)
-    configure(kraft_client, topic, share_delivery_count_limit=2, share_retry_delays_ms=0)
-    kraft_client.send(topic, "x")
-    kraft_client.work(topic, lambda job: {}["to"], group=topic, drain=True)
-    (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
-    assert (refused, letter["reason"]) == ([field], "KeyError: 'to'")
-
-
 def test_a_steady_supply_of_jobs_does_not_starve_a_job_that_must_run_alone():
     """A new job of 60 s could start every second."""
     wait, jobs, now_s = LoneJobWait(), [HeldJob(None, "", 30, started_s=0)], 0
@@ -207,23 +189,14 @@ def test_with_a_backlog_the_renewal_before_a_job_costs_no_request(connect, proxy
     assert sum("acknowledge" in request for request in proxy.requests) == 21
 
 
-@pytest.mark.parametrize("knows_give_back", [True, False])
-def test_a_job_that_arrives_after_the_stop_loses_no_delivery(kraft_client, topic, monkeypatch, knows_give_back):
-    """A cluster of release 0.3.0 refuses the field `give_back`, so there the worker runs the job."""
-    ask, add, stop, jobs = Session.request, JobLocks.add, threading.Event(), []
-
-    async def ask_older_cluster(session, call, *more, **options):
-        if b"give_back" in (call.body or b""):
-            raise Refused("unknown field give_back", 400)
-        return await ask(session, call, *more, **options)
-
-    monkeypatch.setattr(Session, "request", ask if knows_give_back else ask_older_cluster)
+def test_a_job_that_arrives_after_the_stop_loses_no_delivery(kraft_client, topic, monkeypatch):
+    add, stop, jobs = JobLocks.add, threading.Event(), []
     monkeypatch.setattr(JobLocks, "add", lambda locks, new: (new and stop.set(), add(locks, new)))
     kraft_client.send(topic, "x")
     kraft_client.work(topic, jobs.append, group=topic, stop=stop)
     jobs = [job.delivery_count for job in jobs]
     waiting = kraft_client.api.acquire_share_group_records(topic, {"topics": [topic]})["records"]
-    assert (jobs, [job["delivery_count"] for job in waiting]) == (([], [1]) if knows_give_back else ([1], []))
+    assert (jobs, [job["delivery_count"] for job in waiting]) == ([], [1])
 
 
 def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_client, kraft_cluster, monkeypatch):

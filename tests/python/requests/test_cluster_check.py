@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from kraft_log import Client, Refused, Unavailable
+from kraft_log import Client, Refused, Unavailable, __version__
 from kraft_log.core.protocol.calls import Answer, Call
 from kraft_log.core.protocol.retries import NoAnswerError
 from kraft_log.core.requests.session import Session
@@ -13,10 +13,10 @@ from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 
 WRITE = Call("POST", "/records", is_write=True, is_repeatable=False)
 OURS, TWIN, OTHER = "shop/first", "shop/second", "other/third"
-OLDER, OTHER_OLDER = "shop", "other"
-"""Nodes of older releases have no formation, and ignore the header."""
+BLIND, OTHER_BLIND = "shop", "other"
+"""Nodes behind a proxy that drops the header. They show only their cluster id."""
 EMPTY = "shop?"
-"""A node of this release that has no metadata."""
+"""A node that has no metadata."""
 
 
 class Addresses(BlockingRuntime):
@@ -31,9 +31,13 @@ class Addresses(BlockingRuntime):
         if (own := self.clusters.get(attempt.server.port)) is None:
             raise NoAnswerError(attempt.server, "refused", is_sent=False)
         if own == EMPTY and attempt.call.is_write:
-            return Answer(503, {"kraft-cluster": "shop"}, b'{"error_code": 50003, "message": "no metadata"}')
+            return Answer(
+                503,
+                {"kraft-cluster": "shop", "kraft-release": __version__},
+                b'{"error_code": 50003, "message": "no metadata"}',
+            )
         if own == EMPTY:
-            return Answer(200, {"kraft-cluster": "shop"}, b"{}")
+            return Answer(200, {"kraft-cluster": "shop", "kraft-release": __version__}, b"{}")
         cluster_id, expected = own.partition("/")[0], attempt.headers["Kraft-Cluster"]
         if "/" in own and expected not in ("-", cluster_id, own):
             return Answer(421, {}, b'{"error_code": 42101}')
@@ -45,7 +49,7 @@ class Addresses(BlockingRuntime):
             {"cluster_id": cluster_id, "broker_id": port, "http": {"host": "127.0.0.1", "port": port}}
             for port in (1, 2, 3)
         ]
-        headers = {"kraft-cluster": own} if "/" in own and own != expected else {}
+        headers = {"kraft-cluster": own, "kraft-release": __version__} if "/" in own and own != expected else {}
         headers["content-type"] = "application/vnd.kraft.partial+json"  # with this type, an answer may lack fields
         return Answer(200, headers, json.dumps({"data": data, "partitions_count": len(own)}).encode())
 
@@ -63,7 +67,7 @@ def write(session):
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs"), [(OURS, TWIN), (OURS, OTHER), (OURS, OTHER_OLDER), (OLDER, OTHER), (OLDER, OTHER_OLDER)]
+    ("ours", "theirs"), [(OURS, TWIN), (OURS, OTHER), (OURS, OTHER_BLIND), (BLIND, OTHER), (BLIND, OTHER_BLIND)]
 )
 def test_n1_an_advertised_address_that_leads_to_another_cluster_gets_no_write(ours, theirs):
     addresses, session = connect({1: ours, 2: theirs, 3: ours})
@@ -88,8 +92,8 @@ def test_n1_an_address_that_changes_between_two_requests_gets_no_write():
     assert addresses.written_to == [(1, OURS), (2, OURS)]
 
 
-@pytest.mark.parametrize(("given", "learned"), [(OURS, OLDER), (OLDER, OURS)])
-def test_older_and_newer_nodes_of_one_cluster_are_both_used(given, learned):
+@pytest.mark.parametrize(("given", "learned"), [(OURS, BLIND), (BLIND, OURS)])
+def test_nodes_of_one_cluster_with_and_without_the_header_are_both_used(given, learned):
     addresses, session = connect({1: given, 2: learned})
     del addresses.clusters[1]
     write(session)
@@ -111,7 +115,7 @@ def test_a_client_follows_its_own_address_says_so_once_and_forgets_the_former_cl
     assert "127.0.0.1:1 led to cluster shop, and now leads to another cluster with the same id" in message
 
 
-@pytest.mark.parametrize(("ours", "theirs"), [(OURS, TWIN), (OLDER, OTHER_OLDER)])
+@pytest.mark.parametrize(("ours", "theirs"), [(OURS, TWIN), (BLIND, OTHER_BLIND)])
 def test_a_client_that_uses_only_learned_addresses_looks_at_its_own_now_and_then(caplog, ours, theirs):
     addresses, session = connect({1: ours, 2: ours})
     session.change_node()
