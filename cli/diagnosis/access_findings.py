@@ -57,7 +57,7 @@ def setting_findings(node_id: int, settings: Mapping[str, str]) -> Iterator[Find
 
 
 def upgrade_notices(settings: Mapping[str, str], protocols: Mapping[str, str]) -> Iterator[str]:
-    """Yield which clients a node of 0.14.0 serves that it will refuse after its upgrade.
+    """Yield whom a node of 0.14.0 lets in that it will keep out after its upgrade.
 
     `settings` are the node's own, and `protocols` has the security protocol of each of its Kafka listeners.
     """
@@ -72,5 +72,7 @@ def upgrade_notices(settings: Mapping[str, str], protocols: Mapping[str, str]) -
     if settings.get("insecure.listeners") == "true" and set(protocols.values()) != {"PLAINTEXT"}:
         keys = ", and the keys of tokens need https://" if is_unprotected_url(settings.get(KEYS_URL, "")) else ""
         yield f"{after}, HTTP clients of a container must log in{keys}, unless you set KAFKA_INSECURE_LISTENERS=true"
+    if settings.get("remote.storage.url", "").startswith(("/", "file:")):
+        yield f"{after}, a node closes the folder of remote.storage.url to all accounts outside its group"
     if settings.get(KEYS_URL):
         yield f"{after}, a token no longer logs in under a name in `kraft user list`"
