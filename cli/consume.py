@@ -245,6 +245,8 @@ def _print_all(
                 last_record_s = time.monotonic()
                 if limit is not None and printed >= limit:
                     return
+            if consumer.is_searching or consumer.is_finished:
+                last_record_s = time.monotonic()
         silent_s = time.monotonic() - last_record_s
         if invocation.timeout_s is not None and silent_s >= invocation.timeout_s:
             raise NoRecordFailure(f"no record arrived for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)

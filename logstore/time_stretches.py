@@ -1,7 +1,8 @@
 """The file `time-stretches`, which remembers the lowest and highest timestamp in stretches of a partition's offsets.
 
 A batch's header has no lowest timestamp, so only a walk through all records shows that a part of a log has none of an
-earlier time. The first read of a range of time makes that walk, and this file spares later reads from repeating it.
+earlier time. A leader makes that walk in the background, or when a read needs it, and this file spares it from
+repeating the walk.
 
 The file is only a cache, so it is never fsynced. Stretches are about offsets, and not about files, so they stay true
 through compaction, repairs and uploads. The file is ignored if its CRC is wrong, or if the log has another leader epoch

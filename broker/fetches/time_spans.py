@@ -16,7 +16,7 @@ from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from logstore.time_stretches import Stretch, TimeStretches
 from metadata.integers import MAX_INT64
 from runtime.background.client_threads import in_thread
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import iterate_batches
 from wire.record_walk import timestamps_of
 
@@ -58,7 +58,7 @@ async def find_time_span(node: NodeContext, call: FindTimeSpan) -> TimeSpan:
     high_watermark = replica.latest_offset(committed_only=False)
     if call.offset < replica.earliest_offset:
         return TimeSpan(call.offset, replica.earliest_offset)  # the reader finds out that these records are gone
-    scan = _Scan(replica, call.offset, call.wanted)
+    scan = Scan(replica, call.offset, call.wanted)
     deadline_s = node.loop.time() + SCAN_S
     while scan.offset < high_watermark and not scan.is_over and node.loop.time() < deadline_s:
         await scan.step()
@@ -68,7 +68,9 @@ async def find_time_span(node: NodeContext, call: FindTimeSpan) -> TimeSpan:
     return TimeSpan(scan.offset, None if scan.offset >= high_watermark else scan.offset, scan.scanned_bytes)
 
 
-class _Scan:
+class Scan:
+    """Walks through a led partition from `offset` on, finds the first span, and learns the times on its way."""
+
     def __init__(self, replica: Replica, offset: int, wanted: TimeRange) -> None:
         self.offset = offset
         self.span: range | None = None
@@ -103,6 +105,8 @@ class _Scan:
             following = error.next_offset if isinstance(error, DamagedRangeError) else error.earliest
             self._pass(_unknown(self.offset, max(following, self.offset + 1), 0), is_wanted=True)
             return
+        if not fetched.slice.data and fetched.slice.next_offset <= self.offset:  # the log was truncated meanwhile
+            raise RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {self.offset} can't be read yet: try again")
         self.scanned_bytes += len(fetched.slice.data)
         for batch, is_wanted in await in_thread(partial(_judge, fetched.slice.data, self._wanted)):
             if self.offset >= end_offset or self.is_over:

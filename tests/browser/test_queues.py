@@ -65,7 +65,7 @@ async def test_each_queue_says_why_its_jobs_wait(tab, node):
     await expect(tab.get_by_text("Start a worker to run")).to_be_visible()
     await expect(tab.get_by_text("No dead letters.")).to_be_visible()  # its first worker brings the dead-letter queue
     await tab.get_by_role("link", name="Settings").click()
-    await expect(tab.get_by_text("The first HTTP worker makes it dlq.why-unread.")).to_be_visible()
+    await expect(tab.get_by_text("The first worker makes it dlq.why-unread.")).to_be_visible()
     await button(tab, "Delete queue").click()
     await tab.get_by_role("dialog").get_by_role("textbox").fill("why-unread")
     await tab.keyboard.press("Enter")

@@ -208,7 +208,7 @@ def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(
     consumer, lines = member(cluster, "long", "cut-short", 1)
     with consumer:
         consumer.stdout.close()
-        assert (consumer.wait(30), consumer.stderr.read()) == (0, b"")
+        assert (consumer.wait(30), b"the last records come again" in consumer.stderr.read()) == (0, True)
     assert lines == [b"0\n"]
     assert cluster.run("consume", "long", "-g", "cut-short", "--from-beginning", "-n", "1") == b"0\n"
 

@@ -43,7 +43,7 @@ _A_SETTING: Final = {"config": "consumer.session.timeout.ms"}
 class GroupConfigData(ConfigData, tag="KafkaGroupConfig"):
     group_id: str
     future_preset: str | None
-    """The value that replaces `value` when the group becomes a queue, unless a Kafka client is its first worker."""
+    """The value that replaces `value` when the group becomes a queue. A Kafka client brings no retry delays."""
 
 
 class GroupConfigDataList(Listing, tag="KafkaGroupConfigList"):

@@ -49,6 +49,7 @@ from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, pa
 from api.http.streams.reader import Piece, StreamGap, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
 from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
+from metadata import features
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.client_tasks import current_flow, current_request, pause
@@ -166,7 +167,7 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     form = form_for(topic.name, query.format, query.max_value_bytes)
     decode = form.decode if isinstance(form, DecodedForm) else None
     options = StreamOptions(
-        event_format=events.ServerSentEvents(topic.topic_id) if media_type == EVENT_STREAM else events.Lines(),
+        event_format=_event_format(context, topic, media_type),
         form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
@@ -197,16 +198,26 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     return answer
 
 
+def _event_format(context: Context, topic: Topic, media_type: str) -> events.EventFormat:
+    if media_type == NDJSON:
+        return events.Lines()
+    # A browser may resume at a node of the previous release, and would give up at its refusal of the id.
+    may_mark = context.node.image.cluster_metadata_version >= features.MARKED_EVENT_IDS
+    return events.ServerSentEvents(topic.topic_id if may_mark else None)
+
+
 def _parse_start(last_id: str, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:
     """Return the offsets at which the stream starts, and the timestamp to start at instead, if the client gave one.
 
-    The last event's id, which a client sends when it reconnects, overrides `offset` and `timestamp`.
+    The last event's id, which a client sends when it reconnects, overrides `offset` and `timestamp`. With `until`,
+    `timestamp` is a bound of the search too, so `offset` may come with it, and then decides the start.
     """
-    if query.offset is not None and query.timestamp is not None:
+    if query.offset is not None and query.timestamp is not None and query.until is None:
         raise bad_request("offset and timestamp are both given: leave one out")
     if last_id:
         return parse_offsets(last_id, partitions, name=LAST_EVENT_ID, may_lack=True), None
-    return parse_offsets(query.offset or LATEST, partitions, name="offset", may_lack=False), query.timestamp
+    offsets = parse_offsets(query.offset or LATEST, partitions, name="offset", may_lack=False)
+    return offsets, query.timestamp if query.offset is None else None
 
 
 class _NoMemoryError(Exception):

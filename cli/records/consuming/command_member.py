@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from cli.client.command_session import CommandSession, run_or_fail
 from cli.client.http_client import HttpClient
-from cli.records.consuming.piped_records import PipedRecords, prints_to_pipe, wait_until_read
+from cli.records.consuming.piped_records import PipedRecords, prints_to_pipe
 from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
@@ -88,7 +88,7 @@ class CommandMember:
     def _settle(self, *, is_closed: bool) -> None:
         """Wait for the reader of a pipe, and explain why the group will not move on if that reader has left."""
         if self._piped is not None and (not self._piped.settle() or (is_closed and self._piped.in_hand)):
-            self._notices.warn("the pipe's reader has left, so the last records come again: use -n, not head")
+            self._notices.warn("the pipe's reader left or stalled, so the last records come again: use -n, not head")
 
     def take(self, max_records: int | None, timeout_s: float | None) -> list[ConsumedRecords]:
         """Return the next records, by partition. The list is empty only if no record has come within `timeout_s`."""
@@ -100,7 +100,7 @@ class CommandMember:
     def mark_printed(self) -> None:
         """Let the member commit the records of the last `take`. Raises OutputClosed if nobody has read them."""
         if self._piped is not None:
-            wait_until_read()
+            self._piped.wait_until_read()
         self._member.finish()
 
 

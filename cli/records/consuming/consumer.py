@@ -153,10 +153,15 @@ class TopicConsumer:
         return bool(self.outside) and self.outside.keys() >= self._floors.keys() and not self._without_position
 
     @property
+    def is_searching(self) -> bool:
+        """Whether leaders are working through their logs, in search of more records of a range of time."""
+        return self._spans is not None and bool(self._spans.due.keys() - self.unreadable.keys())
+
+    @property
     def is_finished(self) -> bool:
         """Whether all partitions were read to their end."""
-        is_searching = self._spans is not None and bool(self._spans.due)
-        return not self.positions and not self._without_position and not is_searching
+        has_more_spans = self._spans is not None and bool(self._spans.due)
+        return not self.positions and not self._without_position and not has_more_spans
 
     def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
         """Yield the next records of each partition, waiting up to `wait_ms` for the first record.

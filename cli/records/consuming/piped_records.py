@@ -22,6 +22,10 @@ from cli.terminal.output import check_reader
 from kraft_log.core.consuming.held_records import HeldRecords, Partition, Ranges
 
 SETTLING_S: Final = 0.25
+STALLED_S: Final = 1.0
+"""After this time without a read, the next records are printed. The unread ones are committed with a later step."""
+LAST_STALLED_S: Final = 30.0
+"""How long the command's end waits for a read. A parent process may wait for that end before it reads."""
 FIRST_PAUSE_S: Final = 0.001
 LONGEST_PAUSE_S: Final = 0.05
 
@@ -33,12 +37,23 @@ def prints_to_pipe() -> bool:
         return False
 
 
-def wait_until_read() -> None:
-    """Return when the pipe at stdout is empty. Raises OutputClosed if its reader leaves."""
+def _wait_until_read(stalled_s: float) -> bool:
+    """Return True when the pipe at stdout is empty, or False if its reader takes nothing for `stalled_s`.
+
+    Raises OutputClosed if that reader leaves.
+    """
     pause_s = FIRST_PAUSE_S
-    while any(fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4))):
+    last_count = None
+    since_s = 0.0
+    while any(unread_count := fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4))):
+        if unread_count != last_count:
+            last_count = unread_count
+            since_s = time.monotonic()
+        elif time.monotonic() - since_s >= stalled_s:
+            return False
         check_reader(timeout_s=pause_s)
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+    return True
 
 
 class PipedRecords(HeldRecords):
@@ -49,16 +64,30 @@ class PipedRecords(HeldRecords):
         self._settling: deque[tuple[float, Ranges]] = deque()
         """The finished records after each step, with the monotonic time from which they may be committed."""
         self._settled: Ranges = {}
+        self._is_read = True
+
+    def wait_until_read(self) -> None:
+        """Wait for the reader to take the printed records. Call it before `finish`. Raises OutputClosed."""
+        self._is_read = _wait_until_read(STALLED_S)
 
     def finish(self) -> None:
         if self.in_hand:
             super().finish()
-            self._settling.append((time.monotonic() + SETTLING_S, self.ranges()))
+            if self._is_read:
+                self._settling.append((time.monotonic() + SETTLING_S, self.ranges()))
+
+    def _notice_late_read(self, stalled_s: float) -> None:
+        """Let the finished records settle if the reader has taken them since it had stalled. Raises OutputClosed."""
+        if not self._is_read and _wait_until_read(stalled_s):
+            with self._mutex:
+                self._is_read = True
+                self._settling.append((time.monotonic() + SETTLING_S, dict(self.finished)))
 
     def ranges_due(self) -> Ranges:
         now_s = time.monotonic()
         with suppress(OutputClosed):
             check_reader()
+            self._notice_late_read(0)
             with self._mutex:
                 while self._settling and self._settling[0][0] <= now_s:
                     _, self._settled = self._settling.popleft()
@@ -66,6 +95,8 @@ class PipedRecords(HeldRecords):
 
     def settle(self) -> bool:
         """Wait for the last finished records, and return whether all of them may be committed."""
+        with suppress(OutputClosed):
+            self._notice_late_read(LAST_STALLED_S)
         with self._mutex:
             settled_s = self._settling[-1][0] if self._settling else 0.0
         with suppress(OutputClosed):

@@ -166,6 +166,9 @@ class FakeCluster:
         earliest = log[0]["offset"] if log else 0
         found = {"earliest_offset": earliest, "latest_offset": len(log)}
         later = [r["offset"] for r in log if r["timestamp"] >= int(query.get("timestamp", 0))]
+        if what == "time-span":  # the rest of the log, whose records the reader filters
+            offset = int(query["offset"])
+            return 200, {"start_offset": offset, "end_offset": len(log) if offset < len(log) else None}
         return 200, found | {"offset": later[0] if later else len(log)}
 
     def _create(self, document: Any) -> Answer:

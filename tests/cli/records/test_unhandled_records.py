@@ -50,6 +50,20 @@ def test_a_group_commits_only_what_the_reader_of_its_pipe_has_outlived(nodes, na
         assert records.poll(30).offset == committed
 
 
+@pytest.mark.long
+def test_a_group_command_ends_for_a_parent_that_reads_only_afterwards(nodes):
+    running, client = nodes
+    client.create_topic("late", partitions=1)
+    client.send_many("late", ["a", "b"])
+    arguments = [*KRAFT, "-b", running.http_servers, "consume", "late", "-g", "late", "--from-beginning", "-n", "2"]
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as command:
+        command.wait(timeout=120)
+        printed, warnings = command.communicate()
+    assert (printed, "come again" in warnings) == ("a\nb\n", True)
+    with client.consume("late", group="late") as records:
+        assert records.poll(30).text == "a"
+
+
 @pytest.mark.parametrize(
     ("name", "configs", "option", "is_refused"),
     [

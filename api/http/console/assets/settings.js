@@ -173,7 +173,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
         value || element("span", { class: "muted" }, "none"),
         " ",
         source,
-        one.future_preset && element("p", { class: "muted" }, `The first HTTP worker makes it ${one.future_preset}.`),
+        one.future_preset && element("p", { class: "muted" }, `The first worker makes it ${one.future_preset}.`),
       ),
       element(
         "td",

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from broker.fetches import time_spans
+from broker.fetches import time_learning, time_spans
 from broker.fetches.time_spans import FindTimeSpan, TimeRange, find_time_span
 from logstore import time_stretches
 from logstore.log.leader_epochs import LeaderEpochs
@@ -55,6 +55,17 @@ async def test_only_the_first_search_reads_the_whole_log(site):
     assert again == [(100, 105)], "the lowest time of a batch is not that of its first record"
     assert later_bytes < first_bytes / 4
     assert (await spans_of(site, 20_005, 21_000))[0] == []
+
+
+@pytest.mark.ci
+async def test_a_leader_learns_a_large_logs_times_before_the_first_search(site, monkeypatch):
+    monkeypatch.setattr(time_learning, "GROWTH_BYTES", 10_000)
+    monkeypatch.setattr(time_learning, "STRETCH_BYTES", 2_000)
+    monkeypatch.setattr(time_learning, "PAUSE_FACTOR", 0)
+    await time_learning.TimeLearning(site.node).learn()
+    found, scanned_bytes = await spans_of(site, 20_000, 20_001)
+    assert found == [(100, 105)]
+    assert scanned_bytes < site.replica().log.size_bytes / 4
 
 
 @pytest.mark.ci
