@@ -20,7 +20,7 @@ from cli.client.cluster_partitions import (
 from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.questions import ask_or_warn
-from cli.client.voters import can_change_voters, mark_drained, release_votes, voter_ids
+from cli.client.voters import mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
 from cli.partitions.reassignment_watch import MoveRow
 from cli.terminal.failure import ExitCode, Failure
@@ -224,8 +224,7 @@ def unregister(client: HttpClient, broker_id: int, *, timeout_s: float, asks: bo
         time.sleep(POLL_S)
     if asks:
         ask_before_removal(client, [broker_id])
-    if can_change_voters(client):
-        release_votes(client, [broker_id])
+    release_votes(client, [broker_id])
     try:
         client.api.delete_broker(broker_id)
     except RequestFailure as failure:

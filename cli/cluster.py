@@ -6,7 +6,7 @@ import click
 
 from broker.health.conditions import Condition
 from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -33,13 +33,13 @@ def cluster() -> None:
 def version() -> None:
     """Show the cluster's metadata version, and which nodes run an older release."""
     invocation = current()
-    found = _read(HttpClient.of(invocation))
+    found = read_version(HttpClient.of(invocation))
     print_document(invocation, found, [state_text(found)])
 
 
 @command()
 def upgrade() -> None:
-    """Raise the cluster's metadata version, which turns on the features of the new release, such as transactions.
+    """Raise the cluster's metadata version, which turns on the features of the new release.
 
     Do this when all nodes run the new release and it works for you. You can't roll back afterwards, because the
     previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
@@ -48,7 +48,7 @@ def upgrade() -> None:
     """
     invocation = current()
     client = HttpClient.of(invocation)
-    found = _read(client)
+    found = read_version(client)
     if found["older_broker_ids"]:
         raise Failure(f"{_older_text(found)}: upgrade and restart first", ExitCode.CONFLICT)
     if found["version"] < found["latest_version"]:
@@ -64,7 +64,7 @@ def upgrade() -> None:
         )
         invocation.confirm("\n".join([*changes, question]))
         client.api.update_metadata_version({"version": found["latest_version"]})
-        found = _read(client)
+        found = read_version(client)
         for advice in _keeping_advice(client):
             invocation.notice(advice)
     print_document(invocation, found, [state_text(found)])
@@ -125,9 +125,9 @@ def _holding_queues(client: HttpClient, found: "Versions") -> list[str]:
 
 
 def _warn_of_stored_state(client: HttpClient) -> None:
-    """Warn of each node whose stored state is near or above a limit that metadata version 11 enforces."""
+    """Warn of each node whose stored state is near or above its limit."""
     try:
-        found = client.api.get_health(limit=1).get("conditions", [])
+        found = client.api.get_health(limit=1)["conditions"]
         warnings = [
             condition["message"] for condition in found if condition["name"] == Condition.STATE_NEARLY_FULL.label
         ]
@@ -167,26 +167,13 @@ class Versions(TypedDict):
     older_broker_ids: list[int]
 
 
-def read_version(client: HttpClient) -> Versions | None:
-    """Return the cluster's metadata version, or None if the node runs a release that has no such route."""
-    try:
-        document = client.api.get_metadata_version()
-    except RequestFailure as failure:
-        if failure.exit_code is ExitCode.NOT_FOUND:
-            return None
-        raise
+def read_version(client: HttpClient) -> Versions:
+    document = client.api.get_metadata_version()
     return Versions(
         version=document["version"],
         latest_version=document["latest_version"],
         older_broker_ids=document["older_broker_ids"],
     )
-
-
-def _read(client: HttpClient) -> Versions:
-    found = read_version(client)
-    if found is None:
-        raise Failure(f"the node at {client.server} runs an older release: upgrade it first")
-    return found
 
 
 def state_text(found: Versions) -> str:

@@ -74,13 +74,13 @@ def _type_of(row: ConsumerGroupData) -> str:
 
 def _state_of(row: ConsumerGroupData) -> str:
     """Return the state to show. For Kafka's protocol, a queue that has only HTTP workers is empty."""
-    if row.get("is_paused"):  # nodes of release 0.5.0 do not send it
+    if row["is_paused"]:
         return "PAUSED"
     return "STABLE" if row.get("workers_count") else row["state"]
 
 
 def _note_of(row: ConsumerGroupData) -> str | None:
-    held_up_count = row.get("held_up_count")  # nodes of release 0.7.0 do not send it
+    held_up_count = row["held_up_count"]
     return f"{count(held_up_count, 'job')} blocked" if held_up_count else None
 
 
@@ -162,15 +162,10 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
 def _expired_text(row: SharePartitionData) -> str:
     """Return the number of expired jobs, with `<=` in front if that number is only an upper bound.
 
-    Some of the expired offsets may have been markers or aborted records, and not jobs. A node of release 0.2.0 reports
-    no lower bound.
+    Some of the expired offsets may have been markers or aborted records, and not jobs.
     """
     count = row["expired_count"]
-    return f"<={count}" if row.get("expired_count_min", 0) < count else str(count)
-
-
-def _protocol_of(member: ConsumerData) -> str:
-    return member.get("protocol", "CLASSIC")  # nodes of older releases have no other
+    return f"<={count}" if row["expired_count_min"] < count else str(count)
 
 
 _QUEUE_COLUMNS: Final[Columns[_Queue]] = (
@@ -180,12 +175,12 @@ _QUEUE_COLUMNS: Final[Columns[_Queue]] = (
     Column("START-OFFSET", lambda row: row["start_offset"], spare=2),
     Column("LAG", lambda row: row["lag"]),
     Column("WAITING", lambda row: row["waiting_count"]),
-    Column("BLOCKED", lambda row: row.get("blocked_count")),  # nodes of release 0.6.0 do not send it
+    Column("BLOCKED", lambda row: row["blocked_count"]),
     Column("ACQUIRED", lambda row: row["acquired_count"]),
     Column("DELAYED", lambda row: row["delayed_count"]),
     Column("DEAD", lambda row: row["dead_count"]),
     Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
-    Column("LONGEST-RUN", lambda row: age(row.get("longest_run_ms"))),  # nodes of release 0.3.0 do not send it
+    Column("LONGEST-RUN", lambda row: age(row["longest_run_ms"])),
     Column("DROPPED", lambda row: row["dropped_count"], spare=1),
     Column("EXPIRED", _expired_text, spare=1),
     Column("DYING", lambda row: row["dying_count"], wide=True),
@@ -196,7 +191,7 @@ _MEMBER_COLUMNS: Final[Columns[_MemberRow]] = (
     Column("HOST", lambda row: row["host"], spare=1),
     Column("CLIENT-ID", lambda row: row["client_id"], spare=1),
     Column("#PARTITIONS", lambda row: row["partitions_count"]),
-    Column("PROTOCOL", _protocol_of, spare=1),
+    Column("PROTOCOL", lambda member: member["protocol"], spare=1),
     Column("ASSIGNMENT", lambda row: " ".join(row["assignment"]) or "-", wide=True),
     Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )

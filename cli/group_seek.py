@@ -34,8 +34,8 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
     Column("NEW-OFFSET", lambda row: row["new_offset"]),
 )
 _EFFECT_COLUMNS: Final[Columns[ResetOffsetData]] = (
-    Column("REPLAYED", lambda row: row.get("replayed_count")),  # a coordinator of release 0.14.0 counts nothing
-    Column("SKIPPED", lambda row: row.get("skipped_count")),
+    Column("REPLAYED", lambda row: row["replayed_count"]),
+    Column("SKIPPED", lambda row: row["skipped_count"]),
 )
 _DEAD_COLUMN: Final[Column[ResetOffsetData]] = Column("CLEARED-DEAD", lambda row: row["dead_count"])
 
@@ -110,7 +110,7 @@ def seek(
         # For Kafka's tool, all topics are only the partitions with a committed offset.
         return [row for row in rows if row["old_offset"] is not None] if as_kafka and not topics_text else rows
 
-    rows = plan() if dry_run else _carry_out(client, name, request, plan, is_queue=is_queue)
+    rows = plan() if dry_run else _carry_out(client, name, plan, is_queue=is_queue)
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _columns(rows), list(map(without_links, rows)))
     if not rows:
@@ -135,7 +135,6 @@ def _columns(rows: Sequence[ResetOffsetData]) -> Columns[ResetOffsetData]:
 def _carry_out(
     client: HttpClient,
     name: str,
-    request: GroupOffsetReset,
     plan: Callable[[], list[ResetOffsetData]],
     *,
     is_queue: bool,
@@ -144,7 +143,7 @@ def _carry_out(
     for _ in range(PLANS_MAX):
         planned = plan()
         confirm_seek(client, name, planned, is_queue=is_queue)
-        if (rows := reset_as_planned(client, name, request, planned, is_queue=is_queue)) is not None:
+        if (rows := reset_as_planned(client, name, planned, is_queue=is_queue)) is not None:
             return rows
         current().notice(f"Group {printable(name)} has moved meanwhile, so nothing was changed yet.")
     raise Failure(f"group {printable(name)} keeps moving: stop its consumers first", ExitCode.CONFLICT)

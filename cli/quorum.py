@@ -204,7 +204,6 @@ def _next_steps(report: RecoveryData) -> Iterator[str]:
         yield "Writes that need more replicas than are left wait until you add nodes, or the lost ones return."
         yield "Until then, readers may also reach the end of a partition before its last records."
         yield f"To write with fewer replicas until then: {drain}"
-        yield "Consumer groups need that step only if the cluster's metadata version is below 5."
 
 
 def _recovery_lines(plan: RecoveryData) -> Iterator[str]:

@@ -127,7 +127,7 @@ def create(
     action = "Replaced schedule" if receipt["is_replacement"] else "Scheduled"
     when = "It is due" if (every, cron) == (None, None) else "It is next due"
     text = f"{action} {printable(receipt['id'])} in {topic}. {when} at {with_distance(receipt['due'])}."
-    if receipt.get("is_duplicate"):  # nodes before release 0.7.0 lack the field
+    if receipt["is_duplicate"]:
         text = f"Stored nothing: this is a duplicate of {receipt['id']}, due at {with_distance(receipt['due'])}."
     print_document(
         invocation, {"topic_name": topic, **receipt}, [text, *(f"Then at {time}." for time in _later_times(receipt))]
@@ -135,12 +135,12 @@ def create(
 
 
 def _later_times(answer: Mapping[str, Any]) -> list[str]:
-    """Return the two times after the next one. Nodes of release 0.4.0 do not name them."""
+    """Return the two times after the next one. Only a schedule that repeats has them."""
     return list(map(with_distance, answer.get("next_times", ())[1:]))
 
 
 def _last_run(row: Mapping[str, Any]) -> str | None:
-    """Return the time of the last run. Nodes before release 0.7.0 do not name it."""
+    """Return the time of the last run, if there was one."""
     return with_distance(row["last_run"]) if row.get("last_run") else None
 
 

@@ -202,7 +202,7 @@ def _abort_by_id(invocation: Invocation, name: str) -> None:
     client = HttpClient.of(invocation)
     meant = _find_open(client, name) if invocation.may_ask else None
     confirm_loss(client, f"Abort the transaction of '{shown}'?", lambda: _description(meant) if meant else ())
-    start_ms = meant.get("start_timestamp") if meant else None  # a node of release 0.14.0 does not send it
+    start_ms = meant["start_timestamp"] if meant else None
     found = without_links(client.api.abort_transaction(name, start_timestamp=start_ms))
     lines = [f"The transaction of '{shown}' is aborted."]
     if found["state"] == "PrepareAbort":

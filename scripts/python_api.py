@@ -72,9 +72,7 @@ OWN_NAMES: Final = {
 UNNAMED: Final = {"/console": "get_console"}
 """The routes that get a method although they are no operations of the OpenAPI document."""
 SHAPE_KEYS: Final = 3
-"""An answer is recognized by this many of its first required fields, so nodes of all releases must send those."""
-LATER_FIELDS: Final = {"unreadable_partitions"}
-"""The fields that would be among those, but that an older release lacks."""
+"""An answer is recognized by this many of its first required fields, so the previous release must send those."""
 PROXY_PARAMETERS: Final = {"async"}
 """The query parameters that need a dialect, which never applies to this client."""
 SIMPLE: Final[dict[type, str]] = {
@@ -229,7 +227,6 @@ def _shapes(kind: Any) -> list[str]:
         for field in described.fields
         if field.required or (sends_defaults and field.default is not NODEFAULT)
     ]
-    keys = [key for key in keys if key not in LATER_FIELDS]
     return [" ".join(keys[:SHAPE_KEYS])] if keys else ["", *(field.encode_name for field in described.fields)]
 
 

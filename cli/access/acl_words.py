@@ -96,7 +96,10 @@ def unmatched_problem(acls: Iterable[AclData]) -> str | None:
 
 
 def why_unmatched(acl: AclData) -> str | None:
-    """Return why a stored ACL can never apply, or None if it can. Nodes of release 0.14.0 do not say it themselves."""
+    """Return why a stored ACL can never apply, or None if it can.
+
+    `kraft doctor` must tell that before an upgrade too, when the nodes do not say it themselves.
+    """
     return acl.get("never_applies") or never_applies(acl_flaw(_stored_acl(acl)))
 
 

@@ -13,7 +13,7 @@ from cli.client.smaller_requests import ask_in_parts
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredQuota, NewAcl
-from kraft_log.core.protocol.error_codes import NEVER_APPLIES, NO_ACCESS_CONTROL, UNLIKELY_NAME
+from kraft_log.core.protocol.error_codes import NEVER_APPLIES, NO_ACCESS_CONTROL
 from kraft_log.core.requests.session import CALLS
 from metadata.access.acls import Acl
 
@@ -39,14 +39,9 @@ def create_acls(
     client: HttpClient, acls: Sequence[Acl], notice: Callable[[str], object], *, retry: bool = True
 ) -> None:
     """Create all of the ACLs that can apply. Raises RequestFailure if the cluster refuses one for another reason."""
-    documents = [acl_document(acl) for acl in acls]
-
-    def send(*, is_literal: bool) -> None:
-        call = CALLS.batch_create_acls({"data": documents}, literal=is_literal or None)
-        ask_in_parts(client, call, repeatable=True, retry=retry)
-
+    call = CALLS.batch_create_acls({"data": [acl_document(acl) for acl in acls]}, literal=True)
     try:
-        _send_literally(send)
+        ask_in_parts(client, call, repeatable=True, retry=retry)
     except RequestFailure as failure:
         if failure.error_code == NO_ACCESS_CONTROL:
             client.api.update_access_control({"control": "report"})
@@ -64,23 +59,9 @@ def create_acls(
 
 def set_quotas(client: HttpClient, quotas: Sequence[AlteredQuota]) -> None:
     """Set the quotas. Raises RequestFailure if the cluster refuses any, unless a single one can never apply."""
-
-    def send(*, is_literal: bool) -> None:
-        client.api.update_quotas({"data": quotas, "literal": True} if is_literal else {"data": quotas})
-
     try:
-        _send_literally(send)
+        client.api.update_quotas({"data": quotas, "literal": True})
     except RequestFailure as failure:
         if failure.error_code != NEVER_APPLIES or len(quotas) > 1:
             raise
         current().notice(printable(f"Skipped the quota of {quotas[0]['entity']}: {failure.message}"))
-
-
-def _send_literally(send: Callable[..., None]) -> None:
-    """Call `send`, and mark the names as literal only if the node asks for it: nodes of 0.14.0 refuse that mark."""
-    try:
-        send(is_literal=False)
-    except RequestFailure as failure:
-        if failure.error_code != UNLIKELY_NAME:
-            raise
-        send(is_literal=True)

@@ -236,7 +236,7 @@ def unmatched_quotas_problem(quotas: Iterable[QuotaData]) -> str | None:
 
 
 def _why_unmatched(row: QuotaData) -> str | None:
-    """Return why a stored quota can never apply, or None if it can. Nodes of 0.14.0 do not say it themselves."""
+    """Return why a stored quota can never apply, or None if it can."""
     return never_applies(quota_flaw(QuotaEntity(**row["entity"])))
 
 

@@ -51,7 +51,6 @@ from cli.backups.workers import CopyProgress, run_requests
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
-from metadata import features
 from metadata.image import LATEST_METADATA_VERSION
 from metadata.remote.topic_rules import is_compacted
 from metadata.topic_configs import MAX_COMPACTION_LAG, in_force
@@ -332,7 +331,7 @@ class _BackupRun:
             topic_id=uuid_to_text(topic.topic_id),
             partition=index,
             waits_for_leader=self._waits_for_leaders,
-            skips_damage=self._state.metadata_version >= features.DAMAGE_REPAIR,
+            skips_damage=True,
         )
         try:
             await self._partitions[topic.topic_id, index].run(routes, self.progress, wait_until_s=wait_until_s)

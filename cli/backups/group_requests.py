@@ -4,12 +4,10 @@ import shlex
 from collections.abc import Sequence
 from typing import Final
 
-from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredConfig, GroupOffsetCommit, ShareGroupRestore
 from kraft_log.core.protocol.calls import Call, segment
 from kraft_log.core.requests.session import CALLS
-from metadata.group_configs import SHARE_DECLARED
 
 OFFSETS_AT_ONCE: Final = 1_000
 NAMES_BYTES_MAX: Final = 250_000
@@ -21,7 +19,7 @@ SEGMENT_LENGTH_MAX: Final = 1_000
 SHOWN_MAX: Final = 80
 
 
-# Each request has a route with the group's name in its path, which older nodes know, and one with the name in its body.
+# Each request has a route with the group's name in its path, and one with the name in its body.
 
 
 def commit_call(group_id: str, commit: GroupOffsetCommit) -> Call[object]:
@@ -48,14 +46,6 @@ def configs_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object
 def any_prefix_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object]:
     """The call that restores settings of a group whose dead-letter topic lacks the cluster's prefix."""
     return CALLS.update_named_group_configs({"group_id": group_id, "data": changes, "allow_any_prefix": True})
-
-
-def without_declaration(changes: Sequence[AlteredConfig], failure: Failure) -> list[AlteredConfig]:
-    """Return the changes for a cluster that is too old to remember a declaration. Raise any other `failure` again."""
-    # An older node refuses an unknown setting with the same error code as a wrong value, so only the text tells.
-    if SHARE_DECLARED not in failure.message:
-        raise failure
-    return [change for change in changes if change["name"] != SHARE_DECLARED]
 
 
 def config_command(group_id: str, settings: dict[str, str]) -> str:

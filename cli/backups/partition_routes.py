@@ -96,24 +96,19 @@ class PartitionRoutes:
             raise
         stored = decode_object(answer.body, label=f"the response of {self._client.server}")
         headers = answer.headers
-        end_text = headers.get("high-watermark")
         found = NextObject(
             stored,
             log_start_offset=int(headers["log-start-offset"]),
             last_stable_offset=int(headers["last-stable-offset"]),
             last_crc=int(headers["last-batch-crc"]),
             is_cleaned=headers["is-cleaned"] == "true",
-            high_watermark=await asyncio.to_thread(self._ask_for_end) if end_text is None else int(end_text),
+            high_watermark=int(headers["high-watermark"]),
             open_producer_id=int(headers.get("open-producer-id", -1)),
             is_damaged=headers.get("is-damaged") == "true",
         )
         if stored.head.end_offset < found.last_stable_offset:
             self._follow_leader(answer)
         return found
-
-    def _ask_for_end(self) -> int:
-        """Ask for the partition's high watermark, which a node of release 0.2.0 does not send with an object."""
-        return self._client.api.list_partition_offsets(*self._key)["latest_offset"]
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
         """Append the batches, in several requests if a proxy refuses them as too large or the link is slow."""

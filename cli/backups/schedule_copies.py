@@ -33,8 +33,6 @@ def with_schedules(client: HttpClient, checkpoint: Checkpoint) -> Checkpoint:
         try:
             content = api.export_schedules(shard=following[0], offset=following[1])
         except RequestFailure as failure:
-            if failure.status == 404 and following == (0, 0):
-                return checkpoint  # while a node runs an earlier release, its cluster can't have schedules
             failure.message = f"the schedules can't be read: {failure.message}"
             raise
         part = decode_export(content, label=f"the response of {client.server}")

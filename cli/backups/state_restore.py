@@ -25,7 +25,6 @@ from cli.backups.group_requests import (
     group_text,
     offsets_at_once,
     queue_restore_call,
-    without_declaration,
 )
 from cli.backups.left_groups import partition_ends
 from cli.backups.topic_restore import STORE_SETTINGS
@@ -180,10 +179,9 @@ async def restore_settings(
             try:
                 own.ask(configs_call(group_id, changes))
             except RequestFailure as failure:
-                if DEAD_LETTER_NAME_PREFIX in failure.message:  # the group got its topic under another prefix
-                    own.ask(any_prefix_call(group_id, changes))
-                elif rest := without_declaration(changes, failure):
-                    own.ask(configs_call(group_id, rest))
+                if DEAD_LETTER_NAME_PREFIX not in failure.message:
+                    raise
+                own.ask(any_prefix_call(group_id, changes))  # the group got its topic under another prefix
 
     await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)
     if unknown := sorted(checkpoint.sections.keys() - KNOWN_SECTIONS):

@@ -38,10 +38,5 @@ def back_up_to_store(client: HttpClient) -> None:
     )
     if others := written["other_topics"]:
         invocation.notice(f"It has no records of these topics, which lack remote.storage.enable: {names_text(others)}.")
-    if lacks := written.get("lacks"):  # a controller of release 0.2.0 sends only the two fields below
+    if lacks := written["lacks"]:
         raise Failure(lines_text(f"checkpoint {written['number']} is incomplete", lacks))
-    lacking = ["the latest offsets of the groups"] if written["has_stale_groups"] else []
-    if stale := written["stale_partitions"]:
-        lacking.append(f"the latest records of {names_text(stale)}")
-    if lacking:
-        raise Failure(f"the checkpoint lacks {' and '.join(lacking)}: see `kraft status`, then run this again")

@@ -148,10 +148,7 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> list[
 
 
 def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestCheckpoint:
-    """Return the fields that the requests for the adoption and for the take-over share. Raises Failure for a backup.
-
-    Optional fields are sent only when they are needed, because nodes of release 0.2.0 refuse them.
-    """
+    """Return the fields that the requests for the adoption and for the take-over share. Raises Failure for a backup."""
     if checkpoint.token is None or checkpoint.access is None:
         raise Failure(
             f"{store.url} is a backup, not a cluster's remote storage: leave out --take-over", ExitCode.CONFLICT
@@ -172,10 +169,10 @@ def _validate(client: HttpClient, adoption: Adoption) -> tuple[bool, list[str]]:
     """
     answer = _adopt(client, adoption | {"validate_only": True})
     trims: defaultdict[str, list[str]] = defaultdict(list)
-    for partition in answer.get("unreadable_partitions", ()):  # nodes of release 0.3.0 do not say
+    for partition in answer["unreadable_partitions"]:
         options = f"-p {partition['partition_id']} -o {partition['readable_offset']}"
         trims[partition["topic_name"]].append(f"`kraft topic trim {partition['topic_name']} {options}`")
-    return bool(answer.get("is_owner")), [
+    return answer["is_owner"], [
         f"topic {name}: the last owner of the remote storage has deleted it or turned off its tiered storage, so its "
         f"records that had left the "
         f"disks are gone, and readers wait for them. Delete it with `kraft topic delete {name}`, or keep the records "

@@ -1,7 +1,7 @@
 """Compares the access settings of all nodes, for the commands that check, join or shrink a cluster (S35).
 
-Nodes state these settings in the metadata, which also covers those that are down. A node of release 0.11.0 states
-none, and neither does any node below metadata version 13. So the running nodes are asked for their settings too.
+Nodes state these settings in the metadata, which also covers those that are down. A node that has not stated
+them yet is asked for them if it is running.
 """
 
 from collections import defaultdict
@@ -61,7 +61,7 @@ def read_access_files(client: HttpClient) -> AccessFiles:
             found.files[node_id] = node_wide_access(static_values(configs))
         except Failure as failure:
             found.unread[node_id] = failure.problem
-        except ValueError as error:  # an older release has accepted another spelling
+        except ValueError as error:  # the running node has accepted a spelling that this release refuses
             found.unread[node_id] = f"expected {error}"
     return found
 
@@ -72,12 +72,10 @@ def _stated_access(client: HttpClient) -> dict[int, AccessFile]:
 
 def check_access(client: HttpClient, health: HealthData, state: AccessControlData) -> AccessReport:
     """Return how the nodes differ in their modes of access control and in their files, and what could not be asked."""
-    notices = [condition["message"] for condition in health.get("conditions", ()) if condition["name"] in _CONDITIONS]
+    notices = [condition["message"] for condition in health["conditions"] if condition["name"] in _CONDITIONS]
     report = AccessReport(list(dict.fromkeys([*_mode_problems(state), *notices])), [])
-    if silent_ids := [node["broker_id"] for node in state.get("nodes", ()) if node["control"] is None]:
+    if silent_ids := [node["broker_id"] for node in state["nodes"] if node["control"] is None]:
         report.unchecked.append(f"the mode of access control on {nodes_text(silent_ids, verb=False)}: no response")
-    if "is_stored" not in state and state["control"] == "off" and state["acls_count"]:  # a node of 0.11.0 or older
-        report.unchecked.append("whether the ACLs are meant to be unenforced: this node's release does not tell")
     try:
         files, unread = read_access_files(client)
     except Failure as failure:
@@ -91,7 +89,7 @@ def check_access(client: HttpClient, health: HealthData, state: AccessControlDat
 
 
 def _mode_problems(state: AccessControlData) -> Iterator[str]:
-    if state.get("is_stored", True):  # the nodes then agree; a node of 0.11.0 does not tell
+    if state["is_stored"]:  # the nodes then agree
         return
     nodes: defaultdict[str, list[int]] = defaultdict(list)
     for node in state["nodes"]:

@@ -5,8 +5,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from broker.configuration.config_keys import KEYS
 from broker.configuration.units import without_unit
 from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.terminal.failure import ExitCode, Failure
+from cli.client.http_client import HttpClient
+from cli.terminal.failure import Failure
 from cli.terminal.rendering import nodes_text
 from kraft_log.api_types import BrokerConfigData, NodeDefaultsData, TopicConfigData
 from metadata.file_defaults import FILE_DEFAULTS, assignment, most_cautious, value_in
@@ -16,13 +16,8 @@ Files = Mapping[int, Mapping[str, str]]
 
 
 def node_statements(client: HttpClient) -> list[NodeDefaultsData]:
-    """Return what the nodes have stated. That is nothing before the cluster is upgraded to release 0.11.0."""
-    try:
-        return client.api.get_file_defaults()["nodes"]
-    except RequestFailure as failure:
-        if failure.exit_code is ExitCode.NOT_FOUND:
-            return []
-        raise
+    """Return what the nodes have stated about their files."""
+    return client.api.get_file_defaults()["nodes"]
 
 
 def stated_files(client: HttpClient) -> Files:

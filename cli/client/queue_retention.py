@@ -97,7 +97,7 @@ def queue_effects(planned: Sequence[ResetOffsetData]) -> str:
 
 
 def _named_queue(client: HttpClient, topic: str) -> str | None:
-    rows = client.api.list_topic_configs(topic)["data"]  # an older node would refuse a request for the one setting
+    rows = client.api.list_topic_configs(topic)["data"]
     return next((row["value"] for row in rows if row["name"] == RETENTION_QUEUE), None)
 
 

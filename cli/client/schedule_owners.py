@@ -60,8 +60,8 @@ def _warn(
                 else:
                     unconcerned_owners.add(owner)
     except Failure as failure:
-        # A user may not be allowed to look, or may just have deleted itself. Nodes of release 0.4.0 lack the route.
-        expected = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+        # A user may not be allowed to look, or may just have deleted itself.
+        expected = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
         if not isinstance(failure, RequestFailure) or failure.status not in expected:
             click.echo(printable(f"The owners of schedules could not be checked: {failure.message}"), err=True)
     if not found:

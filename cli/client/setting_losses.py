@@ -54,8 +54,6 @@ def _retention_losses(client: HttpClient, topic: str, wanted: dict[str, str]) ->
     except RequestFailure as failure:
         if failure.status == HTTPStatus.BAD_REQUEST or failure.error_code == TOPIC_NOT_FOUND:
             return  # the cluster refuses the change too, and says why
-        if failure.status == HTTPStatus.NOT_FOUND:
-            raise Failure("that needs a node of release 0.11.0 or later") from None
         raise
     if preview["warning"]:
         yield preview["warning"]

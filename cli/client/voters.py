@@ -6,14 +6,13 @@ import time
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
-from metadata import features
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
+    from cli.client.http_client import HttpClient
     from kraft_log.api_types import QuorumData
 
 POLL_S: Final = 0.1
@@ -23,17 +22,6 @@ VOTERS_TIMEOUT_S: Final = 30.0
 def voter_ids(quorum: QuorumData) -> list[int]:
     """The voters of a quorum."""
     return [voter["node_id"] for voter in quorum["voters"]]
-
-
-def can_change_voters(client: HttpClient) -> bool:
-    """Return whether the cluster's metadata version is high enough to change the voters."""
-    try:
-        return client.api.get_metadata_version()["version"] >= features.MEMBERSHIP_CHANGES
-    except RequestFailure as failure:
-        # A node of the first release does not have this route.
-        if failure.exit_code is ExitCode.NOT_FOUND:
-            return False
-        raise
 
 
 def keep_voters(client: HttpClient, wanted: int) -> None:
@@ -60,12 +48,7 @@ def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = VOTER
 
 
 def mark_drained(client: HttpClient, broker_ids: Collection[int]) -> None:
-    """Mark the brokers as drained, so that the cluster gives them no replicas or votes by itself.
-
-    Do nothing if the cluster's metadata version is too old for that.
-    """
-    if not can_change_voters(client):
-        return
+    """Mark the brokers as drained, so that the cluster gives them no replicas or votes by itself."""
     for broker_id in broker_ids:
         client.api.mark_broker_drained(broker_id)
 

@@ -51,7 +51,7 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     health = client.api.get_health(limit=0)
     findings = [Finding.of_text("cluster", reason) for reason in health["reasons"]]
     version = read_version(client)
-    if version is not None and version["version"] < version["latest_version"]:
+    if version["version"] < version["latest_version"]:
         findings.append(Finding.of_text("versions", state_text(version).replace(". ", ": ", 1)))
     access_report = _access_report(client, health)
     findings += [Finding.of_text("settings", problem) for problem in access_report.problems]
@@ -73,11 +73,11 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
         for broker in brokers
         if not broker["is_fenced"]
     }
-    notices = [condition["message"] for condition in health.get("conditions", ()) if condition["name"] in OF_SETTINGS]
+    notices = [condition["message"] for condition in health["conditions"] if condition["name"] in OF_SETTINGS]
     files: list[Mapping[str, str]] = []
     for node_id, server in learn(client, brokers, advertised).items():
         findings += _node_findings(node_id, server, files)
-    if version is not None and version["version"] < features.GUARDED_ACCESS:
+    if version["version"] < features.GUARDED_ACCESS:
         notices += dict.fromkeys(notice for file in files for notice in upgrade_notices(file, protocols))
     rule_findings, rule_notices = read_rules(client, has_only_passwords=not any(map(_has_other_logins, files)))
     return ClusterReport(findings + rule_findings, addresses, notices + rule_notices, access_report.unchecked)

@@ -328,7 +328,7 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
 
 
 def _add_memory(nodes: list[NodeStatus], client: HttpClient) -> None:
-    """Add each node's memory. Older releases do not report it, and the rest of the status is useful without it."""
+    """Add each node's memory. The rest of the status is useful without it, so a failure is ignored."""
     with contextlib.suppress(Failure):
         rates = {
             broker_rates["broker_id"]: broker_rates
@@ -351,11 +351,8 @@ def _quorum_at_a_node_with_metadata(client: HttpClient) -> QuorumData:
 
 
 def _hints(health: HealthData, brokers: Sequence[BrokerData]) -> list[str]:
-    """Return advice about partitions that have all replicas on one machine, which does not count as a problem.
-
-    The health of a node with an older release does not count such partitions.
-    """
-    number: int = health.get("one_machine_partitions_count", 0)
+    """Return advice about partitions that have all replicas on one machine, which does not count as a problem."""
+    number: int = health["one_machine_partitions_count"]
     if not number:
         return []
     first = health["one_machine_partitions"][0]

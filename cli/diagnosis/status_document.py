@@ -35,7 +35,7 @@ class Status(TypedDict):
     reasons: list[str]
     notices: list[str]
     conditions: list[ConditionData]
-    """The reasons and notices with their names. Nodes before release 0.5.0 name none of theirs."""
+    """The reasons and notices with their names."""
     keeping: list[str]
     hints: list[str]
     nodes: list[NodeStatus]

@@ -118,7 +118,7 @@ def _task_name(value: FetchedData | None) -> str | None:
 
 def _print_traceback(answer: JobList) -> None:
     letter = answer["jobs"][0]["dead_letter"] if answer["jobs"] else None
-    if letter is not None and (traceback := letter.get("traceback")):  # nodes of release 0.6.0 do not send it
+    if letter is not None and (traceback := letter["traceback"]):
         click.echo("\n".join(["", *map(printable, traceback.splitlines())]))
 
 

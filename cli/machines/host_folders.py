@@ -29,7 +29,7 @@ from cli.client.client_properties import read_client_properties
 from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
 from cli.client.login import ServerAccess, chosen_access
-from cli.client.voters import can_change_voters, keep_voters, voter_ids
+from cli.client.voters import keep_voters, voter_ids
 from cli.local.data_directory import ADMIN, LocalCluster, LocalNode, SecureAccess, display_path, require_empty
 from cli.local.formation import (
     as_written,
@@ -143,15 +143,14 @@ def add(cluster: LocalCluster, hosts: Sequence[Host], *, timeout_s: float | None
 def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -> list[int] | None:
     """Return the ids of the running cluster's voters. If `wanted` is given, first ask the cluster to keep that many.
 
-    Return None if the cluster's metadata version does not let the voters change. If a request fails, raise Failure when
-    `wanted` is given, and otherwise return None.
+    If a request fails, raise Failure when `wanted` is given, and otherwise return None.
     """
     client = _client_of(cluster, timeout_s)
     try:
         with closing(client):
             if wanted is not None:
                 keep_voters(client, wanted)
-            return voter_ids(client.api.get_quorum()) if can_change_voters(client) else None
+            return voter_ids(client.api.get_quorum())
     except Failure as failure:
         if wanted is None:
             return None

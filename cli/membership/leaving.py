@@ -11,13 +11,12 @@ from cli.client.bootstrap import local_servers
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
 from cli.client.login import chosen_access
-from cli.client.voters import can_change_voters, release_votes, voter_ids
+from cli.client.voters import release_votes, voter_ids
 from cli.local import node_process
 from cli.local.data_directory import LocalCluster, LocalNode, delete_node, exclusive, require_cluster, write_cluster
 from cli.local.formation import with_contacts
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
-from cli.terminal.rendering import nodes_text
 
 
 def remove_nodes(
@@ -40,9 +39,6 @@ def remove_nodes(
         ids = [node.node_id for node in nodes]
         quorum = client.api.get_quorum()
         voting = sorted(set(ids).intersection(voter_ids(quorum)))
-        if not (can_change := can_change_voters(client)) and voting:
-            reason = f"{nodes_text(voting)} in the metadata quorum, whose voters can change after kraft cluster upgrade"
-            raise Failure(reason, ExitCode.CONFLICT)
         if voting == sorted(voter_ids(quorum)) and not quorum["wanted_voters"]:
             reason = "no voter would be left: let the cluster choose another one first, with kraft quorum keep 1"
             raise Failure(reason, ExitCode.CONFLICT)
@@ -53,9 +49,8 @@ def remove_nodes(
         voters = release_votes(client, ids)
         with exclusive(cluster.directory):
             current = require_cluster(cluster.directory)
-            if can_change:
-                current = with_contacts(current, voters, without=ids)
-                write_cluster(current)
+            current = with_contacts(current, voters, without=ids)
+            write_cluster(current)
             node_process.stop(nodes, timeout_s=stop_timeout_s)
             for broker_id in sorted(registered):
                 unregister(client, broker_id, timeout_s=client.timeout_s)

@@ -27,7 +27,6 @@ from cli.mirroring.target import THREADS_MAX, Target, TargetReplacedError
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current
 from cli.terminal.rendering import count, print_document, print_rows
-from metadata import features
 
 KAFKA_PORT: Final = 9092
 _ADDRESS: Final = re.compile(r"(?:\w+://)?(?:\[(?P<v6>[^\]]+)\]|(?P<host>[^\s:/@\[\]]+))(?::(?P<port>[0-9]{1,5}))?")
@@ -146,7 +145,7 @@ def mirror(
     login = read_source_login(config)
     while True:
         try:
-            asyncio.run(_mirror(Source(addresses, login), _target(), choices, needs_topics=pattern is not None))
+            asyncio.run(_mirror(Source(addresses, login), Target(current()), choices, needs_topics=pattern is not None))
         except TargetReplacedError as error:
             click.echo(f"kraft: {error}: the mirror restarts there", err=True)
         else:
@@ -161,13 +160,6 @@ def _registry(url: str | None, config: Path | None) -> tuple[HttpClient, str] | 
     if url is None:
         return None
     return registry_client(url, read_registry_access(config), option="--schemas", login_option="--from-config")
-
-
-def _target() -> Target:
-    target = Target(current())
-    if target.metadata_version < features.PARTITION_COPIES:
-        raise Failure("this cluster can't hold mirrors yet: upgrade all nodes, then kraft cluster upgrade")
-    return target
 
 
 @contextlib.asynccontextmanager
@@ -264,7 +256,7 @@ def promote(
         registry=_registry(registry_url, config),
         timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
     )
-    rows = asyncio.run(_promote(source, _target(), list(dict.fromkeys(names)), choices, group_pattern))
+    rows = asyncio.run(_promote(source, Target(current()), list(dict.fromkeys(names)), choices, group_pattern))
     if current().is_machine_readable:
         print_rows(current(), (), rows)
         return

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.steps import runs
-from cli.backups.group_requests import config_command, configs_call, fits_into_path, group_text, without_declaration
+from cli.backups.group_requests import config_command, configs_call, fits_into_path, group_text
 from cli.mirroring.followed_settings import FollowedSettings, followed_group_settings
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
@@ -141,12 +141,8 @@ class GroupSettingsFollower:
 
     async def _write(self, group_id: str, changes: Mapping[str, str]) -> None:
         rows: list[AlteredConfig] = [{"name": key, "value": value} for key, value in changes.items()]
-        try:
-            if rows:
-                await self._target.change(configs_call(group_id, rows))
-        except Failure as failure:
-            if rest := without_declaration(rows, failure):
-                await self._target.change(configs_call(group_id, rest))
+        if rows:
+            await self._target.change(configs_call(group_id, rows))
 
     async def _copy_dead_letter_topic(self, group_id: str, topic: str, *, is_share: bool) -> bool:
         """Give a group that has no dead-letter topic here the source's, and return whether this cluster accepts it."""

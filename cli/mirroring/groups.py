@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from broker.steps import runs
-from cli.backups.group_requests import commit_call, group_text, offsets_at_once, queue_restore_call
+from cli.backups.group_requests import group_text, offsets_at_once
 from cli.client.cluster_partitions import key_of
 from cli.client.http_client import RequestFailure
 from cli.mirroring.feed import PartitionFeed
@@ -23,11 +23,9 @@ from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy, OffsetToCommit, RestoredPartition
-from kraft_log.core.protocol.calls import Call
+from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy
 from kraft_log.core.protocol.error_codes import GROUP_NOT_EMPTY
 from kraft_log.core.requests.session import CALLS
-from metadata import features
 from metadata.group_configs import SHARE_START
 from wire.messages import ApiKey
 from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup
@@ -147,11 +145,6 @@ class GroupCopier:
     def failed_groups(self) -> list[str]:
         """The groups that the last round could not copy."""
         return sorted(name for name in self._listed if _subject(name) in self._failures)
-
-    @property
-    def _marks_own_offsets(self) -> bool:
-        """Whether this cluster is new enough to distinguish copied offsets from offsets that were set here."""
-        return self._target.metadata_version >= features.OWN_MIRROR_OFFSETS
 
     def share_groups(self) -> list[str]:
         """Return the printable names of the share groups that have offsets in mirrored partitions."""
@@ -312,7 +305,7 @@ class GroupCopier:
             for key in group.unstarted
             if key not in sent and (feed := self._feeds.get(key)) and feed.mirror and _has_caught_up(feed)
         }
-        if self._marks_own_offsets and start in ("latest", "earliest"):
+        if start in ("latest", "earliest"):
             return {key: SourceOffset(copy.end_offset if start == "latest" else 0, "") for key, copy in mirrors.items()}
         # Any other setting needs no warning, because the first worker then begins where it would at the source.
         if start in (None, "latest"):
@@ -343,14 +336,6 @@ class GroupCopier:
 
     async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, KeptOffset]:
         """Send one request with offsets of a group. Returns the offsets that the group keeps in place of these."""
-        if not self._marks_own_offsets:
-            self._troubles.warn_once(
-                "this cluster does not mark the offsets that were set here, so a group that was set back "
-                "here is moved forward again, and no difference is named: upgrade all nodes, then run "
-                "`kraft cluster upgrade`"
-            )
-            await self._target.change_in_parts(_only_forward_call(group, offsets))
-            return {}
         rows: list[OffsetCopy] = [
             {
                 "topic_name": key[0],
@@ -395,18 +380,3 @@ def _is_stopped(group: ListedGroup) -> bool:
 
 def _is_share(group: ListedGroup) -> bool:
     return group.group_type.lower() == "share"
-
-
-def _only_forward_call(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]) -> Call[object]:
-    """Return the call that moves a group's offsets forward in a cluster before metadata version 5."""
-    if group.is_share:
-        partitions: list[RestoredPartition] = [
-            {"topic_name": key[0], "partition_id": key[1], "next_offset": committed.offset}
-            for key, committed in offsets
-        ]
-        return queue_restore_call(group.group_id, {"partitions": partitions, "only_forward": True})
-    rows: list[OffsetToCommit] = [
-        {"topic_name": key[0], "partition_id": key[1], "offset": copy.offset, "metadata": copy.metadata}
-        for key, copy in offsets
-    ]
-    return commit_call(group.group_id, {"offsets": rows, "only_forward": True})

@@ -71,7 +71,7 @@ class Target:
         self._given: dict[int | None, Server | None] = {
             broker["broker_id"]: given.get(endpoint_text(broker["http"])) for broker in brokers
         }
-        self.metadata_version: int = 0 if (versions := read_version(model)) is None else versions["version"]
+        self.metadata_version: int = read_version(model)["version"]
         add_nodes(invocation, model, brokers)
         model.close()
         self._pools: dict[int | None, _ClientPool] = {}
@@ -80,8 +80,7 @@ class Target:
     async def update_version(self) -> None:
         """Read the cluster's metadata version again, unless it is the latest, because a mirror outlasts an upgrade."""
         if self.metadata_version < LATEST_METADATA_VERSION:
-            versions = await self.call(read_version)
-            self.metadata_version = 0 if versions is None else versions["version"]
+            self.metadata_version = (await self.call(read_version))["version"]
 
     async def check_is_same(self) -> None:
         """Raise TargetReplacedError if a request has found another cluster at the addresses that the operator gave."""

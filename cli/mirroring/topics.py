@@ -250,7 +250,7 @@ class TopicFollower:
         mirrored = mirrored or MirroredTopic(source=topic, topic_id=str(row["topic_id"]))
         if settings is not None and settings.values != mirrored.settings:
             changes: list[AlteredConfig] = [{"name": key, "value": value} for key, value in settings.values.items()]
-            version = self.target.metadata_version  # an older release refuses to delete a key that it does not know
+            version = self.target.metadata_version  # a key can't be deleted before the upgrade that brings it
             switched_off = [key for key in settings.switched_off if TOPIC_CONFIGS[key].metadata_version <= version]
             gone = {*(mirrored.settings or ()), *switched_off} - settings.values.keys()
             changes += [{"name": key, "operation": "DELETE"} for key in sorted(gone)]

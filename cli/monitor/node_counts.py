@@ -39,8 +39,8 @@ class NodeCounts(NamedTuple):
     """The free space of the log directory that has the least. None if no log directory works."""
     traffic: Traffic
     topics: Mapping[str, Traffic]
-    busy_s: float | None = None
-    """The time in which the node's event loop was busy. None for a node before 0.7.0."""
+    busy_s: float = 0.0
+    """The time in which the node's event loop was busy."""
 
 
 class NodeRates(NamedTuple):
@@ -51,7 +51,7 @@ class NodeRates(NamedTuple):
     requests: float
     traffic: Traffic
     topics: Mapping[str, Traffic]
-    busy_percent: float | None = None
+    busy_percent: float = 0.0
     """How full the node's core is, where 100 means that the node can do no more, whatever its CPU limit."""
 
 
@@ -87,7 +87,7 @@ def parse_counts(text: str) -> NodeCounts:
         free_bytes=min(free, default=None),
         traffic=Traffic(**total),
         topics={topic: Traffic(**counts) for topic, counts in topics.items()},
-        busy_s=sums.get(_BUSY),
+        busy_s=sums.get(_BUSY, 0.0),
     )
 
 
@@ -103,11 +103,11 @@ def rates_between(before: Reading[NodeCounts], after: Reading[NodeCounts]) -> No
     def rate(was: Traffic, now: Traffic) -> Traffic:
         return Traffic(*(max(0.0, end - start) / elapsed_s for start, end in zip(was, now, strict=True)))
 
-    busy_s = None if new.busy_s is None else new.busy_s - (old.busy_s or 0.0)
+    busy_s = new.busy_s - old.busy_s
     return NodeRates(
         cpu_percent=100 * (new.cpu_s - old.cpu_s) / elapsed_s,
         requests=max(0.0, new.requests - old.requests) / elapsed_s,
         traffic=rate(old.traffic, new.traffic),
         topics={topic: rate(old.topics.get(topic, Traffic()), counts) for topic, counts in new.topics.items()},
-        busy_percent=None if busy_s is None else 100 * min(max(busy_s / elapsed_s, 0.0), 1.0),
+        busy_percent=100 * min(max(busy_s / elapsed_s, 0.0), 1.0),
     )

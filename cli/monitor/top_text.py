@@ -118,9 +118,8 @@ QUEUES: Final = (
     _Column("EXPIRED", _of_queue(lambda queue: queue["expired_count"]), is_usually_zero=True),
     _Column("OLDEST", _of_queue(lambda queue: queue["oldest_age_ms"], age)),
     _Column("WORKERS", _number("members_count")),
-    # A coordinator of release 0.6.0 does not send the rates.
-    _Column("FINISHED/S", lambda row: _number_text(row["queue"].get("finished_per_s"))),
-    _Column("FAILED/S", lambda row: _number_text(row["queue"].get("failed_per_s"))),
+    _Column("FINISHED/S", lambda row: _number_text(row["queue"]["finished_per_s"])),
+    _Column("FAILED/S", lambda row: _number_text(row["queue"]["failed_per_s"])),
 )
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)
 

@@ -7,7 +7,6 @@ from http import HTTPStatus
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.partitions.balance_plan import BrokerSpace
 from kraft_log.api_types import BrokerData
-from metadata.broker_settings import DISK_PERCENT_MAX, DYNAMIC_SETTINGS
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move
 
@@ -18,8 +17,7 @@ def read_spaces(client: HttpClient, brokers: Sequence[BrokerData]) -> dict[int, 
     A broker chooses the directory of a new replica itself, so the directory with the least space counts. Brokers on one
     machine are taken to share a disk if their disks have the same size.
     """
-    # Nodes of release 0.4.0 do not name the mark.
-    percent = client.api.get_keeping().get("disk_percent_max", int(DYNAMIC_SETTINGS[DISK_PERCENT_MAX].default))
+    percent = client.api.get_keeping()["disk_percent_max"]
     directories = {row["broker_id"]: row["log_directories"] for row in client.api.list_log_directories()["data"]}
     spaces = {}
     for broker in brokers:

@@ -22,7 +22,6 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, size, table_lines
 from kraft_log.api_types import BrokerData, PartitionData
-from metadata import features
 from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.reassignment_plan import Move
 
@@ -87,7 +86,7 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
 def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float) -> list[PartitionLoad]:
     """Return each partition's load, from two samples of its replicas' counters."""
     broker_ids = {broker["broker_id"] for broker in brokers}
-    with_racks = _brokers_with_rack_reads(client, brokers)
+    with_racks = _brokers_with_rack_reads(brokers)
     first = _sample(client, broker_ids)
     began_s = time.monotonic()
     first_reads = _rack_reads(client, with_racks)
@@ -116,10 +115,9 @@ def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float)
     return loads
 
 
-def _brokers_with_rack_reads(client: HttpClient, brokers: Sequence[BrokerData]) -> list[int]:
+def _brokers_with_rack_reads(brokers: Sequence[BrokerData]) -> list[int]:
     """Return the brokers that may serve consumers in their own rack (KIP-392)."""
-    ids = [broker["broker_id"] for broker in brokers if broker["rack"] is not None]
-    return ids if ids and client.api.get_metadata_version()["version"] >= features.FOLLOWER_READS else []
+    return [broker["broker_id"] for broker in brokers if broker["rack"] is not None]
 
 
 def _rack_reads(client: HttpClient, broker_ids: Collection[int]) -> Counter[tuple[tuple[str, int], int | None]]:
@@ -152,8 +150,8 @@ def _sample(client: HttpClient, broker_ids: Collection[int]) -> dict[tuple[str, 
             obstacle = "has a replica that is behind or does not respond: see kraft status"
         elif away := sorted(set(row["replica_ids"]).difference(broker_ids)):
             obstacle = f"is on {brokers_text(away)}, which must be online or drained first: see kraft broker list"
-        elif row.get("bytes_in") is None:
-            obstacle = "has no count of its traffic: all nodes must run release 0.5.0 or a later one"
+        elif row["bytes_in"] is None:
+            obstacle = "has no count of its traffic, because its leader does not respond: see kraft status"
         else:
             continue
         raise Failure(f"{name_of(row)} {obstacle}", ExitCode.CONFLICT)

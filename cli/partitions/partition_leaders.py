@@ -4,7 +4,6 @@ Only an in-sync replica can become leader, unless the operator accepts that it m
 """
 
 from collections.abc import Iterator, Sequence
-from http import HTTPStatus
 from typing import Final
 
 import click
@@ -23,7 +22,7 @@ from cli.client.cluster_partitions import (
 )
 from cli.client.completion import complete_partitions
 from cli.client.hidden_replicas import note_hidden_replicas
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient
 from cli.client.questions import confirm_loss, confirm_unchanged
 from cli.partitions.partition_move import start_moves
 from cli.terminal.failure import Failure
@@ -217,16 +216,7 @@ def _ask(client: HttpClient, rows: Sequence[PartitionData], losses: Sequence[str
 
 def _losses(client: HttpClient, request: Election, rows: Sequence[PartitionData]) -> Iterator[str]:
     """Yield which leader an unclean election would give to the first partitions, and what that would give up."""
-    try:
-        planned, failures = _elect(client, request | {"dry_run": True}, rows[:LOSSES_SHOWN_MAX])
-    except RequestFailure as failure:
-        if failure.status != HTTPStatus.BAD_REQUEST:
-            raise
-        yield (
-            "This node runs a release before 0.4.0, which may elect a shorter log. To lose the fewest records, name "
-            "the broker with the partition's highest END-OFFSET in kraft log dirs with --to."
-        )
-        return
+    planned, failures = _elect(client, request | {"dry_run": True}, rows[:LOSSES_SHOWN_MAX])
     for row in planned:
         yield f"{name_of(row)}: broker {row['leader_id']} would lead. {row['loss']}"
     for refused in failures:

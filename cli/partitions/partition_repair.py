@@ -47,9 +47,10 @@ class _Repair:
     def request(self, client: HttpClient) -> None:
         """Have the partition repaired. If the last response has named a loss, accept that loss first."""
         loss = self.loss
-        body: PartitionRepair = {"accept_loss": None if loss is None else _acceptance(loss)}
-        if self.lost_ids:  # nodes before 0.11.0 refuse the field
-            body["lost_node_ids"] = list(self.lost_ids)
+        body: PartitionRepair = {
+            "accept_loss": None if loss is None else _acceptance(loss),
+            "lost_node_ids": list(self.lost_ids),
+        }
         try:
             while (found := client.api.repair_replicas(*self.key, body))["state"] == "running":
                 pass  # each request waits for some time, or takes a step
@@ -113,14 +114,12 @@ def _request_all(client: HttpClient, repairs: list[_Repair]) -> None:
 
 
 def _acceptance(loss: LostBatches) -> LossAcceptance:
-    acceptance: LossAcceptance = {
+    return {
         "partition_epoch": loss["partition_epoch"],
         "offset": loss["offset"],
         "next_offset": loss["next_offset"],
+        "kind": loss["kind"],
     }
-    if (kind := loss.get("kind", "batches")) != "batches":  # nodes before 0.11.0 refuse the field
-        acceptance["kind"] = kind
-    return acceptance
 
 
 def _identity(loss: LostBatches) -> tuple[object, ...]:

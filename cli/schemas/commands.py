@@ -53,34 +53,7 @@ PAGE: Final = 1_000
 DEFAULT_LEVEL: Final = "default"
 
 
-class _SchemaCommands(LazyGroup):
-    """The group `kraft schema`, which turns the 404 of a node without a schema registry into advice to upgrade."""
-
-    def invoke(self, ctx: click.Context) -> Any:
-        try:
-            return super().invoke(ctx)
-        except RequestFailure as failure:
-            if failure.error_code == HTTPStatus.NOT_FOUND and _lacks_registry():
-                raise Failure(
-                    "the node has no schema registry: upgrade all nodes, then kraft cluster upgrade"
-                ) from None
-            raise
-
-
-def _lacks_registry() -> bool:
-    """Return whether the node runs a release without a schema registry.
-
-    Such a node answers with the plain error code 404, but so does a registry for an export that has ended. Requesting
-    the list of subjects shows the difference, because every registry has that route.
-    """
-    try:
-        HttpClient.of(current()).api.list_subjects(limit=1)
-    except RequestFailure as failure:
-        return failure.status == HTTPStatus.NOT_FOUND
-    return False
-
-
-@click.group(cls=_SchemaCommands, lazy=COMMANDS)
+@click.group(cls=LazyGroup, lazy=COMMANDS)
 def schema() -> None:
     """Register, check and list schemas in Avro, JSON Schema and Protobuf.
 

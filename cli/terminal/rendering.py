@@ -45,7 +45,7 @@ class Column(NamedTuple, Generic[Row]):
         """Return the text of this column's cell in the row: `-` for a missing value, and a list joined by commas."""
         try:
             value = self.value(row)
-        except KeyError:  # the field is optional, or a node of an older release lacks it
+        except KeyError:  # the field is optional
             value = None
         if value is None:
             return "-"

@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 import yaml
 
-from scripts.manual import dialect, redirects, search_index
+from scripts.manual import dialect, search_index
 
 HERE: Final = Path(__file__).resolve().parent
 PROJECT: Final = HERE.parent.parent
@@ -51,10 +51,6 @@ def page_path_of(source: Path) -> Path:
 
 def _address_of(source: Path) -> str:
     return re.sub(r"(\bindex)?\.md$", "", str(page_path_of(source)))
-
-
-def _name_in_manual(source: Path) -> str:
-    return source.name if source == CHANGELOG else source.relative_to(DOCS).as_posix()
 
 
 def navigation(index: Path) -> Navigation:
@@ -135,8 +131,6 @@ def build(folder: Path) -> Path:
     listings = {f"{_address_of(source)}/" for source in pages if source.is_file() and source.suffix in LISTED_SUFFIXES}
     search_index.rank(site / "search.json", left_out=listings)
     search_index.add_fallback(site)
-    manual = [source for source in pages if source.is_relative_to(DOCS) or source == CHANGELOG]
-    redirects.add_redirects(site, {_name_in_manual(source): _address_of(source) for source in manual})
     return site
 
 

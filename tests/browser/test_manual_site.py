@@ -6,7 +6,6 @@ import pytest
 from playwright.async_api import expect
 
 from scripts.manual import site
-from tests.browser.old_addresses import OLD_ADDRESSES
 from tests.browser.searches import FIRST_RESULTS, SEARCHES
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -61,11 +60,3 @@ async def test_the_usual_terms_find_their_pages_among_the_first_three_results(ad
             if f"/{page}/" not in [link.partition("#")[0] for link in links]:
                 missed[search] = links
     assert missed == {}
-
-
-@pytest.mark.timeout(300)
-async def test_an_old_address_of_the_site_leads_to_its_section(address, tab):
-    for old, new in OLD_ADDRESSES.items():
-        await tab.goto(address + old.replace(".md", "/"), wait_until="commit")
-        await expect(tab).to_have_url(address + new.replace(".md", "/").replace("CHANGELOG", "project/CHANGELOG"))
-        await expect(tab.locator("article :target" if "#" in new else "article h1")).to_be_in_viewport()

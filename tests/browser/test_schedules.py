@@ -12,11 +12,6 @@ pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 NAME = "cart/<b>{1}</b>?%2F"
 
 
-async def answer_without_next_times(route):
-    answer = await route.fetch()
-    await route.fulfill(response=answer, body=(await answer.text()).replace('"next_times"', '"unknown"'))
-
-
 @pytest.mark.regression
 async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch):
     monkeypatch.setattr(views, "OVERDUE_MS", 0)
@@ -35,7 +30,6 @@ async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch
         await expect(tab.get_by_role("row", name="daily")).to_contain_text(":00:00 UTC")
         await tab.get_by_role("link", name="Topic", exact=True).click()
         await tab.get_by_role("link", name="2 pending schedules").click()
-        await tab.route("**/schedules/cart*", answer_without_next_times, times=1)  # as a node of release 0.4.0 does
         for wanted in ("missing", NAME):
             await tab.get_by_label("Find by id").fill(wanted)
             await tab.get_by_label("Find by id").press("Enter")

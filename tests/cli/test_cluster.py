@@ -47,16 +47,6 @@ def test_an_older_node_is_named(kraft, version, ids, text):
     assert version["version"] == 1
 
 
-def test_a_node_of_the_release_before_says_nothing_of_versions(kraft, cluster):
-    missing = {"error_code": 404, "message": "there is no such route"}
-    cluster.rules.append(lambda _, path: (404, missing) if path.endswith("metadata-version") else None)
-    ended = kraft("cluster", "upgrade")
-    assert ended.code == 1
-    assert "runs an older release: upgrade it first" in ended.err
-    assert (ended := kraft("status", "-b", cluster.address)).code == 0
-    assert "metadata" not in ended.out
-
-
 def test_status_reminds_of_the_last_step(kraft, cluster, version):
     assert "To complete the upgrade: kraft cluster upgrade" in kraft("status", "-b", cluster.address).out
     version["version"] = 2

@@ -1,5 +1,5 @@
-"""Whatever a release offered is still there: commands, options, routes, Kafka APIs, settings, metrics, fixtures and the
-Python client.
+"""What the previous release offered is still there: commands, options, routes, Kafka APIs, settings, metrics, fixtures
+and the Python client.
 """
 
 import inspect
@@ -26,12 +26,8 @@ from tests.clusters import RealCluster
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest
 
-SURFACES = {
-    number: json.loads(Path(__file__).with_name(f"surface-{number}.json").read_text(encoding="utf-8"))
-    for number in (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15)
-}
-LAST_SURFACE = SURFACES[max(SURFACES)]
-EACH_RELEASE = pytest.mark.parametrize("surface", SURFACES.values(), ids=list(SURFACES))
+SURFACE = json.loads(Path(__file__).with_name("surface-15.json").read_text(encoding="utf-8"))
+"""What the previous release offered. It includes what all earlier releases offered."""
 
 
 def options(command: click.Command, context: click.Context, path: str = "") -> dict[str, set[str]]:
@@ -49,38 +45,33 @@ def options(command: click.Command, context: click.Context, path: str = "") -> d
     return found
 
 
-@pytest.mark.sampled(1)
-@EACH_RELEASE
-def test_every_command_has_its_options(surface):
+def test_every_command_has_its_options():
     from cli.main import root  # noqa: PLC0415 - the click tree is only wanted here
 
     today = options(root, click.Context(root, info_name="kraft", **root.context_settings))
     # A name that ends with a dash is only the first half of an option, where the release's help wrapped its line.
-    whole = {name: {word for word in words if not word.endswith("-")} for name, words in surface["commands"].items()}
+    whole = {name: {word for word in words if not word.endswith("-")} for name, words in SURFACE["commands"].items()}
     missing = {name: wanted - today.get(name, set()) for name, wanted in whole.items()}
     assert {name: lacking for name, lacking in missing.items() if lacking} == {}
 
 
-@EACH_RELEASE
-def test_every_route_is_served(surface):
+def test_every_route_is_served():
     from api.http.routes import routes  # noqa: PLC0415 - aiohttp takes a good part of a second
 
     served = {(route.method, route.path) for route in routes()}
-    assert {tuple(route) for route in surface["routes"]} - served == set()
+    assert {tuple(route) for route in SURFACE["routes"]} - served == set()
 
 
-@EACH_RELEASE
-def test_every_kafka_api_is_served_in_its_versions(surface):
+def test_every_kafka_api_is_served_in_its_versions():
     from api.kafka.registry import VERSIONS  # noqa: PLC0415 - as above
 
     today = {str(key.value): set(versions) for key, versions in VERSIONS.items()}
-    released = {key: set(range(first, last + 1)) for key, (first, last) in surface["kafka"].items()}
+    released = {key: set(range(first, last + 1)) for key, (first, last) in SURFACE["kafka"].items()}
     assert {key: versions for key, versions in released.items() if not versions <= today.get(key, set())} == {}
 
 
-@EACH_RELEASE
-def test_every_setting_is_known(surface):
-    assert set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS} == set()
+def test_every_setting_is_known():
+    assert set(SURFACE["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS} == set()
 
 
 @pytest.mark.ci
@@ -91,10 +82,10 @@ async def test_every_metric_is_served(tmp_path):
         client.close()
         async with cluster.client.get(cluster.url("/metrics")) as answer:
             served = set(re.findall(r"^# TYPE (\w+)", await answer.text(), flags=re.MULTILINE))
-    assert set(LAST_SURFACE["metrics"]) - served == set()
+    assert set(SURFACE["metrics"]) - served == set()
 
 
-@pytest.mark.parametrize(("name", "parameters"), LAST_SURFACE["testing"].items(), ids=list(LAST_SURFACE["testing"]))
+@pytest.mark.parametrize(("name", "parameters"), SURFACE["testing"].items(), ids=list(SURFACE["testing"]))
 def test_every_fixture_and_function_for_tests_takes_its_arguments(name, parameters):
     if name.startswith("fixture "):
         assert "pytest_fixture" in repr(getattr(pytest_plugin, name.removeprefix("fixture ")))
@@ -105,7 +96,7 @@ def test_every_fixture_and_function_for_tests_takes_its_arguments(name, paramete
 
 def test_every_name_of_the_python_client_takes_its_arguments_in_their_order():
     changed = {}
-    for name, parameters in LAST_SURFACE["client"].items():
+    for name, parameters in SURFACE["client"].items():
         found = operator.attrgetter(name.replace("Client.api.", "api.Api."))(kraft_log)
         # Users call neither the constructor of `Client.api` nor that of a TypedDict, which has no signature.
         if parameters and name != "Client.api" and not typing.is_typeddict(found):

@@ -2,7 +2,6 @@
 
 import json
 import re
-from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -314,12 +313,3 @@ async def test_a_restore_that_would_give_an_id_another_meaning_changes_nothing(k
     assert "--without-schemas" in (await kraft(target, "restore", tmp_path / "all", code=4)).err
     assert "a" not in target.cluster.running_nodes[0].image.topic_ids
     await kraft(target, "restore", tmp_path / "all", "--without-schemas")
-
-
-async def test_a_node_of_an_older_release_is_named_as_the_reason(kraft):
-    async def answer(request):
-        return web.json_response({"error_code": 404, "message": f"there is nothing at {request.path!r}"}, status=404)
-
-    async with RawTestServer(answer) as server:
-        older = SimpleNamespace(servers=f"127.0.0.1:{server.port}")
-        assert "upgrade all nodes" in (await kraft(older, "schema", "list", code=1)).err

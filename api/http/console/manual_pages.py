@@ -19,7 +19,6 @@ from aiohttp import web
 
 from api.http.access.needs import NOTHING
 from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS
-from api.http.console.moved_pages import moves_attribute, successor_of
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
 from api.http.routing.declaration import route
@@ -48,7 +47,6 @@ FRAME: Final = """<!doctype html>
 <link rel="icon" href="{root}console/icon.svg">
 <link rel="stylesheet" href="{root}console/console.css">
 <script src="{root}console/theme.js"></script>
-<script defer src="{root}console/manual_moves.js" data-moves="{moves}"></script>
 <script type="module" src="{root}console/manual_search.js"></script>
 </head>
 <body>
@@ -81,9 +79,6 @@ async def get_manual_file(request: web.Request) -> web.Response:
     name = request.match_info["path"]
     if name == HEADINGS_FILE:
         return reply_from(await kept_document(request, MANUAL / name, _headings_reply), request)
-    if successor := successor_of(name):
-        # The redirect is not permanent, because a browser would still follow it after a rollback.
-        return web.Response(status=302, headers={"Location": f"{_relative_address(name, successor)}?from={name}"})
     if name not in _files():
         raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
     return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
@@ -150,7 +145,6 @@ def render(name: str, markdown: str) -> str:
     return FRAME.format(
         title=escape(markdown.partition("\n")[0].removeprefix("# ")),
         root="../" * (name.count("/") + 2),
-        moves=moves_attribute(name, partial(_relative_address, name)),
         content=parser.renderer.render(tokens, parser.options, {}),
     )
 

@@ -106,7 +106,6 @@ class TopicConsumer:
         self._api = client.api
         self._partitions = partitions
         self._waits = waits
-        # A release without transactions refuses the parameter, so the default is left out.
         self._isolation: Literal["read_uncommitted"] | None = (
             None if isolation == READ_COMMITTED else "read_uncommitted"
         )
@@ -283,15 +282,11 @@ class TopicConsumer:
             return
         headers = answer.headers
         self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
-        self._note_end(partition, int(headers["high-watermark"]), int(headers.get("last-stable-offset", -1)))
+        self._note_end(partition, int(headers["high-watermark"]), int(headers["last-stable-offset"]))
 
     def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
-        """Remember up to which offset the partition can be read at the consumer's isolation level.
-
-        `last_stable_offset` is -1 if the node runs a release without transactions.
-        """
-        is_stable = self._isolation is None and last_stable_offset >= 0
-        self._readable_ends[partition] = last_stable_offset if is_stable else high_watermark
+        """Remember up to which offset the partition can be read at the consumer's isolation level."""
+        self._readable_ends[partition] = last_stable_offset if self._isolation is None else high_watermark
 
     def _list_partitions(self) -> dict[int, PartitionData]:
         return {entry["partition_id"]: entry for entry in self._api.list_partitions(self.topic)["data"]}
@@ -349,7 +344,7 @@ class TopicConsumer:
             if "records" in part:
                 records = parse(self.topic, part["partition_id"], part["records"])
                 pulled.append(self._take(records, part["next_offset"]))
-                self._note_end(records.partition, part["high_watermark"], part.get("last_stable_offset", -1))
+                self._note_end(records.partition, part["high_watermark"], part["last_stable_offset"])
             elif part["error_code"] == DAMAGED:
                 self._skip_damaged(part, notice)
             else:

@@ -52,7 +52,6 @@ if TYPE_CHECKING:
 Acks = Literal["all", "-1", "0", "1"]
 
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
-NO_ROUTE: Final = 404
 LEADERS_AGE_S_MIN: Final = 0.2
 LEADERS_AGE_S_MAX: Final = 5.0
 LOOK_UP_SHARE: Final = 0.03
@@ -406,16 +405,11 @@ class Producer:
         return Compression.__members__.get((codec or "").upper(), Compression.NONE)
 
     def _get_identities(self) -> Identities | None:
-        """Request a producer id. Return None if acks is not `all`, or if the node does not support producer ids."""
+        """Request a producer id. Return None if acks is not `all`."""
         if self._options.acks not in ("all", "-1"):
             return None
         identities = Identities(self._session)
-        try:
-            run_or_fail(identities.after(None, time.monotonic() + self._session.timeout_s))
-        except RequestFailure as failure:
-            if failure.error_code == NO_ROUTE:
-                return None
-            raise
+        run_or_fail(identities.after(None, time.monotonic() + self._session.timeout_s))
         return identities
 
 

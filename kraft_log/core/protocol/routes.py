@@ -96,7 +96,9 @@ class Routes:
 
         The first step of `kraft restore --take-over`. It changes nothing in remote storage.
         """
-        return build("POST /v3/clusters/-/remote-storage:adopt", body=body, shapes=("kind topics is_owner",))
+        return build(
+            "POST /v3/clusters/-/remote-storage:adopt", body=body, shapes=("kind topics unreadable_partitions",)
+        )
 
     @route
     def assign_consumer_instance(

@@ -3,8 +3,6 @@
 import asyncio
 
 from kraft_log import Client, Reject
-from kraft_log.tasks import Queue
-from tests.cli.backups.sites import running_site
 
 
 def work(site, name, *, count):
@@ -47,15 +45,3 @@ async def test_q10_a_restored_topic_keeps_its_waiting_jobs_and_deletes_those_tha
 def read(site, name):
     with Client(site.servers) as client:
         return list(client.read(name))
-
-
-async def test_delete_finished_sets_nothing_in_a_cluster_that_is_too_old_and_still_sends(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 12)
-    async with running_site(tmp_path) as site:
-        assert site.node.image.cluster_metadata_version == 12
-        await site.create("old")
-        with Client(site.servers) as client:
-            task = Queue("new", topics=["old"], client=client, delete_finished=True).task(name="t")(lambda: None)
-            await asyncio.to_thread(task.enqueue)
-        assert [site.node.image.topic(name).configs for name in ("new", "old")] == [{}, {}]
-        assert (site.replica("new").log.log_end_offset, caplog.text.count("needs release 0.11.0")) == (1, 2)

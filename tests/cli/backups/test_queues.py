@@ -1,7 +1,6 @@
 """A restored share group has the jobs that were unfinished, without their locks, and none beyond the copy."""
 
 import asyncio
-import dataclasses
 import shlex
 
 import pytest
@@ -10,7 +9,6 @@ from msgspec.structs import replace
 from archive.checkpoints import PartitionCopy
 from cli.backups import state_restore
 from cli.client.http_client import HttpClient
-from metadata import group_configs
 from tests.cli.backups.queues import Q, acknowledge, acquire
 from tests.cli.backups.sites import records
 
@@ -179,20 +177,3 @@ async def test_a_copied_queue_still_follows_its_declarations(source, target, kra
     else:
         await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once")
     assert (await declare(target, "4"))["kept_configs"] == {"share.delivery.count.limit": "9"}
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("command", ["restore", "mirror"])
-async def test_an_older_cluster_gets_a_queues_settings_without_its_declaration(
-    source, target, kraft, folder, monkeypatch, command
-):
-    await source.create("t")
-    await source.http("PUT", Q, json={"topics": ["t"], "configs": {"share.order": "key"}, "overwrite": "declared"})
-    await kraft(source, "backup", folder)
-    too_new = dataclasses.replace(group_configs.LAST_DECLARATION, metadata_version=99)
-    monkeypatch.setattr(group_configs, "LAST_DECLARATION", too_new)
-    await kraft(
-        target, command, *([folder] if command == "restore" else ["--from", source.cluster.bootstrap, "--once"])
-    )
-    assert target.node.image.group_configs["q"]["share.order"] == "key"
-    assert too_new.name not in target.node.image.group_configs["q"]

@@ -191,10 +191,3 @@ def test_an_answer_that_is_not_json_is_reported(kraft, cluster):
     ended = kraft("topic", "list", "--timeout", "1")
     assert ended.code == 5
     assert "502" in ended.err
-
-
-@pytest.mark.parametrize(("subjects", "words"), [((404, {}), "has no schema registry"), ((200, []), "it has ended")])
-def test_a_node_without_a_registry_is_recognised_whatever_its_words_are(kraft, cluster, subjects, words):
-    missing = (404, {"error_code": 404, "message": "it has ended"})
-    cluster.rules.append(lambda _, target: subjects if target == "/subjects?limit=1" else missing)
-    assert words in kraft("schema", "list").err

@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 from urllib.parse import parse_qs, unquote, urlsplit
 
+from kraft_log.core.release import VERSION
 from tests.cli.harness.fake_replication import FakeReplication
 from wire.record_batch import build_batch, iterate_batches
 
@@ -26,7 +27,6 @@ class FakeCluster:
         self.leaderless: set[int] = set()
         self.producers: dict[tuple[int, str, int], tuple[int, int]] = {}
         """By producer id, topic and partition: the last batch's base sequence and base offset."""
-        self.gives_producer_ids = True
         self.hang_up_after: list[bool] = []
         """For each coming append: whether its answer is lost."""
         self.damaged: dict[int, tuple[int, int]] = {}
@@ -58,6 +58,7 @@ class FakeCluster:
                 self.send_header("Content-Length", str(len(content)))
                 if not is_text:  # by this type, the client takes a document that lacks fields for a node's answer
                     self.send_header("Content-Type", "application/vnd.kraft.partial+json")
+                self.send_header("Kraft-Release", VERSION)
                 for name, value in headers:
                     self.send_header(name, str(value))
                 self.end_headers()
@@ -126,7 +127,7 @@ class FakeCluster:
             )
         if path == "/trim-preview":
             return 200, {"lost_jobs_count": 0, "is_complete": True, "warning": None}
-        if path == "/producers" and self.gives_producer_ids:
+        if path == "/producers":
             return 200, {"producer_id": 1000 + len(self.requests), "producer_epoch": 0}
         match = re.fullmatch(r"/topics/([^/]+)(/.*)?", path)
         if match is None:
@@ -235,7 +236,7 @@ class FakeCluster:
             (r["key"] and r["key"]["data"].encode(), r["value"]["data"].encode(), (), r["timestamp"]) for r in log
         ]
         body = b"".join(build_batch(fields[at : min(at + 100, end)], base_offset=at) for at in range(first, end, 100))
-        return 200, body, ("Stream-Next-Offset", end), ("High-Watermark", len(log))
+        return 200, body, ("Stream-Next-Offset", end), ("High-Watermark", len(log)), ("Last-Stable-Offset", len(log))
 
     def _consume(self, name: str, document: Any) -> Answer:
         parts: list[dict[str, Any]] = []
@@ -260,9 +261,8 @@ class FakeCluster:
             )
             left -= len(records)
             following = records[-1]["offset"] + 1 if records else offset
-            parts.append(
-                {"partition_id": partition, "next_offset": following, "high_watermark": len(log), "records": records}
-            )
+            ends = {"high_watermark": len(log), "last_stable_offset": len(log)}
+            parts.append({"partition_id": partition, "next_offset": following, "records": records} | ends)
         if all("error_code" in part for part in parts):
             return 503 if parts[0]["error_code"] == 50003 else 500, parts[0]
         return 200, {"partition_data_list": parts}

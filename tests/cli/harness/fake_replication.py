@@ -92,11 +92,17 @@ class FakeReplication:
         url = urlsplit(target)
         query = {name: values[0] for name, values in parse_qs(url.query).items()}
         if url.path == "/v3/clusters":
-            return 200, {"data": [{"cluster_id": self.cluster_id}]}
+            return 200, {"data": [{"cluster_id": self.cluster_id, "listeners": []}]}
         path = url.path.removeprefix("/v3/clusters/-")
         match (method, path):
             case ("GET", "/brokers"):
                 return 200, {"data": [self._counted(broker) for broker in self.brokers.values()]}
+            case ("GET", _) if path.startswith("/brokers/") and path.endswith("/configs"):
+                return 200, {"data": []}
+            case ("PUT", _) if path.endswith("/drained"):
+                return 204, None
+            case ("GET", "/file-defaults"):
+                return 200, {"nodes": []}
             case ("DELETE", _) if path.startswith("/brokers/"):
                 found = self.brokers.pop(int(path.rpartition("/")[2]), None)
                 return (404, {"error_code": 404, "message": "not registered"}) if found is None else (204, None)
@@ -224,6 +230,10 @@ class FakeReplication:
         return {
             "cluster_id": "fake",
             "reasons": self.reasons,
+            "conditions": [],
+            "internal_topics_count": 0,
+            "internal_partitions_count": 0,
+            "one_machine_partitions_count": 0,
             "topics_count": len(self._cluster.topics),
             "partitions_count": len(rows),
             "leaderless_partitions_count": sum(row["leader_id"] is None for row in rows),

@@ -458,16 +458,6 @@ def test_an_added_node_is_drained_and_removed(kraft, away, answering):
 
 
 @pytest.mark.ci
-def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
-    up(kraft, "-n", "3")
-    answering.metadata_version["version"] = 3
-    ended = kraft("down", "--node", "1", "--remove")
-    assert ended.code == 4
-    assert "node 1 is in the metadata quorum" in ended.err
-    assert kraft("down", "--remove").code == 2
-
-
-@pytest.mark.ci
 def test_purge_deletes_only_a_cluster_and_only_after_a_confirmation(kraft, away):
     (away / "other").mkdir()
     (away / "other" / "thesis.txt").touch()

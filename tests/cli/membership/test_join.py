@@ -47,10 +47,9 @@ def test_given_settings_are_written_to_the_new_file(kraft, cluster, executed, aw
 
 
 def test_the_defaults_that_leaders_share_are_written_to_the_file(kraft, cluster, executed, away):
-    cluster.add_topic("a", 1)
     synonyms = [{"value": "2", "source": "STATIC_BROKER_CONFIG"}, {"value": "1", "source": "DEFAULT_CONFIG"}]
     config = {"name": "min.insync.replicas", "value": "3", "synonyms": synonyms}
-    cluster.rules.append(lambda _, target: (200, {"data": [config]}) if target.endswith("/a/configs") else None)
+    cluster.rules.append(lambda _, target: (200, {"data": [config]}) if target.endswith("/1/configs") else None)
     assert kraft("node", "-c", "node.properties", "--join", cluster.address).code == 0
     assert "min.insync.replicas=2" in lines(away / "node.properties")
 
@@ -110,8 +109,6 @@ def test_the_wrong_cluster_is_refused_and_nothing_is_written(kraft, cluster, rep
     ended = kraft("node", "-c", file.name, "--join", cluster.address)
     assert ended.code == 4
     assert "but the cluster that responds is" in ended.err
-    file.write_text("node.id=7\npeer.listeners=127.0.0.1:7003\ncontroller.quorum.voters=1@10.0.0.1:9093\n")
-    assert kraft("node", "-c", file.name, "--join", cluster.address).code == 4
     write_meta_properties(away, MetaProperties(new_cluster_id(), 7, uuid.uuid4()))
     file.write_text(before.split("\n", 1)[1] + "node.directory=.\n")
     ended = kraft("node", "-c", file.name, "--join", cluster.address)

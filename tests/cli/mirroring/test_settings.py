@@ -48,7 +48,7 @@ def test_m5_every_setting_of_kafka_and_of_kraft_has_a_rule():
         ({DIFFERENCE: FOREVER}, {BEFORE: FOREVER, AFTER: FOREVER}),
         ({DIFFERENCE: "604800000"}, {BEFORE: "604800000", AFTER: "604800000"}),
         ({DIFFERENCE: "7", BEFORE: FOREVER, AFTER: "5"}, {BEFORE: "7", AFTER: "5"}),
-        ({"min.cleanable.dirty.ratio": "1.0E-4"}, {"min.cleanable.dirty.ratio": "0.00010"}),
+        ({"min.cleanable.dirty.ratio": "1.0E-4"}, None),
         ({"retention.bytes": "-5", "segment.index.bytes": "4"}, {"retention.bytes": "-1", "segment.index.bytes": "12"}),
         ({"internal.segment.bytes": "100", "segment.bytes": "1048576"}, {"segment.bytes": "100"}),
     ],

@@ -67,11 +67,10 @@ def test_a_node_that_started_again_counts_from_zero():
     assert found.topics == {"orders": found.traffic}
 
 
-def test_a_core_is_as_full_as_its_loop_was_busy_and_an_older_node_does_not_say():
-    older = METRICS.format(records=1, seconds=1)
-    before, after = (parse_counts(f"{older}\nkraft_event_loop_busy_seconds_total {busy_s}") for busy_s in (3, 4.5))
+def test_a_core_is_as_full_as_its_loop_was_busy():
+    others = METRICS.format(records=1, seconds=1)
+    before, after = (parse_counts(f"{others}\nkraft_event_loop_busy_seconds_total {busy_s}") for busy_s in (3, 4.5))
     assert rates_between(Reading(10.0, before), Reading(12.0, after)).busy_percent == 75.0
-    assert None is rates_between(Reading(10.0, parse_counts(older)), Reading(12.0, parse_counts(older))).busy_percent
 
 
 def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
@@ -140,15 +139,17 @@ def test_a_queue_shows_its_rates_in_80_columns_unless_it_has_lost_jobs():
         group = {"consumer_group_id": "mail-senders", "members_count": 2, **lag}
         traffic = dict.fromkeys(("records_in_per_s", "bytes_in_per_s", "bytes_out_per_s", "requests_per_s"))
         report = {"reasons": [], "nodes": [], "topics": [], "topics_count": None, "groups_count": 1, **traffic}
-        report["groups"] = [group | {"queue": zeros | {"oldest_age_ms": None} | counts}]
+        report["groups"] = [
+            group | {"queue": zeros | dict.fromkeys(("oldest_age_ms", "finished_per_s", "failed_per_s")) | counts}
+        ]
         assert sum("mail-senders" in line for line in lines(report, space=space)) == 1
         return dict(zip(*map(str.split, lines(report, space=space)[-2:]), strict=True))
 
     narrow = table(Space(80, 22), finished_per_s=1200.0, failed_per_s=0.5)
     assert (narrow["FINISHED/S"], narrow["FAILED/S"]) == ("1,200", "0.5")
     assert table(Space(80, 22), dropped_count=3)["DROPPED"] == "3"
-    of_older_node = table(None)
-    assert (of_older_node["EXPIRED"], of_older_node["FINISHED/S"]) == ("0", "-")
+    without_rates = table(None)
+    assert (without_rates["EXPIRED"], without_rates["FINISHED/S"]) == ("0", "-")
 
 
 def test_text_is_shortened_by_the_columns_that_it_takes():

@@ -89,17 +89,13 @@ def test_a_failure_reports_the_acknowledged_records_and_where_to_resume(kraft, c
 
 
 def test_without_a_producer_id_a_batch_in_doubt_is_not_sent_again(kraft, cluster):
-    """Acks below all, and nodes from before idempotent producers."""
     cluster.add_topic("a", 1)
     cluster.rules.append(lambda _, target: unavailable("unknown") if "/records" in target else None)
-    for arguments, gives_producer_ids in ((("--acks", "1"), True), ((), False)):
-        cluster.gives_producer_ids = gives_producer_ids
-        cluster.requests.clear()
-        ended = kraft("produce", "a", *arguments, stdin=b"x\ny\n")
-        assert ended.code == 5
-        assert "lines 1 to 2" in ended.err
-        assert "may or may not have been written" in ended.err
-        assert sum("/records" in target for _, target in cluster.requests) == 1
+    ended = kraft("produce", "a", "--acks", "1", stdin=b"x\ny\n")
+    assert ended.code == 5
+    assert "lines 1 to 2" in ended.err
+    assert "may or may not have been written" in ended.err
+    assert sum("/records" in target for _, target in cluster.requests) == 1
 
 
 def test_without_a_producer_id_a_batch_is_not_sent_again_after_a_broken_connection(kraft, cluster):

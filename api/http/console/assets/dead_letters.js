@@ -16,7 +16,7 @@ import {
   textCell,
   textSection,
 } from "./queue_jobs.js";
-import { call, orElse } from "./request.js";
+import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
@@ -86,8 +86,7 @@ export function createDeadLetters(group, onChange) {
     if (queue.dead_count === 0) return remark("No dead letters.");
     const isSearch = Object.keys(filters).length > 0;
     const onPage = (total) => show(list, remark("Counting the dead letters…", total > 0 && ` ${count(total)} so far.`));
-    const orOldest = (error) =>
-      [400, 403].includes(error.status) && !isSearch ? readOldest(group, signal) : Promise.reject(error);
+    const orOldest = (error) => (error.status === 403 && !isSearch ? readOldest(group, signal) : Promise.reject(error));
     onPage(0);
     const { kinds, letters, total } = await readSummary(group, filters, signal, onPage).catch(orOldest);
     if (isSearch && total === 0) return remark("No dead letter matches.");
@@ -180,7 +179,7 @@ export function createDeadLetters(group, onChange) {
         "retryKraftShareGroupDeadLetters",
         { group },
         { body: { ...body, dry_run: true }, isRead: true },
-      ).catch(orElse(() => answer));
+      );
     do {
       answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { ...body, cursor: answer.cursor } });
       clearedCount += answer.cleared_count;

@@ -109,9 +109,9 @@ export function createVerdict() {
   return { root, showState };
 }
 
-/** The reasons, with what helps; nothing if all is well. Nodes of older releases send only `reasons`. */
+/** The reasons, with what helps; nothing if all is well. */
 function verdictOf(state, fold) {
-  const conditions = new Map(state.conditions?.map((condition) => [condition.message, condition]));
+  const conditions = new Map(state.conditions.map((condition) => [condition.message, condition]));
   const named = (text) => [withCode(text), conditions.has(text) && conditionLine(conditions.get(text))];
   const list = (texts) =>
     element(
@@ -124,8 +124,8 @@ function verdictOf(state, fold) {
     : ["bad", "The cluster is unhealthy:"];
   return [
     !state.healthy && notice(kind, element("div", {}, element("b", {}, heading), list(state.reasons))),
-    fold((state.notices ?? []).map((text) => notice("warning", element("div", {}, named(text))))),
-    state.keeping?.length > 0 &&
+    fold(state.notices.map((text) => notice("warning", element("div", {}, named(text))))),
+    state.keeping.length > 0 &&
       notice("", element("div", {}, element("b", {}, "Automatic repair:"), list(state.keeping))),
   ];
 }

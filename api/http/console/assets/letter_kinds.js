@@ -13,10 +13,10 @@ const newestFirst = (one, other) => other.failure_timestamp - one.failure_timest
 
 /**
  * Splits a kind into rows, each with the filter `task` and the `names` of the tasks to show. Cancelled jobs stay one row,
- * so that a cancelled key comes back whole and in order. A coordinator of release 0.8.0 counts no tasks.
+ * so that a cancelled key comes back whole and in order.
  */
 function rowsOf({ tasks, ...whole }) {
-  if (!tasks || whole.kind === CANCELLED) return [{ ...whole, names: Object.keys(tasks ?? {}) }];
+  if (whole.kind === CANCELLED) return [{ ...whole, names: Object.keys(tasks) }];
   return Object.entries(tasks).map(([task, part]) => ({ ...part, kind: whole.kind, task, names: [task] }));
 }
 
@@ -44,7 +44,7 @@ export async function readSummary(group, filters, signal, onPage) {
   return { kinds: [...kinds.values()].sort((one, other) => other.count - one.count), letters, total };
 }
 
-/** The oldest letters, for a user who may not read the dead-letter queue, and for a coordinator of release 0.7.0. */
+/** The oldest letters, for a user who may not read the dead-letter queue. */
 export async function readOldest(group, signal) {
   const letters = [];
   let cursor = null;

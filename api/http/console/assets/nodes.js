@@ -50,13 +50,12 @@ async function readNodes(signal) {
       directories,
       memory,
       busy: rates.data.find(isIt)?.busy_percent ?? null,
-      version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–"),
+      version: versions.data.find(isIt)?.version ?? "–",
     };
   });
   return { quorum, nodes };
 }
 
-/** A leader of an older release sends no `observers`, `wanted_voters` or `generation`. */
 function quorumTiles({ leader_id, term, voters, observers, wanted_voters, generation }) {
   return tiles([
     [
@@ -71,7 +70,7 @@ function quorumTiles({ leader_id, term, voters, observers, wanted_voters, genera
       wanted_voters === 0 ? "manual" : count(wanted_voters),
       "The number of voters that automatic repair maintains",
     ],
-    ["Observers", count(observers?.length), "Running nodes that keep the metadata without a vote"],
+    ["Observers", count(observers.length), "Running nodes that keep the metadata without a vote"],
     ["Recoveries", count(generation), "How often the quorum was recovered after it lost a majority of its voters"],
   ]);
 }

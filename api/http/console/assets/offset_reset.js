@@ -5,7 +5,7 @@ import { element, field, select, show } from "./elements.js";
 import { count, timeOfInput, timeZone } from "./format.js";
 import { lossesPart, seekLosses } from "./losses.js";
 import { announce, notice } from "./notices.js";
-import { call, orElse } from "./request.js";
+import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
@@ -113,7 +113,7 @@ export async function resetOffsets(group, topics, { isQueue }) {
         partition_id,
         offset: new_offset,
       }));
-      return reset({ offsets }).catch(orElse(() => reset(body)));
+      return reset({ offsets });
     },
   });
   if (isDone) announce("The offsets are reset.");

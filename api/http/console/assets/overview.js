@@ -21,8 +21,8 @@ const CLUSTER_MS = 60_000;
 const ROWS = 7;
 const LAGS_ASKED = 200; // the most that the list has; queues are among them
 
-/** As many as the list of topics shows at first. Nodes of older releases do not count the internal ones apart. */
-const ownTopicsCount = (state) => state.topics_count - (state.internal_topics_count ?? 0);
+/** As many as the list of topics shows at first. */
+const ownTopicsCount = (state) => state.topics_count - state.internal_topics_count;
 
 export function open(root) {
   const verdict = createVerdict();

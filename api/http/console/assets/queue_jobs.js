@@ -191,7 +191,7 @@ export function createJobs(group, onChange) {
     } catch (error) {
       if (signal.aborted) return;
       table.setRows(null);
-      show(remarks, error.status === 400 ? notice("", error.message) : errorNotice(error)); // 400 until the cluster is upgraded
+      show(remarks, errorNotice(error));
     }
   }
 

@@ -247,7 +247,7 @@ export async function follow(
     if (only === null) delete query.partition;
     let ending = null;
     let pauseMs = PAUSE_MS;
-    // Positions belong to the topic's id (S17). It is compared here, because an older node refuses the parameter `topic_id`.
+    // Positions belong to the topic's id (S17).
     const onHeaders = (headers) => {
       const topicId = headers.get("Topic-Id");
       source.topicId ??= topicId;

@@ -42,9 +42,6 @@ export async function call(operation, parameters = {}, { body, signal, isRead, p
   return text ? parse(text) : null;
 }
 
-/** For `catch` after a request in a form that is safe to repeat: a cluster before its upgrade refuses it, and gets `older`. */
-export const orElse = (older) => (error) => (error.status === 400 ? older() : Promise.reject(error));
-
 /** Calls `onLines` with the JSON objects of an answer that may have no end, as they come; `onHeaders` first. */
 export async function stream(operation, parameters, { signal, onHeaders, onLines, parse }) {
   const response = await send(operation, parameters, { signal, accept: "application/x-ndjson" });

@@ -207,8 +207,7 @@ async function openSchedule(topic, row, onChange) {
   const name = { topic, schedule_id: row.id };
   const record = element("div", { class: "pane" });
   call("getKraftSchedule", name).then(
-    // During an upgrade, a node of release 0.4.0 may answer, which names no next times.
-    ({ key, value, next_times = [row.due] }) =>
+    ({ key, value, next_times }) =>
       show(
         record,
         field(

@@ -113,7 +113,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
 
   function sectionOf(one) {
     if (!one.is_default) return "Changed";
-    if (one.has_effect === false) return "No effect"; // a node of an older release does not say
+    if (one.has_effect === false) return "No effect";
     return common.includes(one.name) ? "Common" : "Other";
   }
 

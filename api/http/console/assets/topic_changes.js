@@ -5,7 +5,7 @@ import { element, field, select, show } from "./elements.js";
 import { count } from "./format.js";
 import { emptyingLosses, jobLosses, lossesPart, topicLosses } from "./losses.js";
 import { announce, notice } from "./notices.js";
-import { call, orElse } from "./request.js";
+import { call } from "./request.js";
 import { debounce } from "./store.js";
 
 const DAY_MS = 86_400_000;
@@ -199,7 +199,7 @@ export async function deleteTopic(topic) {
     nameToType: topic,
     submit: async () => {
       const { topic_id } = await call("getKafkaTopic", { topic });
-      await call("deleteKafkaTopic", { topic, topic_id }).catch(orElse(() => call("deleteKafkaTopic", { topic })));
+      await call("deleteKafkaTopic", { topic, topic_id });
     },
   });
 }
