@@ -6,6 +6,7 @@ from pathlib import Path
 
 from broker.configuration.node_config import NodeConfig
 from broker.event_log import logger
+from runtime.system.durable_files import close_to_others
 
 
 def create_files_closed() -> None:
@@ -16,14 +17,15 @@ def create_files_closed() -> None:
 def close_folders(config: NodeConfig) -> None:
     """Close those of the node's folders that an operator or an earlier release has created open.
 
-    A folder of another owner, such as a volume's root, stays as it is. So does one that all may write to, as /tmp.
+    In a folder of another owner, such as a volume's root, the node closes its own entries. A folder that all may write
+    to, as /tmp, stays as it is, because its entries may be those of other programs.
     """
     for folder in dict.fromkeys(_folders(config)):
         try:
             status = folder.stat()
-            mode = stat.S_IMODE(status.st_mode)
-            if mode & stat.S_IRWXO and not mode & stat.S_ISVTX and status.st_uid == os.geteuid():
-                folder.chmod(mode & ~stat.S_IRWXO)
+            if status.st_mode & stat.S_IRWXO and not status.st_mode & stat.S_ISVTX:
+                for path in [folder] if status.st_uid == os.geteuid() else folder.iterdir():
+                    close_to_others(path)
         except FileNotFoundError:
             continue  # the node creates it closed
         except OSError as error:

@@ -71,7 +71,8 @@ def upgrade_notices(settings: Mapping[str, str], protocols: Mapping[str, str]) -
         yield f"{after}, {ALLOW_EVERYONE} no longer lets HTTP clients in that must log in: see http.anonymous"
     if settings.get("insecure.listeners") == "true" and set(protocols.values()) != {"PLAINTEXT"}:
         keys = ", and the keys of tokens need https://" if is_unprotected_url(settings.get(KEYS_URL, "")) else ""
-        yield f"{after}, HTTP clients of a container must log in{keys}, unless you set KAFKA_INSECURE_LISTENERS=true"
+        waivers = "KAFKA_INSECURE_LISTENERS=true and KAFKA_HTTP_ANONYMOUS=any"
+        yield f"{after}, HTTP clients of a container must log in{keys}, unless you set {waivers}"
     if settings.get("remote.storage.url", "").startswith(("/", "file:")):
         yield f"{after}, a node closes the folder of remote.storage.url to all accounts outside its group"
     if settings.get(KEYS_URL):

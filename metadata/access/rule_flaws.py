@@ -20,6 +20,7 @@ from metadata.access.client_quotas import QuotaEntity
 USER_TYPE: Final = "User:"
 SHOWN_MAX: Final = 100
 _TOPIC_CHARACTERS_MAX: Final = 249
+_SUBJECT_CHARACTERS_MAX: Final = 500
 _CHECKED_OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     **OPERATIONS,
     ResourceType.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE),
@@ -32,7 +33,7 @@ _SUBJECT: Final = re.compile(r"[\w.]+=(\\.|[^,\\])*(,\s*[\w.]+=(\\.|[^,\\])*)*")
 """The subject of a certificate, such as `CN=alice,O=Shop`, in which a comma separates no names."""
 _SPACE_IN_SUBJECT: Final = re.compile(r"(?<!\\),\s+")
 _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
-_PATTERN_OR_LIST: Final = re.compile(r"[*?,;|^$\\()\[\]{}\s]")
+_PATTERN_OR_LIST: Final = re.compile(r"[*?,;|^\\()\[\]{}]|^\s|[\s$]$")
 _ANY_ADDRESS: Final = frozenset({"any", "all", "0.0.0.0/0", "::/0", "*.*.*.*"})
 
 
@@ -178,9 +179,10 @@ def _pattern_flaw(pattern: ResourcePattern) -> Flaw | None:
         noun = pattern.resource_type.name.lower().replace("_", " ")
         return _name_flaw(noun, name, for_pattern=_prefix_advice(name))
     is_only_dots = name in (".", "..") and not is_prefix
-    if _PATTERN_OR_LIST.search(name) or not name.isprintable() or len(name) > _TOPIC_CHARACTERS_MAX or is_only_dots:
+    if _PATTERN_OR_LIST.search(name) or not name.isprintable() or len(name) > _SUBJECT_CHARACTERS_MAX or is_only_dots:
         return Flaw(f"no topic's name {'begins with' if is_prefix else 'is'} {_shown(name)}: {_topic_advice(name)}")
-    if not _TOPIC.fullmatch(name):  # the ACLs of topics also guard subjects, such as google/type/date.proto
+    # The ACLs of topics also guard subjects, such as google/type/date.proto and com.shop.Order$Item.
+    if not _TOPIC.fullmatch(name) or len(name) > _TOPIC_CHARACTERS_MAX:
         return Flaw(f"only a schema's subject can be called {_shown(name)}: {_topic_advice(name)}", is_legal=True)
     return None
 

@@ -89,3 +89,10 @@ def _write_and_sync(file: BinaryIO, content: bytes) -> None:
     file.write(content)
     file.flush()
     sync_file(file.fileno())
+
+
+def close_to_others(path: Path) -> None:
+    """Close a file or folder to all accounts outside its group, unless it has another owner."""
+    status = path.stat()
+    if status.st_mode & stat.S_IRWXO and status.st_uid == os.geteuid():
+        path.chmod(stat.S_IMODE(status.st_mode) & ~stat.S_IRWXO)

@@ -48,6 +48,13 @@ def test_lint_finds_nothing_and_the_version_is_the_release(helm):
     assert chart["version"] == chart["appVersion"] == VERSION
 
 
+def test_a_listener_with_logins_does_not_come_with_an_open_http_port_unasked(helm):
+    settings = {"listeners": "OUTSIDE://:9094", "listener.security.protocol.map": "OUTSIDE:SASL_PLAINTEXT"}
+    refused = helm("template", "log", settings=settings)
+    assert (refused.returncode, "http.anonymous: any" in refused.stderr) == (1, True)
+    assert "ConfigMap" in rendered(helm, settings=settings | {"http.anonymous": "any"})
+
+
 def test_an_installation_needs_logins_or_a_list_of_who_may_connect(helm):
     refused = helm("template", "log", allowFrom=[])
     assert (refused.returncode, "say who may connect" in refused.stderr) == (1, True)

@@ -100,6 +100,14 @@ def test_a_listener_with_sasl_ends_the_waiver_of_the_http_login_and_plain_listen
     ]
 
 
+def test_a_listener_with_sasl_comes_with_a_plain_peer_link_only_if_that_is_declared():
+    voters = "1@a:9093,2@b:9093,3@c:9093"
+    environ = {"KAFKA_LISTENERS": "SASL_PLAINTEXT://:9092", "KAFKA_CONTROLLER_QUORUM_VOTERS": voters}
+    with pytest.raises(ConfigError, match=r"KAFKA_PEER_LISTENERS=0\.0\.0\.0:9093"):
+        node_config(environ)
+    assert node_config(environ | {"KAFKA_PEER_LISTENERS": "0.0.0.0:9093"}).peer_listener[1] == 9093
+
+
 def test_a_listener_with_sasl_needs_https_for_the_keys_of_tokens():
     keys = {"KAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL": "http://keycloak:8080/certs"}
     with pytest.raises(ConfigError, match="use https://"):

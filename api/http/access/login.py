@@ -101,7 +101,8 @@ def check_login(login: Login, request: web.Request, node: Node, settings: HttpSe
     """
     if login.identity.principal != ANONYMOUS:
         return
-    if node.authorizer.control is AccessControl.ON and not node.authorizer.allows_everyone:
+    authorizer = node.authorizer
+    if settings.acls_may_waive_login and authorizer.control is AccessControl.ON and not authorizer.allows_everyone:
         return
     # Use the socket's address, because a client can put any address into a header, and so into `identity.host`.
     if not is_loopback(request.remote or ""):

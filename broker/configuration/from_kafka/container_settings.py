@@ -197,6 +197,12 @@ def _allow_plain_listeners(settings: ContainerSettings) -> None:
     if not settings.has_secure_listener:
         return
     settings.default("http.anonymous", "auto")
+    is_peer_link_declared = settings.controller_names or settings["peer.listeners"] or settings["peer.ssl.certificate"]
+    if len(settings.voter_ids) > 1 and not is_peer_link_declared:
+        raise ConfigError(
+            "a listener has SASL or TLS, but whoever reaches the peer link could act as a node: set peer.ssl.*, or "
+            "accept a plain link by naming it, as in KAFKA_PEER_LISTENERS=0.0.0.0:9093"
+        )
     try:
         is_unprotected = is_unprotected_url(settings[KEYS_URL])
     except ValueError:

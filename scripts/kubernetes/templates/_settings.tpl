@@ -46,7 +46,9 @@ single node that restarted as the cluster grows would refuse writes meanwhile.
   {{- end }}
 {{- else if regexMatch "SASL|SSL" (print (get (.Values.settings | default dict) "listeners") (get (.Values.settings | default dict) "listener.security.protocol.map")) }}
   {{- /* Beside a secure listener, the image asks for a login over HTTP. But the Jobs have none, and `allowFrom` guards the port. */}}
-  {{- $_ := set $settings "http.anonymous" "any" }}
+  {{- if ne (print (get .Values.settings "http.anonymous")) "any" }}
+    {{- fail "A listener in `settings` has SASL or TLS, but without `tls` the clients in `allowFrom` may do everything over HTTP. Set `tls`, or accept that with `http.anonymous: any` in `settings`." }}
+  {{- end }}
 {{- end }}
 
 {{- /* The user's settings replace the chart's, except that they extend these lists. */}}

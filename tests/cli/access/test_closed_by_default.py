@@ -66,6 +66,14 @@ def test_http_needs_a_login_once_kafka_does_and_the_manual_has_the_way_back(node
     assert node.status(topics) == 401, "everyone means everyone who has logged in"
     node.run("topic", "list")
 
+    enforcing = f"{with_sasl}authorizer.class.name=kafka.Authorizer\nsuper.users=User:carol"
+    node.restart_with(f"{enforcing};User:ANONYMOUS\n{way_back}\n")
+    del node.environment["KRAFT_USER"], node.environment["KRAFT_PASSWORD"]
+    node.run("user", "password", "carol", "--new-password-file", "-", stdin=b"found again\n")
+    node.environment |= {"KRAFT_USER": "carol", "KRAFT_PASSWORD": "found again"}
+    node.restart_with(f"{enforcing}\n")
+    node.run("topic", "delete", "orders", "--yes")
+
 
 def test_other_accounts_can_read_no_file_of_a_node_even_in_old_folders(node, tmp_path):
     def is_open(path):
@@ -80,6 +88,14 @@ def test_other_accounts_can_read_no_file_of_a_node_even_in_old_folders(node, tmp
     written = list(node.file.parent.glob("data/**/*.log"))
     assert written
     assert [path for path in (store, node.file.parent, *written) if is_open(path)] == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
+def test_a_node_closes_its_entries_in_a_volume_of_another_owner(node, tmp_path):
+    (old := tmp_path / "volume/old").mkdir(parents=True)
+    os.chown(old.parent, 12345, -1)
+    node.restart_with(f"{node.file.read_text()}remote.storage.url={old.parent}\n")
+    assert [stat.S_IMODE(path.stat().st_mode) for path in (old.parent, old)] == [0o755, 0o750]
 
 
 def test_a_node_does_not_start_with_a_protection_that_it_ignores_and_doctor_says_so_before(node):

@@ -250,6 +250,17 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
 
 
 @pytest.mark.ci
+async def test_a_skipped_acl_does_not_open_its_resource(mirror, source, target, monkeypatch):
+    monkeypatch.setattr("metadata.access.acl_rules.AclRules._is_open", lambda rules, *it: not rules.acls.matching(*it))
+    await set_acls(source.node, allow("User:hr", Operation.READ, ResourceType.TOPIC, "payroll"))
+    await source.http("PUT", "/access-control", json={"control": "report"})
+    assert "Skipped ALLOW User:User:hr READ TOPIC payroll" in (await mirror("--acls")).err
+    for topic, is_open in (("payroll", False), ("other", True)):
+        query = f"principal=User:eve&operation=READ&resource_type=TOPIC&resource_name={topic}"
+        assert (await target.http("GET", f"/acls:check?{query}"))["is_allowed_by_acls"] is is_open
+
+
+@pytest.mark.ci
 async def test_the_rights_that_the_manual_names_are_enough_here(mirror, promote, source, target, tmp_path):
     names = "CREATE", "READ", "WRITE", "ALTER", "ALTER_CONFIGS", "DELETE"
     acls = [allow("bob", Operation[name], ResourceType.TOPIC, "t") for name in names]

@@ -68,9 +68,14 @@ def existing_name(pattern):
     try:
         check_name(name)
     except RefusedError:
-        assert not set(name) & set("*,? "), "this is a pattern or a list"
+        assert not set(name) & set("*,?"), "this is a pattern or a list"
         return topic_of(subject_named(name))
     return name
+
+
+@pytest.mark.parametrize("subject", ["com.shop.Order$Item", "pay roll", "x" * 500])
+def test_a_deny_for_a_subject_that_no_topic_could_be_called_is_legal(subject):
+    assert acl_flaw(deny(subject_named(subject))).is_legal
 
 
 @pytest.mark.ci
