@@ -161,7 +161,7 @@ class Scene:
                 wait_until(lambda asked=request: not link.ask(ApiKey.FIND_COORDINATOR, 3, asked).error_code)
             url = f"{'http' if self.target.password is None else 'https'}://localhost:{self.node.port}"
             for name in ("__consumer_offsets", "__transaction_state"):
-                self.cluster.kraft("-b", url, "partition", "move", name, "--to", "1", "-r", "1")
+                self.cluster.kraft("partition", "move", name, "--to", "1", "-r", "1", servers=url)
             for topic in link.ask(ApiKey.METADATA, 10, MetadataRequest(None)).topics:
                 self.target.topic_ids[topic.name] = topic.topic_id
                 for partition in topic.partitions:

@@ -196,9 +196,10 @@ class Cluster:
         """The addresses for Kafka clients."""
         return kafka_servers(self.nodes.values())
 
-    def kraft(self, *arguments: str, timeout_s: float = OPERATION_S) -> str:
-        """Run the command line, as an operator does; returns what it prints."""
-        command = [str(KRAFT), "-b", self.servers, "--yes", "--timeout", str(int(timeout_s)), *self.login, *arguments]
+    def kraft(self, *arguments: str, timeout_s: float = OPERATION_S, servers: str = "") -> str:
+        """Run the command line, as an operator does; returns what it prints. By default it may ask any node."""
+        options = ["-b", servers or self.servers, "--yes", "--timeout", str(int(timeout_s))]
+        command = [str(KRAFT), *options, *self.login, *arguments]
         answer = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s + 15)
         assert answer.returncode == 0, f"kraft {' '.join(arguments)}: {answer.returncode}: {answer.stderr}"
         if "up" in arguments:
