@@ -7,3 +7,9 @@ hold its types.
 - `peers/` has the links between nodes.
 - `fetching/` brings the log to observers, until the voters are written to it.
 """
+
+import sys
+from types import ModuleType
+
+# This module of pysyncobj replaces `socket.inet_ntop` by a function that works only on Windows, which breaks psutil.
+sys.modules.setdefault("pysyncobj.win_inet_pton", ModuleType("win_inet_pton"))

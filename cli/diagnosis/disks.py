@@ -1,6 +1,5 @@
 """Checks that a node's directories suit a log: each needs enough space and a local disk of its own, not memory."""
 
-import os
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -8,8 +7,8 @@ from typing import Final
 
 from cli.diagnosis.finding import Finding
 from cli.terminal.rendering import size
+from runtime.system.file_systems import file_system_of
 
-MOUNTS: Final = Path("/proc/self/mountinfo")
 FREE_SHARE_MIN: Final = 0.1
 IN_MEMORY: Final = ("tmpfs", "ramfs")
 REMOTE: Final = ("nfs", "nfs4", "cifs", "smb3")
@@ -71,16 +70,6 @@ def space_finding(directory: object, free: float, total: float, *, reserved_byte
         f"{consequence}add space, or free some: `kraft status` names the topics and queues that fill the disk",
         node_id,
     )
-
-
-def file_system_of(device: int) -> str:
-    """The type of the file system with this device number, such as `ext4`; empty if unknown."""
-    wanted = f"{os.major(device)}:{os.minor(device)}"
-    try:
-        rows = [line.split() for line in MOUNTS.read_text(encoding="utf-8", errors="replace").splitlines()]
-    except OSError:
-        return ""
-    return next((row[row.index("-") + 1] for row in rows if row[2] == wanted), "")
 
 
 def _existing(directory: Path) -> Path:

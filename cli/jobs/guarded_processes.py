@@ -67,7 +67,7 @@ class GuardedProcesses:
         self._guard: subprocess.Popen[bytes] | None = None
         with contextlib.suppress(FileNotFoundError):  # an image without a shell: there the worker is the only process
             self._guard = subprocess.Popen(  # noqa: S603 - our own script
-                [SHELL, "-c", _GUARD, SHELL, sys.executable, "-I", "-S", job_processes.__file__],
+                [SHELL, "-c", _GUARD, SHELL, sys.executable, "-P", job_processes.__file__],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 bufsize=0,

@@ -2,24 +2,23 @@
 
 A signal to the command's process group is not enough: `timeout` and shells with job control begin other groups, and
 `setsid` begins another session. So a process belongs to a job if it is in the session of the job's command, if it has
-the job's `KRAFT_RUN_ID` in its environment, or if its parent belongs to the job. macOS has no /proc, so there `ps`
-lists the processes, and their environment does not count.
+the job's `KRAFT_RUN_ID` in its environment, or if its parent belongs to the job.
 
-When a worker has died, its guard runs this file as a script. So the file imports only the standard library.
+When a worker has died, its guard runs this file as a script. So the file imports no other module of Kraft.
 """
 
 import contextlib
 import os
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import psutil
+
 RUN_ID_VARIABLE: Final = b"KRAFT_RUN_ID"
-PROCESSES: Final = Path("/proc")
 POLL_S: Final = 0.05
 KILL_WAIT_S: Final = 5.0
 """How long to wait after SIGKILL. A process survives it if it belongs to another user or waits for a hung device."""
@@ -37,11 +36,10 @@ class CommandRun(NamedTuple):
 
 
 class _Process(NamedTuple):
-    pid: int
+    process: psutil.Process
+    """It is not equal to a later process with the same pid."""
     parent_pid: int
     session_id: int
-    start: bytes
-    """The start time of the process, which distinguishes it from a later process with the same pid."""
 
 
 def end_runs(
@@ -85,9 +83,9 @@ class _Search:
 
     def __init__(self, runs: Collection[CommandRun]) -> None:
         self._session_ids = {run.pid for run in runs}
-        self._variables = {b"%b=%b" % (RUN_ID_VARIABLE, run.run_id.encode()) for run in runs}
-        self._members: set[tuple[int, bytes]] = set()
-        """The pid and the start of each process that was found to belong to the runs."""
+        self._run_ids = {run.run_id for run in runs}
+        self._members: set[psutil.Process] = set()
+        """The processes that were found to belong to the runs."""
 
     def living_pids(self) -> list[int]:
         members: list[_Process] = []
@@ -98,52 +96,28 @@ class _Search:
             else:
                 other_children.setdefault(process.parent_pid, []).append(process)
         for member in members:  # the list grows meanwhile, so the loop reaches grandchildren too
-            members.extend(other_children.pop(member.pid, ()))
-        self._members.update((member.pid, member.start) for member in members)
-        return [member.pid for member in members]
+            members.extend(other_children.pop(member.process.pid, ()))
+        self._members.update(member.process for member in members)
+        return [member.process.pid for member in members]
 
-    def _is_member(self, process: _Process) -> bool:
-        if process.session_id in self._session_ids or (process.pid, process.start) in self._members:
+    def _is_member(self, found: _Process) -> bool:
+        if found.session_id in self._session_ids or found.process in self._members:
             return True
         try:
-            environment = (PROCESSES / f"{process.pid}/environ").read_bytes()
-        except OSError:  # it has ended, or it belongs to another user
+            return found.process.environ().get(RUN_ID_VARIABLE.decode()) in self._run_ids
+        except (OSError, psutil.Error):  # it has ended, or it belongs to another user
             return False
-        return not self._variables.isdisjoint(environment.split(b"\0"))
 
 
 def _living_processes() -> Iterator[_Process]:
-    return _processes_in_proc() if PROCESSES.exists() else _processes_by_ps()
-
-
-def _processes_by_ps() -> Iterator[_Process]:
-    command = ["/bin/ps", "-A", "-opid=", "-oppid=", "-ostate=", "-olstart="]
-    try:
-        rows = subprocess.run(command, capture_output=True, check=False).stdout.splitlines()  # noqa: S603 - no shell
-    except OSError:
-        return
-    for pid, parent_pid, state, start in (row.split(maxsplit=3) for row in rows):
-        if not state.startswith(b"Z"):
-            with contextlib.suppress(OSError):  # it has ended meanwhile
-                yield _Process(int(pid), int(parent_pid), os.getsid(int(pid)), start)
-
-
-def _processes_in_proc() -> Iterator[_Process]:
-    try:
-        if (PROCESSES / "self").readlink().name != str(os.getpid()):
-            return  # this /proc is that of another namespace, whose pids name other processes here
-        folders = [folder for folder in PROCESSES.iterdir() if folder.name.isdecimal()]
-    except OSError:
-        return
-    for folder in folders:
-        try:
-            # The fields of proc_pid_stat(5) from the third on. The name before them may have spaces and brackets.
-            fields = (folder / "stat").read_bytes().rpartition(b") ")[2].split()
-        except OSError:
-            continue
-        # A process whose main thread has ended looks like a zombie, although its other threads go on.
-        if fields and (fields[0] not in b"ZX" or int(fields[17]) > 1):
-            yield _Process(int(folder.name), int(fields[1]), int(fields[3]), fields[19])
+    if os.uname().sysname == "Linux" and Path("/proc/self").resolve().name != str(os.getpid()):
+        return  # /proc is missing, or is that of another namespace, whose pids name other processes here
+    for pid in psutil.pids():
+        with contextlib.suppress(OSError, psutil.Error):  # it has ended meanwhile
+            process = psutil.Process(pid)
+            # A process whose main thread has ended looks like a zombie, although its other threads go on.
+            if process.status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD) or process.num_threads() > 1:
+                yield _Process(process, process.ppid(), os.getsid(pid))
 
 
 if __name__ == "__main__":

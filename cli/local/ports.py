@@ -1,5 +1,6 @@
 """Ports of a cluster on this machine: default ports, free ports, and the process that uses a port."""
 
+import contextlib
 import errno
 import os
 import secrets
@@ -13,8 +14,6 @@ from kraft_log.core.access.addresses import FIRST_HTTP_PORT
 from kraft_log.core.access.search import FIRST_KAFKA_PORT, FIRST_PEER_PORT, PORTS_A_NODE, usual_http_port
 from runtime.system import IS_LINUX
 
-_LISTENING: Final = "0A"
-"""The state of a listening socket in /proc/net/tcp."""
 _TRIES_A_PORT: Final = 1000
 _CLAIMS_MAX: Final = 150
 """Each claim holds a file descriptor, so a process keeps only its latest claims. They suffice for 50 nodes."""
@@ -92,39 +91,19 @@ def free_node_ports(nodes: int) -> list[tuple[int, int, int]]:
 def holder_of(port: int) -> str | None:
     """Return the process that listens on the port, as `name (pid N)`.
 
-    Return None if there is none or it can't be found, which is the case for another user's process and outside Linux.
+    Return None if there is none, or if this user may not see it. On macOS, only root may.
     """
-    inodes = {inode for file in ("tcp", "tcp6") for inode in _listening_inodes(Path("/proc/net", file), port)}
-    sockets = {f"socket:[{inode}]" for inode in inodes}
-    if not sockets:
-        return None
-    for process in Path("/proc").glob("[0-9]*"):
-        try:
-            if any(_target_of(link) in sockets for link in (process / "fd").iterdir()):
-                words = (process / "cmdline").read_bytes().split(b"\0")
-                return f"{_program_name([word.decode(errors='replace') for word in words])} (pid {process.name})"
-        except OSError:
-            continue  # it has ended, or belongs to another user
+    import psutil  # noqa: PLC0415 - slow to import, and only a failure needs it
+
+    with contextlib.suppress(OSError, psutil.Error):
+        for found in psutil.net_connections("tcp"):
+            if found.status == psutil.CONN_LISTEN and found.laddr[1:] == (port,) and found.pid is not None:
+                return f"{_program_name(psutil.Process(found.pid).cmdline())} (pid {found.pid})"
     return None
-
-
-def _target_of(descriptor: Path) -> str | None:
-    try:
-        return str(descriptor.readlink())
-    except FileNotFoundError:
-        return None  # its process has closed it since the listing
-
-
-def _listening_inodes(table: Path, port: int) -> list[str]:
-    try:
-        rows = [line.split() for line in table.read_text(encoding="ascii").splitlines()[1:]]
-    except OSError:
-        return []
-    return [row[9] for row in rows if row[3] == _LISTENING and int(row[1].rpartition(":")[2], 16) == port]
 
 
 def _program_name(words: list[str]) -> str:
     """Return a name for the process with this command line. A Kraft node is named by its configuration file."""
     if "kraft_bundle.server" in words and "-c" in words:
         return f"the node of {words[words.index('-c') + 1]}"
-    return Path(words[0]).name or "a process"
+    return Path(words[0]).name if words else "a process"

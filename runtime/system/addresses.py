@@ -1,43 +1,32 @@
-"""The addresses of this machine's network interfaces. Only Linux gives those of IPv6, and the default route."""
+"""The addresses of this machine's network interfaces. Only Linux gives the default route."""
 
-import fcntl
 import ipaddress
 import socket
-import struct
 from pathlib import Path
 from typing import Final
 
-from runtime.system import IS_LINUX
-
-_ADDRESS_OF_INTERFACE: Final = 0x8915 if IS_LINUX else 0xC0206921
-"""The ioctl SIOCGIFADDR, which returns the IPv4 address of a network interface."""
 _ROUTE_IS_UP: Final = 0x1
 
 
 def addresses_by_interface() -> dict[str, str]:
     """The main IPv4 address of each interface that has one, without loopback."""
-    found = {}
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        for _, name in socket.if_nameindex():
-            try:
-                answer = fcntl.ioctl(probe, _ADDRESS_OF_INTERFACE, struct.pack("256s", name.encode()[:15]))
-            except OSError:
-                continue  # it has none
-            # The answer is a `struct ifreq`: 16 bytes of name, 4 bytes of address family and port, then the address.
-            address = ipaddress.ip_address(answer[20:24])
-            if not address.is_loopback:
-                found[name] = str(address)
-    return found
+    main: dict[str, str] = {}
+    for name, address in _addresses(socket.AF_INET):
+        main.setdefault(name, address)
+    return {name: address for name, address in main.items() if not ipaddress.ip_address(address).is_loopback}
 
 
 def ipv6_addresses() -> list[str]:
     """The IPv6 addresses, without loopback and link-local ones."""
-    try:
-        rows = Path("/proc/net/if_inet6").read_text(encoding="ascii").split("\n")
-    except OSError:
-        return []
-    found = [ipaddress.IPv6Address(bytes.fromhex(row.split()[0])) for row in rows if row]
+    found = [ipaddress.ip_address(address) for _, address in _addresses(socket.AF_INET6)]
     return [str(address) for address in found if not address.is_link_local and not address.is_loopback]
+
+
+def _addresses(family: socket.AddressFamily) -> list[tuple[str, str]]:
+    """Return each address of this family, after the name of its interface."""
+    import psutil  # noqa: PLC0415 - slow to import, and only a secure cluster needs it
+
+    return [(name, row.address) for name, rows in psutil.net_if_addrs().items() for row in rows if row.family == family]
 
 
 def default_interface() -> str | None:

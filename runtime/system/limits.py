@@ -84,17 +84,16 @@ def _number(limit: int) -> int:
 
 def open_files_count() -> int:
     """Return how many files and connections this process has open. Counting many takes some milliseconds."""
-    return len(os.listdir("/proc/self/fd" if IS_LINUX else "/dev/fd"))  # noqa: PTH208 - paths would take long
+    import psutil  # noqa: PLC0415 - a node needs it only for its metrics
+
+    return psutil.Process().num_fds()
 
 
 def resident_bytes() -> int:
-    """Return the memory that this process uses. Outside Linux this runs `ps`, so don't call it on an event loop."""
-    if IS_LINUX:
-        return int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    from runtime.system.processes import ps_fields  # noqa: PLC0415 - a node on Linux does not need it
+    """Return the memory that this process uses."""
+    import psutil  # noqa: PLC0415 - as above
 
-    fields = ps_fields(os.getpid(), "rss=")
-    return int(fields[0]) * 1024 if fields else 0
+    return psutil.Process().memory_info().rss
 
 
 def anonymous_bytes() -> int | None:

@@ -17,8 +17,6 @@ from runtime.system.addresses import addresses_by_interface
 PROJECT = Path(__file__).resolve().parents[2]
 IMITATION = Path(__file__).with_name("imitated_macos")
 
-pytestmark = pytest.mark.skipif(not shutil.which("ps"), reason="without /proc, Kraft needs the program ps")
-
 
 def on_macos(*arguments, cwd=PROJECT, **variables):
     """Run Python with these arguments under the imitation, and return what it has printed."""

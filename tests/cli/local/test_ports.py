@@ -150,6 +150,15 @@ def test_the_holder_of_a_port_is_found_although_it_closes_another_file():
         assert f"(pid {os.getpid()})" in (holder_of(listener.getsockname()[1]) or "")
 
 
+@pytest.mark.ci
+def test_the_holder_of_a_port_is_found_by_a_command_that_has_imported_raft():
+    program = "import sys, kraft.voters, cli.local.ports; print(cli.local.ports.holder_of(int(sys.argv[1])))"
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        command = [sys.executable, "-c", program, str(listener.getsockname()[1])]
+        printed = subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True)
+    assert f"(pid {os.getpid()})" in printed
+
+
 def test_free_ports_are_free_and_different():
     chosen = free_ports(30)
     assert len(set(chosen)) == 30

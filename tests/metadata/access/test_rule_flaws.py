@@ -1,6 +1,6 @@
 """A deny that a node accepts denies some request."""
 
-import _socket as socket  # pysyncobj replaces `socket.inet_ntop` by a function for Windows
+import socket
 
 import pytest
 from hypothesis import example, given, settings

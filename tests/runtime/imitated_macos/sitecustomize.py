@@ -24,7 +24,6 @@ ONLY_ON_LINUX = {
     resource: ("prlimit",),
 }
 F_FULLFSYNC = 51
-LINUX_ADDRESS_OF_INTERFACE, MACOS_ADDRESS_OF_INTERFACE = 0x8915, 0xC0206921
 LINUX_INODE_GENERATION = 0x80087601
 OPEN_MAX = 10_240
 SYNCS_FILE = os.environ.get("KRAFT_TEST_FULL_SYNCS")
@@ -51,7 +50,11 @@ def replaces(owner, name):
 
 def hide_linux_folders(path):
     if isinstance(path, str | bytes | os.PathLike) and f"{os.fsdecode(path)}/".startswith(("/proc/", "/sys/")):
-        raise refusal(errno.ENOENT)
+        frame = sys._getframe()
+        while frame is not None and not frame.f_globals.get("__name__", "").startswith("psutil"):
+            frame = frame.f_back
+        if frame is None:  # on macOS, psutil has other sources for the same facts
+            raise refusal(errno.ENOENT)
 
 
 def audit(event, arguments):
@@ -83,11 +86,9 @@ def control(real, descriptor, command, *arguments):
 
 @replaces(fcntl, "ioctl")
 def ioctl(real, descriptor, request, *arguments):
-    if request in {LINUX_ADDRESS_OF_INTERFACE, LINUX_INODE_GENERATION, termios.TIOCOUTQ}:
+    if request in {LINUX_INODE_GENERATION, termios.TIOCOUTQ}:
         raise refusal(errno.ENOTTY)
-    return real(
-        descriptor, LINUX_ADDRESS_OF_INTERFACE if request == MACOS_ADDRESS_OF_INTERFACE else request, *arguments
-    )
+    return real(descriptor, request, *arguments)
 
 
 @replaces(socket, "socketpair")
