@@ -1,6 +1,5 @@
-"""The first bytes of files that are packed or in UTF-16. Dividing such a file at its bytes 0x0A would give garbage."""
+"""The first bytes of packed files. Dividing such a file at its bytes 0x0A would give garbage."""
 
-import codecs
 from collections.abc import Iterable
 from typing import Final
 
@@ -14,7 +13,6 @@ COMPRESSIONS: Final = {
 }
 """Maps the first bytes of a compressed file to the program that unpacks it with `-dc`."""
 ZIP_MAGIC: Final = b"PK\x03\x04"
-UTF_16_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def compression_of(head: bytes) -> str | None:

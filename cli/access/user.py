@@ -26,7 +26,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
-from kraft_log.core.access.saved_text import NotTextError, decode_text
+from kraft_log.core.access.saved_text import NotTextError, decode_text, encoding_of
 
 COMMANDS: Final = {
     "create": ("cli.access.user:create", "Create a user with a password."),
@@ -168,7 +168,7 @@ def _new_password(invocation: Invocation, name: str, *, file: str | None, is_ran
     if file == STDIN:
         try:
             read = sys.stdin.buffer.readline()
-            read += sys.stdin.buffer.read() if b"\0" in read else b""  # in UTF-16 a newline has two bytes
+            read += sys.stdin.buffer.read() if encoding_of(read) != "utf-8" else b""  # there a newline is longer
             line = decode_text(read).partition("\n")[0]
         except NotTextError:
             raise Failure("the password on stdin is not UTF-8") from None

@@ -9,7 +9,7 @@ import click
 
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import RegisterSchemaRequest, SchemaReference
-from kraft_log.core.access.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
+from kraft_log.core.access.saved_text import NotTextError, decode_text
 from schemas.model import BUILT_IN_FILES, LATEST
 
 TYPES_BY_ENDING: Final = {".avsc": "AVRO", ".avro": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
@@ -26,11 +26,11 @@ Resolve = Callable[[str, Body], int]
 
 def read_text(file: Path) -> str:
     try:
-        return decode_text(file.read_bytes()).removeprefix(BYTE_ORDER_MARK)
+        return decode_text(file.read_bytes())
     except FileNotFoundError:
         raise Failure(f"there is no file {file}", ExitCode.NOT_FOUND) from None
-    except NotTextError:
-        raise Failure(f"{file} is not text: save it in UTF-8") from None
+    except NotTextError as error:
+        raise Failure(f"{file}, {error}") from None
 
 
 def parse_reference(text: str) -> SchemaReference:

@@ -27,9 +27,9 @@ from cli.records.inputs.csv_layout import (
 )
 from cli.records.inputs.later_headers import HeaderWatch, Likeness
 from cli.records.inputs.line_runs import Line
-from cli.records.inputs.text_encoding import BYTE_ORDER_MARK
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
+from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 
 SAMPLE_LINES: Final = 100
 FAINT_HEADERS_MAX: Final = 5

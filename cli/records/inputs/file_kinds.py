@@ -8,6 +8,7 @@ from typing import Final
 
 from cli.terminal.command_line import input_file, shell_line, typed_arguments
 from cli.terminal.failure import Failure
+from kraft_log.core.access.saved_text import MARKED_ENCODINGS
 from wire.file_magics import COMPRESSIONS, ZIP_MAGIC, compression_of, may_become_magic
 
 PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
@@ -28,13 +29,14 @@ _TAR: Final = re.compile(rb"(?s).{256}\0ustar[\0 ]")
 _INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 
 
-def read_head(descriptor: int, size_bytes: int, *, bytes_min: int = 1) -> bytes:
+def read_head(descriptor: int, size_bytes: int) -> bytes:
     """Read the first piece of an input that must be text. Raise Failure for a known kind of binary or compressed file.
 
-    It waits for more than `bytes_min` only while the piece may be the start of such a file, which no typed line is.
+    It waits for more bytes only while the piece may be the start of such a file or of a byte-order mark,
+    which no typed line is.
     """
     head = b""
-    while len(head) < bytes_min or may_become_magic(head, MAGICS):
+    while not head or may_become_magic(head, (*MAGICS, *MARKED_ENCODINGS)):
         if not (more := os.read(descriptor, size_bytes)):
             break
         head += more

@@ -15,8 +15,9 @@ from typing import Final, NamedTuple, Protocol
 
 from cli.records.inputs.file_kinds import MAGICS, PRINTED_RECORD, read_head
 from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, Line, RunScale, RunSplitter
-from cli.records.inputs.text_encoding import Converter, advice
+from cli.records.inputs.text_encoding import advice, not_text
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.access.saved_text import Converter, encoding_of
 
 READ_BYTES: Final = 1 << 20
 LINE_BYTES_MAX: Final = 64 << 20  # above every topic's max.message.bytes
@@ -131,8 +132,10 @@ class Splitter:
 class Input:
     """Reads delimited texts from a file descriptor."""
 
-    def __init__(self, descriptor: int, delimiter: bytes, encoding: str | None) -> None:
+    def __init__(self, descriptor: int, delimiter: bytes, encoding: str | None, *, is_text: bool) -> None:
+        """With `is_text`, a byte-order mark names the encoding. Otherwise the texts are records, which stay bytes."""
         self.is_over = False
+        self._is_text = is_text
         self._descriptor = descriptor
         self._checks_head = len(delimiter) < BINARY_DELIMITER_BYTES_MIN
         self._splitter = Splitter(delimiter)
@@ -141,6 +144,10 @@ class Input:
     def read(self) -> list[bytes]:
         """Wait for input, and return the texts that it completes. Raise Failure for a file that is not text."""
         piece = read_head(self._descriptor, READ_BYTES) if self._checks_head else os.read(self._descriptor, READ_BYTES)
+        if self._checks_head and self._converter is None and (marked := encoding_of(piece)) != "utf-8":
+            if not self._is_text:  # splitting it at single bytes would give garbage
+                raise Failure(f"the input is text in {marked.upper()}: --encoding {marked} converts it to UTF-8")
+            self._converter = Converter(marked)
         self._checks_head = False
         self.is_over = not piece
         texts = self._splitter.feed(piece if self._converter is None else self._converter.convert(piece))
@@ -155,7 +162,7 @@ class Input:
     def fault(self) -> str | None:
         """The reason why the next text can't be read, phrased to follow "line N". None if there is no fault."""
         if self._converter is not None and self._converter.is_broken:
-            return f"is not text in {self._converter.encoding}: name the encoding that it has"
+            return not_text(self._converter.encoding)
         if self._splitter.rest_bytes > LINE_BYTES_MAX:
             return f"is longer than {LINE_BYTES_MAX >> 20} MiB"
         return None
@@ -175,7 +182,7 @@ def runs(
     If `encoding` is given, the input is converted from it to UTF-8. `notice` is called with a hint if the input seems
     to need another option.
     """
-    source = Input(descriptor, delimiter, encoding)
+    source = Input(descriptor, delimiter, encoding, is_text=not isinstance(parser, LineFormat))
     splitter = RunSplitter(scale or RunScale())
     count = 0
     while not source.is_over:
@@ -236,9 +243,9 @@ def whole_files(paths: Iterable[str], encoding: str | None, notice: Callable[[st
             raise Failure(f"-f {path}: one record can't be larger than {LINE_BYTES_MAX >> 20} MiB")
         if encoding is not None:
             converter = Converter(encoding)
-            content = converter.convert(content) + (b"" if converter.is_broken else converter.convert(b""))
+            content = converter.convert(content, is_last=True)
             if converter.is_broken:
-                raise Failure(f"-f {path}: it is not text in {encoding}: name the encoding that it has")
+                raise Failure(f"-f {path}: it {not_text(encoding)}")
         elif (hint := advice(content, None, encoding)) is not None:
             notice(hint)
         yield content

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import Any, Final
 
 from cli.records.inputs.line_runs import Line
-from cli.records.inputs.text_encoding import BYTE_ORDER_MARK
+from cli.records.inputs.text_encoding import not_text
 from cli.terminal.failure import Failure
 
 _OWN_FIELDS: Final = frozenset({"topic_name", "partition_id", "offset", "timestamp", "key", "value", "headers"})
@@ -43,9 +43,9 @@ class DocumentFormat:
         """Return the record of one line, or None if the line has none. Raise Failure for an invalid document."""
         try:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
-            return self._parse(number, text.decode(errors=errors).removeprefix(BYTE_ORDER_MARK).strip(), errors)
+            return self._parse(number, text.decode("utf-8-sig", errors).strip(), errors)
         except UnicodeDecodeError:
-            raise Failure(f"line {number} is not UTF-8: name the --encoding that it has, such as utf-16") from None
+            raise Failure(f"line {number} {not_text('utf-8')}") from None
         except json.JSONDecodeError as error:
             if text.lstrip().startswith(b"["):
                 raise Failure(

@@ -13,11 +13,11 @@ from typing import Final
 
 import msgspec
 
-from cli.records.inputs.text_encoding import BYTE_ORDER_MARK
 from cli.records.outputs.record_format import ConsumedRecords, JsonBytes, json_headers
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable_lines
 from cli.terminal.rendering import count, json_text
+from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 
 RECORD_COLUMNS: Final = ("topic_name", "partition_id", "offset", "timestamp", "key", "value", "headers")
 FIELD_COLUMNS_MAX: Final = 1_000

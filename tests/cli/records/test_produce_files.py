@@ -228,7 +228,7 @@ def test_a_fault_is_named_and_only_the_records_before_it_are_read(read, monkeypa
         ("csv", "a;b,c\n1;2,3\n", {}, 0, "--separator"),
         ("csv", "a,b\n1,2\n", {"key_field": "c"}, 0, "has only a, b"),
         ("csv", b"a,b\n1,2\n\xe9,3\n", {}, 0, "line 3 is not text in utf-8"),
-        ("csv", "a,b\n".encode("utf-16-le"), {}, 0, "--encoding utf-16-le"),
+        ("csv", "a,b\n".encode("utf-16-le"), {}, 0, "or utf-16-le for UTF-16"),
         ("csv", '[{"a":1}]', {}, 0, "--input json"),
         ("csv", b"PK\x03\x04\x14", {}, 0, "save the sheet as CSV"),
         ("json", '[1,\n{"a":}]', {}, 1, "element 2, line 2: not JSON at '}]'"),

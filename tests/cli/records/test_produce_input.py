@@ -87,8 +87,8 @@ def test_partitions_missing_in_the_topic_are_replaced_by_key_on_request(kraft, c
         (b'{"value":"x","timestamp":"today"}', "timestamp must be a whole number of milliseconds"),
         (b'{"value":"x","partition_id":-1}', "partition_id must be a whole number"),
         (b'{"value":"x","partition_id":true}', "partition_id must be a whole number"),
-        (b'{"value":"\xff"}', "not UTF-8: name the --encoding"),
-        ('{"value":"x"}'.encode("utf-16"), "not UTF-8: name the --encoding"),
+        (b'{"value":"\xff"}', "is not text in utf-8"),
+        ('{"value":"é"}'.encode("cp1252"), "is not text in utf-8: name the input's encoding"),
         (b"[" * 200_000, "line 1"),
         (b'{"value":"x","offset":' + b"9" * 5000 + b"}", "line 1"),
     ],
@@ -161,9 +161,7 @@ def test_a_delimiter_is_found_across_pieces_of_input(pieces, delimiter):
             ["--encoding", "utf-8", "-D", r"\r\n"],
             ["a", "b"],
         ),
-        ("ä\nਊ\n".encode("utf-16"), "are pieces of UTF-16:", ["--encoding", "utf-16"], ["ä", "ਊ"]),
-        ("äö\nb".encode("utf-16-be"), "look like pieces of UTF-16:", ["--encoding", "utf-16-be"], ["äö", "b"]),
-        ("\ufeffä\nb".encode("utf-16-be"), "are pieces of UTF-16:", ["--encoding", "utf-16"], ["ä", "b"]),
+        ("äö\nb".encode("utf-16-le"), "has zero bytes:", ["--encoding", "utf-16-le"], ["äö", "b"]),
     ],
 )
 def test_marks_of_windows_are_kept_with_a_hint(kraft, cluster, stdin, said, options, values):
@@ -177,6 +175,26 @@ def test_marks_of_windows_are_kept_with_a_hint(kraft, cluster, stdin, said, opti
     ended = kraft("produce", "dropped", *options, stdin=stdin)
     assert (ended.code, ended.err) == (0, "")
     assert cluster.values("dropped") == values
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_a_mark_decides_for_documents_and_refuses_plain_lines(kraft, cluster, encoding):
+    cluster.add_topic("a", 1)
+    lines = "\ufeffä\nਊ\n".encode(encoding)  # the second letter has the byte of a newline
+    refused = kraft("produce", "a", "-q", stdin=lines)
+    assert (refused.code, cluster.values("a")) == (1, [])
+    assert f"--encoding {encoding[:6]} " in refused.err
+    assert kraft("produce", "a", "--encoding", encoding[:6], stdin=lines).code == 0
+    assert kraft("produce", "a", "--input", "ndjson", stdin='\ufeff{"value":"ਊ"}\r\n'.encode(encoding)).code == 0
+    assert kraft("produce", "a", "--input", "csv", stdin="\ufeffa,b\nਊ,ä\n".encode(encoding)).code == 0
+    assert cluster.values("a") == ["ä", "ਊ", "ਊ", '{"a":"ਊ","b":"ä"}']
+
+
+def test_utf_16_without_a_mark_needs_its_byte_order(kraft, cluster):
+    cluster.add_topic("a", 1)
+    ended = kraft("produce", "a", "--encoding", "utf-16", stdin="a\n".encode("utf-16-le"))
+    assert (ended.code, cluster.values("a")) == (1, [])
+    assert "line 1 is not text in utf-16" in ended.err
 
 
 def test_documents_without_the_option_give_a_hint(kraft, cluster):
