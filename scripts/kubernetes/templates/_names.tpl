@@ -18,7 +18,7 @@ the API server, as in `helm template`. The answer is kept in the chart's context
   {{- range (lookup "v1" "ConfigMap" .Release.Namespace "").items }}
     {{- $isOfKraft := and (eq "kraft" (dig "metadata" "labels" "app.kubernetes.io/name" "" .)) (dig "data" "voters" "" .) }}
     {{- $release := dig "metadata" "annotations" "meta.helm.sh/release-name" "" . }}
-    {{- /* The chart of 0.3.0 does not note its name, and a release can have it only once. */}}
+    {{- /* A stored ConfigMap may lack the key `chart`. It is then of a release that has the chart only once. */}}
     {{- $chart := dig "data" "chart" $.Chart.Name . }}
     {{- if and $isOfKraft (eq $release $.Release.Name) (eq $chart $.Chart.Name) }}
       {{- $_ := set $ "kraftInstalledName" .metadata.name }}

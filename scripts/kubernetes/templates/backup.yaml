@@ -1,5 +1,5 @@
 {{- /*
-The nightly backup. `helm upgrade --reuse-values` uses the defaults of the installed chart, and those of 0.3.0 have no
+The nightly backup. `helm upgrade --reuse-values` uses the defaults of the installed chart, which may lack a key of
 `backup`. So the defaults are repeated here.
 */}}
 {{- include "kraft.removeNulls" .Values }}

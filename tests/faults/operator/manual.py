@@ -7,7 +7,7 @@ from pathlib import Path
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate"
 NAMES = (
     "node-failures", "network-failures", "damage", "disk-failures", "hanging-transactions", "set-aside-records",
-    "backup", "restore", "directory-copies", "../../CHANGELOG",
+    "backup", "restore", "directory-copies",
 )  # fmt: skip
 PAGES = "".join((DOCS / f"{name}.md").read_text() for name in NAMES)
 

@@ -246,12 +246,7 @@ def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
     assert shell.read("access") == sorted(day("monday") + day("tuesday"))
 
 
-@pytest.mark.parametrize(
-    "heading",
-    ["Accept the loss of a log's end", "Accept the loss of a log's end before the upgrade is complete"],
-    ids=["one command", "the steps of 0.10.0"],
-)
-def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell, heading):
+def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell):
     shell("kraft up -n 3 --any-port", "kraft topic create access -p 1")
     shell.await_status()
     shell.write("access", "monday")
@@ -261,10 +256,9 @@ def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_wri
             file.write(bytes(4096) + copied(range(40, 42), epoch=0))
     shell("kraft up")
     shell.await_status("lost the last replica")
-    report = shell("kraft log verify access", may_fail=True)
-    chosen = re.search(r"damage: \S*node-(\d)/data/access-0", report)[1]
+    assert re.search(r"damage: \S*/data/access-0", shell("kraft log verify access", may_fail=True))
     assert "kraft partition repair access-0" in " ".join(shell("kraft status", may_fail=True).split())
-    shell(*re.sub(r"(?m) 2$", f" {chosen}", recipe(heading)).splitlines())
+    shell(*recipe("Accept the loss of a log's end").splitlines())
     shell.await_status()
     shell.write("access", "tuesday")
     assert shell.read("access") == sorted(day("monday") + day("tuesday"))
