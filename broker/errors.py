@@ -4,6 +4,8 @@ After a `RefusedError` nothing was written. After an `OutcomeUnknownError` the r
 never be reported as failed (S15).
 """
 
+from typing import Literal
+
 from kraft.errors import UnreadableStateError
 from metadata.image import LATEST_METADATA_VERSION
 from wire.errors import ErrorCode, RefusedError
@@ -59,6 +61,14 @@ class IsolatedLeaderError(RefusedError):
             f"broker {broker_id} does not reach the controller, and another broker may lead {log_name} and have newer "
             "records: ask another node",
         )
+
+
+class LimitError(RefusedError):
+    """Refuses a new schedule, group or transactional id at a limit. `cause` names that limit for HTTP clients."""
+
+    def __init__(self, cause: Literal["schedule_limit", "state_limit"], message: str) -> None:
+        super().__init__(ErrorCode.POLICY_VIOLATION, message)
+        self.cause = cause
 
 
 class MirrorStateError(RefusedError):

@@ -12,7 +12,13 @@ from uuid import UUID
 
 from broker.cluster_image import ClusterImage
 from broker.configuration.config_values import ConfigError
-from broker.configuration.meta_properties import META_PROPERTIES, id_to_text, read_meta_properties
+from broker.configuration.meta_properties import (
+    META_PROPERTIES,
+    OtherVersionError,
+    UnusableFileError,
+    id_to_text,
+    read_meta_properties,
+)
 from broker.configuration.node_config import NodeConfig
 from broker.errors import ForeignMetadataError
 from kraft.errors import DamagedError
@@ -33,6 +39,7 @@ def check_identity_files(config: NodeConfig, *, may_format: bool) -> None:
     needed = (config.node_directory, *config.log_directories)
     owners: dict[Path, tuple[str, int]] = {}
     faults: dict[Path, str] = {}
+    has_other_version = False
     for directory in (config.metadata_directory, *needed):
         try:
             if (identity := read_meta_properties(directory)) is not None:
@@ -43,7 +50,8 @@ def check_identity_files(config: NodeConfig, *, may_format: bool) -> None:
             # The node writes the metadata directory's own file at each start. An error of the system, such as a missing
             # permission, says nothing about a file's content, and the check of that directory reports it.
             if directory in needed and not isinstance(error.__cause__, OSError):
-                faults[directory] = f"is unusable ({str(error).partition(': ')[2].partition(';')[0]})"
+                faults[directory] = f"is unusable ({error.fault if isinstance(error, UnusableFileError) else error})"
+                has_other_version |= isinstance(error, OtherVersionError)
     votes = Counter(cluster_id for cluster_id, _ in owners.values())
     cluster_id = config.cluster_id or max(votes, key=votes.__getitem__, default="")
     agreeing = [directory for directory, owner in owners.items() if owner == (cluster_id, config.node_id)]
@@ -57,16 +65,17 @@ def check_identity_files(config: NodeConfig, *, may_format: bool) -> None:
             "Either a wrong disk is mounted, or one of these files is damaged. Set cluster.id to the id that this "
             "cluster has had, and start the node again: it then names the wrong file"
         )
+    advice = _advice(config, odd, agreeing[0], cluster_id, has_other_version=has_other_version)
     raise ConfigError(
         f"{odd / META_PROPERTIES} {faults[odd]}, but this is node {config.node_id} of cluster {cluster_id} according "
-        f"to {agreeing[0] / META_PROPERTIES}. {_advice(config, odd, agreeing[0], cluster_id, faults[odd])}"
+        f"to {agreeing[0] / META_PROPERTIES}. {advice}"
     )
 
 
-def _advice(config: NodeConfig, directory: Path, intact: Path, cluster_id: str, fault: str) -> str:
+def _advice(config: NodeConfig, directory: Path, intact: Path, cluster_id: str, *, has_other_version: bool) -> str:
     if (repair := _repair_command(config, directory, cluster_id)) is None:
         return _both_possibilities(config, directory, intact)
-    if "another release" in fault:  # a new version keeps older releases from files that they would damage
+    if has_other_version:  # a new version keeps older releases from files that they would damage
         return f"If a newer release has run here, start that release instead. Otherwise repair the file: `{repair}`"
     return f"The file is damaged, since this node's metadata has its directory id. Repair it: `{repair}`"
 

@@ -54,6 +54,18 @@ def id_to_text(value: uuid.UUID) -> str:
     return base64.urlsafe_b64encode(value.bytes).rstrip(b"=").decode()
 
 
+class UnusableFileError(ConfigError):
+    """The content of an identity file can't be used. `fault` says why, without the file's path and without advice."""
+
+    def __init__(self, path: Path, fault: str, advice: str = "restore the file from a backup") -> None:
+        super().__init__(f"{path}: {fault}; {advice}")
+        self.fault = fault
+
+
+class OtherVersionError(UnusableFileError):
+    """An identity file has a version that this release does not know."""
+
+
 def read_meta_properties(directory: Path) -> MetaProperties | None:
     """The directory's identity; None if it is not formatted. Raises ConfigError if it can't be read."""
     path = directory / META_PROPERTIES
@@ -61,12 +73,11 @@ def read_meta_properties(directory: Path) -> MetaProperties | None:
         return None
     # Version 2 has the same keys, and marks a log directory that has used a redo log (`logstore/redo_keeper.py`).
     if found.get("version", "1") not in {"1", "2"}:
-        raise ConfigError(
-            f"{path}: version={found['version']} was written by another release; this one reads versions 1 and 2"
-        )
+        fault = f"version={found['version']} was written by another release"
+        raise OtherVersionError(path, fault, "this one reads versions 1 and 2")
     node_id = _require(found, "node.id", path)
     if not node_id.isdecimal():
-        raise ConfigError(f"{path}: node.id={node_id} is no whole number; restore the file from a backup")
+        raise UnusableFileError(path, f"node.id={node_id} is no whole number")
     return MetaProperties(
         cluster_id=_require(found, "cluster.id", path),
         node_id=int(node_id),
@@ -187,22 +198,24 @@ def read_properties(path: Path) -> dict[str, str] | None:
         text = path.read_text(encoding="utf-8")
     except FileNotFoundError:
         return None
-    except (OSError, UnicodeDecodeError) as error:
+    except OSError as error:
         raise ConfigError(f"{path}: can't be read: {error}") from error
+    except UnicodeDecodeError as error:
+        raise UnusableFileError(path, f"can't be read: {error}") from error
     return {setting.key: setting.value for setting in properties_settings(text, path)}
 
 
 def _require(found: Mapping[str, str], key: str, path: Path) -> str:
     if value := found.get(key):
         return value
-    raise ConfigError(f"{path}: {key} is missing; restore the file from a backup")
+    raise UnusableFileError(path, f"{key} is missing")
 
 
 def _read_id(text: str, key: str, path: Path) -> uuid.UUID:
     try:
         return uuid.UUID(bytes=base64.urlsafe_b64decode(text + "=="))
     except ValueError:
-        raise ConfigError(f"{path}: {key}={text} is no id of 22 characters; restore the file from a backup") from None
+        raise UnusableFileError(path, f"{key}={text} is no id of 22 characters") from None
 
 
 def write_properties(path: Path, title: str, lines: list[str]) -> None:

@@ -5,13 +5,11 @@ Followers store whatever their leader has accepted, so no topic's share takes a 
 """
 
 from collections.abc import Collection
-from typing import Final
 from uuid import UUID
 
 from metadata.broker_reports import ClusterTroubles, ShortSpace, full_disks_of
+from metadata.image import Topic
 from wire.errors import ErrorCode, RefusedError
-
-SHARE_SETTING: Final = "log.dir.shared.percent"
 
 
 class ShortDisks:
@@ -53,6 +51,17 @@ class ShortDisks:
         ]
         return short if _are_too_many(short, in_sync, replicas_count) else []
 
+    def exhausted_ids(self, topic: Topic | None) -> list[int]:
+        """Return the brokers for which a partition of the topic refuses even the sends of running jobs, or none."""
+        if topic is None or topic.topic_id not in self.outgrown_topic_ids:
+            return []
+        for state in topic.partitions:
+            if ids := self.refusing_ids(
+                topic.topic_id, state.in_sync_replicas, state.target_count, is_for_workers=True
+            ):
+                return ids
+        return []
+
 
 def _are_too_many(short: Collection[int], in_sync: Collection[int], replicas_count: int) -> bool:
     return 2 * (len(in_sync) - len(short)) < replicas_count
@@ -63,6 +72,7 @@ def share_error(topic_name: str, refusing_ids: list[int], *, is_exhausted: bool)
     step = "enlarge the disk or free other topics" if is_exhausted else "let its workers catch up"
     return RefusedError(
         ErrorCode.KAFKA_STORAGE_ERROR,
-        f"topic {topic_name} has used up its share of the nearly full disks of nodes {refusing_ids} ({SHARE_SETTING}): "
-        f"nothing was written; {step}, or see `kraft status` for what frees the topic's records",
+        f"topic {topic_name} has used up its share of the nearly full disks of nodes {refusing_ids} "
+        f"(log.dir.shared.percent): nothing was written; {step}, or see `kraft status` for what frees the topic's "
+        "records",
     )

@@ -13,6 +13,7 @@ from cli.backups.cluster_state import read_cluster_state
 from cli.backups.group_memory import needed_mib
 from cli.backups.group_requests import group_text
 from cli.backups.left_groups import seek_commands
+from cli.backups.state_restore import GroupRefusal
 from cli.client.http_client import HttpClient
 from cli.terminal.rendering import count
 
@@ -27,7 +28,7 @@ class RestoreOutcome:
     """The part of the checkpoint that this run has tried to restore."""
     problems: list[str] = field(default_factory=list)
     """A message for each item that was not restored, except the groups."""
-    refused_groups: dict[str, str] = field(default_factory=dict)
+    refused_groups: dict[str, GroupRefusal] = field(default_factory=dict)
     """A message for each group whose offsets the cluster has refused, by group id."""
     has_only_groups: bool = False
     """Whether an earlier run has restored everything except the groups in `attempted`."""
@@ -51,8 +52,8 @@ class RestoreOutcome:
         """
         if not (total := len(self.damaged) + len(self.problems) + len(self.refused_groups)):
             return None
-        unfit = {group_id for group_id, message in self.refused_groups.items() if "node.memory.bytes" in message}
-        refused = sorted(self.refused_groups[group_id] for group_id in self.refused_groups.keys() - unfit)
+        unfit = {group_id for group_id, refusal in self.refused_groups.items() if refusal.lacks_memory}
+        refused = sorted(self.refused_groups[group_id].message for group_id in self.refused_groups.keys() - unfit)
         lines = [*sorted(self.damaged.values()), *self.problems, *refused]
         text = lines_text(f"{count(total, 'item')} {'was' if total == 1 else 'were'} not restored", lines)
         if not self.refused_groups:

@@ -9,7 +9,8 @@ item.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Final, TypeVar, cast
+from http import HTTPStatus
+from typing import Final, NamedTuple, TypeVar, cast
 
 import msgspec
 
@@ -46,7 +47,7 @@ from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, Permission
 from metadata.access.credentials import Credentials
 from metadata.access.quota_rules import ANY
-from metadata.group_configs import DEAD_LETTER_NAME_PREFIX
+from metadata.group_configs import DEAD_LETTER_TOPIC
 
 KNOWN_SECTIONS: Final = frozenset({SCHEMAS, SCHEDULES, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
@@ -179,9 +180,10 @@ async def restore_settings(
             try:
                 own.ask(configs_call(group_id, changes))
             except RequestFailure as failure:
-                if DEAD_LETTER_NAME_PREFIX not in failure.message:
+                if failure.status != HTTPStatus.BAD_REQUEST or not group_settings[group_id].get(DEAD_LETTER_TOPIC):
                     raise
-                own.ask(any_prefix_call(group_id, changes))  # the group got its topic under another prefix
+                # The group may have got its topic under another prefix. Any other refusal comes again.
+                own.ask(any_prefix_call(group_id, changes))
 
     await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)
     if unknown := sorted(checkpoint.sections.keys() - KNOWN_SECTIONS):
@@ -215,13 +217,18 @@ def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) 
     )
 
 
-async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str, str]:
+class GroupRefusal(NamedTuple):
+    message: str
+    lacks_memory: bool
+
+
+async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str, GroupRefusal]:
     """Commit the groups' offsets, without leader epochs and capped at the ends of the restored partitions (R5).
 
-    Returns a message for each group whose offsets the cluster has refused, by group id.
+    Returns the refusal of each group whose offsets the cluster has refused, by group id.
     """
     ends = partition_ends(checkpoint)
-    refused: dict[str, str] = {}
+    refused: dict[str, GroupRefusal] = {}
 
     def commit(own: HttpClient, group: tuple[str, tuple[GroupOffset, ...]]) -> None:
         group_id, committed = group
@@ -230,12 +237,14 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str
             for position in committed
             if (end := ends.get((position.topic, position.partition))) is not None
         ]
-        problems: list[str] = []
-        with _noting_refusal(problems, f"the offsets of group {group_text(group_id)}"):
+        try:
             for call in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
                 ask_in_parts(own, call, patient=True)
-        if problems:
-            refused[group_id] = problems[0]
+        except RequestFailure as failure:
+            if failure.status not in _REFUSALS:
+                raise
+            message = printable(f"the offsets of group {group_text(group_id)}: {failure.message}")
+            refused[group_id] = GroupRefusal(message, lacks_memory=failure.document.get("cause") == "state_limit")
 
     await in_threads(client, checkpoint.groups.items(), commit)
     return refused

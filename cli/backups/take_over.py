@@ -274,9 +274,11 @@ def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: se
         raise Failure(lines_text(heading, expired), ExitCode.CONFLICT)
 
 
-def _check_queues_restored(checkpoint: Checkpoint, refused: Mapping[str, str]) -> None:
+def _check_queues_restored(checkpoint: Checkpoint, refused: Mapping[str, state_restore.GroupRefusal]) -> None:
     """Raise Failure if the cluster has refused a queue, whose old jobs would expire once it owns the store (S37)."""
-    lines = [refused[name] for name in sorted(refused) if any(offset.queue for offset in checkpoint.groups[name])]
+    lines = [
+        refused[name].message for name in sorted(refused) if any(offset.queue for offset in checkpoint.groups[name])
+    ]
     if lines:
         heading = (
             "the take-over is not complete, because retention would delete the old jobs of these queues: remove the "

@@ -60,8 +60,8 @@ They are X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 """
 _WRONG_TIMES: Final = frozenset({9, 10})
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
-_MISSING_TOPIC: Final = re.compile(r"topic '(\w[\w.-]*)' does not exist: create it, or check its name", re.ASCII)
-_MISSING_TOPIC_WITH_COMMANDS: Final = r"topic '\1' does not exist: see kraft topic list, or run kraft topic create \1"
+_PLAIN_NAME: Final = re.compile(r"\w[\w.-]*", re.ASCII)
+"""A topic's name that is safe to show in a command."""
 EXIT_CODES: Final = {
     401: ExitCode.DENIED,
     403: ExitCode.DENIED,
@@ -82,7 +82,9 @@ class RequestFailure(Failure):
 
     def __init__(self, error: errors.KraftError) -> None:
         assert error.status is not None, "a node has answered"
-        message = _MISSING_TOPIC.sub(_MISSING_TOPIC_WITH_COMMANDS, str(error))
+        message = str(error)
+        if _PLAIN_NAME.fullmatch(topic := error.details.get("missing_topic", "")):
+            message = f"topic '{topic}' does not exist: see kraft topic list, or run kraft topic create {topic}"
         super().__init__(message, EXIT_CODES.get(error.status, ExitCode.FAILURE))
         if self.exit_code is ExitCode.NOT_FOUND and not is_from_node(error):
             self.exit_code = ExitCode.FAILURE  # a proxy's 404 does not say that a topic or a group is missing
@@ -303,7 +305,7 @@ class HttpClient:
             login = self.server.access.login
             if not failure.outcome_is_unknown and isinstance(login, Login) and login.try_with_mark():
                 return self.request(call, **options)
-            failure.message = failure.message.removesuffix(": log in") + _login_hint(login)
+            failure.message += _login_hint(login)
         raise failure from cause
 
     def close(self) -> None:

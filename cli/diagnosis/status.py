@@ -35,7 +35,7 @@ from cli.client.login import OPEN, Login, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
 from cli.diagnosis.status_document import NodeStatus, Status
-from cli.diagnosis.status_text import lines, silent_nodes
+from cli.diagnosis.status_text import lines
 from cli.diagnosis.verdict import NOT_KNOWN, verdict_of
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
@@ -290,13 +290,13 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
     voters = {voter["node_id"] for voter in quorum.get("voters", ())}
     health = client.api.get_health(limit=1)
     away = {row["node_id"] for row in document["nodes"] if row["state"] in ("down", "not ready")}
-    for reason in health.get("reasons", ()):
-        # Skip a reason about nodes that `_local_reasons` already reports as down or not ready.
-        if not (silent := silent_nodes(reason)) or not away.issuperset(silent):
-            document["reasons"].append(reason)
+    # The reasons about silent nodes say nothing new if `_local_reasons` reports them all as down or not ready.
+    of_silence = [found["message"] for found in health["conditions"] if found["name"] == Condition.NODE_DOWN.label]
+    repeated = of_silence if away.issuperset(health["fenced_brokers"]) else []
+    document["reasons"] += [reason for reason in health["reasons"] if reason not in repeated]
     document["notices"] = health.get("notices", [])
     shown = {*document["reasons"], *document["notices"]}
-    document["conditions"] += [found for found in health.get("conditions", ()) if found["message"] in shown]
+    document["conditions"] += [found for found in health["conditions"] if found["message"] in shown]
     if quorum.get("last_applied") == 0:
         return  # no node has metadata, so none knows more
     document["metadata_version"] = read_version(client)

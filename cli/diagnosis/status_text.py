@@ -3,7 +3,6 @@
 The text fits into 80 columns if ids and names are short. Colours only repeat what the words say.
 """
 
-import re
 import sys
 import textwrap
 from collections.abc import Iterator, Sequence
@@ -24,15 +23,6 @@ from kraft_log.core.requests.session import CALLS
 from runtime.manual import MANUAL
 
 _STATE_COLOURS: Final = {"ready": "green", "down": "red", OFFLINE: "red"}
-
-
-def silent_nodes(reason: str) -> list[int]:
-    """Return the ids of the nodes that a health reason reports as silent, or [] for any other reason.
-
-    The pattern matches the wording of this release and that of older releases.
-    """
-    found = re.match(r"nodes? [\d, and]+ ((is|are) down|(does|do) not answer)|brokers \[[\d, ]+\] are fenced", reason)
-    return [] if found is None else [int(number) for number in re.findall(r"\d+", found[0])]
 
 
 def _in_sync(row: NodeStatus) -> str | None:
@@ -88,12 +78,8 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
     yield ""
     columns = [column for column in NODES if document["data_dir"] or column.heading not in ("PID", "LOG")]
     columns = [column for column in columns if column.heading != "MEMORY" or any(map(_memory, document["nodes"]))]
-    silent = {node_id for reason in document["reasons"] for node_id in silent_nodes(reason)}
     nodes: list[NodeStatus] = [
-        row | {"state": OFFLINE}
-        if row["state"] == "fenced" or (row["node_id"] in silent and row["state"] != "down")
-        else row
-        for row in document["nodes"]
+        row | {"state": OFFLINE} if row["state"] == "fenced" else row for row in document["nodes"]
     ]
     yield from _table(columns, nodes, wide=wide)
     if troubled := document["troubled_partitions"]:

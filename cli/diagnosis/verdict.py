@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final
 
-from broker.health.conditions import PENDING_PREFIX, Condition
+from broker.health.conditions import Condition
 from cli.terminal.rendering import count
 
 if TYPE_CHECKING:
@@ -17,21 +17,12 @@ OFFLINE: Final = "offline"
 """The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
 
 
-def verdict_of(reasons: Collection[str], conditions: Iterable["ConditionData"] = ()) -> str:
-    """Return the verdict for these reasons. It is `NOT_KNOWN` if they only name checks that have not run yet (H4).
-
-    A reason that is not in `conditions` is judged by its text, because older nodes do not name their conditions.
-    """
+def verdict_of(reasons: Collection[str], conditions: Iterable["ConditionData"]) -> str:
+    """Return the verdict for these reasons. It is `NOT_KNOWN` if they only name checks that have not run yet (H4)."""
     if not reasons:
         return WELL
-    names = {condition["message"]: condition["name"] for condition in conditions}
-
-    def is_pending(reason: str) -> bool:
-        if reason in names:
-            return names[reason] == Condition.NOT_KNOWN_YET.label
-        return reason.startswith(PENDING_PREFIX)
-
-    return NOT_KNOWN if all(map(is_pending, reasons)) else NOT_WELL
+    pending = {condition["message"] for condition in conditions if condition["name"] == Condition.NOT_KNOWN_YET.label}
+    return NOT_KNOWN if pending.issuperset(reasons) else NOT_WELL
 
 
 def size_text(*, topics_count: int, partitions_count: int, internal_topics: int, internal_partitions: int) -> str:

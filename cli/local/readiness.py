@@ -24,6 +24,7 @@ class Readiness(NamedTuple):
     answers: bool
     ready: bool
     reasons: tuple[str, ...] = ()
+    needs_recovery: bool = False
 
 
 def ask(node: LocalNode, timeout_s: float = TIMEOUT_S) -> Readiness:
@@ -56,8 +57,10 @@ def ask(node: LocalNode, timeout_s: float = TIMEOUT_S) -> Readiness:
         document: api_types.Readiness = answer.document()
         reasons = tuple(map(str, document["reasons"]))
     except (ValueError, LookupError, TypeError):  # an answer of another program
-        reasons = ()
-    return Readiness(answers=True, ready=answer.status == 200, reasons=reasons)
+        return Readiness(answers=True, ready=answer.status == 200)
+    return Readiness(
+        answers=True, ready=answer.status == 200, reasons=reasons, needs_recovery=document.get("needs_recovery", False)
+    )
 
 
 def certificate_end_s(node: LocalNode) -> float | None:

@@ -80,6 +80,7 @@ class ClusterView:
             "cluster_id": state.health and state.health["cluster_id"],
             "healthy": not reasons,
             "reasons": reasons,
+            "conditions": state.health["conditions"] if state.health else [],
             "notice": self._notices[-1] if self._notices else None,
             "topics_count": state.health and state.health["topics_count"],
             "partitions_count": state.health and state.health["partitions_count"],

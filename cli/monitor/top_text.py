@@ -162,7 +162,7 @@ def _summary(report: Row, columns: int, *, reasons_max: int) -> list[str]:
                 internal_partitions=report["internal_partitions_count"],
             )
         )
-    word = verdict_of(report["reasons"])
+    word = verdict_of(report["reasons"], report["conditions"])
     first = _styled(word, VERDICT_COLORS[word]) + f": {', '.join(counts)}"
     reasons = [line for reason in report["reasons"] for line in _wrapped(printable(reason), columns)]
     if len(reasons) > reasons_max:

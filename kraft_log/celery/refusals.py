@@ -4,8 +4,7 @@ The wait is inside the client's request, whose retries have the same sequence nu
 whose outcome is unknown is never stored twice (S13, D4).
 """
 
-from typing import Final
-
+from kraft_log.api_types import Error
 from kraft_log.core.access.passwords import Password
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.protocol.error_codes import MIRROR_STATE
@@ -13,13 +12,10 @@ from kraft_log.core.protocol.foreign_answers import node_error
 from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.core.queues.worker import QUIET_S
 
-_AT_LIMIT: Final = "has reached its limit of"
-"""The limit of schedules has no error code of its own."""
 
-
-def is_temporary(status: int | None, code: int | None, message: str) -> bool:
+def is_temporary(status: int | None, error: Error) -> bool:
     """Whether a refusal may end by itself: a slow upload, a full or failed disk, a restore, or too many schedules."""
-    return status in (408, 507) or code == MIRROR_STATE or (status == 400 and _AT_LIMIT in message)
+    return status in (408, 507) or error.get("error_code") == MIRROR_STATE or error.get("cause") == "schedule_limit"
 
 
 class WorkerPause:
@@ -34,7 +30,7 @@ class WorkerPause:
             return None
         if refusal.status == 401:
             return self._wait.password_pause_s(self._password, error["message"])
-        if is_temporary(refusal.status, error["error_code"], error["message"]):
+        if is_temporary(refusal.status, error):
             return self._wait.pause_s(error["message"])
         if refusal.status in (429, 503):  # every client retries these at its own pace, but silently
             self._wait.pause_s(error["message"], quiet_s=QUIET_S)

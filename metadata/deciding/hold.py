@@ -5,11 +5,8 @@ accepts no change, for as long as that broker keeps asking to be registered. The
 """
 
 from collections.abc import Sequence
-from typing import Final
 
 from wire.errors import ErrorCode, RefusedError
-
-RECOVER_COMMAND: Final = "kraft quorum recover"
 
 
 def hold_reason(broker_ids: Sequence[int]) -> str:
@@ -18,7 +15,7 @@ def hold_reason(broker_ids: Sequence[int]) -> str:
     return (
         f"the cluster's metadata is older than the log directories of {nodes}, so nothing is served. Put the newest "
         f"metadata back. If the metadata is right and those directories are wrong, stop {nodes}: any other nodes then "
-        f"resume. If the newest metadata is lost, continue with this one: `{RECOVER_COMMAND}`"
+        "resume. If the newest metadata is lost, continue with this one: `kraft quorum recover`"
     )
 
 

@@ -5,14 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from api.http.protocol.errors import from_refusal
-from broker.schedules.changes import _check_space
 from kraft_log import OutcomeUnknown, Refused, Unavailable
 from kraft_log.celery.application import Application
-from kraft_log.celery.refusals import WorkerPause, is_temporary
+from kraft_log.celery.refusals import WorkerPause
 from kraft_log.celery.settings import read_settings
 from kraft_log.core.protocol.calls import Answer
-from wire.errors import RefusedError
 
 
 @pytest.mark.parametrize(
@@ -30,12 +27,6 @@ def test_task_waits_only_for_what_passes_and_logs_the_nodes_reason(status, code,
     body = json.dumps({"error_code": code, "message": "the node's reason"}).encode()
     pause_s = WorkerPause(None)(Answer(status, {"content-type": "application/json"}, body))
     assert (pause_s is not None, "the node's reason" in caplog.text) == (waits, waits)
-
-
-def test_nodes_limit_of_schedules_is_recognized():
-    with pytest.raises(RefusedError) as refusal:
-        _check_space(Mock(core=Mock(count=10**9)), 1, is_restore=True)
-    assert is_temporary(from_refusal(refusal.value).status, None, refusal.value.message)
 
 
 def test_task_sends_anew_only_what_is_known_not_to_be_stored(app, monkeypatch):

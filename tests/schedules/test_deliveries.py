@@ -7,6 +7,7 @@ import pytest
 
 from broker import steps
 from broker.schedules import changes, core, deliveries, host, timetable
+from kraft_log.celery.refusals import is_temporary
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
@@ -137,7 +138,9 @@ async def test_a_useless_schedule_is_refused_at_once(site, fields, status, words
 async def test_a_full_coordinator_refuses_new_schedules_but_not_replacements(site, monkeypatch):
     await site.schedule(id="a", delay_s=HOUR_S)
     monkeypatch.setattr(core, "SCHEDULES_MAX", 0)
-    assert "has reached its limit" in (await site.schedule(id="b", delay_s=1, status=400))["message"]
+    refusal = await site.schedule(id="b", delay_s=1, status=400)
+    assert is_temporary(400, refusal), "a Celery task waits for space, and so keeps its retry"
+    assert "has reached its limit of" in refusal["message"], "the previous release's client knows only these words"
     assert (await site.schedule(id="a", delay_s=HOUR_S))["is_replacement"]
 
 

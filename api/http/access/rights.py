@@ -192,7 +192,7 @@ class Rights:
     def _refusal(self, need: Need, name: str) -> ApiError:
         message = f"{self.identity.principal} needs {_needed(need.operation, need.resource_type, name)}"
         if self.identity.principal == ANONYMOUS and self._login.challenge:
-            return not_authenticated(f"{message}: log in", self._login.challenge)
+            return not_authenticated(f"{message}, so the request needs a login", self._login.challenge)
         return ApiError(403, NOT_AUTHORIZED, message + self._authorizer.refusal_note(self.identity, need.resource_type))
 
 

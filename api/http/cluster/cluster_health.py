@@ -114,6 +114,8 @@ class Readiness(Answer):
     ready: bool
     reasons: list[str]
     """Why the node is not ready."""
+    needs_recovery: bool | UnsetType = UNSET
+    """True if the node will not become ready until an operator restores newer metadata, or recovers the quorum."""
     error_code: int | UnsetType = UNSET
     message: str | UnsetType = UNSET
 
@@ -202,18 +204,21 @@ async def get_alive() -> Liveness:
 @route("GET", "/readyz", "getReadiness", needs=NOTHING, other_status=503)
 async def get_ready(context: Context) -> Reply[Readiness]:
     """Check whether the node can serve clients (readiness probe)."""
-    return _readiness_reply(context.node.readiness())
+    return _readiness_reply(context, context.node.readiness())
 
 
 @route("GET", "/caughtupz", "getCaughtUp", needs=NOTHING, other_status=503)
 async def get_caught_up(context: Context) -> Reply[Readiness]:
     """Check whether the node is ready and has caught up, as a rolling restart requires."""
-    return _readiness_reply(context.node.reasons_not_caught_up())
+    return _readiness_reply(context, context.node.reasons_not_caught_up())
 
 
-def _readiness_reply(reasons: list[str]) -> Reply[Readiness]:
+def _readiness_reply(context: Context, reasons: list[str]) -> Reply[Readiness]:
     if not reasons:
         return json_reply(Readiness(ready=True, reasons=[]))
     message = f"not ready: {'; '.join(reasons)}"
-    answer = Readiness(error_code=RETRIABLE, message=message, ready=False, reasons=reasons)
+    needs_recovery = context.node.reporter.needs_recovery or UNSET
+    answer = Readiness(
+        error_code=RETRIABLE, message=message, ready=False, reasons=reasons, needs_recovery=needs_recovery
+    )
     return json_reply(answer, status=503, headers={"Retry-After": "1"})

@@ -1,4 +1,4 @@
-"""Counts the unfinished jobs that queues lose when partitions get a new start, and serves `POST /trim-preview`.
+"""Counts the unfinished jobs that queues lose when partitions get a new start.
 
 This is the one rule behind the questions before a trim, a shorter retention and the deletion of a topic, for the
 command line and the console. It changes nothing. A queue that the client may not describe is never named.
@@ -6,39 +6,33 @@ command line and the console. It changes nothing. A queue that the client may no
 
 import asyncio
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Final, NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import Struct
 
-from api.http.access.needs import NamedIn, on_group, on_topic
 from api.http.access.rights import client_rights
 from api.http.forwarding.other_brokers import ask
 from api.http.groups.group_listing import GroupQuery, list_facts
 from api.http.groups.group_resources import GroupFacts
-from api.http.groups.queue_counts import visible_views
+from api.http.groups.queue_counts import counts_of, visible_views
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import ApiError, bad_request
+from api.http.protocol.errors import ApiError
 from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.routing.context import Context, context_of
-from api.http.routing.declaration import route
-from api.http.routing.path_templates import CLUSTER
-from api.http.routing.paths import topic_by_name_soon
-from api.http.routing.route import SecondCopy
 from api.http.shares.share_groups import PATH
 from broker.groups.group import GroupType
 from broker.steps import Pace, gather
 from metadata.access.acls import Operation, ResourceType
-from metadata.integers import MAX_INT32, MAX_INT64
+from metadata.integers import MAX_INT64
 from metadata.retention_changes import counted
 
 COUNTING_S: Final = 1.5
 """How long the queues are asked. It is below the time for which a command waits before its question."""
 QUEUES_AT_ONCE: Final = 8
 QUEUES_NAMED_MAX: Final = 10
-NAMED_MAX: Final = 10_000
 
 
 class NewStart(NamedTuple):
@@ -62,23 +56,11 @@ class JobLosses(Answer):
     """False if more jobs may be lost, because a coordinator or a leader has not responded in time."""
     warning: str | None = None
     """The queues that would lose the most jobs, and what was not counted, in words. Null if there is nothing to say."""
+    sentences: list[str] = msgspec.field(default_factory=list)
+    """All that would be lost, in words: the records, the schedules, the `warning`, and the progress of the queues."""
 
 
-class PlannedTrim(Struct, forbid_unknown_fields=True):
-    topic_name: str
-    partition_id: Annotated[int, Meta(ge=0, le=MAX_INT32)]
-    before_offset: Annotated[int, Meta(ge=0, le=MAX_INT64)]
-    """The first offset to keep."""
-
-
-class PlannedTrims(Struct, forbid_unknown_fields=True):
-    topics: Annotated[list[str], Meta(max_length=NAMED_MAX)] = []
-    """The topics that would lose all their records."""
-    partitions: Annotated[list[PlannedTrim], Meta(max_length=NAMED_MAX)] = []
-    """The partitions that would lose their oldest records."""
-
-
-class _Progress(Struct):
+class Progress(Struct):
     """A queue's progress in one partition, with the fields of `SharePartitionData` that the count needs."""
 
     topic_name: str
@@ -86,10 +68,11 @@ class _Progress(Struct):
     start_offset: int | None
     log_end_offset: int | None
     lag: int | None
+    dead_count: int | None
 
 
 class _DescribedQueue(Struct):
-    partitions: list[_Progress]
+    partitions: list[Progress]
 
 
 class _QueueLoss(Struct):
@@ -98,7 +81,7 @@ class _QueueLoss(Struct):
     is_exact: bool = True
     is_known: bool = True
 
-    def add(self, progress: _Progress, new_start: NewStart) -> None:
+    def add(self, progress: Progress, new_start: NewStart) -> None:
         """Count the jobs of one partition."""
         if progress.start_offset is None or new_start.offset <= progress.start_offset:
             return
@@ -119,33 +102,6 @@ class _QueueLoss(Struct):
 
 
 _decoder: Final = msgspec.json.Decoder(_DescribedQueue)
-
-
-@route(
-    "POST",
-    CLUSTER + "/trim-preview",
-    "previewKraftTrim",
-    needs=(on_topic(Operation.DESCRIBE, NamedIn.BODY), on_group(Operation.DESCRIBE, NamedIn.ANSWER)),
-    second_copy=SecondCopy.HARMLESS,
-    example={"topics": ["orders"]},
-)
-async def preview_trim(request: web.Request, context: Context, body: PlannedTrims) -> JobLosses:
-    """Count the unfinished jobs that a trim or the deletion of topics would delete."""
-    pace = Pace()
-    sizes: dict[str, int] = {}
-    for name in dict.fromkeys([*body.topics, *(trim.topic_name for trim in body.partitions)]):
-        client_rights().check(ResourceType.TOPIC, [name])
-        sizes[name] = len((await topic_by_name_soon(context, name)).partitions)
-        await pace.pause_if_due()
-    starts: dict[tuple[str, int], NewStart] = {}
-    for trim in body.partitions:
-        if trim.partition_id >= sizes[trim.topic_name]:
-            raise bad_request(f"topic {trim.topic_name} has no partition {trim.partition_id}: leave it out")
-        starts[trim.topic_name, trim.partition_id] = NewStart(trim.before_offset)
-        await pace.pause_if_due()
-    for name in set(body.topics):
-        starts.update(await pace.collect(((name, index), NewStart()) for index in range(sizes[name])))
-    return await count_lost_jobs(request, starts)
 
 
 async def count_lost_jobs(request: web.Request, starts: NewStarts) -> JobLosses:
@@ -183,22 +139,24 @@ async def count_lost_jobs(request: web.Request, starts: NewStarts) -> JobLosses:
 
 async def _count_queue(context: Context, queue: GroupFacts, starts: NewStarts, pace: Pace) -> _QueueLoss:
     loss = _QueueLoss(queue.consumer_group_id)
-    for progress in await _read_progress(context, queue, pace):
+    for progress in await read_progress(context, queue, pace):
         if (new_start := starts.get((progress.topic_name, progress.partition_id))) is not None:
             loss.add(progress, new_start)
     return loss
 
 
-async def _read_progress(context: Context, queue: GroupFacts, pace: Pace) -> list[_Progress]:
+async def read_progress(context: Context, queue: GroupFacts, pace: Pace) -> list[Progress]:
     """Return the queue's progress in each partition, from its coordinator. Raises ApiError."""
     if queue.coordinator_id == context.node.broker_id:
+        now_ms = context.node.clock.wall_ms()
         return await pace.collect(
-            _Progress(
+            Progress(
                 topic_name=view.state.topic_name,
                 partition_id=view.partition.partition,
                 start_offset=view.start_offset if view.is_started else None,
                 log_end_offset=view.end_offset,
                 lag=None if view.progress is None else view.progress.lag,
+                dead_count=counts_of([view], now_ms).dead_count,
             )
             for view in await visible_views(context, queue.consumer_group_id)
         )

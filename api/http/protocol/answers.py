@@ -81,6 +81,8 @@ class Error(Answer):
     """
     field: str | UnsetType = UNSET
     """The field of the request that was refused: `replication_factor`, if a topic can't get that many replicas."""
+    missing_topic: str | UnsetType = UNSET
+    """The name of the topic that the request names, if that does not exist."""
     topic_exists: bool | UnsetType = UNSET
     """True if a topic was not created because a topic of that name exists already."""
     record_errors: list[RecordError] | UnsetType = UNSET
@@ -97,7 +99,11 @@ class Error(Answer):
     next_offset: int | UnsetType = UNSET
     """The offset at which a reader can continue."""
     cause: str | UnsetType = UNSET
-    """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`."""
+    """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`.
+
+    For a request that may succeed later, it is the limit that was reached: `overloaded`, `schedule_limit` or
+    `state_limit`.
+    """
     topic: str | UnsetType = UNSET
     partition: int | UnsetType = UNSET
     members_count: int | UnsetType = UNSET

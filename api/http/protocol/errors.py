@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from broker.access.quota_usage import AboveQuotaError
 from broker.access.rule_checks import FlawedRuleError
-from broker.errors import ExpectedOffsetError, MirrorStateError, OutcomeUnknownError, StoreUnavailableError
+from broker.errors import ExpectedOffsetError, LimitError, MirrorStateError, OutcomeUnknownError, StoreUnavailableError
 from broker.write_refusals import refused_records
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from wire.errors import ErrorCode, RefusedError
@@ -219,6 +219,8 @@ def from_refusal(refused: RefusedError, *, outcome: Outcome | None = None) -> Ap
     if isinstance(refused, ExpectedOffsetError):
         details = {"expected_offset": refused.expected_offset, "log_end_offset": refused.log_end_offset}
         return ApiError(412, EXPECTED_OFFSET, refused.message, outcome=outcome, details=details)
+    if isinstance(refused, LimitError):
+        return ApiError(400, BAD_REQUEST, refused.message, outcome=outcome, details={"cause": refused.cause})
     if isinstance(refused, MirrorStateError):
         return ApiError(409, MIRROR_STATE, refused.message, outcome=outcome)
     if isinstance(refused, OffsetOutOfRangeError):
@@ -299,7 +301,8 @@ def not_authenticated(message: str, challenge: str) -> ApiError:
 
 
 def topic_not_found(name: str) -> ApiError:
-    return ApiError(404, TOPIC_NOT_FOUND, f"topic {name!r} does not exist: create it, or check its name")
+    message = f"topic {name!r} does not exist: create it, or check its name"
+    return ApiError(404, TOPIC_NOT_FOUND, message, details={"missing_topic": name[:MESSAGE_CHARACTERS_MAX]})
 
 
 def partition_not_found(topic: str, partition: int | str, count: int) -> ApiError:

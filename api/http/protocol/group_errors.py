@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from api.http.protocol.errors import RETRIABLE, TOO_LARGE, ApiError, Outcome, StaleRouteError, bad_request
+from api.http.protocol.errors import RETRIABLE, TOO_LARGE, ApiError, Outcome, StaleRouteError, bad_request, from_refusal
 from broker.errors import OutcomeUnknownError
 from broker.state_limits import StateKind
 from wire.errors import ErrorCode, RefusedError
@@ -114,5 +114,6 @@ def coordinator_error(code: ErrorCode, group_id: str, *, members_count: int = 1)
     if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:
         message = "the coordinator could not replicate it in time: it may or may not take effect; check, then retry"
         return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN)
-    is_full = code is ErrorCode.POLICY_VIOLATION
-    return bad_request(StateKind.GROUPS.refusal().message if is_full else f"the coordinator refused: {code.name}")
+    if code is ErrorCode.POLICY_VIOLATION:
+        return from_refusal(StateKind.GROUPS.refusal())
+    return bad_request(f"the coordinator refused: {code.name}")

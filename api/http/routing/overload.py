@@ -132,8 +132,10 @@ def reserve_large_read(request: web.Request, size_bytes: int) -> None:
 
 
 def overloaded(state: str = "is overloaded") -> ApiError:
+    # The client of the previous release reads this message up to its colon.
     return ApiError(
         429,
         THROTTLED,
         f"this node {state}, and the request has changed nothing: retry after the time in Retry-After",
+        details={"cause": "overloaded"},
     )

@@ -38,6 +38,11 @@ def is_throttled(answer: Answer) -> bool:
     return answer.status == 429 and (node_error(answer) or {}).get("error_code") == THROTTLED
 
 
+def is_overloaded(answer: Answer) -> bool:
+    """Whether a node has refused the request for lack of its own capacity, and not for the client's quota."""
+    return (node_error(answer) or {}).get("cause") == "overloaded"
+
+
 def not_ready(answer: Answer) -> dict[str, Any] | None:
     """Return the body of a node's 503 to a question about its readiness, with a message, or else None."""
     fields = _fields(answer)

@@ -16,7 +16,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log.core.protocol.error_codes import DAMAGED
-from kraft_log.core.protocol.foreign_answers import explain, node_error, not_ready, summary
+from kraft_log.core.protocol.foreign_answers import explain, is_overloaded, node_error, not_ready, summary
 from kraft_log.core.protocol.full_disks import is_full_disk
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
@@ -248,7 +248,7 @@ class Attempts:
             kind = Refused
         if self.is_in_doubt and (answer.status == ABOVE_QUOTA or details.get("outcome") == "not_written"):
             # The node speaks only for the attempt that it has refused.
-            reason = details["message"].partition(", and the request has changed nothing")[0]
+            reason = "this node is overloaded" if is_overloaded(answer) else details["message"]
             message = f"one attempt may have been carried out, and another was refused: {reason}"
             details = {**details, "message": message, "outcome": "unknown"}
         error = kind(details["message"], answer.status, details)

@@ -1783,7 +1783,7 @@ class Routes:
 
     @route
     def preview_trim(self, body: api_types.PlannedTrims) -> Call[api_types.JobLosses]:
-        """Count the unfinished jobs that a trim or the deletion of topics would delete."""
+        """Say what a trim, or the deletion of topics or queues, would destroy."""
         return build("POST /v3/clusters/-/trim-preview", body=body, shapes=("lost_jobs_count is_complete warning",))
 
     @route

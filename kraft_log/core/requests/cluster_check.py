@@ -21,6 +21,7 @@ from urllib.parse import quote, unquote
 from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
 from kraft_log.core.protocol.error_codes import OTHER_CLUSTER
+from kraft_log.core.protocol.foreign_answers import is_overloaded
 from kraft_log.core.protocol.older_nodes import older_node_notice
 from kraft_log.core.protocol.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtimes.runtime import Address
@@ -36,8 +37,6 @@ UNKNOWN: Final = "-"
 NO_CLUSTER: Final = "?"
 """A value that every node refuses before it looks at the login. A `?` in a real cluster id is encoded."""
 MISDIRECTED: Final = 421
-OVERLOADED: Final = b"this node is overloaded"
-"""The start of the message with which a node refuses a request for lack of CPU time."""
 CONFIRMED_S: Final = 60.0
 """For how long the client relies on an address's answer about its cluster."""
 CHECK_TIMEOUT_S: Final = 1.0
@@ -143,7 +142,7 @@ class ClusterCheck(Generic[S]):
         try:
             found = None if confirmed_s is None else _identity_in(await ask(server, timeout_s))
         except QuestionThrottledError as throttled:
-            if OVERLOADED not in throttled.answer.body:
+            if not is_overloaded(throttled.answer):
                 raise
             # Only a node says so, and it checks the header of the request itself. That request may renew the
             # locks of jobs, which an overloaded node still does.

@@ -13,7 +13,6 @@ from broker.health.conditions import Condition
 from cli.backups.topic_restore import TopicRestore
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
-from kraft_log.core.protocol import routes
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType
 from metadata.topic_names import is_internal
@@ -149,25 +148,6 @@ async def test_a_trim_names_unfinished_jobs_in_a_script_and_in_its_question(sour
     monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
     await kraft(source, "topic", "trim", "t", "-o", "end", code=1)
     assert asked[0].startswith("Queue payers will lose 3 unfinished jobs.\nDelete up to 3 records from the start")
-
-
-@pytest.mark.regression
-async def test_the_command_counts_unfinished_jobs_itself_if_the_node_has_no_preview(source, kraft, monkeypatch):
-    await aged_topic(source)
-    await aged_topic(source, "other")
-    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t", "-t", "other")
-    build = routes.build
-    monkeypatch.setattr(
-        routes, "build", lambda line, *names, **parts: build(line.replace("trim-preview", "unknown"), *names, **parts)
-    )
-    assert (await kraft(source, "topic", "trim", "t", "-o", 5)).err == ""
-    warning = (await kraft(source, "topic", "trim", "t", "-o", 7)).err
-    assert warning == "Warning: Queue payers will lose up to 1 unfinished job.\n"
-    asked = []
-    monkeypatch.setattr(Invocation, "may_prompt", True)
-    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
-    await kraft(source, "topic", "delete", "other", code=1)
-    assert asked[0].splitlines()[1:-1] == ["Queue payers will lose up to 4 unfinished jobs."]
 
 
 async def test_the_log_has_no_old_offset_for_a_partition_that_a_queue_has_not_begun(source, kraft):

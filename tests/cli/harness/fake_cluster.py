@@ -126,7 +126,8 @@ class FakeCluster:
                 self._create(document) if method == "POST" else (200, {"data": [self._topic(t) for t in self.topics]})
             )
         if path == "/trim-preview":
-            return 200, {"lost_jobs_count": 0, "is_complete": True, "warning": None}
+            sentences = [f"Topic {name} loses {len(self.values(name))}." for name in document.get("topics", ())]
+            return 200, {"lost_jobs_count": 0, "is_complete": True, "warning": None, "sentences": sentences}
         if path == "/producers":
             return 200, {"producer_id": 1000 + len(self.requests), "producer_epoch": 0}
         match = re.fullmatch(r"/topics/([^/]+)(/.*)?", path)
@@ -134,7 +135,7 @@ class FakeCluster:
             return 404, {"error_code": 404, "message": f"no such route: {path}"}
         name, rest = unquote(match[1]), match[2] or ""
         if name not in self.topics:
-            return 404, {"error_code": 40401, "message": f"topic '{name}' does not exist: create it, or check its name"}
+            return 404, {"error_code": 40401, "message": f"no topic '{name}'", "missing_topic": name}
         if rest == "/retention-preview":
             return 200, {"warning": None}
         answer = self._about_topic(method, name, rest, query, document, body)

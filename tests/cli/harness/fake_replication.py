@@ -231,6 +231,7 @@ class FakeReplication:
             "cluster_id": "fake",
             "reasons": self.reasons,
             "conditions": [],
+            "fenced_brokers": [number for number, broker in self.brokers.items() if broker["is_fenced"]],
             "internal_topics_count": 0,
             "internal_partitions_count": 0,
             "one_machine_partitions_count": 0,

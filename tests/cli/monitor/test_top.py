@@ -138,7 +138,15 @@ def test_a_queue_shows_its_rates_in_80_columns_unless_it_has_lost_jobs():
         lag = {"lag": 0, "lag_growth_per_s": None, "max_lag_topic_name": None, "type": "SHARE", "state": "EMPTY"}
         group = {"consumer_group_id": "mail-senders", "members_count": 2, **lag}
         traffic = dict.fromkeys(("records_in_per_s", "bytes_in_per_s", "bytes_out_per_s", "requests_per_s"))
-        report = {"reasons": [], "nodes": [], "topics": [], "topics_count": None, "groups_count": 1, **traffic}
+        report = {
+            "reasons": [],
+            "conditions": [],
+            "nodes": [],
+            "topics": [],
+            "topics_count": None,
+            "groups_count": 1,
+            **traffic,
+        }
         report["groups"] = [
             group | {"queue": zeros | dict.fromkeys(("oldest_age_ms", "finished_per_s", "failed_per_s")) | counts}
         ]

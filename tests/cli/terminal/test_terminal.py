@@ -97,14 +97,14 @@ def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     code, screen = terminal("topic", "delete", "a", "b", typed="n\n")
     assert (code, set(cluster.topics)) == (1, {"a", "b"})
     assert re.search(
-        r"These 2 topics have up to 2 records.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen
+        r"Topic a loses 1.\nTopic b loses 1.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen
     )
     assert terminal("topic", "delete", "a", "c")[0] == 3, "what is missing comes first"
     assert terminal("topic", "delete", "a", typed="\x04")[0] == 130
     assert set(cluster.topics) == {"a", "b"}
     code, screen = terminal("topic", "delete", "a", "c", "--if-exists", typed="y\n")
     assert (code, set(cluster.topics)) == (0, {"b"})
-    assert re.search(r"Topic a has up to 1 record.\n(.*\n)?Delete topic a on cluster ", screen)
+    assert re.search(r"Topic a loses 1.\n(.*\n)?Delete topic a on cluster ", screen)
     assert terminal("topic", "delete", "b", "-y")[0] == 0
     assert cluster.topics == {}
 

@@ -9,7 +9,7 @@ import time
 from tests.python.harness.both_clients import LossyProxy
 
 MESSAGE = "this node is overloaded, and the request has changed nothing: retry after the time in Retry-After"
-BODY = json.dumps({"error_code": 42901, "message": MESSAGE}).encode()
+BODY = json.dumps({"error_code": 42901, "message": MESSAGE, "cause": "overloaded"}).encode()
 REFUSAL = (
     b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 1\r\nContent-Type: application/json\r\n"
     b"Content-Length: %d\r\n\r\n%s" % (len(BODY), BODY)

@@ -35,9 +35,8 @@ export function watchHealth() {
 
 /** Whether nothing is known to be wrong, but a check has not run yet. */
 function isPending(state) {
-  return (
-    !state.healthy && state.reasons.length > 0 && state.reasons.every((reason) => reason.startsWith("not known yet: "))
-  );
+  const pending = state.conditions.filter((one) => one.name === "not_known_yet").map((one) => one.message);
+  return !state.healthy && state.reasons.length > 0 && state.reasons.every((reason) => pending.includes(reason));
 }
 
 /** `[kind, text]`: the worst that is wrong, in a few words; null if the user may not know. */

@@ -11,7 +11,6 @@ const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
 const RETENTION = /^(log\.)?(cleanup\.policy|retention\.ms|retention\.bytes|retention\.waits)$/;
 
 const sum = (numbers) => numbers.reduce((total, one) => total + one, 0);
-const unfinished = (lag) => (lag === null ? "an unknown number of unfinished jobs" : counted(lag, "unfinished job"));
 
 /** `find(read)` yields sentences. Returns those that it has yielded in time, and one more if it has failed. */
 async function countLosses(find) {
@@ -35,49 +34,11 @@ export function lossesPart(find) {
   return place;
 }
 
-async function* recordLosses(read, topic) {
-  const { data } = await read("listKafkaPartitions", { topic });
-  const known = data
-    .filter((one) => one.high_watermark !== null)
-    .map((one) => one.high_watermark - one.log_start_offset);
-  const silent =
-    known.length < data.length
-      ? `, and ${counted(data.length - known.length, "partition")} whose leader does not respond`
-      : "";
-  // The markers of transactions and the holes of compaction take offsets too.
-  const records = sum(known) ? `up to ${counted(sum(known), "record")}` : "no records";
-  yield `Topic ${topic} has ${records}${silent}.`;
-}
-
-/** The node's count of the unfinished jobs that go with the `topics` or the `partitions` of `planned`. */
-export async function* jobLosses(read, planned) {
-  const { warning } = await read("previewKraftTrim", {}, planned);
-  if (warning) yield warning;
-}
-
-export async function* emptyingLosses(read, topic) {
-  yield* recordLosses(read, topic);
-  yield* jobLosses(read, { topics: [topic] });
-}
-
-export async function* topicLosses(read, topic) {
-  yield* recordLosses(read, topic);
-  const scheduled = (await read("countKraftSchedules")).data.find((one) => one.topic_name === topic);
-  if (scheduled) yield `${counted(scheduled.pending_count, "scheduled record")} will never be delivered.`;
-  yield* jobLosses(read, { topics: [topic] });
-}
-
-export async function* queueLosses(read, group) {
-  const { lag, partitions, dead_count } = await read("getKraftShareGroup", { group });
-  if (dead_count) {
-    yield `Queue ${group} has ${counted(dead_count, "dead letter")}, which can't be retried or resent afterwards.`;
-  }
-  const finishedIn = async ([topic, own]) => {
-    const { data } = await read("listKafkaPartitions", { topic });
-    return sum(own.map((one) => Math.max(0, one.start_offset - data[one.partition_id].log_start_offset)));
-  };
-  const finished = await Promise.all([...Map.groupBy(partitions, (one) => one.topic_name)].map(finishedIn));
-  yield `Queue ${group} has ${unfinished(lag)}, and its topics still hold about ${counted(sum(finished), "finished job")}.`;
+/** A part of a dialog, with the node's sentences about the trim or the deletion that `planned` describes. */
+export function previewPart(planned) {
+  return lossesPart(async function* (read) {
+    yield* (await read("previewKraftTrim", {}, planned)).sentences;
+  });
 }
 
 /** `starts` maps each partition to the queue's first unfinished job after the change. */

@@ -7,7 +7,7 @@ import { element, pageHead, pane, show, tabs, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, counted, duration, rate } from "./format.js";
 import { groupActions } from "./group_page.js";
-import { lossesPart, queueLosses } from "./losses.js";
+import { previewPart } from "./losses.js";
 import { announce, notice } from "./notices.js";
 import { createJobs } from "./queue_jobs.js";
 import { perMinute, queueBadge, reasonsToWait } from "./queue_states.js";
@@ -85,9 +85,8 @@ export function openQueue(root, route, group) {
 
 function createSettingsTab(group, route, queue) {
   const topics = () => queue()?.partitions.map((one) => one.topic_name) ?? [];
-  const text =
-    "This deletes the queue's progress, so its next worker runs the finished jobs again, or skips the unfinished jobs if it starts at the end of a topic. Its topics and settings stay. The queue must have no workers.";
-  const losses = () => lossesPart((read) => queueLosses(read, group));
+  const text = "This deletes the queue's progress. Its topics and settings stay. The queue must have no workers.";
+  const losses = () => previewPart({ queues: [group] });
   return createQueueSettings(
     group,
     groupActions(group, { topics, noun: "queue", text, losses, onDelete: () => route.go(pageAddress("queues")) }),

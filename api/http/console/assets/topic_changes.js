@@ -3,7 +3,7 @@
 import { confirmDeed, openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { count } from "./format.js";
-import { emptyingLosses, jobLosses, lossesPart, topicLosses } from "./losses.js";
+import { previewPart } from "./losses.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
@@ -128,7 +128,7 @@ export function trimPartition(topic, partition) {
 
   function countJobs() {
     const partitions = [{ topic_name: topic, partition_id, before_offset: Number(before.value) }];
-    show(losses, before.validity.valid && lossesPart((read) => jobLosses(read, { partitions })));
+    show(losses, before.validity.valid && previewPart({ partitions }));
   }
 
   before.addEventListener("input", debounce(countJobs, 300));
@@ -165,7 +165,7 @@ export async function emptyTopic(topic) {
       (await isProtected(topic)) && protection,
       "The topic, its settings and its offsets stay. The records cannot be restored.",
     ],
-    losses: lossesPart((read) => emptyingLosses(read, topic)),
+    losses: previewPart({ topics: [topic] }),
     action: "Delete all records",
     nameToType: topic,
     submit: async () => {
@@ -194,7 +194,7 @@ export async function deleteTopic(topic) {
   return confirmDeed({
     title: `Delete ${topic}`,
     text: "The topic and all its records are deleted on every node. They cannot be restored.",
-    losses: lossesPart((read) => topicLosses(read, topic)),
+    losses: previewPart({ topics: [topic], deletes_topics: true }),
     action: "Delete topic",
     nameToType: topic,
     submit: async () => {

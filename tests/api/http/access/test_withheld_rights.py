@@ -248,9 +248,14 @@ async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_t
         retention = await api("GET", f"{C}/topics/{queue.name}/retention-preview?retention_ms=1")
         return trim.body["warning"] + retention.body["warning"]
 
+    async def of_deletion():
+        return " ".join((await api("POST", f"{C}/trim-preview", json={"queues": [queue.name]})).body["sentences"])
+
     assert (await warnings()).count("will lose 1 unfinished job") == 2
+    assert f"Queue {queue.name} has 1 unfinished job" in await of_deletion()
     await withhold(node, Operation.DESCRIBE, GROUP, "*")
     assert "will lose" not in await warnings()
+    assert await of_deletion() == ""
     assert (await warnings()).count("Queues that you may not describe") == 2
     await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
     assert (await api("POST", f"{C}/trim-preview", json=planned)).status == 403
