@@ -62,6 +62,9 @@ _DEAD_COLUMN: Final[Column[ResetOffsetData]] = Column("CLEARED-DEAD", lambda row
     is_flag=True,
     help="If the group does not exist, create it as a share group (a queue) for the topics that -t names.",
 )
+@click.option(
+    "--replay", is_flag=True, help="In a queue, run all jobs from there on again, even after a seek forwards."
+)
 @click.option("--dry-run", is_flag=True, help="Only show the new offsets, and what would be replayed or skipped.")
 def seek(
     *,
@@ -71,6 +74,7 @@ def seek(
     shift: int | None,
     topics_text: tuple[str, ...],
     is_queue: bool,
+    replay: bool,
     dry_run: bool,
 ) -> None:
     """Reset a group's committed offsets, to replay or skip records. Stop its consumers first.
@@ -96,6 +100,8 @@ def seek(
     if (to_text is None) == (shift is None):
         raise click.UsageError("Give either --to or --by.")
     request: GroupOffsetReset = {"shift": shift} if to_text is None else _parse_target(to_text)
+    if replay:
+        request["is_replay"] = True
     # Kafka's tool refuses to shift a topic that has a partition without an offset, as a node does for named partitions.
     request |= _parse_topics(client, topics_text, names_partitions=as_kafka and shift is not None)
     if (offset := request.get("offset")) is not None and not as_kafka:
@@ -110,7 +116,7 @@ def seek(
         # For Kafka's tool, all topics are only the partitions with a committed offset.
         return [row for row in rows if row["old_offset"] is not None] if as_kafka and not topics_text else rows
 
-    rows = plan() if dry_run else _carry_out(client, name, plan, is_queue=is_queue)
+    rows = plan() if dry_run else _carry_out(client, name, plan, is_queue=is_queue, is_to_time="timestamp" in request)
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _columns(rows), list(map(without_links, rows)))
     if not rows:
@@ -138,11 +144,12 @@ def _carry_out(
     plan: Callable[[], list[ResetOffsetData]],
     *,
     is_queue: bool,
+    is_to_time: bool,
 ) -> list[ResetOffsetData]:
     """Plan the reset, ask or warn, and apply that plan. Begin again if the group has moved meanwhile."""
     for _ in range(PLANS_MAX):
         planned = plan()
-        confirm_seek(client, name, planned, is_queue=is_queue)
+        confirm_seek(client, name, planned, is_queue=is_queue, is_to_time=is_to_time)
         if (rows := reset_as_planned(client, name, planned, is_queue=is_queue)) is not None:
             return rows
         current().notice(f"Group {printable(name)} has moved meanwhile, so nothing was changed yet.")

@@ -64,20 +64,26 @@ def _failed_job_losses(topic: str, group: str, queue: ShareGroupData | None) -> 
         yield f"Queue {group} has no dead-letter queue, so its failed jobs will be deleted too. {remedy}"
 
 
-def confirm_seek(client: HttpClient, group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool) -> None:
+def confirm_seek(
+    client: HttpClient, group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool, is_to_time: bool
+) -> None:
     """Ask or warn if the seek runs a queue's finished jobs again, or skips jobs that their topic then deletes.
 
-    Raise Failure if the operator declines.
+    A seek to a time may be meant as a replay, so its skips count too. Raise Failure if the operator declines.
     """
-    replays = any(row.get("dead_count") is not None and (row["replayed_count"] or row["dead_count"]) for row in planned)
+    of_queue = [row for row in planned if row["dead_count"] is not None]
+    replays = any(row["replayed_count"] or row["dead_count"] for row in of_queue)
+    skips = is_to_time and any(row["skipped_count"] and row["old_offset"] is not None for row in of_queue)
     starts: dict[str, dict[int, int]] = {}
     for row in planned:
         if row["new_offset"] > (row["old_offset"] or 0):
             starts.setdefault(row["topic_name"], {})[row["partition_id"]] = row["new_offset"]
 
     def find_losses() -> Iterator[str]:
-        if replays:
+        if replays or skips:
             yield queue_effects(planned)
+        if skips and not all(row["is_replay"] for row in of_queue):
+            yield "Where an earlier job is unfinished, later jobs run again only with --replay."
         if not starts or (not is_queue and not find_queue(client, group)):
             return
         for topic, offsets in starts.items():

@@ -10,7 +10,7 @@ import datetime as dt
 from collections.abc import Iterable, Mapping
 from functools import partial
 from itertools import starmap
-from typing import Annotated, Final, Literal, NamedTuple
+from typing import Annotated, Any, Final, Literal, NamedTuple
 
 from msgspec import Meta, Struct
 
@@ -50,7 +50,7 @@ from broker.access.audit import REQUESTER
 from broker.groups.group import GroupState, GroupType
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.share.resets import ResetEffect, effect_of
-from broker.groups.share.state import SharedPartition
+from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.steps import collect, gather, sort
 from metadata import features
 from metadata.access.acls import ResourceType
@@ -102,6 +102,11 @@ class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, k
 
     The reset then does no more than the dry run has shown, and is safe to retry.
     """
+    is_replay: bool | None = None
+    """If true, a queue runs every record from the new offset on again. If false, the group does not move back.
+
+    By default, only a reset to `earliest`, or to before the group's present offset, is a replay.
+    """
     dry_run: bool = False
     """If true, nothing is changed. The response shows the new offsets, or is the error that the reset would get."""
 
@@ -133,6 +138,8 @@ class _Move(NamedTuple):
     offset: int
     is_replay: bool
     shown: NewOffset | None
+    earlier_count: int
+    """How many offsets the log has before `offset`. A group that has no offset there yet skips them."""
 
 
 @route(
@@ -166,12 +173,12 @@ async def reset_offsets(
         check_version(received.context.node.image, features.RESET_TO_OFFSETS, "a reset with `offsets`")
     group = received.context.node.groups.group(received.group_id)
     is_share = is_share or (group is not None and group.type is GroupType.SHARE)
-    present = await _present_offsets(received, is_share=is_share)
+    present, skipped_to = await _present_offsets(received, is_share=is_share)
     targets = await _targets(received, wanted, present)
     if group is not None and group.state is not GroupState.EMPTY:
         # The commit checks this too, but checking here saves asking the leaders.
         raise group_not_empty(received.group_id, len(group.members))
-    moves = await _moves(received.context, wanted, targets, present)
+    moves = await _moves(received.context, wanted, targets, present, skipped_to)
     effects = await _carry_out(received, moves, is_share=is_share, is_dry_run=wanted.dry_run) if moves else {}
     if wanted.dry_run:
         # The client may set these offsets next, so a replaced coordinator must not compute them (S23).
@@ -200,16 +207,22 @@ async def reset_offsets(
     return await list_reply(received.request, answer, starmap(resource, moves.items()))
 
 
-async def _present_offsets(received: GroupRequest, *, is_share: bool) -> dict[TopicPartition, int | None]:
-    """Return the committed offsets, or a queue's first unfinished offsets, which are None where it has not started."""
+async def _present_offsets(
+    received: GroupRequest, *, is_share: bool
+) -> tuple[dict[TopicPartition, int | None], dict[TopicPartition, int]]:
+    """Return the committed offsets, or a queue's first unfinished offsets, which are None where it has not started.
+
+    Also return the `skipped_to` of a queue's states.
+    """
     node = received.context.node
     if (group := node.groups.group(received.group_id)) is None:
-        return {}
+        return {}, {}
     if not is_share:
-        return dict(await collect((partition, committed.offset) for partition, committed in list(group.offsets)))
+        return dict(await collect((partition, committed.offset) for partition, committed in list(group.offsets))), {}
     with share_errors(received.group_id, creates=True):
         views = await node.shares.coordinator.inspect(received.group_id)
-    return dict(await collect((view.named, view.start_offset if view.is_started else None) for view in views))
+    starts = await collect((view.named, view.start_offset if view.is_started else None) for view in views)
+    return dict(starts), dict(await collect((view.named, view.state.skipped_to) for view in views))
 
 
 async def _carry_out(
@@ -236,7 +249,7 @@ async def _reset_consumer_group(
         group = received.context.node.groups.group(received.group_id)
         committed = {} if group is None else dict(group.offsets)
         for partition, move in moves.items():
-            distance = move.offset - committed[partition].offset if partition in committed else 0
+            distance = move.offset - committed[partition].offset if partition in committed else move.earlier_count
             effects[partition] = ResetEffect(replayed_count=max(0, -distance), skipped_count=max(0, distance))
         if problem := _excess(moves, effects):
             raise ApiError(409, OFFSET_MOVED, problem)
@@ -266,7 +279,10 @@ async def _reset_share_group(
         for partition, named in shared.items():
             move = moves[named]
             state = None if group is None else group.state_of(partition)
-            effects[named] = effect_of(state, move.offset, is_skip=not move.is_replay)
+            if state is None or state.next_offset == NOT_STARTED:
+                effects[named] = ResetEffect(skipped_count=move.earlier_count)
+            else:
+                effects[named] = effect_of(state, move.offset, is_skip=not move.is_replay)
         if problem := _excess(moves, effects):
             raise RefusedError(ErrorCode.FENCED_STATE_EPOCH, problem)
 
@@ -352,16 +368,14 @@ async def _moves(
     wanted: GroupOffsetReset,
     targets: list[TopicPartition],
     present: Mapping[TopicPartition, int | None],
+    skipped_to: Mapping[TopicPartition, int],
 ) -> dict[TopicPartition, _Move]:
     """Return the new offset of each partition, within its log. A shift skips partitions without a committed offset."""
     moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
     slots = asyncio.Semaphore(AT_ONCE)
     given = {(entry.topic_name, entry.partition_id): entry for entry in wanted.offsets or ()}
 
-    async def find_offset(partition: TopicPartition) -> int:
-        async with slots:
-            topic = topic_by_name(context, partition.topic)
-            bounds, _ = await offsets_at_leader(context, topic, partition.partition, moment)
+    def new_offset(partition: TopicPartition, bounds: Mapping[str, Any]) -> int:
         earliest = bounds["earliest_offset"]
         latest = bounds["latest_offset"]
         if wanted.to is not None:
@@ -375,14 +389,21 @@ async def _moves(
         return int(max(earliest, min(latest, offset)))
 
     async def move(partition: TopicPartition) -> _Move:
-        offset = await find_offset(partition)
+        async with slots:
+            topic = topic_by_name(context, partition.topic)
+            bounds, _ = await offsets_at_leader(context, topic, partition.partition, moment)
+        offset = new_offset(partition, bounds)
         old = present.get(partition)
         shown = given.get(partition)
         if shown is not None and shown.is_replay is not None:
             is_replay = shown.is_replay
+        elif wanted.is_replay is not None:
+            is_replay = wanted.is_replay
         else:
-            is_replay = wanted.to == "earliest" or (old is not None and offset < old)
-        return _Move(offset if is_replay else max(offset, old or 0), is_replay, shown)
+            repeats_skip = wanted.shift is None and offset == skipped_to.get(partition)
+            is_replay = wanted.to == "earliest" or (old is not None and offset < old and not repeats_skip)
+        offset = offset if is_replay else max(offset, old or 0)
+        return _Move(offset, is_replay, shown, offset - bounds["earliest_offset"])
 
     moving = [partition for partition in targets if wanted.shift is None or present.get(partition) is not None]
     if wanted.partitions is not None and (left_out := set(targets).difference(moving)):

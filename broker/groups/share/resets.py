@@ -37,10 +37,8 @@ def after_reset(old: ShareState, wanted: ShareState, position: int, *, is_skip: 
     )
 
 
-def effect_of(old: ShareState | None, offset: int, *, is_skip: bool) -> ResetEffect:
-    """Return what a reset to `offset` would do to the stored state. It does nothing to a group that has not started."""
-    if old is None or old.next_offset == NOT_STARTED:
-        return ResetEffect()
+def effect_of(old: ShareState, offset: int, *, is_skip: bool) -> ResetEffect:
+    """Return what a reset to `offset` would do to the stored state of a group that has started."""
     later_count = sum(jobs.count for jobs in _ranges_from(old, offset))
     passed_count = sum(jobs.count for jobs in old.ranges) - later_count
     skipped_count = passed_count + max(0, offset - old.next_offset)
@@ -62,6 +60,7 @@ def _skipped_to(old: ShareState, wanted: ShareState) -> ShareState:
         ranges=_ranges_from(old, offset),
         reasons=[reason for reason in reasons if reason.offsets],
         copied_offset=wanted.copied_offset,
+        skipped_to=offset if offset > old.start_offset else old.skipped_to,
         # The offset may lie beyond that epoch's records, and the next leader would take this for a log loss.
         log_epoch=-1 if offset > old.next_offset else old.log_epoch,
     )

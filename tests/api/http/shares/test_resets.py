@@ -112,6 +112,31 @@ async def test_a_seek_to_the_start_replays_even_from_the_present_offset_and_says
     await jobs.queue.described(lag=4, delayed_count=0, dead_count=0)
 
 
+async def test_q1_a_repeated_skip_is_no_replay_although_the_start_has_passed_its_offset(nodes):
+    jobs = await Jobs.create(nodes, "delayed", "done", "done", "dead")
+    for _ in range(3):
+        assert (await jobs.reset(offset=1)).body["data"][0]["is_replay"] is False
+        await jobs.queue.described(lag=0, dead_count=1)
+    assert (await jobs.reset(offset=1, is_replay=True)).body["data"][0]["replayed_count"] == 3
+
+
+async def test_a_seek_to_a_time_says_that_it_skips_an_older_job_and_can_replay(nodes, capfd):
+    jobs = await Jobs.create(nodes, "delayed", "done")
+    code, output = await run_command(nodes, capfd, "group", "seek", jobs.queue.name, "--to", "@2100-01-01")
+    assert (code, "skips up to 1 unfinished job" in output, "--replay" in output) == (0, True, True)
+    jobs = await Jobs.create(nodes, "delayed", "done", "done")
+    assert (await run_command(nodes, capfd, "group", "seek", jobs.queue.name, "--to", 2, "--replay"))[0] == 0
+    assert [job["offset"] for job in await jobs.queue.acquire(timeout=30_000)] == [2]
+
+
+async def test_a_dry_run_counts_the_records_of_a_partition_without_a_commit(nodes):
+    await nodes.ready("unread", 2)
+    await nodes.produce("unread", 1, "a", "b")
+    await nodes.commit("late", {("unread", 0): 0})
+    answer = await nodes("POST", f"{C}/consumer-groups/late/offsets:reset", json={"to": "latest", "dry_run": True})
+    assert [row["skipped_count"] for row in answer.body["data"]] == [0, 2]
+
+
 async def test_a_skip_beyond_the_stored_jobs_is_not_taken_for_a_log_loss():
     old = ShareState(next_offset=5, log_epoch=3, ranges=[StoredRange(first_offset=1, count=3)])
     inside, beyond = (after_reset(old, ShareState(next_offset=at), 9, is_skip=True) for at in (2, 8))
