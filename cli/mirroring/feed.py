@@ -2,10 +2,13 @@
 
 Each write names the offset at which it expects the log to end. So nothing is written twice, even if a request is
 repeated, the command is killed and run again, or a second mirror runs at the same time (M1).
+
+A mirrored topic has no retention of its own, so only a feed's trims free its space. They therefore continue while the
+writes fail, as they do when the followers' disks are full (L12).
 """
 
 import asyncio
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 from uuid import UUID
@@ -17,17 +20,29 @@ from cli.mirroring.partition_mirror import Append, EndAt, Fingerprint, Partition
 from cli.mirroring.source import Leader, LedPartition
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
-from runtime.background.backoff import Backoff
+from runtime.background.backoff import Backoff, wait_for_event
 from wire.record_batch import iterate_batches
 
 PAUSE_FIRST_S: Final = 0.1
 PAUSE_MAX_S: Final = 2.0
+BLOCKED_TRIM_S: Final = 5.0
+"""How often a feed whose writes keep failing follows the source's start."""
+SOURCE_WAIT_S: Final = 5.0
+"""How long such a feed waits for a response of the source, before it tries its writes again."""
 HERE: Final = "here"
 """The `side` under which `Troubles` keeps a partition's failures in this cluster."""
 
 
 class Routes(PartitionReader, PartitionWriter, Protocol):
     """The requests that read and write one partition of this cluster. They raise Failure."""
+
+    async def committed_end(self) -> int:
+        """Return the partition's high watermark."""
+        ...
+
+    async def trim_mirror(self, start_offset: int, *, end_offset: int) -> None:
+        """Delete the records below `start_offset`, unless the topic was promoted. The log ends at `end_offset`."""
+        ...
 
 
 class Destination(Protocol):
@@ -86,6 +101,8 @@ class PartitionFeed:
         self.evens_end = False
         """Whether the local log must end exactly at `goal`, even if the last offsets have no records to copy."""
         self.is_stopped = False
+        self.is_blocked = False
+        """Whether the writes fail, and `mirror` only serves to follow the source's start. Its batches are dropped."""
         self.fetch_due_s = 0.0
         self.fetch_backoff = new_backoff()
         self.fetch_wait_ms = 0
@@ -98,6 +115,8 @@ class PartitionFeed:
         self._troubles = troubles
         self._totals = totals
         self._is_writing = False
+        self._blocked_trim_due_s: float | None = None
+        """When to follow the source's start next, or None unless the last write has failed."""
         self._has_news = asyncio.Event()
 
     @property
@@ -114,11 +133,11 @@ class PartitionFeed:
     @property
     def is_idle(self) -> bool:
         """Whether all that was fetched is written."""
-        return not self._is_writing and not self._has_news.is_set()
+        return not self.is_blocked and not self._is_writing and not self._has_news.is_set()
 
     def wake(self) -> None:
         """Start the requests that `mirror` needs. Call it after `mirror` has taken an answer of the source."""
-        if self.mirror is not None and self.mirror.needs_tail:
+        if self.mirror is not None and (self.mirror.needs_tail or self.is_blocked):
             self._has_news.set()
         elif self.mirror is not None and self.mirror.stable_offset is not None and not self._is_writing:
             if self._next_write(self.mirror) is None:
@@ -158,22 +177,45 @@ class PartitionFeed:
             self._is_writing = False
             self._has_news.clear()
             await asyncio.sleep(pause_s)
+            if pause_s and not self.is_stopped:
+                await self._trim_if_blocked()
+
+    async def _trim_if_blocked(self) -> None:
+        """Follow the source's start if the writes have failed for a while. A failover is over before that."""
+        now_s = asyncio.get_running_loop().time
+        if self._blocked_trim_due_s is None:
+            self._blocked_trim_due_s = now_s() + BLOCKED_TRIM_S
+        if now_s() < self._blocked_trim_due_s:
+            return
+        self.is_blocked = True
+        try:
+            with suppress(Failure, ExpectedOffsetError):  # the failed write is the trouble to report
+                await self._trim_without_writing()
+        finally:
+            self.mirror = None
+            self.is_blocked = False
+            self._has_news.clear()
+            self._blocked_trim_due_s = now_s() + BLOCKED_TRIM_S
+
+    async def _trim_without_writing(self) -> None:
+        """Compare the committed part of the log with the source, and delete from it what the source has deleted."""
+        async with self.destination.borrow_routes() as routes:
+            mirror = self.mirror = await _mirror_at(routes, await routes.committed_end())
+        while mirror.stable_offset is None:
+            if not await wait_for_event(self._has_news, SOURCE_WAIT_S):
+                return
+            if mirror.needs_tail:
+                mirror.on_tail(await self._read_tail(mirror))
+        if isinstance(write := mirror.next_write(), StartAt):
+            async with self.destination.borrow_routes() as routes:
+                await routes.trim_mirror(write.start_offset, end_offset=mirror.end_offset)
 
     async def _resume(self, end_offset: int) -> PartitionMirror:
         """Return a new `PartitionMirror`. Raises ExpectedOffsetError unless the local log ends at `end_offset`."""
         async with self.destination.borrow_routes() as routes:
             # This writes nothing. It checks the log's end, and waits until the log is committed up to there.
             await routes.end_at(end_offset, end_offset)
-            if not end_offset:
-                return PartitionMirror(start_offset=0, end_offset=0, last=None)
-            found = await routes.read_object(end_offset - 1, None)
-        if found is None or found.last_stable_offset < end_offset:
-            raise Failure("its leader here is changing", ExitCode.UNAVAILABLE)
-        last = next(
-            (batch for batch in iterate_batches(found.archived.batches) if batch.next_offset == end_offset), None
-        )
-        fingerprint = Fingerprint.of(last) if last is not None and last.record_count else None
-        return PartitionMirror(start_offset=found.log_start_offset, end_offset=end_offset, last=fingerprint)
+            return await _mirror_at(routes, end_offset)
 
     async def _read_tail(self, mirror: PartitionMirror) -> list[Fingerprint]:
         offset = mirror.tail_offset
@@ -199,6 +241,7 @@ class PartitionFeed:
             while await self._write_next(mirror):
                 self._troubles.clear(self.name, side=HERE)
                 backoff.reset()
+                self._blocked_trim_due_s = None
             self._is_writing = False
 
     async def _write_next(self, mirror: PartitionMirror) -> bool:
@@ -218,9 +261,7 @@ class PartitionFeed:
                 case EndAt():
                     await routes.end_at(mirror.end_offset, write.end_offset)
                 case StartAt():
-                    # A trim would succeed on any topic. This empty write fails unless the topic is still the mirror.
-                    await routes.end_at(mirror.end_offset, mirror.end_offset)
-                    await routes.start_at(write.start_offset)
+                    await routes.trim_mirror(write.start_offset, end_offset=mirror.end_offset)
         mirror.on_written(write)
         self._totals.changed.set()
         return True
@@ -230,3 +271,15 @@ class PartitionFeed:
 
     def _next_write(self, mirror: PartitionMirror) -> Write | None:
         return mirror.next_write(evens_end_at=self.goal if self.evens_end else None)
+
+
+async def _mirror_at(routes: Routes, end_offset: int) -> PartitionMirror:
+    """Return a `PartitionMirror` that begins at `end_offset`, up to which the local log is committed."""
+    if not end_offset:
+        return PartitionMirror(start_offset=0, end_offset=0, last=None)
+    found = await routes.read_object(end_offset - 1, None)
+    if found is None or found.last_stable_offset < end_offset:
+        raise Failure("its leader here is changing", ExitCode.UNAVAILABLE)
+    last = next((batch for batch in iterate_batches(found.archived.batches) if batch.next_offset == end_offset), None)
+    fingerprint = Fingerprint.of(last) if last is not None and last.record_count else None
+    return PartitionMirror(start_offset=found.log_start_offset, end_offset=end_offset, last=fingerprint)

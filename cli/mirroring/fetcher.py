@@ -227,7 +227,7 @@ class Fetcher:
             except StoppedError as error:
                 part.feed.stop(error)
                 continue
-            if lost:
+            if lost and not part.feed.is_blocked:  # else it is reported when the writes resume
                 self._context.on_loss(part.feed, lost)
             # The bounds have not moved the fetch offset, so pause before the same fetch is tried again.
             if part.is_current:

@@ -21,20 +21,24 @@ from api.http.reads.isolation import READ_UNCOMMITTED, forwarded_isolation
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
-from api.http.routing.paths import ABOUT_LEADER, is_forwarded, leader_headers
+from api.http.routing.paths import ABOUT_LEADER, check_topic_id, is_forwarded, leader_headers
 from api.http.routing.route import SecondCopy
 from broker.record_deletion import UP_TO_HIGH_WATERMARK, delete_records
 from broker.replication.replica import Replica
+from metadata import features
 from metadata.image import Broker, Topic
 from metadata.integers import MAX_INT64
+from metadata.versions import check_version
 from wire.identifiers import uuid_to_text
 
 GRACE_S: Final = 1.0
 
 
-class Trim(Struct, forbid_unknown_fields=True):
+class Trim(Struct, forbid_unknown_fields=True, omit_defaults=True):
     before_offset: Annotated[int, Meta(ge=0, le=MAX_INT64)] | None
     """The first offset to keep. With null, all records that consumers can read at the moment are deleted."""
+    mirror_topic_id: str | None = None
+    """Delete only if the topic has this id, and still has `mirror.source`. It needs metadata version 15."""
 
 
 class TrimmedPartition(Answer):
@@ -53,7 +57,10 @@ class TrimmedPartition(Answer):
     second_copy=SecondCopy.RESOLVES_AGAIN,
     example={"before_offset": 0},
     answer_headers=ABOUT_LEADER,
-    errors={416: "`before_offset` is beyond the records that can be read"},
+    errors={
+        409: "`mirror_topic_id` is given, and the topic has no `mirror.source`",
+        416: "`before_offset` is beyond the records that can be read",
+    },
 )
 async def post_trim(
     request: web.Request, context: Context, topic: Topic, partition: int, body: Trim
@@ -65,12 +72,21 @@ async def post_trim(
     before_offset = UP_TO_HIGH_WATERMARK if body.before_offset is None else body.before_offset
     node = context.node
     timeout_s = context.settings.admin_timeout_s
+    only_mirror = body.mirror_topic_id is not None
+    if only_mirror:
+        check_version(node.image, features.MIRROR_TRIMS, "mirror_topic_id")
+        check_topic_id(topic, body.mirror_topic_id)
 
     async def locally(replica: Replica, leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:
         # The partition's queues must first note which offsets are jobs, so that they can count the lost jobs (Q2).
         await node.shares.before_trim(topic.topic_id, partition)
         log_start_offset = await delete_records(
-            replica, before_offset, image=lambda: node.image, purgatory=node.purgatory, timeout_s=timeout_s
+            replica,
+            before_offset,
+            image=lambda: node.image,
+            purgatory=node.purgatory,
+            timeout_s=timeout_s,
+            only_mirror=only_mirror,
         )
         trimmed = TrimmedPartition(
             topic_name=topic.name,
@@ -87,7 +103,12 @@ async def post_trim(
         path = f"/v3/clusters/{node.cluster_id}/topics/{topic.name}/partitions/{partition}/records:trim"
         headers = {"Content-Type": "application/json", TOPIC_ID: uuid_to_text(topic.topic_id)}
         relayed = RelayedRequest(
-            "POST", path, headers, msgspec.json.encode(Trim(offset)), timeout_s + GRACE_S, is_repeatable=True
+            "POST",
+            path,
+            headers,
+            msgspec.json.encode(Trim(offset, body.mirror_topic_id)),
+            timeout_s + GRACE_S,
+            is_repeatable=True,
         )
         try:
             answer = await forwarder_of(context).relay(leader, relayed)

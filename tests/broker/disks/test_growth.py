@@ -1,5 +1,6 @@
 """Which topics count as filling a disk of 1,000 bytes, whose last space is 100 bytes, and who is refused for that."""
 
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -79,6 +80,16 @@ def test_exempt_topics_may_take_all_the_space_and_are_named_in_the_notice(case):
     assert disk.grow(**{name: 90}) == []
     (notice,) = disk.growth.findings("disk", {}.get, is_full=False)
     assert (notice.condition, f"are {name} " in notice.text) == (Condition.DISK_FILLING, True)
+
+
+def test_health_advises_a_lower_retention_only_for_topics_that_are_no_mirrors():
+    disk = Disk(0, copy=600, own=300)
+    for mirrored, advised in ((["copy"], ["lower the retention of own,"]), (["copy", "own"], [])):
+        disk.mirrored = mirrored
+        disk.grow()
+        (finding,) = disk.growth.findings("disk", {}.get, is_full=True)
+        assert re.findall(r"lower .*?retention.*?,", finding.text) == advised
+        assert f"old records of {', '.join(mirrored)} at the source" in finding.text
 
 
 def test_health_names_the_three_largest_topics_only_while_the_disk_is_nearly_full():

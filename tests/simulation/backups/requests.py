@@ -65,6 +65,24 @@ class SimulatedRoutes:
             )
         )
 
+    async def committed_end(self) -> int:
+        async def read(_: Node, replica: Replica) -> int:
+            return replica.high_watermark
+
+        return await self._ask(read)
+
+    async def trim_mirror(self, start_offset: int, **_: int) -> None:
+        await self._ask(
+            lambda node, replica: delete_records(
+                replica,
+                start_offset,
+                image=lambda: node.image,
+                purgatory=node.purgatory,
+                timeout_s=ANSWER_S,
+                only_mirror=True,
+            )
+        )
+
     async def _ask(self, work: Callable[[Node, Replica], Awaitable[T]]) -> T:
         """Ask a broker that takes itself for the leader, which may be a former one."""
         for _ in range(ATTEMPTS):
