@@ -16,9 +16,11 @@ from cli.client.cluster_partitions import (
     list_brokers,
     list_partitions,
     parse_broker_ids,
+    without_links,
 )
 from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.partial_results import check_complete, unanswered_in
 from cli.client.questions import ask_or_warn
 from cli.client.voters import mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
@@ -77,7 +79,9 @@ def broker() -> None:
 def list_all() -> None:
     """List the registered brokers."""
     invocation = current()
-    print_rows(invocation, COLUMNS, list_brokers(HttpClient.of(invocation), with_lag=True))
+    listed = HttpClient.of(invocation).api.list_brokers(lag=True)
+    print_rows(invocation, COLUMNS, list(map(without_links, listed["data"])))
+    check_complete(unanswered_in(listed))
 
 
 @command()

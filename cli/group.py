@@ -11,6 +11,7 @@ from cli.client.concurrent_requests import ask_each
 from cli.client.configs import change_or_show
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
+from cli.client.partial_results import check_complete
 from cli.terminal.advice import SETTING
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -228,7 +229,7 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     """Show the committed offsets, consumer lag and members of groups, by default of all groups.
 
     CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, and is "-" if the group
-    has no committed offset.
+    has no committed offset. If a partition's leader does not respond, the command names it and exits with 5.
 
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
     first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
@@ -290,6 +291,10 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         _print_table(invocation, columns, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
+    # These are the partitions in the responses' `unanswered`, but the rows also show them for a node of release 0.14.0.
+    unanswered = [name_of(row) for row in offsets if row["log_end_offset"] is None]
+    unanswered += [name_of(row) for row in queues if row["start_offset"] is not None and row["lag"] is None]
+    check_complete(unanswered)
 
 
 def _explain_missing_rows(

@@ -7,6 +7,7 @@ import click
 
 from cli.access.acl_words import Resource, wanted_text
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.partial_results import check_complete, unanswered_in
 from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
@@ -76,6 +77,8 @@ def enforce(*, control: Control | None, force: bool) -> None:
     print_document(invocation, document, [*_lines(found), *map(printable, remarks)])
     if control in (None, "report"):
         warn_of_stranded_schedules(client)
+    if control is None:
+        check_complete(unanswered_in(found))
 
 
 def _compare_nodes(client: HttpClient, state: AccessControlData) -> tuple[list[str], list[str]]:

@@ -159,7 +159,7 @@ def restore(
 
     A restore changes no existing topic or user, and nothing at URL. Restored topics are read-only until they are
     complete. After a failure, run the same command again to resume. That also sets the offsets of groups that were in
-    use. If a topic has a damaged file, the other topics are restored, and the exit code is 1.
+    use. If a topic has a damaged file or the checkpoint is incomplete, the rest is restored, and the exit code is 1.
 
     With --take-over, this cluster replaces a lost cluster that used tiered storage. URL is the lost cluster's remote
     storage, and must also be this cluster's remote.storage.url. The records of uncompacted topics stay there, and this
@@ -251,6 +251,18 @@ async def _check(source: _Source, choices: TopicChoices | None) -> None:
         await check_files(store, checkpoint, reads_objects=True)
     text = f"Every byte of {_name(checkpoint)} is intact: {contents_text(checkpoint)}, {size(size_of(checkpoint))}."
     print_document(current(), checkpoint_facts(checkpoint), [text])
+    if _lacks_wanted_part(checkpoint, source, "" if choices is None else choices.prefix):
+        raise Failure(f"checkpoint {checkpoint.number} is intact, but incomplete: --list shows the others")
+
+
+def _lacks_wanted_part(checkpoint: Checkpoint, source: _Source, prefix: str) -> bool:
+    """Whether the checkpoint lacks something that the options do not leave out anyway."""
+    if prefix or not checkpoint.groups:
+        checkpoint = replace(checkpoint, has_earlier_groups=False)
+    wants_schedules = not prefix if source.has_schedules is None else source.has_schedules
+    if not wants_schedules:
+        checkpoint = replace(checkpoint, earlier_schedules_reason="")
+    return bool(lack_lines(checkpoint))
 
 
 async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) -> None:
@@ -263,6 +275,7 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
     newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)
+    is_incomplete = _lacks_wanted_part(checkpoint, source, choices.prefix)
     checkpoint = await _wanted_part(store, checkpoint, source, choices.prefix)
     run = partial(take_over, newest_number=max(newest_number, checkpoint.number)) if takes_over else _copy
     async with explaining_deletion(store, checkpoint):
@@ -284,6 +297,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     if (failure := outcome.failure_text(checkpoint, can_repeat=not (takes_over or outcome.damaged))) is not None:
         advice = await earlier_copy_advice(store, checkpoint, outcome.damaged, choices.prefix)
         raise Failure("\nkraft: ".join([failure, *advice]))
+    if is_incomplete:
+        raise Failure(f"checkpoint {checkpoint.number} is incomplete, and all that it has is restored")
 
 
 async def _take_back(source: _Source) -> None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypedDict, TypeVar
 import click
 
 from cli.client.concurrent_requests import ask_each
+from cli.client.partial_results import CONTROLLER, unanswered_in
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count, nodes_text
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
         BrokerData,
         EndpointData,
         PartitionData,
+        PartitionDataList,
         PartitionFailure,
         ReassignmentData,
         TopicData,
@@ -116,6 +118,15 @@ def list_partitions(
     """Return the cluster's partitions, optionally only those of a topic, in a state, or with a replica on a broker."""
     listed = client.api.list_all_partitions(limit=PAGE, state=state, broker_id=broker_id, topic=topic)
     return [without_links(partition) for partition in listed["data"]]
+
+
+def lacks_of(listed: PartitionDataList, rows: Iterable[PartitionData], *, needs_offsets: bool) -> list[str]:
+    """Return what has not responded for the `rows` of a list that a command prints.
+
+    Partitions are among them only if the command `needs_offsets`, because everything else comes from the metadata.
+    """
+    needed = {name_of(row) for row in rows if needs_offsets}
+    return [name for name in unanswered_in(listed) if name == CONTROLLER or name in needed]
 
 
 def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[PartitionData]:

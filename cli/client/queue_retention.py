@@ -119,5 +119,7 @@ def _losses(client: HttpClient, topic: str, group: str, starts: Mapping[int, int
     if others := sorted({row["consumer_group_id"] for row in readers["data"]} - {group}):
         names = ", ".join(others[:GROUPS_NAMED_MAX]) + " and more" * (len(others) > GROUPS_NAMED_MAX)
         yield f"These groups read {topic} too, and lose the records that {group} finishes before them: {names}."
+    if not readers["is_complete"]:
+        yield f"Other groups may read {topic} too: a coordinator does not respond."
     if user := client.limited_user:
         yield f"Groups that {user} may not describe are not named."

@@ -10,16 +10,15 @@ import click
 
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.partial_results import check_complete
 from cli.jobs.retry import content_text, letter_name
-from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, Columns, age, count, print_rows
+from cli.terminal.rendering import Column, Columns, age, print_rows
 from kraft_log.api_types import FetchedData, JobData, JobList
 from kraft_log.core.tasks.task_names import task_name_of
 
 LIMIT_MAX: Final = 10_000
-NAMED_MAX: Final = 5
 KEY_BYTES_MAX: Final = 512
 FETCHED_OFFSETS: Final = 200
 """The size of the blocks of offsets whose keys are read with one request."""
@@ -75,7 +74,7 @@ def jobs(
         print_rows(invocation, _columns(rows, answer["deliveries_max"]), rows)
     if not invocation.is_machine_readable:
         _print_traceback(answer)
-    check_complete(answer)
+    check_complete(answer["unanswered"])
     _advise(invocation, printable(shlex.quote(name)), answer)
 
 
@@ -120,14 +119,6 @@ def _print_traceback(answer: JobList) -> None:
     letter = answer["jobs"][0]["dead_letter"] if answer["jobs"] else None
     if letter is not None and (traceback := letter["traceback"]):
         click.echo("\n".join(["", *map(printable, traceback.splitlines())]))
-
-
-def check_complete(answer: JobList) -> None:
-    """Raise Failure if the list lacks the jobs of some partitions."""
-    if missing := answer["unanswered"]:
-        named = ", ".join(missing[:NAMED_MAX]) + (", ..." if len(missing) > NAMED_MAX else "")
-        problem = f"the list lacks {count(len(missing), 'partition')} whose leader does not respond ({named})"
-        raise Failure(f"{problem}: see kraft status", ExitCode.UNAVAILABLE)
 
 
 def _columns(rows: list[_Job], limit: int) -> Columns[_Job]:

@@ -69,7 +69,8 @@ class GroupLags:
         now_s = time.monotonic()
         known = self._summaries[name]
         self._asked_s[name] = now_s
-        if found["max_lag"] is None:
+        if found["max_lag"] is None or found["total_lag"] is None:
+            known.clear()  # an earlier lag must not pass for the present one
             return
         behind_most = found["max_lag_topic_name"] or "", found["max_lag_partition_id"] or 0
         known.append(_Summary(now_s, found["total_lag"], behind_most, found.get("queue")))

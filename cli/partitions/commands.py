@@ -6,21 +6,24 @@ from typing import Final, cast
 import click
 
 from cli.client.cluster_partitions import (
+    PAGE,
     State,
     behind_of,
     internal_among,
     internal_option,
     key_of,
-    list_partitions,
+    lacks_of,
     state_of,
+    without_links,
 )
 from cli.client.completion import complete_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
+from cli.client.partial_results import check_complete
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, Columns, print_rows, size
-from kraft_log.api_types import PartitionData
+from kraft_log.api_types import PartitionData, PartitionDataList
 
 COMMANDS: Final = {
     "list": ("cli.partitions.commands:list_all", "List partitions with leaders, replicas and state."),
@@ -89,23 +92,29 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
     shows_all = internal or topics or broker_id is not None or chosen
     rows: dict[tuple[str, int], PartitionData] = {}
 
-    def ask(selection: tuple[str | None, str | None]) -> list[PartitionData]:
+    def ask(selection: tuple[str | None, str | None]) -> PartitionDataList:
         topic, state = selection
-        return list_partitions(
-            client, topic=topic, state=cast("State | None", state and state.replace("_", "-")), broker_id=broker_id
-        )
+        wanted = cast("State | None", state and state.replace("_", "-"))
+        return client.api.list_all_partitions(limit=PAGE, state=wanted, broker_id=broker_id, topic=topic)
 
     selections = [(topic, state) for topic in topics or (None,) for state in tuple(chosen) or (None,)]
-    for found in ask_each(client, ask, selections):
+    # A search for partitions in trouble has succeeded if it finds some, although they have no offsets to show.
+    needs_offsets = not chosen and (invocation.is_machine_readable or invocation.format == "wide")
+    unanswered: list[str] = []
+    for listed in ask_each(client, ask, selections):
+        found = listed["data"]
         hidden = () if shows_all else internal_among(client, (row["topic_name"] for row in found))
-        rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}
-    if not rows and not invocation.is_machine_readable:
+        shown = [without_links(row) for row in found if row["topic_name"] not in hidden]
+        rows |= {key_of(row): row for row in shown}
+        unanswered += lacks_of(listed, shown, needs_offsets=needs_offsets)
+    if rows or invocation.is_machine_readable:
+        print_rows(invocation, COLUMNS, [rows[key] for key in sorted(rows)])
+    elif not unanswered:
         is_any = not chosen and broker_id is None
         invocation.notice(
             client.empty_text("partitions", ".") if is_any else client.among_visible(_empty_text(chosen, broker_id))
         )
-        return
-    print_rows(invocation, COLUMNS, [rows[key] for key in sorted(rows)])
+    check_complete(unanswered)
 
 
 def _empty_text(states: Sequence[str], broker_id: int | None) -> str:

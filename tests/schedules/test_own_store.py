@@ -107,7 +107,7 @@ async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folde
     monkeypatch.setattr(uploaded_schedules, "PAGES_BYTES_MAX", 1)
     for _ in range(2):
         assert "those of an earlier checkpoint" in (await stored.checkpoint())["lacks"][0]
-    assert "120 schedules" in (await kraft(target, "restore", folder, "--topics", "t")).out
+    assert "120 schedules" in (await kraft(target, "restore", folder, "--topics", "t", code=1)).out
     assert len(await SchedulingSite(target.cluster).pending()) == 120
 
 

@@ -72,7 +72,7 @@ async def test_a_backup_that_cannot_read_the_schedules_has_the_records_and_the_e
     await old.delivered(left=2)
     monkeypatch.setattr(backup_run, "with_schedules", refuse)
     assert "those of an earlier checkpoint: no coordinator" in (await kraft(old, "backup", folder, code=1)).err
-    await kraft(new, "restore", folder, "--checkpoint", "2")
+    await kraft(new, "restore", folder, "--checkpoint", "2", code=1)
     expected = (["later"], await facts(old))
     assert (await new.delivered(left=2), await facts(new)) == expected
 
@@ -108,6 +108,6 @@ async def test_a_take_over_brings_the_schedules_of_the_last_checkpoint_that_coul
         assert "the pending schedules are those of an earlier checkpoint: they take more than" in lack
     async with tiered_site(tmp_path / "new", folder) as successor:
         site = SchedulingSite(successor.cluster)
-        await kraft(site, "restore", folder, "--take-over", "-y")
+        await kraft(site, "restore", folder, "--take-over", "-y", code=1)
         site.move_time(HOUR_S + 1)
         assert await site.delivered() == ["stored"]

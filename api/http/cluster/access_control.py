@@ -16,6 +16,7 @@ from msgspec import Struct, structs
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, unreported
 from api.http.forwarding.forwarder import forwarder_of
+from api.http.forwarding.unanswered import broker_names
 from api.http.protocol.answers import Answer, Resource
 from api.http.protocol.errors import LOCKED_OUT, ApiError
 from api.http.routing.context import Context
@@ -53,6 +54,8 @@ class AccessControlData(Resource, tag="KraftAccessControl"):
     """Whether the mode was set for the whole cluster. Otherwise it follows from the nodes' files."""
     nodes: list[NodeControlData]
     """The mode on each node that is online."""
+    unanswered: list[str]
+    """The nodes that have not responded, such as `broker 3`. `refusals` lacks what they have denied."""
 
 
 class _NodeState(Struct):
@@ -110,6 +113,7 @@ async def _state(request: web.Request, context: Context) -> AccessControlData:
         others = [b for b in node.image.brokers.values() if b.broker_id != node.broker_id and not b.fenced]
         states = await asyncio.gather(*(_state_of(context, broker) for broker in others))
         found |= {broker.broker_id: state for broker, state in zip(others, states, strict=True)}
+    answered_ids = {node_id for node_id, state in found.items() if state.control is not None}
     links = Links(request)
     return AccessControlData(
         metadata=links.metadata("/access-control"),
@@ -119,6 +123,7 @@ async def _state(request: web.Request, context: Context) -> AccessControlData:
         refusals=_merged(state.refusals for state in found.values()),
         is_stored=node.image.access.control is not None,
         nodes=[NodeControlData(broker_id=node_id, control=found[node_id].control) for node_id in sorted(found)],
+        unanswered=broker_names(node.image.brokers.keys() - answered_ids),
     )
 
 

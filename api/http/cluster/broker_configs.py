@@ -16,7 +16,8 @@ from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.forwarding.forwarder import RelayedRequest, forwarder_of
 from api.http.forwarding.leading import check_within_reach
 from api.http.forwarding.other_brokers import check_receiver
-from api.http.protocol.answers import Answer, Listing, Resource
+from api.http.forwarding.unanswered import broker_names
+from api.http.protocol.answers import Answer, Listing, PartialListing, Resource
 from api.http.protocol.config_changes import (
     Alteration,
     AlteredConfigs,
@@ -54,7 +55,7 @@ class BrokerConfigData(ConfigData, tag="KafkaBrokerConfig"):
     broker_id: int
 
 
-class BrokerConfigDataList(Listing, tag="KafkaBrokerConfigList"):
+class BrokerConfigDataList(PartialListing, tag="KafkaBrokerConfigList"):
     data: list[BrokerConfigData]
 
 
@@ -150,9 +151,10 @@ of_broker: Final = BrokerConfigs()
 async def list_all_configs(request: web.Request, context: Context) -> BrokerConfigDataList:
     """List the settings of each online broker."""
     brokers = [broker for _, broker in sorted(context.node.image.brokers.items()) if not broker.fenced]
+    offline = broker_names(broker.broker_id for broker in context.node.image.brokers.values() if broker.fenced)
     found = await asyncio.gather(*(_settings_of(request, broker) for broker in brokers))
     data = [setting for settings in found for setting in settings]
-    return Links(request).list_of(BrokerConfigDataList, "/brokers/-/configs", data)
+    return Links(request).list_of(BrokerConfigDataList, "/brokers/-/configs", data, unanswered=offline)
 
 
 async def _settings_of(request: web.Request, broker: Broker) -> Sequence[ConfigData | msgspec.Raw]:

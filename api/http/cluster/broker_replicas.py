@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from api.http.access.needs import SEE_TOPICS
+from api.http.forwarding.unanswered import silent_partitions
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER
@@ -36,4 +37,5 @@ async def list_replicas(request: web.Request, context: Context, broker: Broker, 
         leader_id = None if leader is None else leader.broker_id
         data.append(replica_resource(links, topic, index, broker_id, leader_id=leader_id, state=state))
     following = None if after is None else next_path(path, request, after)
-    return links.list_of(ReplicaDataList, path, data, following=following)
+    unanswered = silent_partitions(context, found, states)
+    return links.list_of(ReplicaDataList, path, data, following=following, unanswered=unanswered)

@@ -11,7 +11,8 @@ from msgspec import Struct
 
 from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.forwarding.other_brokers import ask_others
-from api.http.protocol.answers import Answer, Listing
+from api.http.forwarding.unanswered import broker_names
+from api.http.protocol.answers import Answer, PartialListing
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -29,7 +30,7 @@ class BrokerVersion(Answer):
     """The highest metadata version that the broker supported when it last started."""
 
 
-class BrokerVersionList(Listing, tag="KraftBrokerVersionList"):
+class BrokerVersionList(PartialListing, tag="KraftBrokerVersionList"):
     data: list[BrokerVersion]
 
 
@@ -43,11 +44,11 @@ _decoder: Final = msgspec.json.Decoder(_Answered)
 @route("GET", CLUSTER + PATH, "listKraftBrokerVersions", needs=DESCRIBE_CLUSTER)
 async def list_versions(request: web.Request, context: Context) -> BrokerVersionList:
     """Show which release each broker runs."""
-    answers = await ask_others(request, PATH, _decoder)
+    answers, silent_ids = await ask_others(request, PATH, _decoder)
     versions = {broker.broker_id: broker.version for answer in answers for broker in answer.data if broker.version}
     versions[context.node.broker_id] = VERSION
     data = [
         BrokerVersion(broker_id=key, version=versions.get(key), metadata_version_max=broker.metadata_version_max)
         for key, broker in sorted(context.node.image.brokers.items())
     ]
-    return Links(request).list_of(BrokerVersionList, PATH, data)
+    return Links(request).list_of(BrokerVersionList, PATH, data, unanswered=broker_names(silent_ids))

@@ -14,7 +14,8 @@ from msgspec import UNSET, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, LOGIN
 from api.http.forwarding.forwarder import forwarder_of
-from api.http.protocol.answers import Answer, Listing, Relationship, Resource
+from api.http.forwarding.unanswered import broker_names, silent_controller
+from api.http.protocol.answers import Answer, PartialListing, Relationship, Resource
 from api.http.protocol.errors import ApiError
 from api.http.protocol.media import V2_MEDIA_TYPES
 from api.http.protocol.query import Query
@@ -70,11 +71,16 @@ class BrokerData(Resource, tag="KafkaBroker"):
     configs: Relationship
     partition_replicas: Relationship
     lag_offsets_max: int | UnsetType | None = UNSET
-    """Only with `lag`: the largest lag of any of the broker's replicas, in offsets. Null if no leader knows a lag."""
+    """Only with `lag`: the largest lag of any of the broker's replicas, in offsets.
+
+    It is null if no leader knows a lag, or if the leader of one of these replicas does not respond.
+    """
     lag_offsets_total: int | UnsetType | None = UNSET
+    unanswered: list[str] | UnsetType = UNSET
+    """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
 
-class BrokerDataList(Listing, tag="KafkaBrokerList"):
+class BrokerDataList(PartialListing, tag="KafkaBrokerList"):
     data: list[BrokerData]
 
 
@@ -110,16 +116,19 @@ async def list_brokers(request: web.Request, context: Context, query: BrokerQuer
     links = Links(request)
     image = context.node.image
     holdings = _holdings(image)
-    lags = await _lags(request, context) if query.lag else None
+    lags, silent_ids = await _lags(request, context) if query.lag else (None, set())
     brokers = [_broker(links, broker, holdings, lags) for _, broker in sorted(image.brokers.items())]
-    return links.list_of(BrokerDataList, "/brokers", brokers)
+    unanswered = [*silent_controller(context), *broker_names(silent_ids)]
+    return links.list_of(BrokerDataList, "/brokers", brokers, unanswered=unanswered)
 
 
 @route("GET", BROKER, "getKafkaBroker", needs=LOGIN)
 async def get_broker(request: web.Request, context: Context, query: BrokerQuery, broker: Broker) -> BrokerData:
     """Describe a broker: its addresses, its state and what it holds."""
-    lags = await _lags(request, context) if query.lag else None
-    return _broker(Links(request), broker, _holdings(context.node.image), lags)
+    lags, silent_ids = await _lags(request, context) if query.lag else (None, set())
+    described = _broker(Links(request), broker, _holdings(context.node.image), lags)
+    described.unanswered = [*silent_controller(context), *broker_names(silent_ids)] or UNSET
+    return described
 
 
 @route(
@@ -201,21 +210,36 @@ def _holdings(image: Image) -> Holdings:
     return held
 
 
-async def _lags(request: web.Request, context: Context) -> Lags:
-    """Return each broker's lag, merged from all leaders in service.
+async def _lags(request: web.Request, context: Context) -> tuple[Lags, set[int]]:
+    """Return each broker's lag, merged from all leaders in service, and the ids of those that have not responded.
 
-    A forwarded request gets only this leader's view.
+    The followers of a silent leader have no lag in the result. A forwarded request gets only this leader's view.
     """
     node = context.node
     found = [_local_lags(context)]
+    silent_ids = set[int]()
     if not is_forwarded(request):
         others = [b for b in node.image.brokers.values() if b.broker_id != node.broker_id and not b.fenced]
-        found += await asyncio.gather(*(_request_lags(context, broker) for broker in others))
+        answers = await asyncio.gather(*(_request_lags(context, broker) for broker in others))
+        found += [lags for lags in answers if lags is not None]
+        silent_ids = {broker.broker_id for broker, lags in zip(others, answers, strict=True) if lags is None}
     merged: Lags = {}
     for lags in found:
         for broker_id, lag in lags.items():
             merged[broker_id] = _merge(merged.get(broker_id), lag)
-    return merged
+    unknown_ids = _followers_of(node.image, silent_ids) if silent_ids else set()
+    return {broker_id: lag for broker_id, lag in merged.items() if broker_id not in unknown_ids}, silent_ids
+
+
+def _followers_of(image: Image, leader_ids: set[int]) -> set[int]:
+    return {
+        broker_id
+        for topic in image.topics.values()
+        for partition in topic.partitions
+        if partition.leader in leader_ids
+        for broker_id in partition.replicas
+        if broker_id != partition.leader
+    }
 
 
 def _local_lags(context: Context) -> Lags:
@@ -249,9 +273,9 @@ def _merge(known: Lag | None, other: Lag) -> Lag:
     )
 
 
-async def _request_lags(context: Context, broker: Broker) -> Lags:
+async def _request_lags(context: Context, broker: Broker) -> Lags | None:
     try:
         answer = await forwarder_of(context).get(broker, "/brokers", query={"lag": "1"}, timeout_s=ASK_TIMEOUT_S)
         return {lag.broker_id: lag for lag in _decoder.decode(answer.body).data}
     except (ApiError, msgspec.DecodeError):
-        return {}
+        return None

@@ -10,8 +10,9 @@ from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import DESCRIBE_CLUSTER
-from api.http.forwarding.other_brokers import ask, check_receiver, read_each
-from api.http.protocol.answers import Answer, Listing, Resource
+from api.http.forwarding.other_brokers import ask, check_receiver, ids_without_answer, read_each
+from api.http.forwarding.unanswered import broker_names
+from api.http.protocol.answers import Answer, PartialListing, Resource
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER, CLUSTER
@@ -39,7 +40,7 @@ class LogDirectoriesData(Resource, tag="KraftLogDirectories"):
     """The broker's log directories. Null if the broker did not respond."""
 
 
-class LogDirectoriesDataList(Listing, tag="KraftLogDirectoriesList"):
+class LogDirectoriesDataList(PartialListing, tag="KraftLogDirectoriesList"):
     data: list[LogDirectoriesData]
 
 
@@ -56,7 +57,8 @@ async def list_directories(request: web.Request, context: Context) -> LogDirecto
     links = Links(request)
     found = await read_each(context, lambda broker: _directories(context, broker))
     data = [_resource(links, broker, directories) for broker, directories in found]
-    return links.list_of(LogDirectoriesDataList, "/brokers/-/log-directories", data)
+    unanswered = broker_names(ids_without_answer(found))
+    return links.list_of(LogDirectoriesDataList, "/brokers/-/log-directories", data, unanswered=unanswered)
 
 
 @route("GET", BROKER + "/log-directories", "getKraftLogDirectories", needs=DESCRIBE_CLUSTER)

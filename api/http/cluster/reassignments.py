@@ -6,7 +6,7 @@ The controller checks a new assignment. The progress of a move comes from the pa
 from typing import Annotated, Final
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.cluster.partition_outcomes import (
@@ -17,7 +17,8 @@ from api.http.cluster.partition_outcomes import (
     failures_of,
     refusal_error,
 )
-from api.http.protocol.answers import Answer, Listing, Relationship, Resource
+from api.http.forwarding.unanswered import silent_partitions
+from api.http.protocol.answers import Answer, PartialListing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
@@ -89,9 +90,11 @@ class ReassignmentData(Resource, tag="KafkaReassignment"):
     remaining_offsets: int | None
     """How many offsets the slowest of the new replicas still lacks. Null if that is unknown."""
     replicas: Relationship
+    unanswered: list[str] | UnsetType = UNSET
+    """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
 
-class ReassignmentDataList(Listing, tag="KafkaReassignmentList"):
+class ReassignmentDataList(PartialListing, tag="KafkaReassignmentList"):
     data: list[ReassignmentData]
 
 
@@ -154,22 +157,28 @@ async def _list(request: web.Request, context: Context, topic: Topic | None, que
     # Another node builds the answer, and asks only for the states of the partitions that this node leads.
     if is_forwarded(request):
         return states_reply(await partition_states(context, found, state_query, may_forward=False))
-    data = await _resources(request, found, state_query)
+    data, unanswered = await _resources(request, found, state_query)
     following = None if after is None else next_path(path, request, after)
-    return json_reply(Links(request).list_of(ReassignmentDataList, path, data, following=following))
+    listed = Links(request).list_of(ReassignmentDataList, path, data, following=following, unanswered=unanswered)
+    return json_reply(listed)
 
 
 async def _reassignment_body(request: web.Request, topic: Topic, index: int) -> ReassignmentData:
     state_query = StateQuery(f"/topics/{topic.name}/partitions/{index}", topic_id=topic.topic_id, as_node=True)
-    (resource,) = await _resources(request, [(topic, index)], state_query)
+    (resource,), unanswered = await _resources(request, [(topic, index)], state_query)
+    resource.unanswered = unanswered or UNSET
     return resource
 
 
-async def _resources(request: web.Request, found: TopicPartitions, state_query: StateQuery) -> list[ReassignmentData]:
+async def _resources(
+    request: web.Request, found: TopicPartitions, state_query: StateQuery
+) -> tuple[list[ReassignmentData], list[str]]:
+    """Return the reassignments of these partitions, and the names of what has not responded."""
     context = context_of(request)
     links = Links(request)
     states = await partition_states(context, found, state_query, may_forward=not is_forwarded(request))
-    return [_resource(context, links, topic, index, states.get((topic.name, index))) for topic, index in found]
+    data = [_resource(context, links, topic, index, states.get((topic.name, index))) for topic, index in found]
+    return data, silent_partitions(context, found, states)
 
 
 def _resource(

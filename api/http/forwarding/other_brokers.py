@@ -1,7 +1,7 @@
 """Asks the other brokers over HTTP for facts that each broker knows only about itself.
 
 A broker that is down must not fail or delay an answer about all brokers. So each broker has `ANSWER_S` to answer, and
-otherwise its part is left out.
+otherwise its part is left out. The route then names that broker in its field `unanswered`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from api.http.routing.context import context_of
 from api.http.routing.paths import is_forwarded
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterable
 
     import msgspec
     from aiohttp import web
@@ -58,16 +58,21 @@ async def ask(
 
 async def ask_others(
     request: web.Request, path: str, decoder: msgspec.json.Decoder[T], query: dict[str, str] | None = None
-) -> list[T]:
-    """Send a GET request to all other brokers in service, and return the answers of those that answer.
+) -> tuple[list[T], list[int]]:
+    """Send a GET request to all other brokers in service. Return their answers, and the ids of all brokers without one.
 
-    Return an empty list if another node has forwarded `request`, because that node asks every broker itself.
+    Return empty lists if another node has forwarded `request`, because that node asks every broker itself.
     """
     context = context_of(request)
     if is_forwarded(request):
-        return []
+        return [], []
     found = await read_each(context, lambda broker: ask(context, broker, path, decoder, query), with_this_one=False)
-    return [answer for _, answer in found if answer is not None]
+    return [answer for _, answer in found if answer is not None], ids_without_answer(found)
+
+
+def ids_without_answer(found: Iterable[tuple[Broker, object]]) -> list[int]:
+    """Return the ids of the brokers for which `read_each` has no result."""
+    return [broker.broker_id for broker, answer in found if answer is None]
 
 
 async def read_each(

@@ -14,10 +14,11 @@ from msgspec import UNSET, UnsetType
 from api.http.access.needs import DESCRIBE_GROUP, DESCRIBE_TOPIC, SEE_OFFSETS
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
+from api.http.forwarding.unanswered import partition_name
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import consumer_path, group_path
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
-from api.http.protocol.answers import Listing, Relationship, Resource
+from api.http.protocol.answers import PartialListing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
@@ -56,9 +57,11 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     """The offset after the last record that consumers can read. Null if the partition's leader does not respond."""
     lag: int | None
     """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown."""
+    unanswered: list[str] | UnsetType = UNSET
+    """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
 
-class ConsumerLagDataList(Listing, tag="KafkaConsumerLagList"):
+class ConsumerLagDataList(PartialListing, tag="KafkaConsumerLagList"):
     data: list[ConsumerLagData]
 
 
@@ -74,11 +77,13 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     max_lag: int | None
     max_lag_consumer: Relationship | None
     max_lag_partition: Relationship | None
-    total_lag: int
-    """The sum of the lags of all partitions whose lag is known."""
+    total_lag: int | None
+    """The sum of the lags of the partitions that have a committed offset. Null unless `unanswered` is empty."""
     partitions_count: int
     unknown_count: int
     """How many partitions have an unknown lag, because nothing is committed or their leader does not respond."""
+    unanswered: list[str]
+    """The partitions whose leader has not responded, such as `orders-2`. One of them may have a larger lag."""
     queue: QueueCounts | UnsetType = UNSET
     """The numbers of jobs by state. Only a share group has this field."""
 
@@ -101,6 +106,14 @@ class Lag(NamedTuple):
         if self.committed is None or self.high_watermark is None:
             return None
         return max(0, self.high_watermark - self.committed.offset)
+
+    @property
+    def is_answered(self) -> bool:
+        return self.high_watermark is not None if self.view is None else self.view.progress is not None
+
+
+def _unanswered(lags: Iterable[Lag]) -> list[str]:
+    return [partition_name(*lag.partition) for lag in lags if not lag.is_answered]
 
 
 async def lags_of(context: Context, group: Group, *, only: TopicPartition | None = None) -> list[Lag]:
@@ -191,8 +204,11 @@ async def list_lags(received: GroupRequest) -> ListReply[ConsumerLagDataList]:
     """
     links = Links(received.request)
     group = find_group(received)
-    data = (_resource(links, group.group_id, lag) for lag in await lags_of(received.context, group))
-    return await links.reply(ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data)
+    found = await lags_of(received.context, group)
+    data = (_resource(links, group.group_id, lag) for lag in found)
+    return await links.reply(
+        ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data, unanswered=_unanswered(found)
+    )
 
 
 @route(
@@ -209,7 +225,9 @@ async def get_lag(received: GroupRequest) -> ConsumerLagData:
     partition = parse_integer(names["partition"])
     only = TopicPartition(names["topic"], -1 if partition is None else partition)
     for lag in await lags_of(received.context, group, only=only):
-        return _resource(Links(received.request), group.group_id, lag)
+        described = _resource(Links(received.request), group.group_id, lag)
+        described.unanswered = _unanswered([lag]) or UNSET
+        return described
     where = f"partition {names['partition'][:SHOWN_MAX]} of topic {only.topic[:SHOWN_MAX]!r}"
     message = f"the group neither reads nor has committed {where}: see {group_path(group.group_id)}/lags"
     raise ApiError(404, PARTITION_NOT_FOUND, message)
@@ -223,6 +241,7 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
     path = group_path(group.group_id)
     found = await lags_of(received.context, group)
     known = [lag for lag in found if lag.lag is not None]
+    unanswered = _unanswered(found)
     worst = max(known, key=lambda lag: lag.lag or 0, default=None)
     member = None if worst is None else worst.member
     summary = ConsumerGroupLagSummaryData(
@@ -241,9 +260,10 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
         max_lag_partition=None
         if worst is None
         else links.relationship("/topics/{}/partitions/{}".format(*worst.partition)),
-        total_lag=sum(lag.lag or 0 for lag in known),
+        total_lag=None if unanswered else sum(lag.lag or 0 for lag in known),
         partitions_count=len(found),
         unknown_count=len(found) - len(known),
+        unanswered=unanswered,
     )
     if group.type is GroupType.SHARE:
         summary.queue = counts_of([lag.view for lag in found if lag.view], received.context.node.clock.wall_ms())

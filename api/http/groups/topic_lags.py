@@ -13,9 +13,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.http.access.needs import SEE_LAGS
 from api.http.access.rights import client_rights
 from api.http.forwarding.other_brokers import ANSWER_S, ask, read_each
+from api.http.forwarding.unanswered import broker_names
 from api.http.groups.group_resources import StateName
 from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupProgress, GroupTopic, progress_of, read_lags
-from api.http.protocol.answers import Answer, Listing, ListMetadata
+from api.http.protocol.answers import Answer, ListMetadata, PartialListing
 from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
@@ -24,6 +25,7 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
+from broker.groups.group import GroupType
 from broker.groups.host import OFFSETS_TOPIC
 from broker.shares.deliveries import JobRates
 from broker.steps import collect, sort
@@ -76,7 +78,7 @@ class TopicLag(Answer):
     """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator."""
 
 
-class TopicLagList(Listing, tag="KraftTopicLagList"):
+class TopicLagList(PartialListing, tag="KraftTopicLagList"):
     data: list[TopicLag]
     """One entry for each group and topic, the largest lag first."""
     total_count: int
@@ -88,6 +90,7 @@ class TopicLagList(Listing, tag="KraftTopicLagList"):
 class _Found(Struct):
     data: list[TopicLag]
     total_count: int
+    unanswered: list[str] = []
 
 
 _decoder: Final = msgspec.json.Decoder(_Found)
@@ -110,11 +113,17 @@ async def list_lags(request: web.Request, context: Context, query: LagsQuery) ->
     found = {broker.broker_id: listing for broker, listing in await read_each(context, read) if listing is not None}
     data = [lag for listing in found.values() for lag in listing.data]
     data.sort(key=lambda lag: (-(lag.lag or 0), lag.consumer_group_id, lag.topic_name))
+    silent_ids = coordinator_ids - found.keys()
+    unanswered = broker_names(broker_id for broker_id in silent_ids if broker_id is not None)
+    if None in silent_ids:
+        unanswered.append(f"topic {OFFSETS_TOPIC}")
+    unanswered += sorted({name for listing in found.values() for name in listing.unanswered})
     answer = TopicLagList(
         metadata=ListMetadata(self=Links(request).url(PATH), next=None),
         data=data[: query.limit],
         total_count=sum(listing.total_count for listing in found.values()),
-        is_complete=found.keys() == coordinator_ids,
+        is_complete=not silent_ids,
+        unanswered=unanswered,
     )
     return json_reply(answer)
 
@@ -154,7 +163,13 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
         _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms), has_rates=has_rates)
         for key in largest[: query.limit]
     )
-    return _Found(data, len(progress))
+    # A group without a commit has no lag either. A queue has no commits, but always has a lag if its leaders respond.
+    unanswered = {
+        f"topic {key.topic}"
+        for key, made in progress.items()
+        if lags.get(key) is None and (made.offsets or made.group.type is GroupType.SHARE)
+    }
+    return _Found(data, len(progress), sorted(unanswered))
 
 
 def _topic_lag(

@@ -10,8 +10,9 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import DESCRIBE_CLUSTER
-from api.http.forwarding.other_brokers import ask, check_receiver, read_each
-from api.http.protocol.answers import Answer, Listing, Resource
+from api.http.forwarding.other_brokers import ask, check_receiver, ids_without_answer, read_each
+from api.http.forwarding.unanswered import broker_names
+from api.http.protocol.answers import Answer, PartialListing, Resource
 from api.http.protocol.query import Query
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -60,7 +61,7 @@ class BrokerRatesData(Resource, tag="KraftBrokerRates"):
     """The memory that the broker has (`node.memory.bytes`). Null if the broker did not say."""
 
 
-class BrokerRatesDataList(Listing, tag="KraftBrokerRatesList"):
+class BrokerRatesDataList(PartialListing, tag="KraftBrokerRatesList"):
     data: list[BrokerRatesData]
 
 
@@ -81,7 +82,8 @@ async def list_rates(request: web.Request, context: Context, query: RatesQuery) 
     links = Links(request)
     found = await read_each(context, lambda broker: _rates_of(context, broker, query.seconds))
     data = [_resource(links, broker, rates) for broker, rates in found]
-    return links.list_of(BrokerRatesDataList, "/brokers/-/rates", data)
+    unanswered = broker_names(ids_without_answer(found))
+    return links.list_of(BrokerRatesDataList, "/brokers/-/rates", data, unanswered=unanswered)
 
 
 @route("GET", BROKER + "/rates", "getKraftBrokerRates", needs=DESCRIBE_CLUSTER)

@@ -14,8 +14,9 @@ from msgspec import Meta, Struct
 from api.http.access.needs import DESCRIBE_TOPIC, SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.forwarding.other_brokers import ask_others
+from api.http.forwarding.unanswered import broker_names
 from api.http.metrics.broker_rates import per_second
-from api.http.protocol.answers import Answer, Listing, Resource
+from api.http.protocol.answers import Answer, PartialListing, Resource
 from api.http.protocol.query import Query
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -44,9 +45,12 @@ class TopicRates(Answer):
     """Bytes per second that clients have read. What followers copy does not count."""
 
 
-class TopicRatesList(Listing, tag="KraftTopicRatesList"):
+class TopicRatesList(PartialListing, tag="KraftTopicRatesList"):
     data: list[TopicRates]
-    """The rates of the topics, the busiest by bytes first. Topics without traffic are left out."""
+    """The rates of the topics, the busiest by bytes first. Topics without traffic are left out.
+
+    The rates lack the traffic of the brokers in `unanswered`.
+    """
 
 
 class TopicMinute(Answer):
@@ -63,6 +67,8 @@ class TopicRatesData(Resource, tag="KraftTopicRates"):
     topic_name: str
     samples: list[TopicMinute]
     """The topic's rates for each minute of the last hour, the oldest first."""
+    unanswered: list[str]
+    """The brokers that have not responded, such as `broker 3`. The rates lack their traffic."""
 
 
 class _Minutes(Struct):
@@ -88,14 +94,15 @@ async def list_rates(request: web.Request, context: Context, query: BusiestTopic
         for name, traffic in recent.topics.items()
         if rights.may_see(ResourceType.TOPIC, name)
     }
-    for answer in await ask_others(request, "/topics/-/rates", _topics_decoder, {"limit": str(TOPICS_MAX)}):
+    answers, silent_ids = await ask_others(request, "/topics/-/rates", _topics_decoder, {"limit": str(TOPICS_MAX)})
+    for answer in answers:
         for rates in answer.data:
             known = sums.get(rates.topic_name)
             sums[rates.topic_name] = rates if known is None else _sum(known, rates)
     busiest = nlargest(
         limit, sums.values(), key=lambda rates: (rates.bytes_in_per_s + rates.bytes_out_per_s, rates.topic_name)
     )
-    return Links(request).list_of(TopicRatesList, "/topics/-/rates", busiest)
+    return Links(request).list_of(TopicRatesList, "/topics/-/rates", busiest, unanswered=broker_names(silent_ids))
 
 
 @route("GET", TOPIC + "/rates", "getKraftTopicRates", needs=DESCRIBE_TOPIC)
@@ -104,12 +111,14 @@ async def get_rates(request: web.Request, context: Context, topic: Topic) -> Top
     path = f"/topics/{topic.name}/rates"
     links = Links(request)
     found = [[_minute(minute, topic.name) for minute in context.node.traffic.minutes]]
-    found += [answer.samples for answer in await ask_others(request, path, _minutes_decoder)]
+    answers, silent_ids = await ask_others(request, path, _minutes_decoder)
+    found += [answer.samples for answer in answers]
     return TopicRatesData(
         metadata=links.metadata(path),
         cluster_id=links.cluster_id,
         topic_name=topic.name,
         samples=_sums_by_minute(sample for samples in found for sample in samples),
+        unanswered=broker_names(silent_ids),
     )
 
 

@@ -48,6 +48,13 @@ class Listing(Answer, tag_field="kind"):
     data: list[Any]
 
 
+class PartialListing(Listing, kw_only=True):
+    """The base class of the lists that are collected from several nodes, and are also sent if some are down."""
+
+    unanswered: list[str] = []
+    """What has not responded, such as `orders-2`, `broker 3` or `the controller`. If empty, the list is complete."""
+
+
 class RecordError(Answer):
     index: int
     message: str

@@ -50,16 +50,21 @@ class Links:
         )
         return ResourceMetadata(self=self._base + path, resource_name=f"crn:///kafka={self.cluster_id}{named}")
 
-    def list_of(self, kind: type[L], path: str, data: Sequence[Any], *, following: str | None = None) -> L:
-        """Build a list resource, or one page of it. `following` is the path of the next page, if there is one."""
+    def list_of(
+        self, kind: type[L], path: str, data: Sequence[Any], *, following: str | None = None, **fields: list[str]
+    ) -> L:
+        """Build a list resource, or one page of it. `following` is the path of the next page, if there is one.
+
+        A `PartialListing` gets its `unanswered` in `fields`.
+        """
         metadata = ListMetadata(self=self._base + path, next=None if following is None else self._base + following)
-        return kind(metadata=metadata, data=list(data))
+        return kind(metadata=metadata, data=list(data), **fields)
 
     async def reply(
-        self, kind: type[L], path: str, data: Iterable[Any], *, following: str | None = None
+        self, kind: type[L], path: str, data: Iterable[Any], *, following: str | None = None, **fields: list[str]
     ) -> ListReply[L]:
         """Answer with a list resource that may be long. `data` is encoded in steps, and must not raise."""
-        return await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
+        return await list_reply(self._request, self.list_of(kind, path, (), following=following, **fields), data)
 
 
 def next_path(path: str, request: web.Request, after: str) -> str:

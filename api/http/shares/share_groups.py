@@ -9,6 +9,7 @@ from msgspec import structs
 
 from api.http.access.needs import READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, on_group
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
+from api.http.forwarding.unanswered import partition_name
 from api.http.groups.consumer_groups import delete_share_group
 from api.http.groups.group_listing import GroupQuery, list_facts
 from api.http.groups.group_resources import GroupFacts, StateName, facts_of
@@ -107,6 +108,8 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     """The settings that apply to the group."""
     http_workers: list[HttpWorkerData]
     """Up to 200 HTTP workers that hold locks or have asked for records in the last 30 s. They are not members."""
+    unanswered: list[str]
+    """The partitions whose leader has not responded, such as `orders-2`."""
     partitions: list[SharePartitionData]
 
 
@@ -168,6 +171,7 @@ async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
             node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings, node.image
         ),
         http_workers=_http_workers(views),
+        unanswered=[partition_name(*view.named) for view in views if view.is_started and view.progress is None],
         partitions=[],
     )
     return await list_reply(received.request, described, partitions, field="partitions")

@@ -13,6 +13,7 @@ from msgspec import Meta
 
 from api.http.access.needs import SEE_TOPICS
 from api.http.access.rights import client_rights
+from api.http.forwarding.unanswered import silent_partitions
 from api.http.protocol.errors import bad_request, topic_not_found
 from api.http.protocol.query import SHOWN_MAX, AnyText, Query, parse_integer
 from api.http.routing.context import Context
@@ -139,7 +140,8 @@ async def list_partitions(request: web.Request, context: Context, query: Partiti
     links = Links(request)
     data = (partition_body(context, links, topic, index, states) for topic, index in found)
     following = None if after is None else next_path("/partitions", request, after)
-    return await links.reply(PartitionDataList, "/partitions", data, following=following)
+    unanswered = silent_partitions(context, found, states)
+    return await links.reply(PartitionDataList, "/partitions", data, following=following, unanswered=unanswered)
 
 
 def _filter(context: Context, query: PartitionQuery) -> Callable[[Topic, int], bool]:

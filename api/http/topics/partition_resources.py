@@ -3,7 +3,9 @@
 from collections.abc import Mapping
 from typing import NamedTuple, TypeAlias
 
-from api.http.protocol.answers import Listing, Relationship, Resource
+from msgspec import UNSET, UnsetType
+
+from api.http.protocol.answers import PartialListing, Relationship, Resource
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import FollowerState, PartitionState, StoredState
 from metadata.image import Image, Partition, Topic
@@ -58,9 +60,11 @@ class PartitionData(Resource, tag="KafkaPartition"):
     leader: Relationship | None
     replicas: Relationship
     reassignment: Relationship
+    unanswered: list[str] | UnsetType = UNSET
+    """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
 
-class PartitionDataList(Listing, tag="KafkaPartitionList"):
+class PartitionDataList(PartialListing, tag="KafkaPartitionList"):
     data: list[PartitionData]
 
 
@@ -85,9 +89,11 @@ class ReplicaData(Resource, tag="KafkaReplica"):
     caught_up_ms_ago: int | None
     """How long ago the replica last had all of its leader's records, or null if it never had in this leader epoch."""
     broker: Relationship
+    unanswered: list[str] | UnsetType = UNSET
+    """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
 
-class ReplicaDataList(Listing, tag="KafkaReplicaList"):
+class ReplicaDataList(PartialListing, tag="KafkaReplicaList"):
     data: list[ReplicaData]
 
 
@@ -152,6 +158,7 @@ def partition_resource(
         leader=None if leader_id is None else links.relationship(f"{path}/replicas/{leader_id}"),
         replicas=links.relationship(f"{path}/replicas"),
         reassignment=links.relationship(f"{path}/reassignment"),
+        unanswered=UNSET,
     )
 
 
@@ -182,6 +189,7 @@ def replica_resource(
         leader_epoch=partition.leader_epoch,
         **_progress(partition, broker_id, leader_id, state),
         broker=links.relationship(f"/brokers/{broker_id}"),
+        unanswered=UNSET,
     )
 
 

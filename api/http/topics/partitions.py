@@ -9,6 +9,7 @@ from msgspec import UNSET, UnsetType
 from api.http.access.needs import DESCRIBE_TOPIC
 from api.http.forwarding.forwarder import forwarder_of
 from api.http.forwarding.leading import Target, at_leader
+from api.http.forwarding.unanswered import silent_partitions
 from api.http.protocol.answers import Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
@@ -82,7 +83,7 @@ async def list_partitions(request: web.Request, context: Context, topic: Topic) 
         return states_reply(states)
     links = Links(request)
     data = (partition_body(context, links, topic, index, states) for _, index in partitions)
-    return await links.reply(PartitionDataList, path, data)
+    return await links.reply(PartitionDataList, path, data, unanswered=silent_partitions(context, partitions, states))
 
 
 @route(
@@ -99,7 +100,9 @@ async def get_partition(request: web.Request, context: Context, topic: Topic, pa
     if is_forwarded(request):
         return states_reply(states)
     headers = leader_headers(context, context.node.image.leader_of(topic, partition))
-    return json_reply(partition_body(context, Links(request), topic, partition, states), headers=headers)
+    described = partition_body(context, Links(request), topic, partition, states)
+    described.unanswered = silent_partitions(context, [(topic, partition)], states) or UNSET
+    return json_reply(described, headers=headers)
 
 
 def partition_body(context: Context, links: Links, topic: Topic, index: int, states: States) -> PartitionData:
@@ -117,8 +120,8 @@ async def _states_of_one(request: web.Request, topic: Topic, partition: int) -> 
 @route("GET", PARTITION + "/replicas", "listKafkaReplicas", needs=DESCRIBE_TOPIC)
 async def list_replicas(request: web.Request) -> ReplicaDataList:
     """List the replicas of a partition, and how far each is behind."""
-    replicas, links, path = await _replicas(request)
-    return links.list_of(ReplicaDataList, path, replicas)
+    listed, _ = await _replicas(request)
+    return listed
 
 
 @route("GET", PARTITION + "/replicas/{broker_id}", "getKafkaReplica", needs=DESCRIBE_TOPIC)
@@ -128,18 +131,21 @@ async def get_replica(request: web.Request) -> ReplicaData:
     broker_id = parse_integer(text)
     if broker_id is None:
         raise bad_request(f"broker_id must be an integer, not {text[:64]!r}")
-    replicas, _, path = await _replicas(request)
-    for replica in replicas:
+    listed, path = await _replicas(request)
+    for replica in listed.data:
         if replica.broker_id == broker_id:
+            replica.unanswered = listed.unanswered or UNSET
             return replica
     raise ApiError(404, NOT_FOUND, f"broker {broker_id} has no replica of this partition: see {path}")
 
 
-async def _replicas(request: web.Request) -> tuple[list[ReplicaData], Links, str]:
+async def _replicas(request: web.Request) -> tuple[ReplicaDataList, str]:
+    """Return the replicas of the request's partition, and the path of that list."""
     context = context_of(request)
     topic = await find_topic(context, request)
     index = find_partition(request, topic)
-    state = (await _states_of_one(request, topic, index)).get((topic.name, index))
+    states = await _states_of_one(request, topic, index)
+    state = states.get((topic.name, index))
     links = Links(request)
     leader = context.node.image.leader_of(topic, index)
     leader_id = None if leader is None else leader.broker_id
@@ -147,7 +153,9 @@ async def _replicas(request: web.Request) -> tuple[list[ReplicaData], Links, str
         replica_resource(links, topic, index, broker_id, leader_id=leader_id, state=state)
         for broker_id in topic.partitions[index].replicas
     ]
-    return found, links, f"/topics/{topic.name}/partitions/{index}/replicas"
+    path = f"/topics/{topic.name}/partitions/{index}/replicas"
+    unanswered = silent_partitions(context, [(topic, index)], states)
+    return links.list_of(ReplicaDataList, path, found, unanswered=unanswered), path
 
 
 @route(

@@ -13,7 +13,8 @@ from msgspec import UNSET, Struct, UnsetType
 from api.http.access.needs import SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.forwarding.other_brokers import ask_others
-from api.http.protocol.answers import Answer, Listing
+from api.http.forwarding.unanswered import silent_controller
+from api.http.protocol.answers import Answer, PartialListing
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -57,7 +58,7 @@ class TopicSummary(Answer):
     """The setting `mirror.source`. It is present only while the topic is a read-only copy."""
 
 
-class TopicSummaryList(Listing, tag="KraftTopicSummaryList"):
+class TopicSummaryList(PartialListing, tag="KraftTopicSummaryList"):
     data: list[TopicSummary]
 
 
@@ -84,7 +85,8 @@ async def list_summaries(request: web.Request, context: Context) -> web.Response
     led = await _led_topics(context.node)
     if is_forwarded(request):
         return json_reply(_Answered(list(led.values())))
-    for answer in await ask_others(request, PATH, _decoder):
+    answers, _ = await ask_others(request, PATH, _decoder)
+    for answer in answers:
         for part in answer.data:
             led[part.topic_name].partitions_count += part.partitions_count
             led[part.topic_name].size_bytes += part.size_bytes
@@ -99,7 +101,8 @@ async def list_summaries(request: web.Request, context: Context) -> web.Response
             data.append(summary)
         if number % AT_ONCE == 0:
             await pause()
-    return json_reply(Links(request).list_of(TopicSummaryList, PATH, data))
+    unanswered = silent_controller(context) + [f"topic {row.topic_name}" for row in data if row.size_bytes is None]
+    return json_reply(Links(request).list_of(TopicSummaryList, PATH, data, unanswered=unanswered))
 
 
 class _LedTopics(dict[str, LedTopic]):

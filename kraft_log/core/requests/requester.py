@@ -544,7 +544,7 @@ async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Cal
         result["metadata"]["next"] = page["metadata"]["next"]
         # The whole list lacks whatever any of its pages lacks.
         if "unanswered" in page:
-            result["unanswered"] = list(dict.fromkeys([*result["unanswered"], *page["unanswered"]]))
+            result["unanswered"] = list(dict.fromkeys([*result.get("unanswered", ()), *page["unanswered"]]))
         if "is_complete" in page:
             result["is_complete"] &= page["is_complete"]
     typed: T = result

@@ -14,6 +14,7 @@ from typing import Any
 
 ANSWER_S = "10"
 STOP_S = "120"
+PARTIAL = 5
 
 
 def kraft(*arguments: object) -> bool:
@@ -22,10 +23,10 @@ def kraft(*arguments: object) -> bool:
 
 
 def ask(*arguments: str) -> Any:
-    """Return what a command prints, or None if it fails."""
+    """Return what a command prints, even if that lacks the offsets or the lag of a node. Return None if it fails."""
     command = ["kraft", *arguments, "--format", "json", "--timeout", ANSWER_S]
     answer = subprocess.run(command, stdout=subprocess.PIPE, check=False)
-    return json.loads(answer.stdout) if answer.returncode == 0 else None
+    return json.loads(answer.stdout) if answer.stdout and answer.returncode in (0, PARTIAL) else None
 
 
 def drain(leaving: list[int]) -> str | None:

@@ -107,7 +107,7 @@ async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_be
         "half was being restored, so any part of it may be missing",
     ]
     assert await end_and_offset(folder) == (2, 2)
-    assert "t-0 lacks up to 3" in (await kraft(site, "restore", folder, "--topics", "t", "--prefix", "x")).err
+    assert "t-0 lacks up to 3" in (await kraft(site, "restore", folder, "--topics", "t", "--prefix", "x", code=1)).err
 
 
 @pytest.mark.ci

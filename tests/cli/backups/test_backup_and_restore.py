@@ -43,6 +43,7 @@ async def test_r5_each_checkpoint_returns_what_a_reader_of_committed_records_had
     kraft, source, target, store_url, small_objects, seed
 ):
     chance, open_producers, seen = random.Random(seed), [set(), set()], []
+    codes = []
     await source.create("t", 3)
     for _ in range(3):
         for partition in range(2):
@@ -51,13 +52,16 @@ async def test_r5_each_checkpoint_returns_what_a_reader_of_committed_records_had
         await source.http(
             "POST", "/topics/t/partitions/1/records:trim", json={"before_offset": chance.randint(start, end)}
         )
-        await kraft(source, "backup", store_url, "--wait", 0, code=int(await has_open_records(source)))
+        codes.append(int(await has_open_records(source)))
+        await kraft(source, "backup", store_url, "--wait", 0, code=codes[-1])
         seen.append([await source.read("t", partition) for partition in range(3)])
     for number, expected in enumerate(seen, 1):
-        await kraft(target, "restore", store_url, "--checkpoint", number, "--prefix", f"{number}-")
+        await kraft(
+            target, "restore", store_url, "--checkpoint", number, "--prefix", f"{number}-", code=codes[number - 1]
+        )
         assert [await target.read(f"{number}-t", one, "read_uncommitted") for one in range(3)] == expected
     assert any(found for _, _, found in seen[-1])
-    assert "is intact" in (await kraft(None, "restore", store_url, "--dry-run")).out
+    assert "is intact" in (await kraft(None, "restore", store_url, "--dry-run", code=codes[-1])).out
 
 
 @pytest.mark.ci

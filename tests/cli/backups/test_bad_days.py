@@ -209,7 +209,8 @@ async def test_a_partition_without_a_leader_keeps_its_last_copy_and_the_backup_s
         ended = await kraft(site, "backup", folder, "--timeout", 4, code=1)
         assert "checkpoint 2 is incomplete\nkraft: t-1 may lack records: it did not respond" in ended.err
         assert "behind in t-1" in (await kraft(None, "restore", folder, "--list")).out
-        assert "t-1 may lack records" in (await kraft(site, "restore", folder, "--prefix", "x")).err
+        assert "t-1 may lack records" in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
+        assert "t-1 may lack records" in (await kraft(site, "restore", folder, "--prefix", "x", code=1)).err
         assert [(await site.read("xt", partition))[1] for partition in range(3)] == [3, 2, 3]
 
 

@@ -72,7 +72,8 @@ async def test_r5_a_transaction_that_outlasts_the_wait_is_named_and_no_group_pas
         ended = await kraft(source, "backup", folder, "--wait", "50ms", "--keep", 1, code=1)
     lack = "t-0 lacks up to 9 records: transaction 'slow' was still open"
     assert f"checkpoint 3 is incomplete, so nothing was deleted\nkraft: {lack}" in ended.err
-    assert lack in (await kraft(target, "restore", folder, "--quiet")).err
+    assert lack in (await kraft(target, "restore", folder, "--quiet", code=1)).err
+    await kraft(target, "restore", folder, "--topics", "in", "--prefix", "whole-")  # it wants nothing that is missing
     assert await offsets_of(target) == {("old", "in"): 2, ("new", "in"): 0}
     rows = json.loads((await kraft(None, "restore", folder, "--list", "--format", "json")).out)
     assert [row["is_complete"] for row in rows] == [True, True, False]
@@ -143,7 +144,7 @@ async def test_a_half_restored_topic_is_recorded_and_its_restore_goes_on_after_a
     await kraft(source, "backup", folder)
     if not prefix:
         await source.http("DELETE", "/topics/t")
-    restore = "restore", folder, "--topics", "t", "--prefix", prefix
+    restore = "restore", folder, "--topics", "t", *(("--prefix", prefix) if prefix else ())
     with monkeypatch.context() as broken:
         interrupt_after(broken, "/batches", 2)
         await kraft(source, *restore, code=5)

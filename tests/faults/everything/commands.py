@@ -34,7 +34,8 @@ class Result:
         A take-over may also name a topic that was deleted before, for which health has advice too.
         """
         is_named = "has workers over HTTP" in self.errors or "of the remote storage has deleted it" in self.errors
-        return self.code == 0 or (self.code == 1 and is_named)
+        is_exhausted = "all that it has is restored" in self.errors  # the checkpoint is incomplete
+        return self.code == 0 or (self.code == 1 and (is_named or is_exhausted))
 
     def __str__(self) -> str:
         return f"exit code {self.code}: {(self.output + self.errors).strip()[-1500:]}"

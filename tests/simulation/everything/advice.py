@@ -76,7 +76,7 @@ class Advice:
     async def insist(self, command: str, *, promise: str = "L1") -> None:
         """Run a command that must succeed."""
         finished = await self._run(command, None, None)
-        if finished.exit_code:
+        if not finished.is_done:
             raise ViolationError(promise, f"`{command}` ends with {finished.exit_code}: {finished.stderr}")
 
     async def follow(self) -> None:

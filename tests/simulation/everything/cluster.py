@@ -67,6 +67,11 @@ class Finished(NamedTuple):
     stdout: str
     stderr: str
 
+    @property
+    def is_done(self) -> bool:
+        """Whether the command has done all that it can, as has the restore of an incomplete checkpoint."""
+        return self.exit_code == 0 or (self.exit_code == 1 and "all that it has is restored" in self.stderr)
+
 
 class WholeCluster(OperatedCluster):
     """Log directories are on the simulated disks. A node's identity and its metadata are in a temporary folder."""
@@ -200,7 +205,8 @@ class WholeCluster(OperatedCluster):
         """Run the real `kraft` command on the operator's machine, against all nodes or only the node `at`."""
         node_ids = [at] if at else sorted(self.node_ids, key=lambda node_id: node_id in self.kept_down)
         servers = ",".join(f"127.0.0.1:{http_port_of(node_id)}" for node_id in node_ids)
-        program = Program(lambda: main.run(["-b", servers, "--yes", *arguments]), has_own_loop=True)
+        shared = [] if arguments[0] == "shims" else ["-b", servers, "--yes"]  # a shim takes only its tool's options
+        program = Program(lambda: main.run([*shared, *arguments]), has_own_loop=True)
         self.say(f"$ kraft {' '.join(arguments)}")
         task: asyncio.Task[Any] = self.loop.create_task(program.run(), context=OsProcess(OPERATOR_ADDRESS).context)
         if killed_after_s is not None:

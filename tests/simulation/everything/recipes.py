@@ -360,7 +360,7 @@ class Recipes:
     async def _take_over(self) -> None:
         for _ in range(TRIES_MAX):
             finished = await self._advice.type(f"kraft restore {STORE} --take-over")
-            if not finished.exit_code or "already" in finished.stderr:
+            if finished.is_done or "already" in finished.stderr:
                 return
             await self._advice.until(self._cluster.is_ready, "all nodes ready")
         raise ViolationError("H3", f"the same command does not go on with a take-over: {finished.stderr}")

@@ -212,7 +212,7 @@ def _closing_without_protocol(accept):
     return accept_or_close
 
 
-async def _exchange_without_process(_: WorkerProcess, job):
+async def exchange_without_process(_: WorkerProcess, job):
     job = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=worker.AnyJob)
     await pause(0.001)
     return Context().run(worker.work_on, job)
@@ -226,7 +226,7 @@ def simulated_world(nodes_count: int) -> Iterator[World]:
         patch.object(Connection, "accept", _closing_without_protocol(Connection.accept)),
         # A fork would otherwise share the buffers of the redo log with its parent.
         patch("logstore.storage.mmap", SimpleNamespace(mmap=partial(mmap.mmap, flags=mmap.MAP_PRIVATE))),
-        patch.object(WorkerProcess, "_exchange", _exchange_without_process),
+        patch.object(WorkerProcess, "_exchange", exchange_without_process),
     ):
         world = World(loop, nodes_count)
         with world.network.with_descriptors(), simulated_system(loop, 0, lambda _url: None):

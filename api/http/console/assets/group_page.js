@@ -133,8 +133,9 @@ export function openGroup(root, route, group) {
       call("listKafkaConsumers", { group }, asked),
     ]);
     if (facts.type === "SHARE") return route.go(queueAddress(group), { isRedirect: true });
-    lags = (await call("listKafkaConsumerLags", { group }, asked)).data;
-    const total = lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
+    const { data, unanswered = [] } = await call("listKafkaConsumerLags", { group }, asked);
+    lags = data;
+    const total = unanswered.length > 0 ? null : lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
     looks.push({ at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
     if (looks.length > LOOKS_KEPT) looks.shift();
     showFigures(facts, total);
@@ -153,7 +154,8 @@ export function openGroup(root, route, group) {
   function showFigures(facts, total) {
     const first = looks.find(({ at }) => at > Date.now() - TREND_MS);
     const last = looks.at(-1);
-    const perSecond = first === last ? null : ((last.total - first.total) * 1000) / (last.at - first.at);
+    const hasTrend = first !== last && first.total !== null && last.total !== null;
+    const perSecond = hasTrend ? ((last.total - first.total) * 1000) / (last.at - first.at) : null;
     const isCatchingUp = total > 0 && perSecond < 0;
     show(
       figures,
