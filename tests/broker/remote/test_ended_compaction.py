@@ -29,7 +29,8 @@ def failing_uploads():
 
 async def erase_a_value(site, folder, move_time, before_compaction=lambda: asyncio.sleep(0)):
     """Leave `<gone-erased>` only in remote storage, in a copy that nothing renews while the topic is compacted."""
-    await site.create(replicas=len(site.cluster.nodes), cleanup_policy="compact", retention_ms="-1")
+    unlimited = {"retention_ms": "-1", "max_compaction_lag_ms": str(2**63 - 1)}
+    await site.create(replicas=len(site.cluster.nodes), cleanup_policy="compact", **unlimited)
     await put(site, "other", "<kept-other>" + "x" * 1000)
     await put(site, "person", "<gone-erased>")
     await put(site, "person", "replaced")
