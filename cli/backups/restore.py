@@ -257,7 +257,7 @@ async def _check(source: _Source, choices: TopicChoices | None) -> None:
 
 def _lacks_wanted_part(checkpoint: Checkpoint, source: _Source, prefix: str) -> bool:
     """Whether the checkpoint lacks something that the options do not leave out anyway."""
-    if prefix or not checkpoint.groups:
+    if prefix:
         checkpoint = replace(checkpoint, has_earlier_groups=False)
     wants_schedules = not prefix if source.has_schedules is None else source.has_schedules
     if not wants_schedules:

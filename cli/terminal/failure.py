@@ -53,3 +53,7 @@ def failing_with(exit_code: ExitCode) -> Iterator[None]:
         yield
     except ValueError as error:
         raise Failure(str(error), exit_code) from None
+
+
+class IncompleteResult(Failure):
+    """Ends a command that has printed what it has, and names what is missing."""

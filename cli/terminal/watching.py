@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from cli.terminal.durations import Duration, is_duration
-from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.failure import ExitCode, Failure, IncompleteResult
 from cli.terminal.invocation import KraftCommand
 from cli.terminal.screen import Screen, can_redraw
 
@@ -88,12 +88,13 @@ def _try(report: Callable[[], None], *, is_first: bool) -> None:
     """Call `report`, and swallow the failures that must not end a watch. They all have the exit code UNAVAILABLE.
 
     Such a failure without a message only says that the report shows a problem. One with a message is a failed request:
-    it is raised for the first report, and only printed for later reports.
+    it is raised for the first report, and only printed for later reports. An incomplete result is always only printed.
     """
     try:
         report()
     except Failure as failure:
-        if failure.exit_code is not ExitCode.UNAVAILABLE or (is_first and failure.message):
+        has_failed = bool(failure.message) and not isinstance(failure, IncompleteResult)
+        if failure.exit_code is not ExitCode.UNAVAILABLE or (is_first and has_failed):
             raise
         if failure.message:
             click.echo(f"kraft: {failure.message}", err=True)

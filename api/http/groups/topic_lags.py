@@ -4,6 +4,8 @@ Each coordinator answers for its own groups. If a coordinator is down, the reque
 that it is incomplete.
 """
 
+from collections.abc import Mapping
+from functools import cache
 from typing import Annotated, Final
 
 import msgspec
@@ -154,7 +156,7 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
         context, groups, lambda topic: query.topic in (None, topic) and rights.may_see(ResourceType.TOPIC, topic)
     )
     is_quick = len({key.topic for key in progress}) <= TOPICS_AT_ONCE
-    lags = await read_lags(context, progress) if is_quick else history.last_lags
+    lags = await read_lags(context, progress) if is_quick else await _sampled_lags(context, history.last_lags)
     largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     # A node of release 0.6.0 can't decode samples that have rates.
@@ -170,6 +172,18 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
         if lags.get(key) is None and (made.offsets or made.group.type is GroupType.SHARE)
     }
     return _Found(data, len(progress), sorted(unanswered))
+
+
+async def _sampled_lags(context: Context, lags: Mapping[GroupTopic, int | None]) -> dict[GroupTopic, int | None]:
+    """Return the lags of the last sample, without those of topics in which a partition has lost its leader."""
+    image = context.node.image
+
+    @cache
+    def is_led(name: str) -> bool:
+        topic = image.topic(name)
+        return topic is not None and all(image.leader_of(topic, index) for index in range(len(topic.partitions)))
+
+    return dict(await collect((key, lag if is_led(key.topic) else None) for key, lag in list(lags.items())))
 
 
 def _topic_lag(

@@ -14,10 +14,12 @@ import webbrowser
 import pytest
 
 from cli.client.http_client import HttpClient
+from cli.client.partial_results import check_complete
 from cli.group import describe
 from cli.local.data_directory import SecureAccess, write_cluster
 from cli.local.formation import plan
 from cli.main import run
+from cli.terminal.watching import watch
 from tests.cli.harness.fake_metrics import EVIL, serve
 from tests.cli.harness.real_cluster import KRAFT
 
@@ -104,6 +106,13 @@ def test_a_watched_report_is_refreshed_until_its_end(watched):
         display.wait_for(b"All well")
         os.write(display.ours, b"q")
         assert display.end() == 0
+
+
+def test_a_watch_goes_on_after_a_first_report_that_lacks_a_partition(capfd):
+    reports = iter([["orders-2"], []])
+    with pytest.raises(StopIteration):
+        watch(0.001, lambda: check_complete(next(reports)))
+    assert "no response from orders-2" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize(

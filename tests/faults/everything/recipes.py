@@ -469,7 +469,9 @@ def rehearsal(world: World) -> None:
     world.stop(*world.nodes, may_kill=False)
     other = Cluster(world.cluster.directory / "rehearsal", 1, [f"remote.storage.url={world.store}"])
     try:
-        other.kraft("restore", str(world.store), "--take-over", "-r", "1")
+        words = "restore", str(world.store), "--take-over", "-r", "1"
+        result = commands.run(other.servers, *words, journal=world.cluster.directory / "operator.log")
+        assert result.is_done, result
     finally:
         other.close()
     shutil.rmtree(other.directory)

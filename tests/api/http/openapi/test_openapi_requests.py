@@ -83,6 +83,7 @@ async def api(tmp_path, monkeypatch):
         }
         part = {"schemas": [named], "versions": [{"subject": "other", "version": 2, "schema_id": 42}]}
         assert (await api("POST", f"{C}/schemas:import", json=part)).status == 200
+        assert (await api("PUT", f"{C}/access-control", json={"control": "report"})).status < 300
         user = {"user_name": "alice", "password": "correct horse battery"}
         assert (await api("POST", f"{C}/users", json=user)).status == 201
         yield api

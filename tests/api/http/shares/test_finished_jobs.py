@@ -392,7 +392,7 @@ async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_
         trim = {"topic_name": queue.name, "partition_id": partition, "before_offset": before_offset}
         return (await nodes("POST", f"{C}/trim-preview", json={"partitions": [trim]}, node=node)).body
 
-    assert await preview(1) == {"lost_jobs_count": 0, "is_complete": True, "warning": None}
+    assert await preview(1) == {"lost_jobs_count": 0, "is_complete": True, "warning": None, "sentences": []}
     assert (await preview(3))["warning"] == f"Queue {queue.name} will lose up to 2 unfinished jobs."
     for node in (1, 2, 3):
         assert (await preview(5, node=node))["warning"] == f"Queue {queue.name} will lose 3 unfinished jobs."
