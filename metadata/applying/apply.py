@@ -145,7 +145,7 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
             f"brokers {behind} do not support metadata version {command.version}: upgrade them first",
         )
     access = image.access
-    if command.version >= features.ACCESS_CONTROL and not access.secret:
+    if not access.secret:
         if not isinstance(command.secret, bytes):
             raise RefusedError(ErrorCode.INVALID_REQUEST, f"metadata version {command.version} needs a secret")
         control = (
