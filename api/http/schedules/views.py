@@ -1,4 +1,4 @@
-"""The routes that show, list and count pending schedules, and those by which a backup carries them."""
+"""The routes that show, list, count and preview schedules, and those by which a backup carries them."""
 
 from typing import Annotated, Any, Final
 from urllib.parse import quote
@@ -24,18 +24,20 @@ from api.http.reads.record_rendering import FetchedData, FetchedHeader, as_auto
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
-from api.http.routing.path_templates import CLUSTER, SCHEDULES
+from api.http.routing.path_templates import CLUSTER, SCHEDULES, TOPIC
 from api.http.routing.paths import check_partition, path_text
 from api.http.routing.resources import Links, next_path
 from api.http.routing.route import SecondCopy
 from archive.schedule_pages import encode_export, unpack_schedules
+from archive.schedules import Timing
 from broker.schedules.calls import Pending
 from broker.schedules.client import ScheduleClient
-from broker.schedules.timing import next_times
+from broker.schedules.cron_lines import standard_line, warnings_for
+from broker.schedules.timing import check_timing, first_time, next_times
 from broker.steps import collect, in_thread_if
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.image import Topic
-from metadata.topic_names import SCHEDULE_SHARDS
+from metadata.topic_names import SCHEDULE_SHARDS, check_not_internal
 from wire.errors import RefusedError
 
 LONG_PAGE_BYTES: Final = 16 * 1024
@@ -101,6 +103,20 @@ class TopicScheduleCounts(Answer):
 
 class ScheduleCountList(Listing, tag="KraftScheduleCountList"):
     data: list[TopicScheduleCounts]
+
+
+class CronQuery(Query):
+    cron: str
+    """The cron line, as a new schedule takes it."""
+    timezone: str | None = None
+    """The time zone of `cron`, such as `Europe/Berlin`. It may be left out if the line names only minutes."""
+
+
+class SchedulePreview(Answer):
+    next_times: list[str]
+    """The next three times, as RFC 3339 text in UTC."""
+    warnings: list[str]
+    """Says where the cron line probably does not mean what you want, and what to write instead."""
 
 
 class ExportQuery(Query):
@@ -175,6 +191,24 @@ def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
         "missed_count": schedule.missed_count,
         "obstacle": pending.obstacle,
     }
+
+
+@route(
+    "GET",
+    TOPIC + "/schedule-preview",
+    "previewKraftSchedule",
+    needs=DESCRIBE_TOPIC,
+    example={"cron": "0 3 * * *", "timezone": "Europe/Berlin"},
+)
+async def preview_schedule(context: Context, topic: Topic, query: CronQuery) -> SchedulePreview:
+    """Show the next times of a cron line, without storing a schedule."""
+    check_not_internal(topic.name, "write to", topic.topic_id)
+    line = standard_line(query.cron)
+    timing = Timing(cron=line, timezone=query.timezone)
+    now_ms = context.node.clock.wall_ms()
+    check_timing(timing, now_ms)
+    times = [date_time(time_ms) or "" for time_ms in next_times(timing, first_time(timing, now_ms))]
+    return SchedulePreview(next_times=times, warnings=warnings_for(line))
 
 
 @route("GET", CLUSTER + "/schedules", "countKraftSchedules", wrapper=limit_fan_out, needs=SEE_TOPICS)

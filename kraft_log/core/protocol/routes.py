@@ -1760,6 +1760,17 @@ class Routes:
         )
 
     @route
+    def preview_schedule(
+        self, topic: str, *, cron: str, timezone: str | None = None
+    ) -> Call[api_types.SchedulePreview]:
+        """Show the next times of a cron line, without storing a schedule."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/schedule-preview",
+            {"cron": cron, "timezone": timezone},
+            shapes=("next_times warnings",),
+        )
+
+    @route
     def preview_topic_retention(
         self,
         topic: str,
