@@ -17,3 +17,9 @@ def button(parent, name):
 def figure(tab, name):
     """The value under this name in a page's figures."""
     return tab.locator(".tiles > div").filter(has=tab.get_by_text(name, exact=True)).locator("dd")
+
+
+async def confirm(dialog, action, name):
+    """Type the name that a dialog asks for, and press its button."""
+    await dialog.get_by_label("to confirm").fill(name)
+    await button(dialog, action).click()

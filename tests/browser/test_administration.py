@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 from playwright.async_api import expect
 
-from tests.browser.controls import ask, button, figure
+from tests.browser.controls import ask, button, confirm, figure
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -191,7 +191,7 @@ async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(ta
     await tab.keyboard.press("Escape")
     await button(letters, "Details").click()
     await button(tab, "Discard…").click()
-    await button(tab.get_by_role("dialog"), "Discard").click()
+    await confirm(tab.get_by_role("dialog").last, "Discard", "printers")
     await expect(tab.get_by_text("No dead letters.")).to_be_visible()
     await jobs.get_by_role("link", name="invoices-0 at 0").click()
     await expect(tab.locator(".record")).to_contain_text("hangs")
@@ -250,7 +250,7 @@ async def test_one_adds_partitions_and_trims_one(tab, cluster):
     await tab.goto(address(cluster, "/console/topics?topic=grown&show=partitions"))
     await button(tab, "Trim partition 1").click()
     await tab.get_by_role("spinbutton").fill("4")
-    await button(tab, "Delete records").last.click()
+    await confirm(tab.get_by_role("dialog"), "Delete records", "grown")
     await expect(figure(tab, "Offsets")).to_have_text("6")
     await button(tab, "Add partitions").click()
     await tab.get_by_role("spinbutton").fill("5")
@@ -300,13 +300,14 @@ async def test_one_sees_a_lag_and_resets_it_after_a_dry_run(tab, cluster):
     await expect(figure(tab, "Change/s")).to_contain_text("+")
     await button(tab, "Reset offsets").click()
     dialog = tab.get_by_role("dialog")
+    await dialog.get_by_label("Read again from").select_option("earliest")
     await expect(dialog).to_contain_text("2 of 2 partitions would change")
     await dialog.get_by_label("Read again from").select_option("A shift by a number of records")
-    await dialog.get_by_label("Where").fill("-3")
+    await dialog.get_by_role("spinbutton").fill("-3")
     await expect(await row(dialog, "What would change", re.compile("read.*10.*7.*3"))).to_be_visible()
     assert committed(cluster, group) == {0: 10, 1: 10}, "nothing has changed yet"
-    await button(dialog, "Reset offsets").click()
-    await expect(tab.get_by_text("The offsets are reset.")).to_be_visible()
+    await confirm(dialog, "Reset offsets", group)
+    await expect(tab.get_by_text("are reset in 2 partitions")).to_be_visible()
     assert committed(cluster, group) == {0: 7, 1: 7}
     await expect(figure(tab, "Lag")).to_have_text("33")
 
@@ -321,8 +322,9 @@ async def test_one_sees_who_reads_what(tab, cluster):
     await expect(tab.get_by_role("table", name="Members")).to_contain_text("shared 0, 1")
     await button(tab, "Reset offsets").click()
     await tab.get_by_role("dialog").locator("select").first.select_option("shared")
-    await button(tab.get_by_role("dialog"), "Reset offsets").click()
-    await expect(tab.get_by_role("alert")).to_contain_text("member")
+    await tab.get_by_label("Read again from").select_option("earliest")
+    await expect(tab.get_by_role("dialog").locator(".preview")).to_contain_text("member")
+    await expect(button(tab.get_by_role("dialog"), "Reset offsets")).to_be_disabled()
 
 
 # -- access -----------------------------------------------------------------------------------------------------------
@@ -364,10 +366,12 @@ async def test_one_creates_a_user_with_a_right_and_a_quota(tab, cluster):
     await dialog.get_by_label("Write").fill("2")
     await dialog.get_by_label("Match literally").check()
     await button(dialog, "Set").click()
-    for one in (right, await row(tab, "Quotas", "user a,b")):  # the other quota goes with its user
-        await button(one, "Remove").click()
+    await button(right, "Remove").click()
+    await confirm(dialog, "Remove ACL", "zoë")
+    await button(await row(tab, "Quotas", "user a,b"), "Remove").click()  # the other quota goes with its user
+    await button(dialog, "Remove quota").click()
     await button(await row(tab, "Users", "zoë"), "Delete").click()
-    await button(dialog, "Delete user").click()
+    await confirm(dialog, "Delete user", "zoë")
     await expect(tab.get_by_text("There are no users")).to_be_visible()
     assert [ask(cluster, "GET", path)["data"] for path in ("/acls", "/quotas")] == [[], []]
 
@@ -382,7 +386,7 @@ async def test_one_tries_out_an_operation(tab, cluster):
     await tab.get_by_text("Describe a topic.").click()
     operation = tab.locator("#getKafkaTopic")
     await operation.locator("input[name=topic]").fill("tried")
-    await expect(operation).to_contain_text(f"curl -s {address(cluster, C)}/topics/tried")
+    await expect(operation).to_contain_text(f"curl -sS {address(cluster, C)}/topics/tried")
     await button(operation, "Send").click()
     await expect(operation).to_contain_text("200 OK")
     await expect(operation.get_by_label("Response")).to_contain_text('"topic_name": "tried"')
@@ -414,7 +418,7 @@ async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab
     await expect(dialog).to_contain_text(lost)
     await button(dialog, "Cancel").click()
     await button(tab, "Delete records").click()
-    await expect(dialog).to_contain_text("has up to 25 records. Queue payers will lose 5 unfinished jobs.")
+    await expect(dialog).to_contain_text("up to 25 records, and leaves 0 in partition 0. Queue payers will lose 5")
     await button(dialog, "Cancel").click()
     await tab.get_by_role("link", name="Partitions").click()
     await button(tab, "Trim partition 0").click()
@@ -429,8 +433,7 @@ async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab
     await button(dialog, "Save").click()
     await expect(button(dialog, "Save")).to_have_class("danger")
     assert ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["is_default"]
-    await dialog.get_by_label("Save despite this warning").check()
-    await button(dialog, "Save").click()
+    await confirm(dialog, "Save", "payouts")
     await expect(dialog).to_have_count(0)
     assert ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["value"] == "30"
 
@@ -448,14 +451,13 @@ async def test_dialogs_say_what_retention_queue_deletes_and_who_else_reads_the_t
     await dialog.get_by_label("Value").fill("pakers")
     await button(dialog, "Save").click()
     await expect(dialog).to_contain_text("There is no queue pakers")
-    await dialog.get_by_label("Save despite this warning").check()  # which must not count for the next value
+    await dialog.get_by_label("to confirm").fill("parcels")  # which must not count for the next value
     await dialog.get_by_label("Value").fill("packers")
     await button(dialog, "Save").click()
     await expect(dialog).to_contain_text("Queue packers has no dead-letter queue")
     await expect(dialog).to_contain_text("About 20 records will go")
     await expect(dialog).to_contain_text("before them: auditors.")
-    await dialog.get_by_label("Save despite this warning").check()
-    await button(dialog, "Save").click()
+    await confirm(dialog, "Save", "parcels")
     await expect(dialog).to_have_count(0)
     await tab.goto(address(cluster, "/console/queues?queue=packers"))
     await tab.get_by_role("link", name="Settings").click()
@@ -472,7 +474,9 @@ async def test_dialogs_mention_a_protection_first_and_settings_take_units(tab, c
     await tab.get_by_role("link", name="Settings").click()
     await button(tab, "Delete topic").click()
     await expect(dialog).to_contain_text("ledger is protected from deletion")
-    await button(dialog, "Close").click()
+    await expect(button(dialog, "Delete topic")).to_be_disabled()
+    await button(dialog, "Cancel").click()
+    write(cluster, "ledger", 1)
     await button(tab, "Delete records").click()
     await expect(dialog).to_contain_text("has deletion.protection, but that does not protect its records")
     await button(dialog, "Cancel").click()
@@ -486,7 +490,7 @@ async def test_dialogs_mention_a_protection_first_and_settings_take_units(tab, c
     await button(tab, "Change retention.ms").click()
     await dialog.get_by_label("Value").fill("6M")
     await button(dialog, "Save").click()
-    await expect(dialog).to_contain_text("can't be '6M'")
+    await expect(dialog).to_contain_text(re.compile("can't be '6M'.*30d"))
 
 
 async def test_the_dialog_that_deletes_a_queue_counts_its_dead_letters(tab, cluster):

@@ -6,15 +6,14 @@ from contextlib import closing
 import pytest
 from playwright.async_api import expect
 
-from tests.browser.controls import ask, button, figure
+from tests.browser.controls import ask, button, confirm, figure
 from tests.browser.messages_page import address, create, text, write
+from tests.browser.queues import HOUR_MS, REASON, acknowledge, acquire, make_queue
 from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
-HOUR_MS = 3_600_000
-REASON = "<b>TimeoutError</b>: the payment provider did not respond within 30 seconds"
 TRACEBACK = f'Traceback (most recent call last):\n  File "<img src=x>shop/jobs.py", line 41, in charge\n{REASON}'
 
 
@@ -22,26 +21,6 @@ TRACEBACK = f'Traceback (most recent call last):\n  File "<img src=x>shop/jobs.p
 def node(tmp_path_factory):
     with closing(Cluster(tmp_path_factory.mktemp("queues"), 1, ["offsets.topic.num.partitions=1"])) as made:
         yield made
-
-
-def make_queue(node, name, keys, settings=(), *, acquired=1):
-    """Make a topic and a queue of this name with a job for each key, and return the receipts of its first jobs."""
-    create(node, name)
-    write(node, name, *({"key": text(key), "value": text(f'{{"order":"<b>{n}</b>"}}')} for n, key in enumerate(keys)))
-    for setting, value in dict(settings).items():
-        ask(node, "PUT", f"/groups/{name}/configs/{setting}", {"value": value})
-    if not acquired:
-        return ask(node, "POST", f"/share-groups/{name}/offsets:reset", {"topics": [name], "to": "earliest"})
-    return acquire(node, name, acquired)
-
-
-def acquire(node, name, count=1):
-    wanted = {"topics": [name], "max_records": count, "lock_ms": HOUR_MS, "timeout": 20_000}
-    return [job["receipt"] for job in ask(node, "POST", f"/share-groups/{name}/records:acquire", wanted)["records"]]
-
-
-def acknowledge(node, name, **body):
-    ask(node, "POST", f"/share-groups/{name}/records:acknowledge", {"reason": REASON, "delay_ms": HOUR_MS, **body})
 
 
 def row(tab, table, content):
@@ -67,8 +46,7 @@ async def test_each_queue_says_why_its_jobs_wait(tab, node):
     await tab.get_by_role("link", name="Settings").click()
     await expect(tab.get_by_text("The first worker makes it dlq.why-unread.")).to_be_visible()
     await button(tab, "Delete queue").click()
-    await tab.get_by_role("dialog").get_by_role("textbox").fill("why-unread")
-    await tab.keyboard.press("Enter")
+    await confirm(tab.get_by_role("dialog"), "Delete queue", "why-unread")
     await expect(tab).to_have_url(f"{address(node)}/queues")
 
     await tab.goto(f"{address(node)}/topics?topic=why-key&show=partitions")
@@ -112,7 +90,7 @@ async def test_each_task_has_a_row_whose_discard_spares_the_other_tasks(tab, nod
     for chosen, words, left in ((rows.last, "They have", names[1:]), (rows.first, "jobs of thumbnail", names[2:])):
         await button(chosen, "Discard these").click()
         await expect(dialog).to_contain_text(words)
-        await button(dialog, "Discard").click()
+        await confirm(dialog, "Discard", "rows")
         await expect(rows).to_have_count(len(left))
         await expect(rows.locator("strong")).to_have_text(left)
     await button(row(tab, "Dead letters", "charge_card"), "Details").click()
@@ -126,8 +104,10 @@ async def test_a_queue_is_paused_resumed_and_ordered_from_the_address_of_its_gro
     await expect(tab).to_have_url(f"{address(node)}/queues?queue=mails")
     await expect(button(tab, "Reset offsets")).to_have_count(0)
     await button(tab, "Pause").click()
+    await button(tab.get_by_role("dialog"), "Pause").click()
     await expect(tab.get_by_role("heading", level=1)).to_have_text("Queues / mails paused")
     await button(tab, "Resume").click()
+    await button(tab.get_by_role("dialog"), "Resume").click()
     await expect(tab.get_by_role("heading", level=1)).to_have_text("Queues / mails running")
     await tab.get_by_role("link", name="Settings").click()
     await expect(tab.get_by_role("table", name="Common settings")).to_contain_text("share.urgent.topics")
@@ -162,7 +142,7 @@ async def test_delayed_jobs_are_run_now_and_a_blocked_job_is_cancelled(tab, node
     await button(dialog, "Run now").click()
     await expect(figure(tab, "Delayed")).to_have_text("2")
     await button(tab, "Run delayed jobs now").click()
-    await button(tab.get_by_role("dialog", name="Run 2 delayed jobs now"), "Run now").click()
+    await button(tab.get_by_role("dialog", name="Run 2 delayed jobs of orders now"), "Run now").click()
     await expect(figure(tab, "Waiting")).to_have_text("3")
 
 
@@ -203,7 +183,7 @@ async def test_dead_letters_are_searched_and_one_kind_is_retried_or_discarded(ta
     await expect(tab.get_by_text("The dead letters have changed.")).to_be_visible()
     assert len(scans) == 1
     await button(kinds.last, "Discard these").click()
-    await button(tab.get_by_role("dialog", name="Discard 2 dead letters"), "Discard").click()
+    await confirm(tab.get_by_role("dialog", name="Discard 2 dead letters"), "Discard", "outage")
     await expect(kinds.last).to_contain_text("1no file #")  # the user had not seen this one
 
     await tab.get_by_label("Search dead letters").fill("http")

@@ -6,6 +6,7 @@ import pytest
 from playwright.async_api import expect
 
 from broker.schedules import views
+from tests.browser.controls import confirm
 from tests.schedules.sites import HOUR_S, scheduling_site
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
@@ -36,12 +37,12 @@ async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch
         await expect(tab.get_by_text("has no pending schedule 'missing'")).to_be_visible()
         await expect(tab.get_by_role("dialog")).to_contain_text("2 items are waiting")
         await tab.get_by_role("button", name="Cancel the schedule…").click()
-        await tab.get_by_role("button", name="Cancel it").click()
-        await expect(tab.get_by_text("The schedule is cancelled")).to_be_visible()
+        await confirm(tab.get_by_role("dialog").last, "Cancel it", "carts")
+        await expect(tab.get_by_text("is cancelled.")).to_be_visible()
 
         await tab.get_by_role("button", name="Schedule a record…").click()
-        await tab.get_by_label("Minutes from now").fill("0")
-        await tab.get_by_label("Value").fill("from the console")
+        await tab.get_by_role("textbox", name="Delay").fill("0s")
+        await tab.get_by_role("textbox", name="Value", exact=True).fill("from the console")
         await tab.get_by_role("button", name="Schedule", exact=True).click()
         await expect(tab.get_by_role("dialog")).to_have_count(0)
         assert await site.delivered("carts", left=1) == ["from the console"]

@@ -7,6 +7,7 @@ from urllib.parse import quote
 import pytest
 from playwright.async_api import expect
 
+from tests.browser.controls import confirm
 from tests.browser.messages_page import TOPICS, address, cells, create, downloaded, octets, rows, write
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -73,7 +74,7 @@ async def test_one_checks_a_version_registers_it_and_sees_what_changed(tab, clus
     await button(dialog, "Save").click()
     await expect(button(tab, "FULL")).to_be_visible()
     await button(tab, "Delete version").click()
-    await button(dialog, "Delete version").click()
+    await confirm(dialog, "Delete version", "bills-value")
     await expect(tab.get_by_label("Version", exact=True)).to_have_text("Version 1 (latest)")
     assert await tab.locator("main img").count() == 0
 

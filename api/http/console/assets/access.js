@@ -1,11 +1,20 @@
 // Who may do what: users, their ACLs and their quotas.
 
-import { createUser, deleteUser, grantRight, setControl, setPassword, setQuota } from "./access_changes.js";
-import { badge, choice, element, pageHead, show } from "./elements.js";
+import {
+  addAcl,
+  createUser,
+  deleteUser,
+  removeAcl,
+  removeQuota,
+  setControl,
+  setPassword,
+  setQuota,
+} from "./access_changes.js";
+import { badge, element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
-import { count, rate } from "./format.js";
-import { announce } from "./notices.js";
+import { count } from "./format.js";
 import { call } from "./request.js";
+import { limitsText, quotaOwner, resourceText, userText, words } from "./rule_texts.js";
 import { createTable } from "./table.js";
 
 export const title = "Access";
@@ -16,18 +25,20 @@ const MEANINGS = {
   report: "Every client may do everything. Requests that the ACLs would deny are listed below.",
   on: "Clients may do only what the ACLs below allow.",
 };
-const decimalBytes = (value) => (value < 100_000 ? `${rate(value / 1000)} kB/s` : `${rate(value / 1_000_000)} MB/s`); // as `kraft quota`
-const LIMITS = {
-  producer_byte_rate: ["write", decimalBytes],
-  consumer_byte_rate: ["read", decimalBytes],
-  request_percentage: ["request time", (value) => `${rate(value)} %`],
-  controller_mutation_rate: ["partitions", (value) => `${rate(value)}/s`],
-  connection_creation_rate: ["connections", (value) => `${rate(value)}/s`],
-};
 
 export function open(root) {
   const problem = element("div");
-  const control = element("div", { class: "toolbar" });
+  const modeButtons = Object.keys(MEANINGS).map((mode) => [
+    mode,
+    button(mode[0].toUpperCase() + mode.slice(1), setControl, mode, ""),
+  ]);
+  const modes = element(
+    "div",
+    { class: "choice", role: "group", "aria-label": "Access control" },
+    modeButtons.map(([, made]) => made),
+  );
+  const meaning = element("span", { class: "muted" });
+  const control = element("div", { class: "toolbar" }, modes, meaning);
   const refused = element("div", { class: "pane" });
   const refusals = createTable({
     label: "Denied",
@@ -55,7 +66,7 @@ export function open(root) {
     empty: "There are no ACLs",
     columns: [
       ...rightColumns,
-      { title: "", cell: (one) => button("Remove", removeRight, one), width: "90px", class: "end" },
+      { title: "", cell: (one) => button("Remove", removeAcl, one), width: "90px", class: "end" },
     ],
   });
   const quotas = createTable({
@@ -65,10 +76,7 @@ export function open(root) {
       { title: "For", cell: (one) => marked(quotaOwner(one), one) },
       {
         title: "Limits",
-        cell: (one) =>
-          Object.entries(one.limits)
-            .map(([name, value]) => `${LIMITS[name][0]} ${LIMITS[name][1](value)}`)
-            .join(", "),
+        cell: (one) => limitsText(one.limits),
         width: "45%",
       },
       { title: "", cell: (one) => button("Remove", removeQuota, one), width: "90px", class: "end" },
@@ -90,24 +98,8 @@ export function open(root) {
   }
 
   function showControl(state) {
-    const change = async (wanted) => {
-      await setControl(wanted);
-      loading.now();
-    };
-    show(
-      control,
-      choice(
-        "Access control",
-        [
-          ["off", "Off"],
-          ["report", "Report"],
-          ["on", "On"],
-        ],
-        state.control,
-        change,
-      ),
-      element("span", { class: "muted" }, MEANINGS[state.control]),
-    );
+    for (const [mode, made] of modeButtons) made.ariaPressed = String(mode === state.control);
+    show(meaning, MEANINGS[state.control]);
     show(
       refused,
       state.refusals.length > 0 && [
@@ -132,7 +124,7 @@ export function open(root) {
     control,
     refused,
     section("Users", users, button("Create user", createUser, null, "")),
-    section("ACLs", rights, button("Add ACL", grantRight, null, "")),
+    section("ACLs", rights, button("Add ACL", addAcl, null, "")),
     section("Quotas", quotas, button("Set quota", setQuota, null, "")),
   );
   const loading = keepLoaded(problem, load, LOAD_MS);
@@ -148,7 +140,7 @@ const rightColumns = [
   },
   {
     title: "Operation",
-    cell: (one) => one.operation.toLowerCase().replaceAll("_", " "),
+    cell: (one) => words(one.operation),
     order: (one) => one.operation,
     width: "min(140px, 20vw)",
   },
@@ -159,44 +151,4 @@ const rightColumns = [
 /** The text, with a mark if the ACL or quota can never apply. */
 function marked(text, rule) {
   return rule.never_applies ? element("span", { title: rule.never_applies }, `${text} (never applies)`) : text;
-}
-
-function userText(principal) {
-  if (!principal.startsWith("User:")) return principal;
-  const name = principal.replace(/^User:/, "");
-  return { "*": "every user", ANONYMOUS: "anonymous clients" }[name] ?? name;
-}
-
-function resourceText(one) {
-  if (one.resource_type === "CLUSTER") return "the cluster";
-  const name = one.resource_name ?? one.name;
-  const kind = one.resource_type.toLowerCase().replaceAll("_", " ");
-  if (one.pattern_type === "PREFIXED") return `${kind} ${name}*`;
-  return name.endsWith("*") && name !== "*" ? `${kind} ${name} (literal)` : `${kind} ${name}`;
-}
-
-function quotaOwner({ entity }) {
-  const nouns = { user: "user", client_id: "application", ip: "address" };
-  return Object.entries(entity)
-    .map(([kind, name]) => (name === null ? `each other ${nouns[kind]}` : `${nouns[kind]} ${name}`))
-    .join(", ");
-}
-
-async function removeRight({ kind, metadata, cluster_id, never_applies, ...acl }) {
-  return done(call("deleteKafkaAcls", acl), "Removed the ACL.");
-}
-
-async function removeQuota({ entity, limits }) {
-  const none = Object.fromEntries(Object.keys(limits).map((name) => [name, null]));
-  return done(call("updateKraftQuotas", {}, { body: { data: [{ entity, limits: none }] } }), "Removed the quota.");
-}
-
-async function done(change, text) {
-  try {
-    await change;
-    announce(text);
-  } catch (error) {
-    announce(error.message, "bad");
-  }
-  return true;
 }

@@ -1,8 +1,21 @@
-// Dialogs that change users, rights and quotas.
+// Dialogs that change users, ACLs and quotas.
 
-import { openForm } from "./dialog.js";
+import { openForm, Outdated, Question } from "./dialog.js";
 import { element, field, select } from "./elements.js";
+import {
+  checkbox,
+  columns,
+  labelled,
+  nameInput,
+  replaceOptions,
+  requiredSelect,
+  showField,
+  textInput,
+} from "./form.js";
+import { counted } from "./format.js";
+import { lossesOf } from "./losses.js";
 import { call } from "./request.js";
+import { aclText, limitsText, limitText, quotaOwner, userText, words } from "./rule_texts.js";
 
 const OPERATIONS = {
   TOPIC: ["READ", "WRITE", "CREATE", "DESCRIBE", "DELETE", "ALTER", "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "ALL"],
@@ -21,21 +34,33 @@ const OPERATIONS = {
 };
 const CLUSTER_NAME = "kafka-cluster";
 const MB = 1_000_000;
-
-const words = (name) => [name, name.toLowerCase().replaceAll("_", " ")];
-const passwordInput = () => element("input", { type: "password", autocomplete: "new-password", required: true });
-const checkbox = () => element("input", { type: "checkbox" });
-const option = (input, text) => element("label", {}, input, ` ${text}`);
+const LOCKED_OUT = 40903;
 const LITERAL = "Match literally, even what looks like a pattern or a list";
 
+const optionsOf = (names) => names.map((name) => [name, words(name)]);
+const passwordInput = () => element("input", { type: "password", autocomplete: "new-password", required: true });
+
+/** Sends a change that the cluster refuses if it would lock the user out, and turns that refusal into a question. */
+async function callUnlessLockedOut(operation, parameters, { body, isAccepted }) {
+  try {
+    return await call(operation, { ...parameters, force: isAccepted || null }, { body });
+  } catch (error) {
+    if (error.body?.error_code !== LOCKED_OUT) throw error;
+    throw new Question(error.message, { label: "Do it, although it locks me out" });
+  }
+}
+
 export function createUser() {
-  const name = element("input", { required: true, autofocus: true, autocomplete: "off", spellcheck: "false" });
+  const name = nameInput({ required: true });
   const password = passwordInput();
   return openForm({
     title: "Create user",
     action: "Create",
     fields: [field("Name", name), field("Password", password)],
-    submit: () => call("createKraftUser", {}, { body: { user_name: name.value, password: password.value } }),
+    async submit() {
+      await call("createKraftUser", {}, { body: { user_name: name.value, password: password.value } });
+      return `User ${name.value} is created.`;
+    },
   });
 }
 
@@ -44,27 +69,44 @@ export function setPassword(user) {
   return openForm({
     title: `New password for ${user}`,
     action: "Set password",
-    fields: [field("Password", password, "The old password stops working at once.")],
-    submit: () => call("updateKraftUserPassword", { user }, { body: { password: password.value } }),
+    fields: field("Password", password, "The old password stops working at once."),
+    async submit() {
+      await call("updateKraftUserPassword", { user }, { body: { password: password.value } });
+      return `${user} has a new password.`;
+    },
   });
 }
 
 export function deleteUser(user) {
   const keepsRules = checkbox();
+
+  async function* ruleLosses(read) {
+    const { data } = await read("getKafkaAcls", { principal: `User:${user}`, permission: "ALLOW" });
+    if (data.length > 0) yield `${user} loses ${counted(data.length, "ACL")}.`;
+  }
+
   return openForm({
     title: `Delete ${user}`,
     action: "Delete user",
-    isDangerous: true,
+    nameToType: user,
     fields: [
       element("p", {}, "The user can no longer log in, and loses its quotas and the ACLs that allow it something."),
-      option(keepsRules, "Keep the ACLs and quotas, for a token or a certificate of that name"),
+      labelled(keepsRules, "Keep the ACLs and quotas, for a token or a certificate of that name"),
     ],
-    submit: () => call("deleteKraftUser", { user, keep_rules: keepsRules.checked || null }),
+    watched: [keepsRules],
+    preview: async (read) => ({
+      content: !keepsRules.checked && (await lossesOf(read, ruleLosses)),
+      plan: { user, keep_rules: keepsRules.checked || null },
+    }),
+    async submit(plan, { isAccepted }) {
+      await callUnlessLockedOut("deleteKraftUser", plan, { isAccepted });
+      return `User ${user} is deleted.`;
+    },
   });
 }
 
-export function grantRight() {
-  const user = element("input", { required: true, autofocus: true, autocomplete: "off", spellcheck: "false" });
+export function addAcl() {
+  const user = textInput({ required: true });
   const permission = select(
     {},
     [
@@ -73,49 +115,81 @@ export function grantRight() {
     ],
     "ALLOW",
   );
-  const operation = select({}, OPERATIONS.TOPIC.map(words), "READ");
-  const kind = select({ onchange: onKind }, Object.keys(OPERATIONS).map(words), "TOPIC");
-  const name = element("input", { required: true, autocomplete: "off", spellcheck: "false" });
-  const host = element("input", { placeholder: "anywhere", autocomplete: "off" });
+  const operation = requiredSelect({}, optionsOf(OPERATIONS.TOPIC), "READ");
+  const kind = select({ onchange: onKind }, optionsOf(Object.keys(OPERATIONS)), "TOPIC");
+  const name = textInput({ required: true });
+  const host = textInput();
   const literal = checkbox();
   const nameField = field("Name", name, "“orders”, “orders-*” for a prefix, “*” for all");
 
   function onKind() {
-    operation.replaceChildren(...select({}, OPERATIONS[kind.value].map(words), "").children);
-    nameField.hidden = kind.value === "CLUSTER";
-    name.required = !nameField.hidden;
+    replaceOptions(operation, optionsOf(OPERATIONS[kind.value]));
+    showField(nameField, kind.value !== "CLUSTER");
   }
 
-  function acl() {
+  function resource() {
+    if (kind.value === "CLUSTER") return { resource_name: CLUSTER_NAME, pattern_type: "LITERAL" };
     const isPrefix = name.value.endsWith("*") && name.value !== "*" && !literal.checked;
-    return {
+    if (isPrefix) return { resource_name: name.value.slice(0, -1), pattern_type: "PREFIXED" };
+    return { resource_name: name.value, pattern_type: "LITERAL" };
+  }
+
+  async function submit(_plan, { isAccepted }) {
+    const body = {
       resource_type: kind.value,
-      resource_name: kind.value === "CLUSTER" ? CLUSTER_NAME : isPrefix ? name.value.slice(0, -1) : name.value,
-      pattern_type: isPrefix && kind.value !== "CLUSTER" ? "PREFIXED" : "LITERAL",
+      ...resource(),
       principal: user.value.startsWith("User:") ? user.value : `User:${user.value}`,
       host: host.value || "*",
       operation: operation.value,
       permission: permission.value,
     };
+    await callUnlessLockedOut("createKafkaAcls", { literal: literal.checked || null }, { body, isAccepted });
+    return `Added the ACL: ${aclText(body)}.`;
   }
 
   return openForm({
     title: "Add ACL",
     action: "Add",
     fields: [
-      element(
-        "div",
-        { class: "columns" },
-        field("User", user, "“*” is every user"),
-        field("Permission", permission),
-        field("Operation", operation),
-      ),
-      element("div", { class: "columns" }, field("On", kind), nameField),
-      field("From address", host),
-      option(literal, LITERAL),
+      columns(field("User", user, "“*” is every user"), field("Permission", permission), field("Operation", operation)),
+      columns(field("On", kind), nameField),
+      field("From address", host, "One IP address. Leave it empty for all addresses."),
+      labelled(literal, LITERAL),
     ],
-    submit: () => call("createKafkaAcls", { literal: literal.checked || null }, { body: acl() }),
+    submit,
   });
+}
+
+export function removeAcl({ resource_type, resource_name, pattern_type, principal, host, operation, permission }) {
+  const acl = { resource_type, resource_name, pattern_type, principal, host, operation, permission };
+  const effect =
+    permission === "DENY"
+      ? "Other ACLs may then allow what this one denies."
+      : "The permission ends at once, unless another ACL gives it too.";
+  return openForm({
+    title: `Remove an ACL of ${userText(principal)}`,
+    action: "Remove ACL",
+    nameToType: principal.replace(/^User:/, ""),
+    fields: [element("p", {}, element("b", {}, aclText(acl))), element("p", {}, effect)],
+    async submit(_plan, { isAccepted }) {
+      const { data } = await callUnlessLockedOut("deleteKafkaAcls", acl, { isAccepted });
+      if (data.length === 0) throw new Error("Nothing was removed: this ACL no longer exists.");
+      return `Removed the ACL: ${aclText(acl)}.`;
+    },
+  });
+}
+
+/** The limits that this user, application or address has now. */
+async function readLimits(read, entity) {
+  const { data } = await read("listKraftQuotas");
+  return data.find((quota) => JSON.stringify(quota.entity) === JSON.stringify(entity))?.limits ?? {};
+}
+
+/** Changes the limits of an entity, unless they are no longer those that the user has seen `before`. */
+async function changeLimits({ entity, before, limits, literal = false }) {
+  if (limitsText(await readLimits(call, entity)) !== limitsText(before))
+    throw new Outdated("Nothing was changed, because someone has changed this quota meanwhile. Check it again.");
+  await call("updateKraftQuotas", {}, { body: { data: [{ entity, limits }], literal } });
 }
 
 export function setQuota() {
@@ -127,34 +201,80 @@ export function setQuota() {
     ],
     "user",
   );
-  const name = element("input", {
-    placeholder: "empty for the default quota",
-    autofocus: true,
-    autocomplete: "off",
-    spellcheck: "false",
-  });
-  const megabytes = () => element("input", { type: "number", min: 0.001, step: "any", placeholder: "no limit" });
-  const [write, read] = [megabytes(), megabytes()];
+  const name = textInput({ placeholder: "empty for the default quota", autofocus: true });
+  const edited = new Set();
+  const megabytes = () =>
+    element("input", {
+      type: "number",
+      min: 1 / MB,
+      step: "any",
+      placeholder: "no limit",
+      oninput: ({ target }) => edited.add(target),
+    });
+  const inputs = { producer_byte_rate: megabytes(), consumer_byte_rate: megabytes() };
   const literal = checkbox();
-  const limit = (input) => (input.value === "" ? null : Number(input.value) * MB);
+
+  /** The fields that the user has not edited show the present limits, and are not sent. */
+  async function preview(read) {
+    const entity = { [kind.value]: name.value || null };
+    const before = await readLimits(read, entity);
+    const limits = {};
+    for (const [key, input] of Object.entries(inputs)) {
+      const present = before[key] ?? null;
+      const typed = input.value === "" ? null : Math.round(input.valueAsNumber * MB);
+      if (!edited.has(input)) input.value = present === null ? "" : present / MB;
+      else if (typed !== present) limits[key] = typed;
+    }
+    const lines = Object.entries(limits).map(([key, value]) =>
+      element("p", {}, `${limitText(key, before[key] ?? null)} → ${limitText(key, value)}`),
+    );
+    if (lines.length === 0) return { content: element("p", { class: "muted" }, "Nothing would change."), plan: null };
+    return { content: lines, plan: { entity, before, limits } };
+  }
+
+  async function submit(plan, { isAccepted }) {
+    const owner = quotaOwner(plan);
+    if (!isAccepted && Object.keys(plan.limits).some((key) => key in plan.before))
+      throw new Question(`There is a quota for ${owner}: ${limitsText(plan.before)}.`, { label: "Change this quota" });
+    await changeLimits({ ...plan, literal: literal.checked });
+    return `The quota for ${owner} is changed: ${limitsText(plan.limits)}.`;
+  }
+
   return openForm({
     title: "Set quota",
     action: "Set",
     fields: [
-      element("div", { class: "columns" }, field("For", kind), field("Name", name)),
-      element("div", { class: "columns" }, field("Write, MB/s", write), field("Read, MB/s", read)),
-      option(literal, LITERAL),
+      columns(field("For", kind), field("Name", name)),
+      columns(field("Write, MB/s", inputs.producer_byte_rate), field("Read, MB/s", inputs.consumer_byte_rate)),
+      labelled(literal, LITERAL),
       element("p", { class: "muted" }, "The limits apply to each node separately."),
     ],
-    submit: () => {
-      const limits = { producer_byte_rate: limit(write), consumer_byte_rate: limit(read) };
-      const data = [{ entity: { [kind.value]: name.value || null }, limits }];
-      return call("updateKraftQuotas", {}, { body: { data, literal: literal.checked } });
+    watched: [kind, name, ...Object.values(inputs)],
+    preview,
+    submit,
+  });
+}
+
+export function removeQuota({ entity }) {
+  const owner = quotaOwner({ entity });
+  return openForm({
+    title: `Remove the quota for ${owner}`,
+    action: "Remove quota",
+    isDangerous: true,
+    async preview(read) {
+      const before = await readLimits(read, entity);
+      const limits = Object.fromEntries(Object.keys(before).map((key) => [key, null]));
+      if (Object.keys(before).length === 0) return { content: "This quota no longer exists.", plan: null };
+      return { content: `These limits end: ${limitsText(before)}.`, plan: { entity, before, limits } };
+    },
+    async submit(plan) {
+      await changeLimits(plan);
+      return `Removed the quota for ${owner}.`;
     },
   });
 }
 
-/** Whether nodes apply the rights: `off`, `report` or `on`. */
+/** Whether nodes apply the ACLs: `off`, `report` or `on`. */
 export function setControl(control) {
   const texts = {
     off: "Every client may then do everything.",
@@ -165,8 +285,11 @@ export function setControl(control) {
   return openForm({
     title: `Set access control to “${control}”`,
     action: "Change",
-    isDangerous: control === "on",
-    fields: [element("p", {}, texts[control])],
-    submit: () => call("updateKraftAccessControl", {}, { body: { control } }),
+    isDangerous: true,
+    fields: element("p", {}, texts[control]),
+    async submit() {
+      await call("updateKraftAccessControl", {}, { body: { control } });
+      return `Access control is set to “${control}”.`;
+    },
   });
 }

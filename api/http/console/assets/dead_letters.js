@@ -1,11 +1,12 @@
 // The dead letters of a queue: why their jobs have failed, and retrying or discarding them.
 
 import { recordAddress, topicAddress } from "./addresses.js";
-import { confirmDeed, openForm } from "./dialog.js";
+import { openForm } from "./dialog.js";
 import { element, pane, searchBox, select, show } from "./elements.js";
-import { count, counted, zonedTime } from "./format.js";
+import { count, zonedTime } from "./format.js";
+import { clearLetters, letterActions, missingText } from "./letter_changes.js";
 import { kindList, readOldest, readSummary } from "./letter_kinds.js";
-import { announce, errorNotice, notice } from "./notices.js";
+import { errorNotice, notice } from "./notices.js";
 import {
   cardColumn,
   contentText,
@@ -25,14 +26,21 @@ const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
 
 const jobOf = (letter) => jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset);
 
+function subjectOf({ names, kind }) {
+  const jobs = names.length > 0 ? ["These jobs of ", element("code", {}, names.join(", "))] : "They";
+  return [jobs, " have failed with ", element("code", {}, kind), ". "];
+}
+
 /** Returns `{root, update(queue), end}`. `onChange` runs after letters were retried or discarded. */
 export function createDeadLetters(group, onChange) {
-  const outcome = element("div", { role: "status" });
   const list = element("div", { class: "pane" });
+  const allButton = (text, discard) =>
+    element("button", { type: "button", class: discard && "danger", onclick: () => clear({ discard }) }, text);
   const all = element(
-    "button",
-    { type: "button", hidden: true, onclick: () => confirmMany(queue.dead_count, {}) },
-    "Retry all",
+    "div",
+    { class: "actions", hidden: true },
+    allButton("Retry all", false),
+    allButton("Discard all", true),
   );
   const search = searchBox("Search dead letters", "", debounce(scan, SEARCH_AFTER_MS));
   const field = select({ "aria-label": "Search by", onchange: () => search.value && scan() }, [
@@ -48,7 +56,7 @@ export function createDeadLetters(group, onChange) {
     element("button", { type: "button", onclick: scan }, "Refresh"),
     outdated,
   );
-  const root = element("div", { class: "is-low has-cards" }, pane(["Dead letters", all], outcome, tools, list));
+  const root = element("div", { class: "is-low has-cards" }, pane(["Dead letters", all], tools, list));
   const countsOf = () => String(queue.partitions.map((partition) => partition.dead_count));
   let [queue, listedFor, listedCounts, scanning] = [null, null, null, null];
 
@@ -87,30 +95,33 @@ export function createDeadLetters(group, onChange) {
     const isSearch = Object.keys(filters).length > 0;
     const onPage = (total) => show(list, remark("Counting the dead letters…", total > 0 && ` ${count(total)} so far.`));
     const orOldest = (error) => (error.status === 403 && !isSearch ? readOldest(group, signal) : Promise.reject(error));
+    const countBefore = queue.dead_count;
     onPage(0);
-    const { kinds, letters, total } = await readSummary(group, filters, signal, onPage).catch(orOldest);
+    const read = (operation, parameters) => call(operation, parameters, { signal });
+    const { kinds, letters, total } = await readSummary(read, group, filters, onPage).catch(orOldest);
     if (isSearch && total === 0) return remark("No dead letter matches.");
     // The time keeps an action from letters that have come since this scan, which the user has not seen.
     const act = (one, discard) =>
-      confirmMany(
-        one.count,
-        { ...filters, kind: one.kind, task: one.task, until: one.last_timestamp && one.last_timestamp + 1, discard },
-        one.names,
-      );
-    const whole = isSearch ? total : Math.max(total, queue.dead_count);
+      clear({
+        filters: { ...filters, kind: one.kind, task: one.task, until: one.last_timestamp && one.last_timestamp + 1 },
+        discard,
+        subject: subjectOf(one),
+      });
+    const whole = total ?? queue.dead_count;
+    const missingCount = isSearch ? 0 : Math.min(countBefore, queue.dead_count) - whole;
     const part =
       letters.length < whole &&
       `The ${total === null ? "oldest" : "newest"} ${count(letters.length)} of ${count(whole)} are listed. `;
     return [
+      missingCount > 0 && notice("warning", missingText(missingCount, topic)),
       kindList(kinds, act),
-      letterTable(letters, topic),
+      letters.length > 0 && letterTable(letters, topic),
       remark(part, "The dead-letter queue is the topic ", element("a", { href: topicAddress(topic) }, topic), "."),
     ];
   }
 
   function letterTable(letters, topic) {
-    const open = (letter) =>
-      openLetter(letter, topic, () => table.setRows((letters = letters.filter((one) => one !== letter))));
+    const open = (letter) => refreshAfter(openLetter(letter, topic));
     const table = createTable({
       label: "Dead letters",
       onOpen: open,
@@ -136,8 +147,7 @@ export function createDeadLetters(group, onChange) {
     return table.root;
   }
 
-  /** `onCleared` removes the letter's row, because one letter is not worth another scan. */
-  function openLetter(letter, topic, onCleared) {
+  function openLetter(letter, topic) {
     const { partition_id, offset } = letter;
     const link = element("a", { href: recordAddress(topic, partition_id, offset) }, `Dead letter ${offset}`);
     const facts = [
@@ -145,7 +155,6 @@ export function createDeadLetters(group, onChange) {
       letter.failure_timestamp && zonedTime(letter.failure_timestamp),
       letter.worker,
     ];
-    const onDiscard = async ({ target }) => (await discard(letter, onCleared)) && target.closest("dialog").close();
     return openForm({
       title: jobOf(letter),
       fields: [
@@ -162,78 +171,19 @@ export function createDeadLetters(group, onChange) {
         textSection("Key", contentText(letter.key)),
         textSection("Payload", contentText(letter.value)),
       ],
-      buttons: element("button", { type: "button", class: "danger", onclick: onDiscard }, "Discard…"),
-      action: "Retry",
-      submit: () => send({ letters: [{ partition_id, offset }] }, onCleared),
+      ...letterActions(group, letter),
       dismissal: "Close",
       isWide: true,
     });
   }
 
-  /** Follows the cursor until the end, or until a partition has no space for more jobs. */
-  async function send(body, onCleared) {
-    const kept = [];
-    let [clearedCount, answer] = [0, { cursor: null }];
-    if (!body.letters)
-      answer = await call(
-        "retryKraftShareGroupDeadLetters",
-        { group },
-        { body: { ...body, dry_run: true }, isRead: true },
-      );
-    do {
-      answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { ...body, cursor: answer.cursor } });
-      clearedCount += answer.cleared_count;
-      kept.push(...answer.kept);
-    } while (answer.cursor !== null && !answer.waits_for_space);
-    announce(`${body.discard ? "Discarded" : "Retrying"} ${counted(clearedCount, "dead letter")}.`);
-    show(
-      outcome,
-      kept.length > 0 &&
-        notice(
-          "warning",
-          `${counted(kept.length, "dead letter")} could not be ${body.discard ? "discarded" : "retried"}. Dead letter ${kept[0].offset}: ${kept[0].problem}.`,
-        ),
-      answer.waits_for_space &&
-        notice(
-          "warning",
-          "A partition has no space for more jobs. Retry the remaining dead letters when its workers have caught up.",
-        ),
-    );
-    if (!onCleared) listedFor = null;
-    else if (kept.length === 0) onCleared();
+  const clear = (choice) => refreshAfter(clearLetters(group, choice));
+
+  /** The next `update` then scans, so that the rows and the queue's count change together. */
+  async function refreshAfter(dialog) {
+    if (!(await dialog)) return;
+    listedFor = null;
     onChange();
-  }
-
-  const discard = ({ partition_id, offset }, onCleared) =>
-    confirmDeed({
-      title: `Discard dead letter ${offset}`,
-      text: "Its job can't be retried after that. The record stays in the dead-letter queue.",
-      action: "Discard",
-      submit: async () => {
-        const { kept } = await call(
-          "retryKraftShareGroupDeadLetters",
-          { group },
-          { body: { letters: [{ partition_id, offset }], discard: true } },
-        );
-        if (kept.length > 0) throw new Error(`The dead letter was not discarded: ${kept[0].problem}.`);
-        announce(`Discarded dead letter ${offset}.`);
-        onCleared();
-        onChange();
-      },
-    });
-
-  function confirmMany(waitingCount, body, taskNames = []) {
-    const [action, effect] = body.discard
-      ? ["Discard", "Their jobs can't be retried after that. The records stay in the dead-letter queue."]
-      : ["Retry", `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`];
-    const subject = taskNames.length > 0 ? ["These jobs of ", element("code", {}, taskNames.join(", "))] : "They";
-    const text = [body.kind && [subject, " have failed with ", element("code", {}, body.kind), ". "], effect];
-    return confirmDeed({
-      title: `${action} ${counted(waitingCount, "dead letter")}`,
-      text,
-      action,
-      submit: () => send(body),
-    });
   }
 
   return { root, update, end: () => scanning?.abort() };

@@ -17,16 +17,16 @@ export function open(root, route) {
   const ending = new AbortController();
   attempt(root, async () => {
     const response = await fetchAsUser(DOCUMENT, { signal: ending.signal });
-    showOperations(root, route, await response.json());
+    showOperations(root, route, await response.json(), ending.signal);
   });
   return () => ending.abort();
 }
 
-function showOperations(root, route, document) {
+function showOperations(root, route, document, signal) {
   const operations = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => ({ ...operation, path, method: method.toUpperCase() })),
   );
-  const entries = operations.map((operation) => createEntry(operation, document, route));
+  const entries = operations.map((operation) => createEntry(operation, document, route, signal));
   const tags = new Set(operations.map((operation) => operation.tags[0])); // those that clients use most come first
   const sections = [...tags].map((name) => {
     const own = entries.filter(({ operation }) => operation.tags[0] === name);
@@ -86,7 +86,7 @@ function showOperations(root, route, document) {
 }
 
 /** An operation's line, which makes its contents when it is opened first. */
-function createEntry(operation, document, route) {
+function createEntry(operation, document, route, signal) {
   const body = element("div", { class: "operation" });
   const line = element(
     "summary",
@@ -100,13 +100,13 @@ function createEntry(operation, document, route) {
   function onToggle() {
     if (!node.open) return;
     route.keep({ operation: operation.operationId });
-    if (!body.hasChildNodes()) show(body, contents(operation, document));
+    if (!body.hasChildNodes()) show(body, contents(operation, document, signal));
   }
 
   return { operation, node };
 }
 
-function contents(operation, document) {
+function contents(operation, document, signal) {
   const answers = Object.entries(operation.responses).map(([status, response]) => {
     const { description, content } = resolve(response, document);
     const [mediaType, { schema } = {}] = Object.entries(content ?? {})[0] ?? [];
@@ -128,7 +128,7 @@ function contents(operation, document) {
   });
   return [
     operation.description && element("div", { class: "prose" }, paragraphs(operation.description)),
-    createTrial(operation, document),
+    createTrial(operation, document, signal),
     element("h3", {}, "Responses"),
     answers,
   ];

@@ -2,12 +2,12 @@
 
 import { pageAddress, queueAddress, topicAddress } from "./addresses.js";
 import { COLOURS, createChart, lastHour } from "./chart.js";
-import { confirmDeed } from "./dialog.js";
+import { openForm } from "./dialog.js";
 import { badge, element, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
-import { announce } from "./notices.js";
+import { groupLosses, lossesOf } from "./losses.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
 import { createTable, plainTable } from "./table.js";
@@ -32,26 +32,22 @@ export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
 }
 
-/** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions, and `losses()` counts for the deletion. */
-export function groupActions(group, { topics, noun, text, losses, onReset, onDelete }) {
+/** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions, and `losses(read, group)` counts for the deletion. */
+export function groupActions(group, { topics, noun, text, losses = groupLosses, onReset, onDelete }) {
   const reset = async () =>
     (await resetOffsets(group, [...new Set(topics())], { isQueue: noun === "queue" })) && onReset?.();
-  const remove = async () => {
-    const submit = () => call("deleteKafkaConsumerGroup", { group });
-    if (
-      !(await confirmDeed({
-        title: `Delete ${group}`,
-        text,
-        losses: losses?.(),
-        action: `Delete ${noun}`,
-        nameToType: group,
-        submit,
-      }))
-    )
-      return;
-    announce(`${group} is deleted.`);
-    onDelete();
+  const deletion = {
+    title: `Delete ${group}`,
+    action: `Delete ${noun}`,
+    nameToType: group,
+    fields: element("p", {}, text),
+    preview: async (read) => ({ content: await lossesOf(read, (read) => losses(read, group)), plan: {} }),
+    async submit() {
+      await call("deleteKafkaConsumerGroup", { group });
+      return `${group} is deleted.`;
+    },
   };
+  const remove = async () => (await openForm(deletion)) && onDelete();
   return [
     element("button", { type: "button", onclick: reset }, "Reset offsets"),
     element("button", { type: "button", class: "danger", onclick: remove }, `Delete ${noun}`),

@@ -20,12 +20,15 @@ function rowsOf({ tasks, ...whole }) {
   return Object.entries(tasks).map(([task, part]) => ({ ...part, kind: whole.kind, task, names: [task] }));
 }
 
-/** Returns `{kinds, letters, total}`, with the largest rows and the newest letters first. `onPage` gets the total so far. */
-export async function readSummary(group, filters, signal, onPage) {
+/**
+ * Returns `{kinds, letters, total}`, with the largest rows and the newest letters first. `read` sends a request, and
+ * `onPage` gets the total so far. The `cursor` of a dry run limits the summary to the letters of that dry run.
+ */
+export async function readSummary(read, group, { cursor = null, ...filters }, onPage = () => {}) {
   const kinds = new Map();
-  let [letters, total, cursor] = [[], 0, null];
+  let [letters, total] = [[], 0];
   do {
-    const page = await call("listKraftShareGroupDeadLetters", { group, cursor, summary: true, ...filters }, { signal });
+    const page = await read("listKraftShareGroupDeadLetters", { group, cursor, summary: true, ...filters });
     for (const one of page.kinds.flatMap(rowsOf)) {
       const id = JSON.stringify([one.kind, one.task]);
       const known = kinds.get(id) ?? { ...one, count: 0 };

@@ -1,6 +1,5 @@
 // What a deletion or a shorter retention destroys, in the words of the `kraft` command's questions.
 
-import { element, show } from "./elements.js";
 import { counted } from "./format.js";
 import { notice } from "./notices.js";
 import { call } from "./request.js";
@@ -13,32 +12,36 @@ const RETENTION = /^(log\.)?(cleanup\.policy|retention\.ms|retention\.bytes|rete
 const sum = (numbers) => numbers.reduce((total, one) => total + one, 0);
 
 /** `find(read)` yields sentences. Returns those that it has yielded in time, and one more if it has failed. */
-async function countLosses(find) {
+async function countLosses(read, find) {
   const found = [];
-  const signal = AbortSignal.timeout(COUNTING_MS);
-  const read = (operation, parameters, body) => call(operation, parameters, { signal, body });
+  const late = new Promise((_, reject) => setTimeout(reject, COUNTING_MS, new Error("counting took more than 2 s")));
+  late.catch(() => null); // the counting may be over by then
   try {
-    for await (const sentence of find(read)) found.push(sentence);
+    for await (const sentence of find((...request) => Promise.race([read(...request), late]))) found.push(sentence);
   } catch (error) {
-    found.push(
-      `Could not count what would be lost: ${signal.aborted ? "counting took more than 2 s" : error.message}.`,
-    );
+    found.push(`Could not count what would be lost: ${error.message}.`);
   }
   return found.join(" ");
 }
 
-/** A part of a dialog, which shows the sentences of `find` once they are counted. */
-export function lossesPart(find) {
-  const place = element("div", { class: "troubles", role: "status" }, element("p", { class: "muted" }, "Counting…"));
-  countLosses(find).then((text) => show(place, text && notice("warning", text)));
-  return place;
+/** The part of a dialog's preview that shows the sentences of `find`. */
+export async function lossesOf(read, find) {
+  const text = await countLosses(read, find);
+  return text !== "" && notice("warning", text);
 }
 
-/** A part of a dialog, with the node's sentences about the trim or the deletion that `planned` describes. */
-export function previewPart(planned) {
-  return lossesPart(async function* (read) {
-    yield* (await read("previewKraftTrim", {}, planned)).sentences;
-  });
+/** The node's sentences about the trim or the deletion that `planned` describes. */
+export async function* plannedLosses(read, planned) {
+  yield* (await read("previewKraftTrim", {}, planned)).sentences;
+}
+
+export const topicLosses = (read, topic) => plannedLosses(read, { topics: [topic], deletes_topics: true });
+export const queueLosses = (read, group) => plannedLosses(read, { queues: [group] });
+
+export async function* groupLosses(read, group) {
+  const { data } = await read("listKafkaConsumerLags", { group });
+  const unread = counted(sum(data.map((row) => row.lag ?? 0)), "unread record");
+  yield `Group ${group} has offsets in ${counted(data.length, "partition")}, and ${unread}.`;
 }
 
 /** `starts` maps each partition to the queue's first unfinished job after the change. */
@@ -85,11 +88,11 @@ async function* queueSettingLosses(read, topic, group) {
 /** What this value of a setting would delete, or "". `preview(read, query)` asks the cluster. The value "default" is a reset. */
 export async function settingLosses({ preview, topic }, name, value) {
   if (name === QUEUE && value.trim() && value !== "default") {
-    return countLosses((read) => queueSettingLosses(read, topic, value.trim()));
+    return countLosses(call, (read) => queueSettingLosses(read, topic, value.trim()));
   }
   const key = RETENTION.exec(name)?.[2].replace(".", "_");
   if (!key || !preview) return "";
-  return countLosses(async function* (read) {
+  return countLosses(call, async function* (read) {
     const { warning } = await preview(read, { [key]: value }).catch((error) =>
       error.status === 400 ? {} : Promise.reject(error),
     ); // saving says what is wrong

@@ -7,6 +7,7 @@
 
 import { HOME, pageAddress } from "./addresses.js";
 import { connection, findNode, nameOf, watchNodes } from "./connection.js";
+import { closeDialogs } from "./dialog.js";
 import { element, emptyState, isPlainClick, show, visible } from "./elements.js";
 import { health, showHealthIn, watchHealth } from "./health.js";
 import { errorNotice, notice } from "./notices.js";
@@ -59,6 +60,7 @@ function go(address, { isRedirect = false } = {}) {
 
 async function openPage() {
   opening.abort();
+  closeDialogs();
   const { signal } = (opening = new AbortController());
   const name = nameIn(location);
   const link = links.find((one) => nameIn(one) === name);

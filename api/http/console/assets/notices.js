@@ -19,7 +19,7 @@ export function notice(kind, ...content) {
   return element("div", { class: `notice ${kind}` }, content);
 }
 
-/** Shows a text in the corner for some seconds. */
+/** Shows a text in the corner for some seconds. A failure stays until the user closes it. */
 export function announce(text, kind = "good") {
   const close = () => made.remove();
   const made = element(
@@ -29,7 +29,7 @@ export function announce(text, kind = "good") {
     element("button", { type: "button", class: "plain", "aria-label": "Close", onclick: close }, "×"),
   );
   document.getElementById("notices").append(made);
-  setTimeout(close, SHOWN_MS);
+  if (kind !== "bad") setTimeout(close, SHOWN_MS);
 }
 
 /** Loads into `root`: shows the error, with a button that tries again, if `load` fails. */

@@ -1,14 +1,15 @@
-// Resets the offsets of a group: what would change is shown first, for each partition.
+// Resets the offsets of a group. The reset is bound to the rows of its preview, so it does no more than those show.
 
 import { openForm } from "./dialog.js";
-import { element, field, select, show } from "./elements.js";
-import { count, timeOfInput, timeZone } from "./format.js";
-import { lossesPart, seekLosses } from "./losses.js";
-import { announce, notice } from "./notices.js";
+import { element, field, select } from "./elements.js";
+import { columns, requiredSelect, showField } from "./form.js";
+import { count, counted, timeOfInput, timeZone } from "./format.js";
+import { lossesOf, seekLosses } from "./losses.js";
+import { notice } from "./notices.js";
 import { call } from "./request.js";
-import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
+const OPERATION = "resetKafkaConsumerGroupOffsets";
 const TARGETS = [
   ["earliest", "The first record"],
   ["latest", "The end: only new records"],
@@ -18,104 +19,101 @@ const TARGETS = [
 ];
 const ALL = "";
 
+/** A queue can run finished jobs again although its first unfinished offset stays. */
+const changes = (row) => row.old_offset !== row.new_offset || row.replayed_count > 0 || row.dead_count > 0;
+
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
-export async function resetOffsets(group, topics, { isQueue }) {
-  const topic = select(
-    { onchange: preview },
-    [[ALL, "All topics of the group"], ...topics.map((one) => [one, one])],
-    ALL,
-  );
-  const target = select({ onchange: onTarget }, TARGETS, "earliest");
-  const value = element("input", { oninput: debounce(preview, 300) });
-  const zone = element("span");
-  const valueField = element("div", { hidden: true }, field("Where", value, zone));
-  const place = element("div", { class: "preview", role: "status" });
-  let asked = 0;
+export function resetOffsets(group, topics, { isQueue }) {
+  const topic = select({}, [[ALL, "All topics of the group"], ...topics], ALL);
+  const target = requiredSelect({ autofocus: true, oninput: showTarget }, TARGETS);
+  const number = (properties) =>
+    element("input", { type: "number", required: true, max: Number.MAX_SAFE_INTEGER, ...properties });
+  const inputs = {
+    timestamp: element("input", {
+      type: "datetime-local",
+      required: true,
+      step: "1",
+      min: "1970-01-02T00:00",
+      max: "9999-12-30T00:00",
+    }),
+    shift: number({ min: Number.MIN_SAFE_INTEGER }),
+    offset: number({ min: 0 }),
+  };
+  const places = {
+    timestamp: field("Time", inputs.timestamp, timeZone.get() ?? "Local time"),
+    shift: field("Shift", inputs.shift, "-100 reads the last 100 again"),
+    offset: field("Offset", inputs.offset),
+  };
 
-  function onTarget() {
-    const kind = target.value;
-    valueField.hidden = kind === "earliest" || kind === "latest";
-    value.type = kind === "timestamp" ? "datetime-local" : "number";
-    zone.textContent = kind === "timestamp" ? (timeZone.get() ?? "Local time") : "";
-    value.step = kind === "timestamp" ? "1" : "";
-    value.placeholder = kind === "shift" ? "−100 reads the last 100 again" : "";
-    value.value = "";
-    preview();
+  function showTarget() {
+    for (const [kind, place] of Object.entries(places)) showField(place, kind === target.value);
   }
 
-  function wanted() {
-    const kind = target.value;
-    const body = topic.value === ALL ? {} : { topics: [topic.value] };
-    if (kind === "earliest" || kind === "latest") return { ...body, to: kind };
-    if (value.value === "") return null;
-    return { ...body, [kind]: kind === "timestamp" ? timeOfInput(value.value) : Number(value.value) };
+  function destination() {
+    const input = inputs[target.value];
+    if (!input) return { to: target.value };
+    return { [target.value]: input === inputs.timestamp ? timeOfInput(input.value) : input.valueAsNumber };
   }
 
-  async function preview() {
-    const mine = ++asked;
-    const body = wanted();
-    if (body === null) return show(place, element("p", { class: "muted" }, "Enter the new position."));
-    try {
-      const { data } = await call("resetKafkaConsumerGroupOffsets", { group }, { body: { ...body, dry_run: true } });
-      if (mine === asked) showMoves(data);
-    } catch (error) {
-      if (mine === asked) show(place, notice("bad", error.message));
-    }
+  async function preview(read) {
+    const chosen = topic.value === ALL ? {} : { topics: [topic.value] };
+    const { data } = await read(OPERATION, { group }, { ...chosen, ...destination(), dry_run: true });
+    const moves = data.filter(changes);
+    if (moves.length === 0) return { content: element("p", {}, "Nothing would change."), plan: null };
+    const content = [
+      element("p", {}, `${count(moves.length)} of ${counted(data.length, "partition")} would change:`),
+      moveTable(moves),
+      effectNotice(moves, isQueue),
+      isQueue && (await lossesOf(read, (read) => seekLosses(read, group, moves))),
+    ];
+    return { content, plan: { offsets: moves.map(boundOffset) } };
   }
 
-  function showMoves(data) {
-    const moved = data.filter((one) => one.old_offset !== one.new_offset);
-    const table = createTable({
-      label: "What would change",
-      columns: [
-        { title: "Topic", cell: (one) => one.topic_name },
-        { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "85px" },
-        { title: "Current offset", cell: (one) => count(one.old_offset), isNumber: true },
-        { title: "New offset", cell: (one) => count(one.new_offset), isNumber: true },
-        {
-          title: "Reads again",
-          cell: (one) => (one.old_offset === null ? "–" : count(one.old_offset - one.new_offset)),
-          isNumber: true,
-          hint: "A negative number means that records are skipped",
-        },
-      ],
-    });
-    table.setRows(moved);
-    const text =
-      moved.length === 0
-        ? "Nothing would change."
-        : `${count(moved.length)} of ${count(data.length)} partitions would change:`;
-    show(
-      place,
-      element("p", {}, text),
-      moved.length > 0 && table.root,
-      isQueue && lossesPart((read) => seekLosses(read, group, moved)),
-    );
-  }
-
-  preview();
-  const isDone = await openForm({
+  showTarget();
+  return openForm({
     title: `Reset the offsets of ${group}`,
     action: "Reset offsets",
+    nameToType: group,
     isWide: true,
-    isDangerous: true,
-    fields: [
-      element("div", { class: "columns" }, field("Topic", topic), field("Read again from", target), valueField),
-      place,
-    ],
-    submit: async () => {
-      const body = wanted();
-      if (body === null) throw new Error("Enter the new position.");
-      const reset = (sent) => call("resetKafkaConsumerGroupOffsets", { group }, { body: sent, isRead: sent.dry_run });
-      const { data } = await reset({ ...body, dry_run: true });
-      const offsets = data.map(({ topic_name, partition_id, new_offset }) => ({
-        topic_name,
-        partition_id,
-        offset: new_offset,
-      }));
-      return reset({ offsets });
+    fields: columns(field("Topic", topic), field("Read again from", target), Object.values(places)),
+    watched: [topic, target, ...Object.values(inputs)],
+    preview,
+    async submit(body) {
+      await call(OPERATION, { group }, { body });
+      return `The offsets of ${group} are reset in ${counted(body.offsets.length, "partition")}.`;
     },
   });
-  if (isDone) announce("The offsets are reset.");
-  return isDone;
+}
+
+function boundOffset({ topic_name, partition_id, new_offset, is_replay, replayed_count, skipped_count, dead_count }) {
+  return { topic_name, partition_id, offset: new_offset, is_replay, replayed_count, skipped_count, dead_count };
+}
+
+function moveTable(moves) {
+  const number = (title, name, more) => ({ title, cell: (row) => count(row[name]), isNumber: true, ...more });
+  const table = createTable({
+    label: "What would change",
+    columns: [
+      { title: "Partition", cell: (row) => `${row.topic_name}-${row.partition_id}`, width: "36%" },
+      number("From", "old_offset"),
+      number("To", "new_offset"),
+      number("Reads again", "replayed_count", { isWide: true }),
+      number("Skips", "skipped_count", { isWide: true }),
+    ],
+  });
+  table.setRows(moves);
+  return table.root;
+}
+
+function effectNotice(moves, isQueue) {
+  const sentence = (name, verb, noun, rest = "") => {
+    const total = moves.reduce((sum, row) => sum + (row[name] ?? 0), 0);
+    return total > 0 && `This ${verb} ${counted(total, noun)}${rest}.`;
+  };
+  const sentences = [
+    sentence("skipped_count", "skips", isQueue ? "unfinished job" : "unread record"),
+    sentence("replayed_count", isQueue ? "runs" : "reads", isQueue ? "finished job" : "record", " again"),
+    sentence("dead_count", "clears", "dead letter"),
+  ].filter(Boolean);
+  return sentences.length > 0 && notice("warning", sentences.join(" "));
 }

@@ -1,10 +1,12 @@
-// Writes a record, also one like another.
+// The fields of a record, and the dialog that writes one, also one like another.
 
 import { openForm } from "./dialog.js";
 import { element, field, select } from "./elements.js";
+import { watchEdits } from "./form.js";
 import { count } from "./format.js";
+import { lineOf, parseHeaders } from "./header_lines.js";
 import { beginsAsDocument, indented, isJson } from "./json_text.js";
-import { fromBase64, octetsOf, schemaOf, textOf, toBase64, withoutSchema } from "./octets.js";
+import { octetsOf, schemaOf, textOf, toBase64, withoutSchema } from "./octets.js";
 import { call } from "./request.js";
 
 const SCHEMA_BYTES = 5;
@@ -17,55 +19,67 @@ const KINDS = [
 ];
 
 /**
- * Asks for a record and writes it. Returns its receipt, or null. It begins with the record `like`, if there is one;
+ * Asks for a record and writes it. Returns whether it has. It begins with the record `like`, if there is one;
  * `stored` is the same with its stored bytes.
  */
-export async function produce(topic, partitions, like = null, stored = like) {
-  const subjects = await call("listSubjects", { subjectPrefix: `${topic}-` }).catch(() => []);
+export function produce(topic, partitions, like = null, stored = like) {
+  const choices = [["", "by key"], ...partitions.map((one) => [one.id, String(one.id)])];
+  let isPartitionChosen = false;
+  const partition = select({ oninput: () => (isPartitionChosen = true) }, choices, like?.partition_id ?? "");
+  let record;
+
+  /** The partition of the original belongs to the original's key. */
+  function onKey(isEdited) {
+    if (like && !isPartitionChosen) partition.value = isEdited ? "" : like.partition_id;
+  }
+
+  return openForm({
+    title: `Produce to ${topic}`,
+    action: "Produce",
+    isWide: true,
+    async fields(read) {
+      record = await loadRecordFields(read, topic, { like, stored, onKey });
+      return [field("Partition", partition), record.fields];
+    },
+    async submit() {
+      const body = record.body(partition.value === "" ? {} : { partition_id: Number(partition.value) });
+      const receipt = await call("produceRecord", { topic }, { body });
+      return `Written to partition ${receipt.partition_id} at offset ${count(receipt.offset)}`;
+    },
+  });
+}
+
+/** Returns `{fields, body(rest)}` for a key, a value and headers. `onKey(isEdited)` runs when the user types a key. */
+export async function loadRecordFields(read, topic, { like = null, stored = like, valueRows = 10, onKey = () => {} }) {
+  const subjects = await read("listSubjects", { subjectPrefix: `${topic}-` }).catch(() => []);
   const contentOf = (title, place, rows) => {
     const subject = subjects.find((one) => one === `${topic}-${place}`);
     return createContent(title, { part: like?.[place], stored: stored?.[place], subject }, rows);
   };
-  const choices = [["", "by key"], ...partitions.map((one) => [one.id, String(one.id)])];
-  const partition = select({}, choices, like?.partition_id ?? "");
-  const [key, value] = [contentOf("Key", "key", 1), contentOf("Value", "value", 10)];
-  const headers = element("textarea", {
+  const key = contentOf("Key", "key", 1);
+  const value = contentOf("Value", "value", valueRows);
+  const originals = (stored?.headers ?? []).map(({ name, value }) => ({ name, value }));
+  const lines = element("textarea", {
     rows: 2,
     spellcheck: "false",
     placeholder: "name: value",
-    value: (like?.headers ?? []).map(lineOf).join("\n"),
+    value: originals.map(lineOf).join("\n"),
   });
-  let receipt = null;
+  key.fields.addEventListener("input", () => onKey(key.isEdited()));
 
   /** The body is put together as text, so that the numbers of typed JSON keep their digits. */
-  async function submit() {
+  function body(rest) {
     const outdated = [key.isEncoded() && "__key_schema_id", value.isEncoded() && "__value_schema_id"]; // the node writes the id before the bytes
-    const rest = {
-      headers: headers.value
-        .split("\n")
-        .filter(Boolean)
-        .map(parseHeader)
-        .filter(({ name }) => !outdated.includes(name)),
-    };
-    if (partition.value !== "") rest.partition_id = Number(partition.value);
-    receipt = await call(
-      "produceRecord",
-      { topic },
-      { body: `{"key":${key.read()},"value":${value.read()},${JSON.stringify(rest).slice(1)}` },
-    );
+    const headers = parseHeaders(lines.value, originals).filter(({ name }) => !outdated.includes(name));
+    return `{"key":${key.read()},"value":${value.read()},${JSON.stringify({ headers, ...rest }).slice(1)}`;
   }
 
-  const fields = [
-    field("Partition", partition),
-    key.fields,
-    value.fields,
-    field("Headers", headers, "One per line. name:: value is Base64."),
-  ];
-  await openForm({ title: `Produce to ${topic}`, fields, action: "Produce", submit, isWide: true });
-  return (
-    receipt && { ...receipt, text: `Written to partition ${receipt.partition_id} at offset ${count(receipt.offset)}` }
-  );
+  const hint = "One per line, as name: value or name=value. name:: value is Base64.";
+  return { fields: [key.fields, value.fields, field("Headers", lines, hint)], body };
 }
+
+/** A text area has only one kind of line end, so it can't hold a text that has several. */
+const hasMixedLineEnds = (text) => text.includes("\r") && /\r(?!\n)|(?<!\r)\n/.test(text);
 
 /** `[kind, text, prefix]` with which the form begins. `prefix`: the id of an unknown schema, which stays before JSON. */
 function beginningOf(title, { part, subject }) {
@@ -75,6 +89,7 @@ function beginningOf(title, { part, subject }) {
   const octets = octetsOf(part);
   const hasId = schemaOf(octets) !== null;
   const text = textOf(hasId ? withoutSchema(octets) : octets);
+  if (text !== null && hasMixedLineEnds(text)) return ["base64", toBase64(octets)];
   if (text !== null && beginsAsDocument(text) && isJson(text))
     return ["json", text, hasId ? octets.subarray(0, SCHEMA_BYTES) : undefined];
   return text === null || hasId ? ["base64", toBase64(octets)] : ["text", text];
@@ -87,7 +102,7 @@ function createContent(title, source, rows) {
     ? { schema_id: source.part.schema_id }
     : source.subject && { subject: source.subject };
   const chosen = select(
-    { "aria-label": `Type of the ${title.toLowerCase()}`, onchange: clear },
+    { "aria-label": `Type of the ${title.toLowerCase()}`, oninput: onKind },
     KINDS.filter(([one]) => schema || one !== "schema"),
     kind,
   );
@@ -96,36 +111,44 @@ function createContent(title, source, rows) {
     spellcheck: "false",
     "aria-label": title,
     autofocus: title === "Value",
-    oninput: type,
+    oninput: onType,
     value: text,
   });
-  const isUnchanged = () => source.part?.isDecoded && content.value === text;
+  const isTextEdited = watchEdits(content);
+  const isEdited = () => source.stored === undefined || isTextEdited() || chosen.value !== kind;
+  let setAside = "";
+  let isKindImplied = false;
 
-  function clear() {
-    if (chosen.value === "none") content.value = "";
+  /** The text that None hides comes back with the next type. */
+  function onKind() {
+    isKindImplied = false;
+    if (chosen.value === "none") setAside = content.value;
+    content.value = chosen.value === "none" ? "" : content.value || setAside;
+    if (chosen.value !== "none") setAside = "";
   }
 
-  function type() {
-    if (chosen.value === "none") chosen.value = "text";
+  /** Typing turns None into Text, and erasing that text turns it back. */
+  function onType() {
+    isKindImplied ||= chosen.value === "none";
+    if (isKindImplied) chosen.value = content.value === "" ? "none" : "text";
   }
 
   function read() {
-    if (chosen.value === "json" || chosen.value === "schema") checkJson(title, content.value);
-    if (chosen.value === "schema" && isLaterMessage(source) && !isUnchanged())
-      throw new Error(
-        `${title} is not the first message of its Protobuf schema, which is the only one that nodes write. Leave it as it is, or use a client.`,
-      );
-    if (chosen.value === "schema")
-      return isUnchanged()
-        ? JSON.stringify(source.stored)
-        : `{"data":${content.value},${JSON.stringify(schema).slice(1)}`;
+    if (!isEdited()) return JSON.stringify(source.stored);
     if (chosen.value === "none") return "null";
     if (chosen.value === "base64") return JSON.stringify({ type: "BINARY", data: content.value.trim() });
-    if (!prefix) return JSON.stringify({ type: "STRING", data: content.value });
-    return JSON.stringify({
-      type: "BINARY",
-      data: toBase64(new Uint8Array([...prefix, ...new TextEncoder().encode(content.value)])),
-    });
+    if (chosen.value !== "text") checkJson(title, content.value);
+    if (chosen.value === "schema") {
+      if (isLaterMessage(source))
+        throw new Error(
+          `${title} is not the first message of its Protobuf schema, which is the only one that nodes write. Leave it as it is, or use a client.`,
+        );
+      return `{"data":${content.value},${JSON.stringify(schema).slice(1)}`;
+    }
+    const typed = text.includes("\r\n") ? content.value.replaceAll("\n", "\r\n") : content.value;
+    if (!prefix) return JSON.stringify({ type: "STRING", data: typed });
+    const octets = new Uint8Array([...prefix, ...new TextEncoder().encode(typed)]);
+    return JSON.stringify({ type: "BINARY", data: toBase64(octets) });
   }
 
   const hint = prefix
@@ -140,7 +163,8 @@ function createContent(title, source, rows) {
   );
   return {
     read,
-    isEncoded: () => chosen.value === "schema" && !isUnchanged(),
+    isEdited,
+    isEncoded: () => chosen.value === "schema" && isEdited(),
     fields: element("div", { class: "field" }, head, content),
   };
 }
@@ -161,16 +185,4 @@ function checkJson(title, text) {
   } catch (error) {
     throw new Error(`${title} is not JSON: ${error.message}. Correct it, or choose Text.`);
   }
-}
-
-function lineOf(header) {
-  if (header.value === null) return header.name;
-  const text = textOf(fromBase64(header.value));
-  return text === null || text.includes("\n") ? `${header.name}:: ${header.value}` : `${header.name}: ${text}`;
-}
-
-function parseHeader(line) {
-  const [, name, colons, value] = /^([^:]*)(::?)? ?(.*)$/.exec(line);
-  if (!colons) return { name, value: null };
-  return { name, value: colons === "::" ? value : toBase64(new TextEncoder().encode(value)) };
 }

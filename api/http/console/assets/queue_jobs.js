@@ -2,12 +2,13 @@
 
 import { pageAddress, recordAddress } from "./addresses.js";
 import { decode } from "./decoders.js";
-import { confirmDeed, openForm } from "./dialog.js";
+import { openForm } from "./dialog.js";
 import { badge, element, pane, select, show } from "./elements.js";
 import { count, counted, duration, zonedTime } from "./format.js";
 import { searchJobs } from "./job_search.js";
 import { createLazyCells } from "./lazy_cells.js";
-import { announce, errorNotice, notice } from "./notices.js";
+import { letterActions } from "./letter_changes.js";
+import { errorNotice, notice } from "./notices.js";
 import { hex } from "./octets.js";
 import { readBeginning } from "./record_reader.js";
 import { call } from "./request.js";
@@ -129,7 +130,10 @@ export function createJobs(group, onChange) {
   const remarks = element("div");
   const recordCell = createRecordCells();
   let deliveriesMax = null;
-  const open = (job) => openJob(group, job, deliveriesMax, onChange);
+  let listed = [];
+  const isListed = ({ topic_name, partition_id, offset }) =>
+    listed.some((job) => job.topic_name === topic_name && job.partition_id === partition_id && job.offset === offset);
+  const open = (job) => openJob(group, job, { deliveries_max: deliveriesMax, isListed: isListed(job), onChange });
   const finder = createFinder(group, open);
   const waitText = (job) =>
     typeof job.blocked_by_offset === "number" ? `blocked by ${job.blocked_by_offset}` : timeText(job);
@@ -164,7 +168,7 @@ export function createJobs(group, onChange) {
     {
       type: "button",
       hidden: true,
-      onclick: () => runAllNow(group).then(onChange, (error) => announce(error.message, "bad")),
+      onclick: () => runAllNow(group).then(onChange),
     },
     "Run delayed jobs now",
   );
@@ -181,6 +185,7 @@ export function createJobs(group, onChange) {
         { signal },
       );
       deliveriesMax = deliveries_max;
+      listed = jobs;
       table.setRows(jobs);
       show(
         remarks,
@@ -199,7 +204,7 @@ export function createJobs(group, onChange) {
 }
 
 /** Shows a job. An action names the delivery count that the dialog shows, so it leaves alone a job that has run since. */
-async function openJob(group, job, deliveries_max, onChange) {
+async function openJob(group, job, { deliveries_max, isListed, onChange }) {
   const position = [job.topic_name, job.partition_id, job.offset];
   const record = element("div", { class: "pane" });
   readBeginning(...position).then(
@@ -219,25 +224,31 @@ async function openJob(group, job, deliveries_max, onChange) {
   async function runNow() {
     const { skipped } = await call("runKraftShareGroupJobsNow", { group }, { body: { jobs: [chosen(job)] } });
     if (skipped.length > 0) throw new Error(`The job was left alone: ${skipped[0].problem}.`);
-    announce("The job is no longer delayed.");
+    return "The job is no longer delayed.";
   }
 
-  async function cancel({ target }) {
-    const text = "The job becomes a dead letter, which you can retry.";
-    const submit = () => call("cancelKraftShareGroupJob", { group }, { body: chosen(job) });
-    if (
-      !(await confirmDeed({
-        title: `Cancel ${jobName(...position)}`,
-        text,
-        action: "Cancel it",
-        dismissal: "Keep it",
-        submit,
-      }))
-    )
-      return;
-    announce("The job is cancelled.");
-    target.closest("dialog").close();
-  }
+  const cancel = () =>
+    openForm({
+      title: `Cancel ${jobName(...position)}`,
+      action: "Cancel it",
+      dismissal: "Keep it",
+      isDangerous: true,
+      fields: element("p", {}, "The job becomes a dead letter, which you can retry."),
+      async submit() {
+        await call("cancelKraftShareGroupJob", { group }, { body: chosen(job) });
+        return "The job is cancelled.";
+      },
+    });
+  // Only a job that the queue has reached can be cancelled. A search by offset finds the others too.
+  const isReached = isListed || job.delivery_count > 0 || blocker !== false;
+  const canCancel = job.state === "delayed" || (job.state === "waiting" && isReached);
+  const actions = job.dead_letter
+    ? letterActions(group, job.dead_letter)
+    : {
+        action: job.state === "delayed" && "Run now",
+        submit: runNow,
+        others: [canCancel && ["Cancel the job…", cancel]],
+      };
 
   await openForm({
     title: jobLink(...position),
@@ -248,11 +259,7 @@ async function openJob(group, job, deliveries_max, onChange) {
       record,
       textSection("Traceback", job.dead_letter?.traceback),
     ],
-    buttons:
-      ["delayed", "waiting"].includes(job.state) &&
-      element("button", { type: "button", class: "danger", onclick: cancel }, "Cancel the job…"),
-    action: job.state === "delayed" && "Run now",
-    submit: runNow,
+    ...actions,
     dismissal: "Close",
     isWide: true,
   });
@@ -260,35 +267,37 @@ async function openJob(group, job, deliveries_max, onChange) {
 }
 
 /** Acts on the jobs that were delayed when the user was asked, with the delivery counts that they had then. */
-async function runAllNow(group) {
-  const { jobs, total_count, unanswered } = await call("listKraftShareGroupJobs", {
-    group,
-    state: "delayed",
-    limit: JOBS_MAX,
-  });
-  async function submit() {
+function runAllNow(group) {
+  async function preview(read) {
+    const query = { group, state: "delayed", limit: JOBS_MAX };
+    const { jobs, total_count, unanswered } = await read("listKraftShareGroupJobs", query);
+    const isPart = total_count > jobs.length || unanswered.length > 0;
+    return {
+      title: `Run ${counted(jobs.length, "delayed job")} of ${group} now`,
+      content: isPart && notice("warning", "These may not be all delayed jobs. Repeat this for the others."),
+      plan: jobs.length > 0 ? jobs.map(chosen) : null,
+    };
+  }
+
+  async function submit(jobs) {
     let availableCount = 0;
     for (let at = 0; at < jobs.length; at += RUN_AT_ONCE) {
-      availableCount += (
-        await call(
-          "runKraftShareGroupJobsNow",
-          { group },
-          { body: { jobs: jobs.slice(at, at + RUN_AT_ONCE).map(chosen) } },
-        )
-      ).available_count;
+      const body = { jobs: jobs.slice(at, at + RUN_AT_ONCE) };
+      availableCount += (await call("runKraftShareGroupJobsNow", { group }, { body })).available_count;
     }
-    announce(`Ended the delay of ${counted(availableCount, "job")}.`);
+    if (availableCount === 0) throw new Error("Nothing was changed: these jobs have run or ended meanwhile.");
+    return `Ended the delay of ${counted(availableCount, "job")}.`;
   }
-  const fields = [
-    element(
-      "p",
-      {},
-      "They stop waiting for their retry. Their next delivery counts as usual, so a job that fails again may become a dead letter.",
-    ),
-    (total_count > jobs.length || unanswered.length > 0) &&
-      notice("warning", "These may not be all delayed jobs. Repeat this for the others."),
-  ];
-  await openForm({ title: `Run ${counted(jobs.length, "delayed job")} now`, fields, action: "Run now", submit });
+
+  const effect =
+    "They stop waiting for their retry. Their next delivery counts as usual, so a job that fails again may become a dead letter.";
+  return openForm({
+    title: `Run the delayed jobs of ${group} now`,
+    action: "Run now",
+    fields: element("p", {}, effect),
+    preview,
+    submit,
+  });
 }
 
 function createFinder(group, open) {

@@ -3,12 +3,13 @@
 import { pageAddress, queueAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
 import { createDeadLetters } from "./dead_letters.js";
+import { openForm } from "./dialog.js";
 import { element, pageHead, pane, show, tabs, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, counted, duration, rate } from "./format.js";
 import { groupActions } from "./group_page.js";
-import { previewPart } from "./losses.js";
-import { announce, notice } from "./notices.js";
+import { queueLosses } from "./losses.js";
+import { notice } from "./notices.js";
 import { createJobs } from "./queue_jobs.js";
 import { perMinute, queueBadge, reasonsToWait } from "./queue_states.js";
 import { call } from "./request.js";
@@ -49,16 +50,7 @@ export function openQueue(root, route, group) {
   }
 
   async function togglePause() {
-    const [change, done] = queue.is_paused ? [{ operation: "DELETE" }, "resumed"] : [{ value: "true" }, "paused"];
-    await call(
-      "updateKafkaGroupConfigBatch",
-      { group },
-      { body: { data: [{ name: "share.paused", ...change }] } },
-    ).then(
-      () => announce(`${group} is ${done}.`),
-      (error) => announce(error.message, "bad"),
-    );
-    loading.now();
+    if (await setPaused(group, !queue.is_paused)) loading.now();
   }
 
   const links = [
@@ -83,13 +75,33 @@ export function openQueue(root, route, group) {
   return () => [loading, part].forEach((one) => one.end());
 }
 
+function setPaused(group, isPaused) {
+  const action = isPaused ? "Pause" : "Resume";
+  const change = isPaused ? { value: "true" } : { operation: "DELETE" };
+  const effect = isPaused ? "Workers finish the jobs that they have, and get no new ones." : "Workers get jobs again.";
+  return openForm({
+    title: `${action} ${group}`,
+    action,
+    fields: element("p", {}, effect),
+    async submit() {
+      await call("updateKafkaGroupConfigBatch", { group }, { body: { data: [{ name: "share.paused", ...change }] } });
+      return `${group} is ${isPaused ? "paused" : "resumed"}.`;
+    },
+  });
+}
+
 function createSettingsTab(group, route, queue) {
   const topics = () => queue()?.partitions.map((one) => one.topic_name) ?? [];
   const text = "This deletes the queue's progress. Its topics and settings stay. The queue must have no workers.";
-  const losses = () => previewPart({ queues: [group] });
   return createQueueSettings(
     group,
-    groupActions(group, { topics, noun: "queue", text, losses, onDelete: () => route.go(pageAddress("queues")) }),
+    groupActions(group, {
+      topics,
+      noun: "queue",
+      text,
+      losses: queueLosses,
+      onDelete: () => route.go(pageAddress("queues")),
+    }),
   );
 }
 
@@ -164,7 +176,8 @@ function createScheduled() {
   function draw() {
     if (counts === null) return;
     const own = counts.filter((one) => topics.includes(one.topic_name));
-    root.href = pageAddress("schedules", { topic: own.length === 1 ? own[0].topic_name : null });
+    const linked = new Set(own.length > 0 ? own.map((one) => one.topic_name) : topics);
+    root.href = pageAddress("schedules", { topic: linked.size === 1 ? [...linked][0] : null });
     show(root, count(own.reduce((sum, one) => sum + one.pending_count, 0)));
   }
 

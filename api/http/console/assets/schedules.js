@@ -1,7 +1,7 @@
 // The topics that have pending schedules, or the schedules of the topic that the address names.
 
 import { pageAddress, topicAddress } from "./addresses.js";
-import { confirmDeed, openForm } from "./dialog.js";
+import { openForm } from "./dialog.js";
 import { badge, element, emptyState, field, pageHead, show, trail, withCode } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, counted, duration, zonedTime } from "./format.js";
@@ -9,6 +9,15 @@ import { createLazyCells } from "./lazy_cells.js";
 import { announce, notice } from "./notices.js";
 import { taskName, textCell } from "./queue_jobs.js";
 import { call } from "./request.js";
+import {
+  cancelSchedule,
+  canRunNow,
+  chooseTopic,
+  createSchedule,
+  repetition,
+  runScheduleNow,
+  timesField,
+} from "./schedule_changes.js";
 import { createTable } from "./table.js";
 
 export const title = "Schedules";
@@ -21,6 +30,7 @@ const RECORD_FRESH_MS = 300_000;
 const RECORD_BYTES_MAX = 256 * 1024;
 
 const addressOf = (topic) => pageAddress("schedules", { topic });
+const creationButton = (onclick) => element("button", { class: "primary", onclick }, "Schedule a record…");
 
 function distance(due) {
   const aheadMs = Math.round((Date.parse(due) - Date.now()) / 1000) * 1000;
@@ -30,11 +40,6 @@ function distance(due) {
 
 const lastRun = ({ last_run }) =>
   last_run ? element("span", { title: zonedTime(Date.parse(last_run)) }, distance(last_run)) : "–";
-
-function repetition({ cron, timezone, every_s }) {
-  if (cron !== null) return `${cron} ${timezone ?? ""}`;
-  return every_s === null ? "once" : `every ${duration(every_s * 1000)}`;
-}
 
 export function open(root, route) {
   const topic = route.query.get("topic");
@@ -47,7 +52,7 @@ function openAll(root, route) {
   const total = element("small", { role: "status" });
   const none = emptyState(
     "No pending schedule",
-    withCode("A schedule writes a delayed record, once or repeatedly: `kraft schedule create TOPIC VALUE --delay 10m`"),
+    "A schedule writes a record later: once, at an interval, or by a cron line.",
   );
   const table = createTable({
     label: "Topics with schedules",
@@ -95,8 +100,13 @@ function openAll(root, route) {
     show(list, data.length ? table.root : none);
   }
 
+  async function create() {
+    const topic = await chooseTopic();
+    if (topic !== null && (await createSchedule(topic))) route.go(addressOf(topic));
+  }
+
   const list = element("div", { class: "pane" });
-  show(root, pageHead(title, total), problem, troubles, list);
+  show(root, pageHead(title, total, creationButton(create)), problem, troubles, list);
   return keepLoaded(problem, load, EVERY_MS).end;
 }
 
@@ -104,7 +114,8 @@ function openAll(root, route) {
 function createTaskCells(topic) {
   let isDenied = false; // a node logs each denial, so it is not asked again
 
-  async function read(id) {
+  async function read(key) {
+    const [id] = JSON.parse(key);
     if (isDenied) return "hidden";
     try {
       return taskName(contentOf((await call("getKraftSchedule", { topic, schedule_id: id })).value));
@@ -115,11 +126,12 @@ function createTaskCells(topic) {
   }
 
   const cell = createLazyCells({
-    read: (ids) => Promise.all(ids.map(read)),
+    read: (keys) => Promise.all(keys.map(read)),
     together: RECORDS_AT_ONCE,
     freshMs: RECORD_FRESH_MS,
   });
-  return (row) => (row.size_bytes > RECORD_BYTES_MAX ? "not read" : cell(row.id, textCell));
+  const keyOf = (row) => JSON.stringify([row.id, row.due, row.size_bytes]); // a replacement has the same id
+  return (row) => (row.size_bytes > RECORD_BYTES_MAX ? "not read" : cell(keyOf(row), textCell));
 }
 
 /** `openedId` names a schedule to show at once, or is null. */
@@ -178,11 +190,7 @@ function openTopic(root, topic, openedId) {
     value: openedId ?? "",
     required: true,
   });
-  const create = element(
-    "button",
-    { class: "primary", onclick: () => openCreation(topic, loading.now) },
-    "Schedule a record…",
-  );
+  const create = creationButton(async () => (await createSchedule(topic)) && loading.now());
   const records = element("a", { class: "button", href: topicAddress(topic) }, "Topic");
   show(
     root,
@@ -210,10 +218,7 @@ async function openSchedule(topic, row, onChange) {
     ({ key, value, next_times }) =>
       show(
         record,
-        field(
-          next_times.length > 1 ? "Next times" : "Time",
-          element("pre", { class: "wrapped" }, next_times.map((due) => zonedTime(Date.parse(due))).join("\n")),
-        ),
+        timesField(next_times),
         key && field("Key", element("pre", { class: "wrapped" }, contentOf(key))),
         field("Value", element("pre", { class: "wrapped" }, contentOf(value))),
       ),
@@ -227,49 +232,9 @@ async function openSchedule(topic, row, onChange) {
     ["Owner", row.owner],
   ]);
   const fields = [facts, row.obstacle && notice("bad", withCode(row.obstacle)), record];
-  if (
-    !(await openForm({
-      title: row.id,
-      fields,
-      action: "Cancel the schedule…",
-      dismissal: "Close",
-      submit: () => {},
-      isDangerous: true,
-      isWide: true,
-    }))
-  )
-    return;
-  async function submit() {
-    const { is_cancelled } = await call("cancelKraftSchedule", name);
-    if (is_cancelled) announce("The schedule is cancelled");
-    else announce("Too late: the schedule was delivered or cancelled already", "warning");
-  }
-  const text = `${row.id} will write no further record to ${topic}. This cannot be undone.`;
-  if (await confirmDeed({ title: "Cancel the schedule", text, action: "Cancel it", dismissal: "Keep it", submit }))
-    onChange();
-}
-
-async function openCreation(topic, onChange) {
-  const id = element("input", { autocomplete: "off" });
-  const minutes = element("input", { type: "number", min: "0", step: "any", required: true, value: "10" });
-  const key = element("input", { autocomplete: "off" });
-  const value = element("textarea", { rows: "4" });
-  const text = (data) => ({ type: "STRING", data });
-  const fields = [
-    field("Minutes from now", minutes),
-    field("Id", id, "Optional. It replaces the pending schedule with this id."),
-    field("Key", key, "Optional."),
-    field("Value", value),
+  const others = [
+    canRunNow(row) && ["Run now…", () => runScheduleNow(topic, row)],
+    ["Cancel the schedule…", () => cancelSchedule(topic, row)],
   ];
-  async function submit() {
-    const body = {
-      id: id.value || null,
-      delay_s: minutes.valueAsNumber * 60,
-      key: key.value ? text(key.value) : null,
-      value: text(value.value),
-    };
-    const { due } = await call("createKraftSchedule", { topic }, { body });
-    announce(`The record is due ${distance(due)}`);
-  }
-  if (await openForm({ title: `Schedule a record for ${topic}`, fields, action: "Schedule", submit })) onChange();
+  if (await openForm({ title: row.id, fields, others, isWide: true })) onChange();
 }

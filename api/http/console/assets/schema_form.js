@@ -3,8 +3,9 @@
 import { openForm } from "./dialog.js";
 import { createDifferences } from "./differences.js";
 import { element, field, select, show } from "./elements.js";
+import { columns, nameInput, watchEdits } from "./form.js";
 import { indented, isJson } from "./json_text.js";
-import { announce, errorNotice, notice } from "./notices.js";
+import { errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
 
 export const TYPES = new Map([
@@ -29,6 +30,10 @@ export function comparedText(one) {
   ].join("\n");
 }
 
+/** A user may register a schema without the permission to read the subject. */
+const ifReadable = (request) =>
+  request.catch((error) => ([403, 404].includes(error.status) ? null : Promise.reject(error)));
+
 const lineOf = ({ name, subject, version }) => `${name} ${subject} ${version}`;
 
 function referenceOf(line) {
@@ -38,16 +43,14 @@ function referenceOf(line) {
   return { name, subject, version: Number(version) };
 }
 
-/** Asks for a schema, beginning with the version `like`; `latest` is the subject's. Returns `{subject, version}`, or null. */
-export async function registerSchema({ subject = "", like = null, latest = null } = {}) {
-  const name = element("input", {
+/** Asks for a schema, beginning with the version `like`. Returns `{subject, version}`, or null. */
+export async function registerSchema({ subject = "", like = null } = {}) {
+  const name = nameInput({
     value: subject,
     required: true,
     readOnly: like !== null,
     autofocus: subject === "",
     placeholder: "orders-value",
-    autocomplete: "off",
-    spellcheck: "false",
   });
   const type = select({}, [...TYPES], like?.schemaType ?? "AVRO");
   const text = element("textarea", {
@@ -68,13 +71,17 @@ export async function registerSchema({ subject = "", like = null, latest = null 
   const verdict = element("div", { class: "content", role: "status" });
   let made = null;
 
-  const body = () => ({
-    schema: text.value,
-    schemaType: type.value,
-    references: references.value
+  const isSchemaEdited = watchEdits(text);
+  const areReferencesEdited = watchEdits(references);
+  const typedReferences = () =>
+    references.value
       .split("\n")
       .filter((line) => line.trim())
-      .map(referenceOf),
+      .map(referenceOf);
+  const body = () => ({
+    schema: like && !isSchemaEdited() ? like.schema : text.value,
+    schemaType: type.value,
+    references: areReferencesEdited() ? typedReferences() : (like?.references ?? []),
     metadata: like?.metadata,
   });
 
@@ -95,6 +102,7 @@ export async function registerSchema({ subject = "", like = null, latest = null 
         { subject: name.value, verbose: true },
         { body: wanted, isRead: true },
       );
+      const latest = await ifReadable(call("getSubjectVersion", { subject: name.value, version: "latest" }));
       if (JSON.stringify(wanted) !== JSON.stringify(body())) return; // it was changed meanwhile
       const reasons = element(
         "ul",
@@ -113,21 +121,17 @@ export async function registerSchema({ subject = "", like = null, latest = null 
 
   async function submit() {
     show(verdict);
+    const before = await ifReadable(call("listSubjectVersions", { subject: name.value }));
     const { version, id } = await call("registerSchema", { subject: name.value }, { body: body() });
+    if (before?.includes(version)) throw new Error(`Nothing was registered: this is version ${version} already.`);
     made = { subject: name.value, version };
-    announce(
-      version <= latest?.version
-        ? `This is version ${version}, which was already registered.`
-        : `Registered as version ${version}, with the id ${id}.`,
-    );
+    return `Registered as version ${version}, with the id ${id}.`;
   }
 
   const fields = element(
     "div",
     { class: "form", oninput: () => show(verdict) },
-    element(
-      "div",
-      { class: "columns" },
+    columns(
       field("Subject", name, like === null && "TOPIC-value for the values of a topic, TOPIC-key for its keys."),
       field("Type", type),
     ),
@@ -149,7 +153,7 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     ["Open a file", () => file.click()],
     ["Check", check],
   ].map(([label, onclick]) => element("button", { type: "button", onclick }, label));
-  await openForm({
+  const isDone = await openForm({
     title: like ? `New version of ${subject}` : "Register schema",
     fields,
     buttons,
@@ -157,5 +161,5 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     submit,
     isWide: true,
   });
-  return made;
+  return isDone ? made : null;
 }

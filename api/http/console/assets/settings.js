@@ -1,16 +1,21 @@
 // The settings of a topic, a queue or a node, each with its meaning: the changed and the common ones first, those without effect folded away.
 
-import { STAY_OPEN, openForm } from "./dialog.js";
+import { openForm, Question } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
+import { checkbox, labelled, textInput, watchEdits } from "./form.js";
 import { bytes, counted, duration } from "./format.js";
 import { settingLosses } from "./losses.js";
-import { announce, attempt, notice } from "./notices.js";
+import { attempt } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
 import { takesUnit, withoutUnit } from "./units.js";
 
 const SPREAD_MS = 1000;
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
+const UNIT_HINTS = {
+  ms: "You can add a unit, as in 90s, 12h or 30d.",
+  bytes: "You can add a unit, as in 500MB or 1GiB.",
+};
 const CHOICES = { "share.order": ["none", "key"] };
 const NAMES_IN_CODE = {
   "share.delivery.count.limit": "max_deliveries",
@@ -148,7 +153,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
   }
 
   function rowOf(one) {
-    const edit = async () => (await change(one, scopes)) && reload();
+    const edit = async () => (await change(one, scopes, read)) && reload();
     const source =
       one.source === scopes.at(-1).source
         ? badge("set here", "good")
@@ -230,7 +235,7 @@ const nameInCode = (name) =>
     name.endsWith(".ms") && " (seconds there, ms here)",
   );
 
-async function change(setting, scopes) {
+function change(setting, scopes, readSettings) {
   const { name, value, documentation, warning } = setting;
   const own = scopes.find((one) => one.source === setting.source);
   const scope = select(
@@ -241,58 +246,50 @@ async function change(setting, scopes) {
   const byDefault = setting.synonyms.find((one) => one.source !== own?.source)?.value ?? null;
   const choices = setting.type === "BOOLEAN" ? ["true", "false"] : CHOICES[name];
   const input = choices
-    ? select({ autofocus: true }, choices, value)
-    : element("input", {
+    ? select({ autofocus: true }, [...new Set([value ?? "", ...choices])], value ?? "")
+    : textInput({
         value: value ?? "",
         autofocus: true,
-        autocomplete: "off",
-        spellcheck: "false",
         inputMode: NUMBERS.includes(setting.type) && !takesUnit(name) ? "numeric" : "text",
       });
   const reading = element("small");
-  const typedValue = () => withoutUnit(name, input.value);
-  const useDefault = element("input", {
-    type: "checkbox",
-    onchange: () => (input.disabled = scope.disabled = useDefault.checked),
-  });
-  const accept = element("input", { type: "checkbox", required: true });
-  const acceptance = element("div", { class: "troubles", role: "alert" });
-  const button = element("button");
-  let editsCount = 0;
-  for (const control of [input, scope, useDefault]) control.addEventListener("input", onEdit);
-  onEdit();
+  const isEdited = watchEdits(input);
+  const typedValue = () => (isEdited() ? withoutUnit(name, input.value) : (value ?? ""));
+  const unitHint = NUMBERS.includes(setting.type) && takesUnit(name) ? UNIT_HINTS[name.split(".").at(-1)] : "";
+  const useDefault = checkbox({ onchange: () => (input.disabled = scope.disabled = useDefault.checked) });
+  input.addEventListener("input", showReading);
+  showReading();
 
-  /** Shows how the value is understood, and takes back the warning, which was about another value. */
-  function onEdit() {
-    editsCount += 1;
+  /** Shows how the value is understood. */
+  function showReading() {
     const understood = valueText(name, typedValue());
-    show(reading, understood === input.value ? "" : understood);
-    accept.checked = false;
-    show(acceptance);
-    button.className = "primary";
+    show(reading, understood === input.value ? unitHint : understood);
   }
 
-  async function submit() {
+  /** Asks if the change would delete records, or replace a value that the user has not seen. */
+  async function askFirst(chosen, wanted) {
+    const [settings, losses] = await Promise.all([readSettings(), settingLosses(chosen, name, wanted)]);
+    const present = settings.find((one) => one.name === name)?.value ?? null;
+    const changed = present === value ? "" : `Someone has changed ${name} to “${present ?? ""}” meanwhile. `;
+    if (losses) throw new Question(changed + losses, { nameToType: chosen.topic ?? name });
+    if (changed) throw new Question(changed, { label: "Replace that value" });
+  }
+
+  async function submit(_plan, { isAccepted }) {
     const chosen = useDefault.checked ? own : scopes[scope.selectedIndex];
     const wanted = useDefault.checked ? { name, operation: "DELETE" } : { name, value: typedValue() };
-    const editsBefore = editsCount;
-    const losses = accept.checked ? "" : await settingLosses(chosen, name, wanted.value ?? "default");
-    if (editsCount !== editsBefore) return STAY_OPEN;
-    if (!losses) return chosen.alter({ data: [wanted] });
-    show(
-      acceptance,
-      notice("warning", losses),
-      element("label", { class: "check" }, accept, "Save despite this warning"),
-    );
-    acceptance.scrollIntoView({ block: "nearest" });
-    button.className = "danger";
-    return STAY_OPEN;
+    if (setting.is_sensitive && !useDefault.checked && !isEdited())
+      throw new Error("The present value is hidden. Enter a new one, or cancel to keep it.");
+    if (!isAccepted) await askFirst(chosen, wanted.value ?? "default");
+    await chosen.alter({ data: [wanted] }).catch((error) => {
+      throw error.status === 400 && unitHint ? new Error(`${error.message}. ${unitHint}`) : error;
+    });
+    return `${name} is changed.`;
   }
 
-  const isDone = await openForm({
+  return openForm({
     title: name,
     action: "Save",
-    button,
     fields: [
       element("p", {}, prose(documentation)),
       nameInCode(name),
@@ -300,13 +297,10 @@ async function change(setting, scopes) {
       field("Value", input, reading),
       scopes.length > 1 && field("For", scope, "Most settings can only be set for all nodes."),
       element("p", { class: "muted" }, "Default: ", element("code", {}, valueText(name, byDefault) || "none")),
-      own && element("label", { class: "check" }, useDefault, "Use the default"),
-      acceptance,
+      own && labelled(useDefault, "Use the default"),
     ],
     submit,
   });
-  if (isDone) announce(`${name} is changed.`);
-  return isDone;
 }
 
 /** `604800000 (7 d)`: numbers with a unit are shown in a larger one too. */

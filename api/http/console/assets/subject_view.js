@@ -2,7 +2,7 @@
 
 import { subjectAddress } from "./addresses.js";
 import { copyButton } from "./clipboard.js";
-import { confirmDeed, openForm } from "./dialog.js";
+import { openForm, Question } from "./dialog.js";
 import { createDifferences } from "./differences.js";
 import { element, field, select, show } from "./elements.js";
 import { tiles } from "./figures.js";
@@ -10,7 +10,7 @@ import { count, time } from "./format.js";
 import { isJson } from "./json_text.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
-import { announce, attempt } from "./notices.js";
+import { attempt } from "./notices.js";
 import { call } from "./request.js";
 import { comparedText, registerSchema, schemaText, TYPES } from "./schema_form.js";
 
@@ -27,7 +27,7 @@ const PROTO_COLOURS = ["muted", "json-text", "json-word", "json-key"];
 /** The address has the `version`, and the one that it is compared `against`. `onDelete` runs when no version is left. */
 export function createSubjectView(subject, route, signal, { onDelete }) {
   const root = element("div", { class: "tab" });
-  const ask = (operation, parameters, body) => call(operation, { subject, ...parameters }, { signal, body });
+  const ask = (operation, parameters) => call(operation, { subject, ...parameters }, { signal });
   let loads = 0;
 
   function load(changes = {}) {
@@ -65,24 +65,24 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
       load({ version: target.value, against: other && versions[versions.indexOf(Number(target.value)) - 1] });
 
     async function register() {
-      const latest = shown.version === versions.at(-1) ? shown : await ask("getSubjectVersion", { version: "latest" });
-      const made = await registerSchema({ subject, like: shown, latest });
+      const made = await registerSchema({ subject, like: shown });
       if (made) load({ version: made.version, against: null });
     }
 
     async function remove() {
       const text =
         "Records that were written with it can still be read. Producers that do not register schemas themselves can no longer use it.";
-      if (
-        !(await confirmDeed({
-          title: `Delete version ${shown.version} of ${subject}`,
-          text,
-          action: "Delete version",
-          submit: () => ask("deleteSubjectVersion", { version: shown.version }),
-        }))
-      )
-        return;
-      announce(`Version ${shown.version} is deleted.`);
+      const isDone = await openForm({
+        title: `Delete version ${shown.version} of ${subject}`,
+        action: "Delete version",
+        nameToType: subject,
+        fields: element("p", {}, text),
+        async submit() {
+          await call("deleteSubjectVersion", { subject, version: shown.version });
+          return `Version ${shown.version} of ${subject} is deleted.`;
+        },
+      });
+      if (!isDone) return;
       versions.length > 1 ? load({ version: null, against: null }) : onDelete();
     }
 
@@ -121,16 +121,19 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
         level,
       );
       explain();
-      const submit = () => ask("updateSubjectConfig", {}, { compatibility: chosen.value });
-      if (
-        await openForm({
-          title: `Compatibility of ${subject}`,
-          fields: field("Level", chosen, meaning),
-          action: "Save",
-          submit,
-        })
-      )
-        load();
+
+      async function submit(_plan, { isAccepted }) {
+        const { compatibilityLevel } = await call("getSubjectConfig", { subject, defaultToGlobal: true });
+        if (compatibilityLevel !== level && !isAccepted)
+          throw new Question(`Someone has changed the level to ${compatibilityLevel} meanwhile.`, {
+            label: "Replace that level",
+          });
+        await call("updateSubjectConfig", { subject }, { body: { compatibility: chosen.value } });
+        return `The compatibility of ${subject} is ${chosen.value}.`;
+      }
+
+      const fields = field("Level", chosen, meaning);
+      if (await openForm({ title: `Compatibility of ${subject}`, fields, action: "Save", submit })) load();
     }
 
     return tiles([

@@ -1,12 +1,12 @@
 // Dialogs that create, grow, trim and delete topics.
 
-import { confirmDeed, openForm } from "./dialog.js";
-import { element, field, select, show } from "./elements.js";
-import { count } from "./format.js";
-import { previewPart } from "./losses.js";
-import { announce, notice } from "./notices.js";
+import { openForm, Outdated } from "./dialog.js";
+import { element, field, select } from "./elements.js";
+import { columns, textInput } from "./form.js";
+import { count, counted } from "./format.js";
+import { lossesOf, plannedLosses, topicLosses } from "./losses.js";
+import { notice } from "./notices.js";
 import { call } from "./request.js";
-import { debounce } from "./store.js";
 
 const DAY_MS = 86_400_000;
 const RETENTIONS = [
@@ -23,18 +23,15 @@ const POLICIES = [
   ["compact,delete", "Both"],
 ];
 const TRIMS_AT_ONCE = 8;
-const PROTECTION_WAIT_MS = 2000;
 
 /** Returns the new topic's name, or null. */
 export async function createTopic() {
-  const name = element("input", {
+  const name = textInput({
     required: true,
     autofocus: true,
     maxLength: 249,
     pattern: "[a-zA-Z0-9._\\-]+",
     title: "Letters, digits, dots, hyphens and underscores",
-    autocomplete: "off",
-    spellcheck: "false",
   });
   const partitions = element("input", { type: "number", min: 1, max: 10_000, placeholder: "default" });
   const replicas = element("input", { type: "number", min: 1, max: 100, placeholder: "default" });
@@ -49,157 +46,192 @@ export async function createTopic() {
     action: "Create",
     fields: [
       field("Name", name),
-      element(
-        "div",
-        { class: "columns" },
+      columns(
         field("Partitions", partitions, "The most consumers of one group that can read in parallel."),
         field("Replicas", replicas, "The replication factor. With 3, the topic stays available if one node fails."),
       ),
-      element("div", { class: "columns" }, field("Keep records for", retention), field("Cleanup policy", policy)),
+      columns(field("Keep records for", retention), field("Cleanup policy", policy)),
       element("p", { class: "muted" }, "The topic's page has all other settings."),
     ],
-    submit: () => {
+    async submit() {
       const body = { topic_name: name.value, configs: configs() };
       if (partitions.value) body.partitions_count = Number(partitions.value);
       if (replicas.value) body.replication_factor = Number(replicas.value);
-      return call("createKafkaTopic", {}, { body });
+      await call("createKafkaTopic", {}, { body });
+      return `${name.value} is ready.`;
     },
   });
-  if (isDone) announce(`${name.value} is ready.`);
   return isDone ? name.value : null;
 }
 
-/** The names of the ordered queues that read the topic, as far as the user may see them. */
-async function orderedQueues(topic) {
-  const names = (await call("listKraftShareGroups")).data
-    .filter((one) => one.is_ordered)
-    .map((one) => one.share_group_id);
-  const queues = await Promise.all(names.map((group) => call("getKraftShareGroup", { group })));
-  return names.filter((_, index) => queues[index].partitions.some((one) => one.topic_name === topic));
+/** The ordered queues that read the topic, as far as the user may see them. */
+async function* orderLosses(read, topic) {
+  const { data } = await read("listKraftShareGroups");
+  const ordered = data.filter((row) => row.is_ordered).map((row) => row.share_group_id);
+  const queues = await Promise.all(ordered.map((group) => read("getKraftShareGroup", { group })));
+  const names = ordered.filter((_, index) => queues[index].partitions.some((row) => row.topic_name === topic));
+  if (names.length > 0)
+    yield `Ordered queues read this topic: ${names.join(", ")}. Keys will move, so their unfinished jobs lose their order. To keep it, stop the producers and let those jobs finish first.`;
 }
 
-export async function growTopic(topic, partitionsCount) {
-  const warnings = element("div", { class: "troubles", role: "status" });
-  const warn = (text) => show(warnings, notice("warning", text));
-  orderedQueues(topic).then(
-    (names) =>
-      names.length > 0 &&
-      warn(
-        `Ordered queues read this topic: ${names.join(", ")}. Keys will move, so their unfinished jobs lose their order. To keep it, stop the producers and let those jobs finish first.`,
-      ),
-    (error) => warn(`Could not check whether an ordered queue reads this topic: ${error.message}`),
-  );
-  const wanted = element("input", {
-    type: "number",
-    min: partitionsCount + 1,
-    max: 10_000,
-    value: partitionsCount + 1,
-    required: true,
-    autofocus: true,
-  });
+/** Throws if the topic is no longer the one that a preview has shown. */
+async function checkSameTopic(topic, topicId) {
+  const found = await call("getKafkaTopic", { topic });
+  if (found.topic_id !== topicId)
+    throw new Outdated(`Nothing was changed, because ${topic} was deleted and recreated meanwhile. Check it again.`);
+}
+
+export function growTopic(topic) {
+  const wanted = element("input", { type: "number", min: 2, max: 10_000, required: true });
+
+  async function preview(read) {
+    const { topic_id, partitions_count } = await read("getKafkaTopic", { topic });
+    const content = [
+      element("p", {}, `${topic} has ${counted(partitions_count, "partition")} now.`),
+      await lossesOf(read, (read) => orderLosses(read, topic)),
+    ];
+    wanted.min = partitions_count + 1;
+    return { content, plan: { topic_id } };
+  }
+
   return openForm({
     title: `Add partitions to ${topic}`,
     action: "Add partitions",
     fields: [
-      field("Total partitions", wanted, `There are ${count(partitionsCount)} now. The number can't be reduced.`),
+      field("Total partitions", wanted, "The number can't be reduced."),
       element(
         "p",
         { class: "muted" },
         "Records with a key may go to another partition from then on, so the order of a key's records can break.",
       ),
-      warnings,
     ],
-    submit: () =>
-      call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: Number(wanted.value) } }),
-  });
-}
-
-export function trimPartition(topic, partition) {
-  const { partition_id, log_start_offset, high_watermark } = partition;
-  const before = element("input", {
-    type: "number",
-    min: log_start_offset,
-    max: high_watermark,
-    value: high_watermark,
-    required: true,
-    autofocus: true,
-  });
-  const losses = element("div");
-
-  function countJobs() {
-    const partitions = [{ topic_name: topic, partition_id, before_offset: Number(before.value) }];
-    show(losses, before.validity.valid && previewPart({ partitions }));
-  }
-
-  before.addEventListener("input", debounce(countJobs, 300));
-  countJobs();
-  return openForm({
-    title: `Trim partition ${partition_id} of ${topic}`,
-    action: "Delete records",
-    isDangerous: true,
-    fields: [
-      field(
-        "Delete all records before offset",
-        before,
-        `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`,
-      ),
-      losses,
-    ],
-    submit: () =>
-      call("trimKafkaPartition", { topic, partition: partition_id }, { body: { before_offset: Number(before.value) } }),
-  });
-}
-
-/** False also if the setting can't be read. The cluster then still refuses to delete a protected topic. */
-async function isProtected(topic) {
-  const signal = AbortSignal.timeout(PROTECTION_WAIT_MS);
-  const { data } = await call("listKafkaTopicConfigs", { topic }, { signal }).catch(() => ({ data: [] }));
-  return data.some((row) => row.topic_name === topic && row.name === "deletion.protection" && row.value === "true");
-}
-
-export async function emptyTopic(topic) {
-  const protection = element("b", {}, "This topic has deletion.protection, but that does not protect its records. ");
-  return confirmDeed({
-    title: `Delete all records of ${topic}`,
-    text: [
-      (await isProtected(topic)) && protection,
-      "The topic, its settings and its offsets stay. The records cannot be restored.",
-    ],
-    losses: previewPart({ topics: [topic] }),
-    action: "Delete all records",
-    nameToType: topic,
-    submit: async () => {
-      const waiting = (await call("listKafkaPartitions", { topic })).data.map((one) => one.partition_id);
-      const trim = async () => {
-        while (waiting.length) {
-          const place = { topic, partition: waiting.pop() };
-          const { latest_offset } = await call("listKafkaPartitionOffsets", {
-            ...place,
-            isolation: "read_uncommitted",
-          });
-          await call("trimKafkaPartition", place, { body: { before_offset: latest_offset } });
-        }
-      };
-      await Promise.all(Array.from({ length: TRIMS_AT_ONCE }, trim));
+    preview,
+    async submit({ topic_id }) {
+      await checkSameTopic(topic, topic_id);
+      await call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: wanted.valueAsNumber } });
+      return `${topic} has ${counted(wanted.valueAsNumber, "partition")} now.`;
     },
   });
 }
 
-export async function deleteTopic(topic) {
-  if (await isProtected(topic)) {
-    const setting = element("code", {}, "deletion.protection");
-    const advice = element("p", {}, "To delete this topic, first change its setting ", setting, " to false.");
-    return openForm({ title: `${topic} is protected from deletion`, fields: [advice] });
+/** The topic's settings by name, or none if the user may not read them. The cluster enforces them in any case. */
+async function readSettings(read, topic) {
+  const { data } = await read("listKafkaTopicConfigs", { topic }).catch(() => ({ data: [] }));
+  return new Map(data.filter((row) => row.topic_name === topic).map((row) => [row.name, row.value]));
+}
+
+const refusal = (text) => ({ content: notice("warning", text), plan: null });
+
+/** The preview of a trim. `endOf(partition)` returns the first offset to keep, or 0 to leave the partition alone. */
+async function previewTrim(read, topic, endOf) {
+  const { topic_id } = await read("getKafkaTopic", { topic });
+  const [settings, { data }] = await Promise.all([readSettings(read, topic), read("listKafkaPartitions", { topic })]);
+  if (settings.get("cleanup.policy") === "compact")
+    return refusal(`${topic} is compacted, so its records can't be deleted. First add “delete” to its cleanup.policy.`);
+  const silent = data.find((row) => row.high_watermark === null && endOf(row) !== 0);
+  if (silent) throw new Error(`The leader of partition ${silent.partition_id} does not respond.`);
+  const trimmed = data.filter((row) => endOf(row) > (row.log_start_offset ?? 0));
+  if (trimmed.length === 0) return refusal("There are no such records, so nothing would be deleted.");
+  const beyond = trimmed.find((row) => endOf(row) > row.high_watermark);
+  if (beyond) return refusal(`The partition ends at offset ${count(beyond.high_watermark)}.`);
+
+  const partitions = trimmed.map((row) => ({
+    topic_name: topic,
+    partition_id: row.partition_id,
+    before_offset: endOf(row),
+  }));
+  // The markers of transactions and the holes of compaction take offsets too.
+  const offsetsCount = trimmed.reduce((sum, row) => sum + endOf(row) - row.log_start_offset, 0);
+  const keptCount = trimmed.reduce((sum, row) => sum + row.high_watermark - endOf(row), 0);
+
+  async function* losses(read) {
+    if (settings.get("deletion.protection") === "true")
+      yield "This topic has deletion.protection, but that does not protect its records.";
+    const where = trimmed.length === 1 ? `partition ${trimmed[0].partition_id}` : counted(trimmed.length, "partition");
+    yield `This deletes up to ${counted(offsetsCount, "record")}, and leaves ${count(keptCount)} in ${where}.`;
+    yield* plannedLosses(read, { partitions });
   }
-  return confirmDeed({
+
+  return { content: await lossesOf(read, losses), plan: { topic_id, partitions } };
+}
+
+/** Trims to the offsets of the preview, so records that were written since then stay. */
+async function trim(topic, { topic_id, partitions }) {
+  await checkSameTopic(topic, topic_id);
+  const waiting = [...partitions];
+  const failures = [];
+  let doneCount = 0;
+
+  async function trimWaiting() {
+    while (waiting.length > 0 && failures.length === 0) {
+      const { partition_id, before_offset } = waiting.pop();
+      await call("trimKafkaPartition", { topic, partition: partition_id }, { body: { before_offset } }).then(
+        () => (doneCount += 1),
+        (error) => failures.push(error),
+      );
+    }
+  }
+
+  await Promise.all(Array.from({ length: TRIMS_AT_ONCE }, trimWaiting));
+  if (failures.length === 0) return;
+  const done = doneCount > 0 ? `${count(doneCount)} of ${count(partitions.length)} partitions are trimmed. ` : "";
+  throw new Error(done + failures[0].message);
+}
+
+export function trimPartition(topic, { partition_id, log_start_offset, high_watermark }) {
+  const before = element("input", { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER, required: true });
+  const hint = `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`;
+  return openForm({
+    title: `Trim partition ${partition_id} of ${topic}`,
+    action: "Delete records",
+    nameToType: topic,
+    fields: field("Delete all records before offset", before, hint),
+    watched: [before],
+    preview: (read) =>
+      previewTrim(read, topic, (row) => (row.partition_id === partition_id ? before.valueAsNumber : 0)),
+    async submit(plan) {
+      await trim(topic, plan);
+      return `The records of ${topic}-${partition_id} before offset ${count(plan.partitions[0].before_offset)} are deleted.`;
+    },
+  });
+}
+
+export function emptyTopic(topic) {
+  return openForm({
+    title: `Delete all records of ${topic}`,
+    action: "Delete all records",
+    nameToType: topic,
+    fields: element(
+      "p",
+      {},
+      "The topic, its settings and its offsets stay, and so do records that are written from now on. Deleted records cannot be restored.",
+    ),
+    preview: (read) => previewTrim(read, topic, (row) => row.high_watermark),
+    async submit(plan) {
+      await trim(topic, plan);
+      return `The records of ${topic} are deleted.`;
+    },
+  });
+}
+
+export function deleteTopic(topic) {
+  async function preview(read) {
+    const [{ topic_id }, settings] = await Promise.all([read("getKafkaTopic", { topic }), readSettings(read, topic)]);
+    if (settings.get("deletion.protection") === "true")
+      return refusal(`${topic} is protected from deletion. First change its setting deletion.protection to false.`);
+    return { content: await lossesOf(read, (read) => topicLosses(read, topic)), plan: { topic_id } };
+  }
+
+  return openForm({
     title: `Delete ${topic}`,
-    text: "The topic and all its records are deleted on every node. They cannot be restored.",
-    losses: previewPart({ topics: [topic], deletes_topics: true }),
     action: "Delete topic",
     nameToType: topic,
-    submit: async () => {
-      const { topic_id } = await call("getKafkaTopic", { topic });
+    fields: element("p", {}, "The topic and all its records are deleted on every node. They cannot be restored."),
+    preview,
+    async submit({ topic_id }) {
+      await checkSameTopic(topic, topic_id);
       await call("deleteKafkaTopic", { topic, topic_id });
+      return `${topic} is deleted.`;
     },
   });
 }

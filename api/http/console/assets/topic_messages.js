@@ -118,10 +118,7 @@ async function openMessages(root, route, topic, signal) {
   }
 
   async function write(like, stored) {
-    const receipt = await produce(topic, partitions, like, stored);
-    if (!receipt) return;
-    announce(receipt.text);
-    if (!query.live) reading.start();
+    if ((await produce(topic, partitions, like, stored)) && !query.live) reading.start();
   }
 
   place.addEventListener("keydown", (event) => event.key === "Escape" && place.children.length > 1 && closeRecord());

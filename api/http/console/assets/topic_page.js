@@ -7,7 +7,7 @@ import { pageAddress, topicAddress } from "./addresses.js";
 import { element, pageHead, show, tabs, trail } from "./elements.js";
 import { copyBadge, keepLoaded, keepLoadedIfAllowed, mirroredCluster, tiles } from "./figures.js";
 import { bytes, count, counted, rate } from "./format.js";
-import { announce, notice } from "./notices.js";
+import { notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTopicSettings } from "./settings.js";
 import { createStore } from "./store.js";
@@ -65,11 +65,10 @@ export function openTopic(root, route, topic) {
   async function showSchedules(signal) {
     const { data } = await call("countKraftSchedules", {}, { signal });
     const own = data.find((row) => row.topic_name === topic);
-    const text =
-      own &&
-      `${counted(own.pending_count, "pending schedule")}${own.overdue_count ? `, ${count(own.overdue_count)} overdue` : ""}`;
-    if ((text ?? "") !== scheduled.textContent)
-      show(scheduled, own && element("a", { href: pageAddress("schedules", { topic }) }, text));
+    const overdue = own?.overdue_count ? `, ${count(own.overdue_count)} overdue` : "";
+    const text = `${counted(own?.pending_count ?? 0, "pending schedule")}${overdue}`;
+    if (text !== scheduled.textContent)
+      show(scheduled, element("a", { href: pageAddress("schedules", { topic }) }, text));
   }
 
   function showFigures(data, offsets, size, perSecond) {
@@ -140,18 +139,8 @@ function readOnlyNotice(about) {
 }
 
 function createSettingsTab({ topic, route, partitions }) {
-  async function empty() {
-    if (!(await emptyTopic(topic))) return;
-    announce(`The records of ${topic} are deleted.`);
-    partitions.reload();
-  }
-
-  async function remove() {
-    if (!(await deleteTopic(topic))) return;
-    announce(`${topic} is deleted.`);
-    route.go(pageAddress("topics"));
-  }
-
+  const empty = async () => (await emptyTopic(topic)) && partitions.reload();
+  const remove = async () => (await deleteTopic(topic)) && route.go(pageAddress("topics"));
   const button = (text, act) => element("button", { type: "button", class: "danger", onclick: act }, text);
   return createTopicSettings(topic, [button("Delete records", empty), button("Delete topic", remove)]);
 }

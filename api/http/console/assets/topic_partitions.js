@@ -81,7 +81,7 @@ export function createPartitionsTab({ topic, partitions }) {
     volume.setSeries([line("written", "bytes_in_per_s"), line("read", "bytes_out_per_s")], lastHour(written));
   }
 
-  const grow = async () => (await growTopic(topic, partitions.get()?.length ?? 1)) && partitions.reload();
+  const grow = async () => (await growTopic(topic)) && partitions.reload();
   const root = element(
     "div",
     { class: "pane" },

@@ -1,11 +1,11 @@
 // Transactional ids, or the one that the address names, and the transactions that hang.
 
 import { pageAddress } from "./addresses.js";
-import { confirmDeed } from "./dialog.js";
+import { openForm } from "./dialog.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
-import { announce, notice } from "./notices.js";
+import { notice } from "./notices.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -111,7 +111,11 @@ function openList(root, route) {
 function hangingNotice(one, onAborted) {
   const { topic_name: topic, partition_id: partition, producer_id } = one;
   const advice = one.advice.split("`").map((text, index) => (index % 2 ? element("code", {}, text) : text));
-  const abort = () => call("abortKraftHangingTransaction", { topic, partition }, { body: { producer_id } });
+  const abortion = () => ({
+    whose: `producer ${producer_id} in ${partitionName(one)}`,
+    nameToType: topic,
+    send: () => call("abortKraftHangingTransaction", { topic, partition }, { body: { producer_id } }),
+  });
   return notice(
     "bad",
     element(
@@ -122,16 +126,25 @@ function hangingNotice(one, onAborted) {
       " hangs: ",
       advice,
     ),
-    one.cause === "orphaned" && abortButton(`producer ${producer_id} in ${partitionName(one)}`, abort, onAborted),
+    one.cause === "orphaned" && abortButton(abortion, onAborted),
   );
 }
 
-function abortButton(whose, submit, onAborted) {
+/** `describe()` returns the transaction that the page shows at the time of the click, and how to abort it. */
+function abortButton(describe, onAborted) {
   async function onclick() {
-    const text = `Readers of committed records will skip the open transaction of ${whose}. This cannot be undone.`;
-    if (!(await confirmDeed({ title: "Abort the transaction", text, action: "Abort", submit }))) return;
-    announce("The transaction is aborted");
-    onAborted();
+    const { whose, nameToType, send } = describe();
+    const isDone = await openForm({
+      title: `Abort the transaction of ${whose}`,
+      action: "Abort",
+      nameToType,
+      fields: element("p", {}, "Readers of committed records will skip its records. This cannot be undone."),
+      async submit() {
+        await send();
+        return `The transaction of ${whose} is aborted.`;
+      },
+    });
+    if (isDone) onAborted();
   }
   return element("button", { onclick }, "Abort…");
 }
@@ -139,9 +152,14 @@ function abortButton(whose, submit, onAborted) {
 function openOne(root, transactional_id) {
   const problem = element("div");
   const figures = element("div");
+  let shown = null;
+  const abortion = ({ start_timestamp }) => ({
+    whose: transactional_id,
+    nameToType: transactional_id,
+    send: () => call("abortKraftTransaction", { transactional_id, start_timestamp }),
+  });
   const abort = abortButton(
-    transactional_id,
-    () => call("abortKraftTransaction", { transactional_id }),
+    () => abortion(shown),
     () => loading.now(),
   );
   const table = createTable({
@@ -156,6 +174,7 @@ function openOne(root, transactional_id) {
 
   async function load(signal) {
     const one = await call("getKraftTransaction", { transactional_id }, { signal });
+    shown = one;
     abort.disabled = one.state !== "Ongoing";
     show(
       figures,

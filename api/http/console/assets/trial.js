@@ -1,19 +1,38 @@
 // A form that sends one operation of the API and shows the answer, and the same as a `curl` command.
 
 import { HOME } from "./addresses.js";
+import { copyButton } from "./clipboard.js";
+import { connection } from "./connection.js";
+import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
-import { attempt } from "./notices.js";
+import { textInput } from "./form.js";
+import { indented, isJson } from "./json_text.js";
+import { groupLosses, lossesOf, queueLosses, topicLosses } from "./losses.js";
+import { errorNotice } from "./notices.js";
 import { prose } from "./prose.js";
-import { fetchAsUser } from "./request.js";
+import { fetchAsUser, login } from "./request.js";
 import { plainType, resolve, sampleOf } from "./schema_text.js";
 
 const SHOWN_MAX = 200_000;
 const JSON_TYPE = "application/json";
+/** The paths of the operations that can destroy something without DELETE. A setting can shorten a topic's retention. */
+const DESTRUCTIVE =
+  /[:/](trim|reset|delete|abort|cancel|cancel-key|recover|take-over|repair)$|configs\b|dead-letters:retry$/;
+const LOSSES = {
+  deleteKafkaTopic: topicLosses,
+  deleteKafkaConsumerGroup: groupLosses,
+  deleteKraftShareGroup: queueLosses,
+};
 
-export function createTrial(operation, document) {
+let authorityFile = "ca.pem"; // as the user has last typed it
+
+/** `signal` aborts when the user leaves the page. */
+export function createTrial(operation, document, signal) {
+  const isWrite = operation.method !== "GET";
+  const isDestructive = operation.method === "DELETE" || (isWrite && DESTRUCTIVE.test(operation.path));
   const parameters = (operation.parameters ?? [])
     .map((one) => resolve(one, document))
-    .map((one) => ({ ...one, input: inputOf(one) }));
+    .map((one) => ({ ...one, input: inputOf(one, isDestructive) }));
   const [mediaType, content] = bodyOf(operation);
   const example =
     content && (content.example ?? (mediaType.endsWith("json") ? sampleOf(content.schema, document) : ""));
@@ -28,12 +47,14 @@ export function createTrial(operation, document) {
     });
   const command = element("pre", { class: "command" });
   const answer = element("div", { role: "status" });
-  const isWrite = operation.method !== "GET";
   const button = element(
     "button",
-    { class: operation.method === "DELETE" ? "danger" : "primary" },
+    { class: isDestructive ? "danger" : "primary", onclick: (event) => event.detail > 1 && event.preventDefault() },
     isWrite ? "Send: this changes the cluster" : "Send",
   );
+  let receiving = null;
+  const stop = element("button", { type: "button", hidden: true, onclick: () => receiving.abort() }, "Stop");
+  const authority = HOME.startsWith("https:") && textInput({ value: authorityFile });
 
   function request() {
     const at = (place) => parameters.filter((one) => one.in === place && one.input.value !== "");
@@ -49,37 +70,88 @@ export function createTrial(operation, document) {
     };
   }
 
-  function showCommand() {
+  function commandText() {
     const { address, options } = request();
-    const headers = Object.entries(options.headers).filter(
-      ([name, value]) => !(name === "Content-Type" && value === JSON_TYPE),
-    );
     const parts = [
-      "curl -s",
+      "curl -sS",
+      operation.path.endsWith(":stream") && "-N",
+      authority?.value && `--cacert ${quoted(authority.value)}`,
+      loginOption(),
       !(options.method === "GET" || (options.method === "POST" && body)) && `-X ${options.method}`,
-      quoted(HOME + address),
-      ...headers.map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
-      body && `-d ${quoted(compact(body.value))}`,
+      quoted((connection.get().node ?? HOME) + address),
+      ...Object.entries(options.headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
+      body && `--data-raw ${quoted(options.body)}`,
     ];
-    show(command, parts.filter(Boolean).join(" "));
+    return parts.filter(Boolean).join(" ");
   }
 
-  async function send(event) {
-    event.preventDefault();
-    const { address, options } = request();
+  function showCommand() {
+    if (authority) authorityFile = authority.value;
+    show(command, commandText());
+  }
+
+  /** Shows the response as it comes, because a stream has no end. Returns its status and text. */
+  async function exchange({ address, options }) {
+    receiving = new AbortController();
+    const began = performance.now();
+    // A change is never abandoned, because its outcome would then be unknown.
+    const ending = isWrite ? receiving.signal : AbortSignal.any([signal, receiving.signal]);
+    const shown = element("pre", { tabindex: "0", "aria-label": "Response", hidden: true });
+    let received = "";
     button.disabled = true;
-    await attempt(answer, async () => {
-      const began = performance.now();
-      const response = await fetchAsUser(address, { ...options, retry: false });
-      const received = await response.text();
-      const took = `${response.status} ${response.statusText} · ${Math.round(performance.now() - began)} ms`;
-      show(
-        answer,
-        element("p", { class: response.ok ? "good-text" : "bad-text" }, took),
-        received && element("pre", { tabindex: "0", "aria-label": "Response" }, indented(received).slice(0, SHOWN_MAX)),
-      );
+    stop.hidden = isWrite;
+    show(answer);
+    try {
+      const response = await fetchAsUser(address, { ...options, signal: ending, retry: false });
+      const status = `${response.status} ${response.statusText}`;
+      const took = `${status} · ${Math.round(performance.now() - began)} ms`;
+      show(answer, element("p", { class: response.ok ? "good-text" : "bad-text" }, took), shown);
+      const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+      while (reader && received.length <= SHOWN_MAX) {
+        const { value, done } = await reader.read();
+        if (done) break;
+        received += value;
+        show(shown, received.slice(0, SHOWN_MAX)).hidden = false;
+      }
+      if (received.length > SHOWN_MAX)
+        answer.append(element("small", {}, "This is only the beginning of the response."));
+      else if (isJson(received)) show(shown, indented(received));
+      return { isOk: response.ok, status, received };
+    } finally {
+      receiving.abort();
+      button.disabled = false;
+      stop.hidden = true;
+    }
+  }
+
+  /** The user types the name of the request's first object, such as its topic. */
+  function confirmAndSend(sent) {
+    const name = asked.find((one) => one.in === "path")?.input.value;
+    const losses = LOSSES[operation.operationId];
+    return openForm({
+      title: operation.summary,
+      action: "Send",
+      nameToType: name ?? operation.operationId,
+      fields: [
+        element("p", {}, "This request changes the real cluster, and the console cannot undo it."),
+        element("pre", { class: "wrapped" }, `${operation.method} ${sent.address}\n${sent.options.body ?? ""}`.trim()),
+      ],
+      preview: async (read) => ({
+        content: losses && (await lossesOf(read, (read) => losses(read, name))),
+        plan: sent,
+      }),
+      async submit(plan) {
+        const { isOk, status, received } = await exchange(plan);
+        if (!isOk) throw new Error(`${status}: ${received}`);
+        return `${operation.method} ${plan.address}: ${status}`;
+      },
     });
-    button.disabled = false;
+  }
+
+  function send(event) {
+    event.preventDefault();
+    if (isDestructive) return confirmAndSend(request());
+    exchange(request()).catch((error) => error.name === "AbortError" || answer.append(errorNotice(error)));
   }
 
   const asked = parameters.filter((one) => one.name !== "cluster_id"); // always this one
@@ -99,11 +171,13 @@ export function createTrial(operation, document) {
         element("summary", {}, "All fields of the body"),
         element("pre", { tabindex: "0" }, plainType(content.schema, document)),
       ),
+    authority &&
+      field("CA file for curl", authority, "Leave it empty if your system trusts the cluster's certificates."),
     command,
-    element("div", {}, button),
+    element("div", { class: "toolbar" }, button, stop, copyButton("Copy command", "Command", commandText)),
     answer,
   );
-  showCommand();
+  signal.addEventListener("abort", connection.subscribe(showCommand));
   return form;
 }
 
@@ -113,35 +187,26 @@ function bodyOf(operation) {
   return contents.find(([mediaType]) => mediaType === JSON_TYPE) ?? contents[0] ?? [null, null];
 }
 
-function inputOf({ name, schema = {}, required, example, in: place }) {
+/** A destructive operation starts without the example's name, which may be that of a real topic. */
+function inputOf({ name, schema = {}, required, example, in: place }, isDestructive) {
   const hint = schema.default === undefined ? "" : String(schema.default);
   if (schema.type === "boolean") return select({ name }, [["", hint && `default: ${hint}`], "true", "false"], "");
   if (schema.enum) return select({ name }, [["", hint && `default: ${hint}`], ...schema.enum], "");
-  const value = place === "path" ? String(example ?? "") : "";
-  return element("input", {
+  if (place !== "path") return textInput({ name, required: Boolean(required), placeholder: hint });
+  return textInput({
     name,
-    value,
-    required: Boolean(required),
-    placeholder: hint,
-    autocomplete: "off",
-    spellcheck: "false",
+    value: isDestructive && name !== "cluster_id" ? "" : String(example ?? ""),
+    required: true,
+    pattern: "(?!\\.\\.?$).*", // a browser drops these from the path, which then names something else
+    title: "Any name but . and ..",
   });
 }
 
+/** The command never contains a secret: curl asks for the password, and the shell has the token. */
+function loginOption() {
+  const { user, authorization } = login.get();
+  if (!authorization) return null;
+  return authorization.startsWith("Bearer ") ? '-H "Authorization: Bearer ${token:?}"' : `-u ${quoted(user)}`;
+}
+
 const quoted = (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`);
-
-function compact(text) {
-  try {
-    return JSON.stringify(JSON.parse(text));
-  } catch {
-    return text;
-  }
-}
-
-function indented(text) {
-  try {
-    return JSON.stringify(JSON.parse(text), null, 2);
-  } catch {
-    return text;
-  }
-}

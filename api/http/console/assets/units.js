@@ -15,7 +15,7 @@ export function withoutUnit(name, text) {
 }
 
 /** Adds up a duration such as `1h30m`. Returns null for `6M`, which could mean months, and for units that do not fall. */
-function parseMilliseconds(text) {
+export function parseMilliseconds(text) {
   if (text === "" || text.replace(DURATION, "") !== "") return null;
   let totalMs = 0;
   let previousUnitMs = Infinity;

@@ -1,0 +1,252 @@
+"""A form stores what the user sees, and the command at /docs sends what the form sends."""
+
+import asyncio
+import base64
+import json
+import re
+import subprocess
+from contextlib import closing
+
+import pytest
+from playwright.async_api import expect
+
+from tests.browser import dialogs
+from tests.browser.controls import ask, button, confirm
+from tests.browser.messages_page import address, create, octets, text, write
+from tests.faults.harness.cluster import Cluster
+from tests.waiting import until
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+NUMBERS = "[1234567890123456789,1.10]"
+SEND = "Send: this changes the cluster"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with closing(Cluster(tmp_path_factory.mktemp("forms"), 1, ["offsets.topic.num.partitions=1"])) as made:
+        yield made
+
+
+def stored(node, topic):
+    """The key, the value and the headers of each record of partition 0, as bytes."""
+
+    def content(part):
+        return part and base64.b64decode(part["data"])
+
+    def headers(record):
+        return [(header["name"], header["value"] and base64.b64decode(header["value"])) for header in record["headers"]]
+
+    records = ask(node, "GET", f"/topics/{topic}/partitions/0/records?offset=0&format=binary")["records"]
+    return [(content(record["key"]), content(record["value"]), headers(record)) for record in records]
+
+
+def box(dialog, name):
+    return dialog.get_by_role("textbox", name=re.compile(f"^{name}"))
+
+
+async def submit(tab, action):
+    await button(tab.get_by_role("dialog"), action).click()
+    await expect(tab.get_by_role("dialog")).to_have_count(0)
+
+
+async def pasted(operation, folder, password=None):
+    """Run the command that the page shows in a shell, and return its output. curl reads a password from its input."""
+    command = await operation.locator(".command").text_content()
+    options = {"cwd": folder, "input": password, "text": True, "capture_output": True, "start_new_session": True}
+    done = await asyncio.to_thread(subprocess.run, ["bash", "-c", command], timeout=30, **options)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+async def test_another_kind_of_resource_never_widens_an_acl(tab, node):
+    ask(node, "PUT", "/access-control", {"control": "off"})
+    await tab.goto(f"{address(node)}/access")
+    await button(tab, "Add ACL").click()
+    dialog = tab.get_by_role("dialog")
+    operation, kind = dialog.get_by_role("combobox").nth(1), dialog.get_by_role("combobox").nth(2)
+    await dialog.get_by_label("User").fill("carol")
+    for chosen, left in (("GROUP", "READ"), ("TRANSACTIONAL_ID", ""), ("TOPIC", "")):
+        await kind.select_option(chosen)
+        await expect(operation).to_have_value(left)
+    await operation.select_option("DESCRIBE")
+    await kind.select_option("CLUSTER")
+    await submit(tab, "Add")
+    assert [(acl["operation"], acl["resource_type"]) for acl in ask(node, "GET", "/acls")["data"]] == [
+        ("DESCRIBE", "CLUSTER")
+    ]
+
+
+async def test_a_quota_starts_with_its_limits_and_keeps_the_one_that_is_not_edited(tab, node):
+    dialogs.quota(node, "bob")
+    await tab.goto(f"{address(node)}/access")
+    await button(tab, "Set quota").click()
+    dialog = tab.get_by_role("dialog")
+    await expect(dialog).to_contain_text("Nothing would change.")
+    await expect(button(dialog, "Set")).to_be_disabled()
+    await dialog.get_by_label("Name").fill("bob")
+    await expect(dialog.get_by_label("Read")).to_have_value("20.000001")
+    await dialog.get_by_label("Write").fill("8.2")
+    await button(dialog, "Set").click()
+    await dialog.get_by_label("Change this quota").check()
+    await submit(tab, "Set")
+    (quota,) = ask(node, "GET", "/quotas")["data"]
+    assert quota["limits"] == {"producer_byte_rate": 8_200_000, "consumer_byte_rate": 20_000_001}
+
+
+@pytest.mark.parametrize(
+    ("page", "opener", "label"),
+    [("access", "Create user", "Name"), ("schemas", "Register schema", "Subject")],
+)
+async def test_a_new_name_has_no_space_at_its_end(tab, node, page, opener, label):
+    await tab.goto(f"{address(node)}/{page}")
+    await button(tab, opener).first.click()
+    name = tab.get_by_role("dialog").get_by_label(label).first
+    await name.fill("bob ")
+    await expect(name).to_have_js_property("validationMessage", "Remove the space at the beginning or the end.")
+
+
+async def test_produce_again_keeps_the_bytes_of_what_is_not_edited(tab, node):
+    create(node, "again")
+    headers = [("urn:trace:id", b"7"), ("cr", b"a\rb"), ("ls", "a\u2028b".encode()), ("a=b\n", None), (" ", b" x ")]
+    sent = [{"name": name, "value": value and base64.b64encode(value).decode()} for name, value in headers]
+    write(node, "again", {"key": octets(b"k\r\n\rk\n"), "value": text("a,b\r\nc,d\r\n"), "headers": sent})
+    await tab.goto(address(node, "again", "&record=0:0"))
+    dialog = tab.get_by_role("dialog")
+    await button(tab, "Produce again").click()
+    await submit(tab, "Produce")
+    await button(tab, "Produce again").click()
+    for name, typed in (("Value", "e,f"), ("Headers", "\ntrace=7\n \nurn:x: 8")):
+        await box(dialog, name).press("Control+End")
+        await tab.keyboard.type(typed)
+    await submit(tab, "Produce")
+    assert stored(node, "again")[1:] == [
+        (b"k\r\n\rk\n", b"a,b\r\nc,d\r\n", headers),
+        (b"k\r\n\rk\n", b"a,b\r\nc,d\r\ne,f", [*headers, ("trace", b"7"), ("urn:x", b"8")]),
+    ]
+
+
+async def test_the_produce_form_loses_no_text_and_invents_no_key(tab, node):
+    create(node, "typed")
+    await tab.goto(address(node, "typed"))
+    dialog = tab.get_by_role("dialog")
+    await button(tab, "Produce").click()
+    await box(dialog, "Key").fill("k")
+    await box(dialog, "Key").fill("")
+    await box(dialog, "Value").fill("kept")
+    for kind in ("None", "Text"):
+        await dialog.get_by_label("Type of the value").select_option(kind)
+    await tab.keyboard.press("Escape")
+    await expect(dialog).to_contain_text("Press Escape again")
+    await submit(tab, "Produce")
+    assert stored(node, "typed") == [(None, b"kept", [])]
+
+    await tab.goto(address(node, "typed", "&record=0:0"))
+    await button(tab, "Produce again").click()
+    await expect(dialog.get_by_label("Partition")).to_have_value("0")
+    await box(dialog, "Key").fill("other")
+    await expect(dialog.get_by_label("Partition")).to_have_value("")
+
+
+@pytest.mark.parametrize(
+    ("name", "body", "values"),
+    [
+        ("produceRecord", f'{{"value":{{"type":"JSON","data":{NUMBERS}}}}}', [NUMBERS.encode()]),
+        ("produceKraftLines", "@alice it's $HOME", [b"@alice it's $HOME"]),
+        ("produceKraftLines", "[1,\n2]", [b"[1,", b"2]"]),
+    ],
+)
+async def test_the_curl_command_stores_what_send_stores(tab, node, tmp_path, name, body, values):
+    topic = f"curl-{len(body)}"
+    create(node, topic)
+    await tab.goto(f"{address(node)}/docs?operation={name}")
+    operation = tab.locator(f"#{name}")
+    await operation.locator("input[name=topic]").fill(topic)
+    await operation.get_by_label("Body", exact=True).fill(body)
+    await button(operation, SEND).click()
+    await expect(operation).to_contain_text("200 OK")
+    await pasted(operation, tmp_path)
+    assert [value for _, value, _ in stored(node, topic)] == values * 2
+
+
+async def test_a_response_keeps_its_digits_and_a_stream_is_shown_until_it_is_stopped(tab, node):
+    create(node, "streamed")
+    write(node, "streamed", {"value": text("1234567890123456789")})
+    for name in ("fetchRecords", "streamRecords"):
+        await tab.goto(f"{address(node)}/docs?operation={name}")
+        operation = tab.locator(f"#{name}")
+        await operation.locator("input[name=topic]").fill("streamed")
+        await operation.locator("input[name=offset]").fill("0")
+        await operation.locator("[name=format]").select_option("json")
+        await button(operation, "Send").click()
+        await expect(operation.get_by_label("Response", exact=True)).to_contain_text("1234567890123456789")
+    await button(operation, "Stop").click()
+    await expect(button(operation, "Send")).to_be_enabled()
+    await tab.goto(f"{address(node)}/docs?operation=deleteKafkaTopic")
+    await expect(tab.locator("input[name=topic]")).to_have_value("")
+
+
+async def test_a_secure_cluster_takes_the_curl_command_and_asks_before_a_lockout(browser, tmp_path):
+    with closing(Cluster(tmp_path, 1, secure=True)) as secure:
+        password = next(tmp_path.rglob("admin-password")).read_text().strip()
+        window = await browser.new_context(ignore_https_errors=True)
+        tab = await window.new_page()
+        await tab.goto(f"https://localhost:{secure[1].port}/console/access")
+        await tab.get_by_label("User").fill("admin")
+        await tab.get_by_label("Password").fill(password)
+        await button(tab, "Log in").click()
+        await tab.get_by_role("link", name="API", exact=True).click()
+        operation = tab.locator("#listKraftUsers")
+        await operation.locator("summary").click()
+        await expect(operation.locator(".command")).not_to_contain_text(password)
+        listed = await pasted(operation, next(tmp_path.rglob("ca.pem")).parent, f"{password}\n")
+        assert [user["user_name"] for user in json.loads(listed)["data"]] == ["admin"]
+
+        await tab.get_by_role("link", name="Access", exact=True).click()
+        await button(tab, "Delete").click()
+        await confirm(tab.get_by_role("dialog"), "Delete user", "admin")
+        await expect(tab.get_by_label("although it locks me out")).not_to_be_checked()
+        await window.close()
+
+
+async def test_a_cron_schedule_shows_its_times_and_replaces_another_only_when_asked(tab, node):
+    create(node, "reports")
+    dialogs.schedule(node, "reports")
+    await tab.goto(f"{address(node)}/schedules")
+    await button(tab, "Schedule a record…").click()
+    dialog = tab.get_by_role("dialog").last
+    await dialog.get_by_label("Topic").select_option("reports")
+    await button(dialog, "Continue").click()
+    await dialog.get_by_label("When").select_option("cron")
+    await dialog.get_by_role("textbox", name="Cron line").fill("30 9 1 1 *")
+    await dialog.get_by_label("Time zone").fill("Nowhere/Town")
+    await expect(dialog.get_by_role("alert").first).to_contain_text("Nowhere/Town")
+    await dialog.get_by_label("Time zone").fill("Asia/Tokyo")
+    await expect(dialog.locator(".preview pre")).to_contain_text("-01-01 00:30:00 UTC")
+    await dialog.get_by_role("textbox", name="Id A").fill("reports")
+    await button(dialog, "Schedule").click()
+    await dialog.get_by_label("Replace it").check()
+    assert ask(node, "GET", "/topics/reports/schedules/reports")["cron"] is None
+    await submit(tab, "Schedule")
+    await expect(tab.get_by_role("row", name="reports")).to_contain_text("30 9 1 1 * Asia/Tokyo")
+
+    for kind, label, typed in (("every", "Interval", "1h30m"), ("at", "Time UTC", "2030-01-02T03:04:05")):
+        await button(tab, "Schedule a record…").click()
+        await dialog.get_by_label("When").select_option(kind)
+        await dialog.get_by_role("textbox", name=label).fill(typed)
+        await dialog.get_by_role("textbox", name="Id A").fill(kind)
+        await submit(tab, "Schedule")
+    assert ask(node, "GET", "/topics/reports/schedules/every")["every_s"] == 5400
+    assert ask(node, "GET", "/topics/reports/schedules/at")["due"].startswith("2030-01-02T03:04:05")
+
+
+async def test_a_delayed_task_is_run_now_with_its_bytes(tab, node):
+    create(node, "later")
+    record = {"key": octets(b"\xff"), "value": text('{"n": 1.10}'), "headers": [{"name": "h", "value": "AA=="}]}
+    ask(node, "POST", "/topics/later/schedules", {"id": "task", "delay_s": 3600, **record})
+    await tab.goto(f"{address(node)}/schedules?topic=later&id=task")
+    await button(tab, "Run now…").click()
+    await submit(tab, "Run now")
+    await until(lambda: not ask(node, "GET", "/topics/later/schedules")["data"])
+    ((key, value, headers),) = stored(node, "later")
+    assert (key, value, headers[0]) == (b"\xff", b'{"n": 1.10}', ("h", b"\0"))
