@@ -108,7 +108,7 @@ def log_writer(server: Server) -> Iterator[LogWriter]:
         "file.delete.delay.ms": "1000",
     }
     with own_topic(server, name, partitions=NODES, configs=configs) as password:
-        writer = LogWriter(_login(server, name, password), name)
+        writer = LogWriter(login_settings(server, name, password), name)
         try:
             yield writer
         finally:
@@ -118,7 +118,7 @@ def log_writer(server: Server) -> Iterator[LogWriter]:
 @contextmanager
 def own_topic(server: Server, name: str, *, partitions: int, configs: dict[str, str]) -> Iterator[str]:
     """Create a topic with three replicas and a user of the same name, and return the user's password."""
-    admin = AdminClient(_login(server, "admin", server.admin_password))
+    admin = AdminClient(login_settings(server, "admin", server.admin_password))
     deadline_s = time.monotonic() + START_S_MAX
     while len(admin.list_topics(timeout=START_S_MAX).brokers) < NODES and time.monotonic() < deadline_s:
         time.sleep(0.2)
@@ -148,7 +148,8 @@ def _create_user(admin: AdminClient, name: str) -> str:
     return password
 
 
-def _login(server: Server, user: str, password: str) -> dict[str, Any]:
+def login_settings(server: Server, user: str, password: str) -> dict[str, Any]:
+    """Return the settings with which librdkafka logs in to a secure cluster."""
     return {
         "bootstrap.servers": f"localhost:{server.port}",
         "broker.address.family": "v4",
