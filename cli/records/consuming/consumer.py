@@ -12,7 +12,6 @@ no end also reads the partitions that are added later, from their start.
 from __future__ import annotations
 
 import contextlib
-import math
 import time
 from bisect import bisect_left
 from collections import deque
@@ -26,7 +25,7 @@ from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
-from kraft_log.core.consuming.reader import MAY_BE_RECREATED, TOPIC_ID
+from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.protocol.error_codes import DAMAGED
@@ -58,8 +57,6 @@ FAR_FETCHES_MAX: Final = 16
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 ATTEMPT_S: Final = 5.0
 """How long the client waits beyond a long poll's own timeout before it tries the next node."""
-STAY_S: Final = 3.0
-"""How long the command stays with a node that serves some partitions but not others."""
 AHEAD_TIMEOUT_S: Final = 10.0
 COUNT_AGE_S: Final = 2.0
 """After this time, the consumer asks again how many partitions the topic has, between two polls."""
@@ -82,7 +79,7 @@ def _time_spans(topic: str, span: Span) -> TimeSpans | None:
 
 
 class TopicConsumer:
-    """Reads one topic without a group. `positions` has the next offset of each partition that is not finished."""
+    """Reads one topic without a group."""
 
     def __init__(
         self,
@@ -121,18 +118,13 @@ class TopicConsumer:
         topic = self.topic
         partitions = self._partitions
         self._span = span
-        self._topic_id = self._api.get_topic(topic).get("topic_id")
-        self.positions: dict[int, int] = {}
-        self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
-        self._failing_since_s = math.inf  # since when the present node fails to read some partition
+        self._positions = ReadPositions(_time_spans(topic, span))
+        self._positions.topic_id = self._api.get_topic(topic).get("topic_id")
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
-        self._floors: dict[int, int] = {}  # the first offset to return
-        self._ends: dict[int, int] = {}
         self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
         self._fetches_batches = False
-        self._spans = _time_spans(topic, span)  # with them, `_ends` has the end of each partition's present span
         listed = self._list_partitions()
         self._first_count = self._partitions_count = len(listed)
         self._count_due_s = time.monotonic() + COUNT_AGE_S
@@ -141,26 +133,31 @@ class TopicConsumer:
             raise Failure(
                 f"topic {topic} has no partition {wrong[0]}: it has 0 to {len(listed) - 1}", ExitCode.NOT_FOUND
             )
-        self._without_position = set(
-            listed if partitions is None else partitions
-        )  # partitions whose first position is not known yet
+        # The partitions whose first position is not known yet.
+        self._without_position = set(listed if partitions is None else partitions)
         self._set_positions(listed)
+
+    @property
+    def unreadable(self) -> dict[int, str]:
+        """The partitions that can't be read at the moment, and why."""
+        return {partition: outage.reason for partition, outage in self._positions.outages.items()}
 
     @property
     def is_outside(self) -> bool:
         """Whether the span lies outside all chosen partitions, so that there is nothing to read."""
-        return bool(self.outside) and self.outside.keys() >= self._floors.keys() and not self._without_position
+        begun = self._positions.wanted.keys()
+        return bool(self.outside) and self.outside.keys() >= begun and not self._without_position
 
     @property
     def is_searching(self) -> bool:
         """Whether leaders are working through their logs, in search of more records of a range of time."""
-        return self._spans is not None and bool(self._spans.due.keys() - self.unreadable.keys())
+        spans = self._positions.spans
+        return spans is not None and bool(spans.due.keys() - self._positions.outages.keys())
 
     @property
     def is_finished(self) -> bool:
         """Whether all partitions were read to their end."""
-        has_more_spans = self._spans is not None and bool(self._spans.due)
-        return not self.positions and not self._without_position and not has_more_spans
+        return self._positions.is_finished and not self._without_position
 
     def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
         """Yield the next records of each partition, waiting up to `wait_ms` for the first record.
@@ -178,7 +175,7 @@ class TopicConsumer:
             self._begin(Span(START))
 
     def _check_topic_id(self, topic_id: str | None) -> None:
-        if self._topic_id is not None and topic_id not in (None, self._topic_id):
+        if not self._positions.is_of_topic(topic_id):
             raise _RecreatedError
 
     def _pull(self, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
@@ -187,20 +184,20 @@ class TopicConsumer:
             self._set_positions(self._list_partitions(), notice)
         if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
             self._add_new_partitions()
-        if self._spans is not None:
-            self._find_spans(self._spans, notice)
+        if self._positions.spans is not None:
+            self._find_spans(self._positions.spans, notice)
+        offsets = self._positions.offsets
         has_moved = set[int]()
         behind = self._with_backlog(max_records)
         for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
-            position = self.positions[partition]
+            position = offsets[partition]
             yield from filter(None, self._take_batches(partition, answer))
-            if self.positions[partition] == position:
+            if offsets.get(partition) == position:
                 # The partition's leader may be gone. Leave the rest to the poll, which waits for all partitions of that
                 # leader at once instead of one after another.
                 break
             has_moved.add(partition)
-        self._drop_finished()
-        if others := [partition for partition in self.positions if partition not in has_moved]:
+        if others := [partition for partition in offsets if partition not in has_moved]:
             yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
 
     def _find_spans(self, spans: TimeSpans, notice: Notice) -> None:
@@ -219,11 +216,8 @@ class TopicConsumer:
                 if found.status < SERVER_ERROR:
                     raise found
                 self._mark_unreadable(partition, found.message, notice)
-                continue
-            self.unreadable.pop(partition, None)
-            if offsets := spans.take(partition, found):
-                self.positions[partition] = offsets.start
-                self._ends[partition] = offsets.stop
+            else:
+                self._positions.take_span(partition, found)
 
     def _add_new_partitions(self) -> None:
         """Start to read the partitions that were added to the topic. If the request fails, the poll reports why."""
@@ -239,10 +233,10 @@ class TopicConsumer:
     def _with_backlog(self, max_records: int | None) -> list[int]:
         """Return the partitions that have so many unread records that fetching batches is cheaper than polling JSON."""
         backlogs: dict[int, int] = {}
-        for partition, position in self.positions.items():
-            end = self._readable_ends.get(partition, position)
-            unread = min(end, self._ends.get(partition, end), position + (max_records or end)) - position
-            if unread >= BACKLOG_RECORDS_MIN and partition not in self.unreadable:
+        for partition, position in self._positions.offsets.items():
+            readable_count = self._readable_ends.get(partition, position) - position
+            unread = min(readable_count, self._positions.left_count(partition), max_records or readable_count)
+            if unread >= BACKLOG_RECORDS_MIN and partition not in self._positions.outages:
                 backlogs[partition] = unread
         total = sum(backlogs.values())
         self._fetches_batches |= min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
@@ -253,7 +247,7 @@ class TopicConsumer:
         call = CALLS.fetch_records(
             self.topic,
             partition,
-            offset=str(self.positions[partition]),
+            offset=str(self._positions.offsets[partition]),
             max_bytes=self._fetch_size.bytes if self._client.is_far else BACKLOG_BYTES,
             isolation=self._isolation,
         )
@@ -276,12 +270,12 @@ class TopicConsumer:
         try:
             for records in records_in(answer.body, self.topic, partition):
                 yield self._take(records, records.offsets[-1] + 1)
-                if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
+                if partition not in self._positions.offsets:
                     return
         except UnreadableBatchError:
             return
         headers = answer.headers
-        self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
+        self._positions.advance(partition, int(headers["stream-next-offset"]))
         self._note_end(partition, int(headers["high-watermark"]), int(headers["last-stable-offset"]))
 
     def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
@@ -293,7 +287,7 @@ class TopicConsumer:
 
     def _handle_refusal(self, failure: RequestFailure, notice: Notice, *, retry: bool) -> bool:
         """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
-        if failure.error_code in MAY_BE_RECREATED:  # an error has no header with the id
+        if failure.error_code in MAY_BE_RECREATED:
             self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
         if failure.error_code == DAMAGED and "partition_id" in failure.document:
             self._skip_damaged(failure.document, notice)
@@ -313,8 +307,9 @@ class TopicConsumer:
         `wait_ms` is None if other partitions have a backlog. The request then neither waits nor is retried, so that it
         does not delay them.
         """
+        offsets = self._positions.offsets
         request: ConsumeRequest = {
-            "offsets": [{"partition_id": partition, "offset": self.positions[partition]} for partition in partitions],
+            "offsets": [{"partition_id": partition, "offset": offsets[partition]} for partition in partitions],
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": self._fetch_size.bytes if self._client.is_far else POLL_BYTES,
         }
@@ -349,21 +344,18 @@ class TopicConsumer:
                 self._skip_damaged(part, notice)
             else:
                 self._mark_unreadable(part["partition_id"], part["message"], notice)
-        self._drop_finished()
         return pulled
 
     def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
         """Advance the partition's position to `next_offset`, and return the new records that lie in the range."""
         partition = records.partition
         offsets = records.offsets
-        floor = max(self._floors[partition], self.positions[partition])
-        end = self._ends.get(partition)
-        self.unreadable.pop(partition, None)
+        wanted = self._positions.advance(partition, next_offset)
         self._ahead_since_s.pop(partition, None)
         self._has_read.update([partition] if records else [])
-        self.positions[partition] = max(self.positions[partition], next_offset)
-        records = records[bisect_left(offsets, floor) : None if end is None else bisect_left(offsets, end)]
-        return records if self._spans is None else records.within(self._spans.times)
+        records = records[bisect_left(offsets, wanted.start) : bisect_left(offsets, wanted.stop)]
+        spans = self._positions.spans
+        return records if spans is None else records.within(spans.times)
 
     def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
@@ -383,27 +375,29 @@ class TopicConsumer:
         for (partition, bounds), (start, end) in zip(readable.items(), self._ranges(listed, readable), strict=True):
             entry = listed[partition]
             self._readable_ends[partition] = bounds[1]
-            self._floors[partition] = max(bounds[0], start)
-            # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
-            self.positions[partition] = min(start, bounds[1])
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
                 self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
-            if self._spans is not None:
-                self._spans.begin(partition, self.positions.pop(partition), bounds[1])
-            elif end is not None:
-                self._ends[partition] = end if self._waits else min(end, bounds[1])
-                if end < start:
-                    self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
+            if end is not None and end < start:
+                self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
+            wanted = range(max(bounds[0], start), self._last_end(end, bounds[1]))
+            # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
+            self._positions.begin(partition, min(start, bounds[1]), wanted)
             self._without_position.discard(partition)
-            self.unreadable.pop(partition, None)
-        self._drop_finished()
+
+    def _last_end(self, span_end: int | None, readable_end: int) -> int:
+        """Return the offset at which a partition is finished, from the span's end in it and its present end."""
+        if self._positions.spans is not None:
+            return readable_end
+        if span_end is None:
+            return NO_END
+        return span_end if self._waits else min(span_end, readable_end)
 
     def _ranges(
         self, listed: Mapping[int, PartitionData], bounds: Mapping[int, tuple[int, int]]
     ) -> Iterator[tuple[int, int | None]]:
         """Yield the offsets at which the span starts and ends in each partition of `bounds`."""
         start = self._span.start
-        until = None if self._spans is not None else self._span.until
+        until = None if self._positions.spans is not None else self._span.until
 
         def find(partition: int) -> tuple[int, int | None]:
             known = listed[partition], bounds[partition]
@@ -414,16 +408,10 @@ class TopicConsumer:
         return ask_each(self._client, find, bounds) if may_ask else map(find, bounds)
 
     def _mark_unreadable(self, partition: int, reason: str, notice: Notice) -> None:
-        if not self.unreadable:
-            self._failing_since_s = math.inf
-        if partition not in self.unreadable:
+        if partition not in self._positions.outages:
             notice(f"kraft: {self.topic} partition {partition}: {reason}; retrying")
-        self.unreadable[partition] = reason
-        # This node's link to the partition's leader may be blocked, while another node reaches the leader.
-        self._failing_since_s = min(self._failing_since_s, time.monotonic())
-        if time.monotonic() > self._failing_since_s + STAY_S:
+        if self._positions.note_outage(partition, reason, time.monotonic()):
             self._client.next_server()
-            self._failing_since_s = math.inf
 
     def _offset(self, point: Point, entry: PartitionData, bounds: tuple[int, int]) -> int:
         partition = entry["partition_id"]
@@ -477,20 +465,13 @@ class TopicConsumer:
                 following = page["next_offset"]
             start = following if following > start else end
 
-    def _drop_finished(self) -> None:
-        for partition, end in self._ends.items():
-            if self.positions.get(partition, end) >= end:
-                was_reading = self.positions.pop(partition, None) is not None
-                if was_reading and self._spans is not None:
-                    self._spans.on_read(partition, end)
-
     def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
         partition = part["partition_id"]
         next_offset = part["next_offset"]
-        assert next_offset > self.positions[partition], part
-        notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(self.positions[partition], part)}")
-        self.positions[partition] = next_offset
-        self._drop_finished()
+        position = self._positions.offsets[partition]
+        assert next_offset > position, part
+        notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(position, part)}")
+        self._positions.move(partition, next_offset)
 
     def _skip_deleted(self, notice: Notice) -> None:
         """Handle an "out of range" answer by moving each invalid position to the nearest offset that exists.
@@ -500,7 +481,7 @@ class TopicConsumer:
         from its end would print records twice. After an unclean election the offset never appears.
         """
         moved = False
-        positions = dict(self.positions)
+        positions = dict(self._positions.offsets)
         ask = partial(self._api.list_partition_offsets, self.topic, isolation=self._isolation)
         for (partition, offset), bounds in zip(positions.items(), ask_each(self._client, ask, positions), strict=True):
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
@@ -512,9 +493,8 @@ class TopicConsumer:
                     f"kraft: {self.topic} partition {partition}: offset {offset} does not exist, continuing at "
                     f"{allowed}"
                 )
-                self.positions[partition] = allowed
+                self._positions.move(partition, allowed)
                 moved = True
-        self._drop_finished()
         if not moved:
             raise Failure(f"topic {self.topic}: the cluster refuses offsets that it lists; try again")
 

@@ -1,7 +1,7 @@
 """Implements `read`: reads a topic's committed records page by page, without a group. Also parses records in JSON.
 
-Invariant: the records of a partition come in their order, and no record is skipped without an error. Positions belong
-to the topic's id: a reader raises if the topic is recreated, or another cluster has another topic of that name (S17).
+Invariant: the records of a partition come in their order, and no record is skipped without an error. `ReadPositions`
+follows them, so a reader raises if the topic is recreated, or another cluster has another topic of that name (S17).
 
 While the application works on a page, the request for the next page is already at the node. That request changes
 nothing in the reader until the application asks for its page, and only a successful answer is used. After any failure
@@ -24,11 +24,12 @@ import msgspec
 from msgspec import Raw, Struct
 
 from kraft_log._clock import monotonic
+from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans, milliseconds_of
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.calls import JSON, MSGPACK
-from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
+from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE, TOPIC_NOT_FOUND
 from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.requests.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
@@ -36,6 +37,7 @@ from kraft_log.records import Header, Record
 
 if TYPE_CHECKING:
     import datetime as dt
+    from collections.abc import Container
 
     from kraft_log.api_types import ConsumeRequest
     from kraft_log.core.access.addresses import Server
@@ -52,12 +54,6 @@ PAGE_PARTITIONS: Final = 200
 FAR_PAGE_BYTES_MAX: Final = 4 * 2**20
 FAR_PAGES_AHEAD: Final = 2
 """How many pages, of different partitions, are on their way over a long and fast link."""
-STAY_S: Final = 3.0
-"""How long a reader stays with a node that serves some partitions but not others."""
-TOPIC_ID: Final = "topic-id"
-"""The header with the id of the topic that a node has read."""
-MAY_BE_RECREATED: Final = frozenset({TOPIC_NOT_FOUND, PARTITION_NOT_FOUND, OFFSET_OUT_OF_RANGE})
-"""The errors that a read at the offsets of an earlier topic of the same name can get."""
 
 Item = TypeVar("Item")
 
@@ -197,8 +193,7 @@ class Reader:
         if end is not None and follow:
             raise ValueError("end and follow exclude each other, because a record of any time may be written later")
         self._start_ms = None if isinstance(start, str | int | Mapping) else max(0, milliseconds_of(start))
-        self._spans = None if end is None else TimeSpans(topic, self._start_ms or 0, milliseconds_of(end))
-        """With an end time, `_ends` has the end of each partition's present span."""
+        spans = None if end is None else TimeSpans(topic, self._start_ms or 0, milliseconds_of(end))
         if end is not None and milliseconds_of(end) < (self._start_ms or 0):
             raise ValueError(f"end={end} is before start={start}")
         self._session = session
@@ -210,9 +205,7 @@ class Reader:
         self._follows = follow
         self._schema = schema
         self._has_begun = False
-        self._topic_id: str | None = None
-        self._positions: dict[int, int] = {}
-        self._ends: dict[int, int] = {}
+        self._positions = ReadPositions(spans)
         self._unread: set[int] = set()
         """The partitions that are to be read from their oldest record, and whose first page has not been read yet.
 
@@ -225,9 +218,6 @@ class Reader:
         self._page_size = TransferSize(least=PAGE_BYTES, most=FAR_PAGE_BYTES_MAX)
         self._record_bytes = 1_000.0
         """The average size of a record in the last page, or a guess."""
-        self._failing_since_s: dict[int, float] = {}
-        self._at_node_since_s = math.inf
-        """When a partition first failed since the last change of the node, or infinity."""
         self._has_more = False
         """With `follow`: whether the last answer has shown records that the reader has not got yet."""
         self._page: list[Record] | None = None
@@ -259,7 +249,7 @@ class Reader:
     async def _ask_ahead(self) -> None:
         """Send the requests for the next pages, if the cluster has more records and no partition is failing."""
         pages_max = FAR_PAGES_AHEAD if self._behind and self._page_size.bytes > PAGE_BYTES else 1
-        while len(self._ahead) < pages_max and not self._failing_since_s:
+        while len(self._ahead) < pages_max and not self._positions.outages:
             asked_count = sum(len(request.partitions) for request in self._ahead)
             if asked_count == len(self._behind) and not self._has_more:
                 return
@@ -274,17 +264,15 @@ class Reader:
         """Return the request for the page after those that cover the first `asked_count` partitions of `_behind`."""
         page_bytes = self._page_size.bytes
         if not self._behind:
-            return _PageRequest(
-                [], self._consume_call(_request_from(self._positions, page_bytes), int(TOPIC_AGE_S * 1000))
-            )
+            request = _request_from(self._positions.offsets, page_bytes)
+            return _PageRequest([], self._consume_call(request, int(TOPIC_AGE_S * 1000)))
         positions: dict[int, int] = {}
         left_count = min(PAGE_RECORDS, page_bytes / self._record_bytes)
         for partition in islice(self._behind, asked_count, asked_count + PAGE_PARTITIONS):
-            unread_count = self._ends[partition] - self._positions[partition]
-            left_count -= math.inf if partition in self._read_alone else unread_count
+            left_count -= math.inf if partition in self._read_alone else self._positions.left_count(partition)
             if positions and left_count < 0:
                 break
-            positions[partition] = self._positions[partition]
+            positions[partition] = self._positions.offsets[partition]
         if self._schema or len(positions) > 1:
             return _PageRequest(list(positions), self._consume_call(_request_from(positions, page_bytes), 0))
         [(partition, position)] = positions.items()
@@ -306,8 +294,7 @@ class Reader:
         return answer
 
     def _check_topic_id(self, topic_id: str | None) -> None:
-        self._topic_id = self._topic_id or topic_id
-        if topic_id not in (None, self._topic_id):
+        if not self._positions.is_of_topic(topic_id):
             message = (
                 f"topic {self._topic} was deleted and recreated, or is another cluster's now: the offsets of this read "
                 "do not apply to it, so begin a new read"
@@ -328,53 +315,53 @@ class Reader:
         try:
             if self._behind:
                 return await self._read_behind()
-            if self._spans is not None and self._spans.due:
-                await self._find_span(self._spans)
+            if (spans := self._positions.spans) is not None and spans.due:
+                await self._find_span(spans)
                 return []
             return await self._read_new() if self._follows else None
         except Refused as error:
-            if error.code in MAY_BE_RECREATED:  # an error has no header with the id
+            if error.code in MAY_BE_RECREATED:
                 self._check_topic_id((await self._session.ask(CALLS.get_topic(self._topic))).get("topic_id"))
             partition = error.details.get("partition_id", self._behind[0] if self._behind else -1)
             if error.code != OFFSET_OUT_OF_RANGE or partition not in self._unread:
                 raise
-            self._positions[partition] = error.details["earliest_offset"]
+            self._positions.move(partition, error.details["earliest_offset"])
+            if partition not in self._positions.offsets:
+                self._behind.remove(partition)
             return []
 
     async def _find_span(self, spans: TimeSpans) -> None:
         partition = next(iter(spans.due))
-        offsets = spans.take(partition, await self._session.ask(spans.call(partition)))
-        if offsets:
-            self._positions[partition] = offsets.start
-            self._ends[partition] = offsets.stop
+        self._positions.take_span(partition, await self._session.ask(spans.call(partition)))
+        if partition in self._positions.offsets:
             self._behind.append(partition)
 
     async def _begin(self) -> None:
         """Find the start and the end of each partition that is to be read."""
-        self._topic_id = None
-        self._positions = {}
-        self._ends = {}
+        positions = self._positions
+        positions.topic_id = None
         self._unread = set()
+        ranges: dict[int, range] = {}
         if self._others_start is not None:
-            await self._begin_at(self._others_start)
+            ranges |= await self._ranges_from(self._others_start)
         if self._start or self._others_start is None:
-            topic_id = self._topic_id
-            await self._begin_at(self._start)
-            self._topic_id = topic_id or self._topic_id  # if they differ, the first page finds the topic recreated
+            topic_id = positions.topic_id
+            ranges |= await self._ranges_from(self._start)
+            # If the ids differ, the first page finds the topic recreated.
+            positions.topic_id = topic_id or positions.topic_id
         if self._warns_of_others:
             self._session.forget_size(self._topic)
-            await self._warn_of_others()
-        if self._spans is not None:
-            for partition, end in self._ends.items():
-                self._spans.begin(partition, self._positions[partition], end)
-        elif not self._follows:
-            self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
+            await self._warn_of_others(ranges)
+        for partition, wanted in ranges.items():
+            positions.begin(partition, wanted.start, wanted)
+        if not self._follows:
+            self._behind.extend(positions.offsets)
         self._has_begun = True
 
-    async def _warn_of_others(self) -> None:
+    async def _warn_of_others(self, named: Container[int]) -> None:
         """Warn once if the topic has partitions that `start` does not name, because their records are left out."""
         size = await self._session.size(self._topic)
-        if omitted := [str(partition) for partition in range(size) if partition not in self._positions]:
+        if omitted := [str(partition) for partition in range(size) if partition not in named]:
             warnings.warn(
                 f"read leaves out these partitions of topic {self._topic}, because start has no offset for them: "
                 f"{', '.join(omitted)}. With start={{partition: offset}}, pass other_partitions='earliest' to read "
@@ -383,8 +370,8 @@ class Reader:
             )
             self._warns_of_others = False
 
-    async def _begin_at(self, start: Start) -> None:
-        """Set the positions and the ends of the partitions that `start` covers, with a read of only one record."""
+    async def _ranges_from(self, start: Start) -> dict[int, range]:
+        """Return the offsets to read in the partitions that `start` covers, with a read of only one record."""
         request: ConsumeRequest = {"max_poll_records": 1, "fetch_max_bytes": 1}
         if start == "earliest":
             request["from_beginning"] = True
@@ -400,10 +387,12 @@ class Reader:
             request["timestamp"] = self._start_ms
         while not self._are_readable(parts := await self._locate(request)):
             await self._session.runtime.sleep(PAUSE_S)
+        ranges = {}
         for part in parts:
-            self._positions[part.partition_id] = part.records[0].offset if part.records else part.next_offset
-            self._ends[part.partition_id] = part.last_stable_offset
+            first = part.records[0].offset if part.records else part.next_offset
+            ranges[part.partition_id] = range(first, NO_END if self._follows else part.last_stable_offset)
             (self._unread.add if start == "earliest" else self._unread.discard)(part.partition_id)
+        return ranges
 
     async def _locate(self, request: ConsumeRequest) -> list[_Partition]:
         """Make the first read, and then ask only for the offsets of each partition that it has failed to read.
@@ -412,7 +401,7 @@ class Reader:
         """
         answer = await self._session.request(self._consume_call(request, 0))
         parts = self._parse_partitions(answer)
-        self._topic_id = answer.headers.get(TOPIC_ID)
+        self._positions.topic_id = answer.headers.get(TOPIC_ID)
         offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
         timestamp = request.get("timestamp")
         usual: str | None = None
@@ -437,8 +426,8 @@ class Reader:
         if len(request.partitions) > 1:
             return await self._read_together(request)
         [partition] = request.partitions
-        position = self._positions[partition]
-        end = self._ends[partition]
+        position = self._positions.offsets[partition]
+        end = self._positions.wanted[partition].stop
         answer = await self._request_page(request)
         if self._schema:
             [part] = self._parse_partitions(answer)
@@ -450,7 +439,7 @@ class Reader:
             following = page.next_offset
             for record in records:
                 record.topic = self._topic
-        if following <= position < end:  # a new leader has not learnt yet how much is committed
+        if following <= position:  # a new leader has not learnt yet how much is committed
             self._note_failure(partition, f"partition {self._topic}-{partition} does not reach offset {end} any more")
             await self._session.runtime.sleep(PAUSE_S)
             return []
@@ -465,7 +454,8 @@ class Reader:
             self._read_alone.update(request.partitions)
             return []
         parts = {part.partition_id: part for part in self._parse_partitions(answer)}
-        moved = {at for at, part in parts.items() if part.error_code is None and part.next_offset > self._positions[at]}
+        offsets = self._positions.offsets
+        moved = {at for at, part in parts.items() if part.error_code is None and part.next_offset > offsets[at]}
         self._read_alone.update(at for at, part in parts.items() if part.error_code is not None or not moved)
         self._note_record_size(answer, sum(len(part.records) for part in parts.values()))
         records: list[Record] = []
@@ -483,15 +473,12 @@ class Reader:
     def _take_turn(self, partition: int, records: list[Record], following: int) -> list[Record]:
         """Move the first partition of `_behind` to the offset `following`, and return its records before its end."""
         assert partition == self._behind[0]
-        end = self._ends[partition]
-        self._advance(partition, following)
+        end = self._advance(partition, following).stop
         self._behind.popleft()
-        if following < end:
+        if partition in self._positions.offsets:
             self._behind.append(partition)
-        elif self._spans is not None:
-            self._spans.on_read(partition, end)
-        if self._spans is not None:
-            records = [record for record in records if record.timestamp in self._spans.times]
+        if (spans := self._positions.spans) is not None:
+            records = [record for record in records if record.timestamp in spans.times]
         return records if following <= end else [record for record in records if record.offset < end]
 
     async def _read_new(self) -> list[Record]:
@@ -500,11 +487,11 @@ class Reader:
         Partitions that were added to the topic are read too, unless the caller reads only some partitions.
         """
         if self._reads_all:
-            for partition in range(len(self._positions), await self._session.size(self._topic)):
-                self._positions[partition] = 0
+            for partition in range(len(self._positions.offsets), await self._session.size(self._topic)):
+                self._positions.begin(partition, 0, range(NO_END))
                 self._unread.add(partition)
         elif self._warns_of_others:
-            await self._warn_of_others()
+            await self._warn_of_others(self._positions.offsets)
         was_early = bool(self._ahead)
         parts = self._parse_partitions(await self._request_page(self._next_request()))
         if was_early and any(part.error_code is not None for part in parts):
@@ -546,10 +533,9 @@ class Reader:
             for part in partitions_in(answer.body)
         ]
 
-    def _advance(self, partition: int, offset: int) -> None:
-        self._positions[partition] = offset
+    def _advance(self, partition: int, next_offset: int) -> range:
         self._unread.discard(partition)
-        self._failing_since_s.pop(partition, None)
+        return self._positions.advance(partition, next_offset)
 
     def _are_readable(self, parts: list[_Partition]) -> bool:
         """Return whether no partition is failing at present.
@@ -559,7 +545,7 @@ class Reader:
         """
         for part in parts:
             if part.error_code is None:
-                self._failing_since_s.pop(part.partition_id, None)
+                self._positions.outages.pop(part.partition_id, None)
             elif part.error_code == RETRIABLE:
                 self._note_failure(part.partition_id, part.message)
             else:
@@ -568,17 +554,14 @@ class Reader:
                 )
                 error.details.update({"partition_id": part.partition_id, "next_offset": part.next_offset})
                 raise error
-        return not self._failing_since_s
+        return not self._positions.outages
 
     def _note_failure(self, partition: int, message: str) -> None:
         now_s = monotonic()
-        if now_s > self._failing_since_s.setdefault(partition, now_s) + self._session.timeout_s:
-            raise Unavailable(message)
-        # This node's link to the partition's leader may be blocked, while another node reaches the leader.
-        self._at_node_since_s = min(self._at_node_since_s, now_s)
-        if now_s > max(self._failing_since_s[partition], self._at_node_since_s) + STAY_S:
+        if self._positions.note_outage(partition, message, now_s):
             self._session.change_node()
-            self._at_node_since_s = math.inf
+        if now_s > self._positions.outages[partition].since_s + self._session.timeout_s:
+            raise Unavailable(message)
 
 
 def _request_from(positions: Mapping[int, int], page_bytes: int) -> ConsumeRequest:
