@@ -9,12 +9,8 @@ from api.http.reads.record_rendering import (
     BinaryFetchedRecordV2,
     FetchedRecord,
     JsonFetchedRecordV2,
-    PackedFetchedRecord,
+    PolledPackedRecord,
 )
-
-
-class PolledPackedRecord(PackedFetchedRecord, gc=False, forbid_unknown_fields=True, kw_only=True):
-    topic: str
 
 
 class PolledPartition(Answer):

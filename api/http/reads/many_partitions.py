@@ -78,10 +78,12 @@ async def read_available(
     request_bytes().set_answer(0)
 
     async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
+        nonlocal left_bytes
         # The fetches of a round begin together. Each skips one loop iteration for every step that those before it take.
         for _ in range(min(index, index * share_bytes // STEP_BYTES)):
             await asyncio.sleep(0)
-        if not left.count and not lists_all:
+        # A fetch returns at least one whole batch, so the first ones of a round may use up the bytes of all.
+        if not lists_all and (left_bytes <= 0 or not left.count):
             return None
         at = positions[key]
         max_records = min(limits.max_records, left.count or limits.max_records)
@@ -89,6 +91,7 @@ async def read_available(
         wanted = FetchQuery(at.offset, at.timestamp_ms, max_bytes, 1, 0, limits.isolation, max_records)
         result = await _fetch(context, at, wanted, answer_by_s, is_first=key == order[0])
         if isinstance(result, Batches) and result.data:
+            left_bytes -= len(result.data)
             if len(positions) > 1:
                 left.subtract(result)
             # A larger batch is counted by the request's turn.
@@ -107,7 +110,6 @@ async def read_available(
             each_bytes = max(left_bytes // len(keys), 1) if left_bytes > 0 else 0
             fetched = await gather(fetch(key, each_bytes, index) for index, key in enumerate(keys))
             results.update((key, result) for key, result in zip(keys, fetched, strict=True) if result is not None)
-            left_bytes -= sum(len(result.data) for result in fetched if isinstance(result, Batches))
     finally:
         held.release()
     return await _with_large_batch(context, positions, limits, results)

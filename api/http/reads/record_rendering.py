@@ -90,6 +90,10 @@ class PackedFetchedRecord(Struct, gc=False, forbid_unknown_fields=True):
     value: bytes | None
 
 
+class PolledPackedRecord(PackedFetchedRecord, gc=False, forbid_unknown_fields=True):
+    topic: str
+
+
 class JsonFetchedRecordV2(Struct, gc=False, forbid_unknown_fields=True):
     """A record of the v2 API whose key and value are returned as JSON."""
 
@@ -342,6 +346,14 @@ def records_packed(runs: RecordRuns, partition: int) -> list[PackedFetchedRecord
             partition, record.offset, record.timestamp_ms, timestamp_type, _headers(record), record.key, record.value
         )
         for timestamp_type, record in _flatten(runs)
+    ]
+
+
+def records_polled(runs: RecordRuns, topic: str, partition: int) -> list[PolledPackedRecord]:
+    return [
+        PolledPackedRecord(partition, r.offset, r.timestamp_ms, timestamp_type, _headers(r), r.key, r.value, topic)
+        for timestamp_type, records in runs
+        for r in records
     ]
 
 

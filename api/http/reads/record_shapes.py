@@ -9,8 +9,6 @@ A shape builds its records in two ways, which give the same result. `convert` ta
 from collections.abc import Callable
 from typing import Any, Final
 
-from msgspec.structs import asdict
-
 from api.http.reads.batch_records import RecordRuns
 from api.http.reads.proxy_rendering import text_records_v2, with_time_and_headers
 from api.http.reads.record_rendering import (
@@ -22,6 +20,7 @@ from api.http.reads.record_rendering import (
     Form,
     JsonFetchedRecordV2,
     PackedFetchedRecord,
+    PolledPackedRecord,
     as_auto,
     as_binary,
     as_string,
@@ -29,6 +28,7 @@ from api.http.reads.record_rendering import (
     form_of_keys,
     json_text,
     records_packed,
+    records_polled,
     records_v2,
     records_v3,
 )
@@ -37,6 +37,7 @@ from api.http.reads.record_rendering import (
 _new_data: Final[Callable[..., object]] = FetchedData
 _new_record: Final[Callable[..., object]] = FetchedRecord
 _new_packed_record: Final[Callable[..., object]] = PackedFetchedRecord
+_new_polled_record: Final[Callable[..., object]] = PolledPackedRecord
 
 
 class Shape:
@@ -105,21 +106,12 @@ class PolledPackedShape(Shape):
     """Records in MessagePack for a consumer instance, where each record names its topic."""
 
     def convert(self, runs: RecordRuns) -> list[Any]:
-        return [{"topic": self.topic, **asdict(record)} for record in records_packed(runs, self.partition)]
+        return records_polled(runs, self.topic, self.partition)
 
     def build(
         self, offset: int, timestamp: int, timestamp_type: str, headers: object, key: bytes | None, value: bytes | None
     ) -> object:
-        return {
-            "topic": self.topic,
-            "partition_id": self.partition,
-            "offset": offset,
-            "timestamp": timestamp,
-            "timestamp_type": timestamp_type,
-            "headers": headers,
-            "key": key,
-            "value": value,
-        }
+        return _new_polled_record(self.partition, offset, timestamp, timestamp_type, headers, key, value, self.topic)
 
 
 class ShapeV2(Shape):
