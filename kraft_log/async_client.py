@@ -384,15 +384,19 @@ class _Loop:
 
     def __init__(self, member: ClientMember) -> None:
         self._member = member
+        self._holder: _Holder | None = None
 
     def __aiter__(self) -> Self:
         self._member.end_loop()
         return self
 
     def __anext__(self) -> Coroutine[Any, Any, Record]:
-        return self._next(_Holder.current())
+        self._holder = _Holder.current(self._holder)
+        return self._next(self._holder)
 
     async def _next(self, holder: _Holder | None) -> Record:
+        if (record := self._member.take_at_once(self, holder)) is not None:
+            return record
         if not (records := await self._member.take(holder=holder, loop=self)):
             raise StopAsyncIteration
         return records[0]
@@ -431,8 +435,8 @@ class _Holder:
         self._cancellations_count = task.cancelling()
 
     @classmethod
-    def current(cls) -> Self | None:
-        """Return the calling task, or None outside of a task.
+    def current(cls, last: Self | None = None) -> Self | None:
+        """Return the calling task, or None outside of a task. That is `last` itself if nothing has changed since.
 
         Call it before the coroutine is awaited, because `asyncio.wait_for` may run the coroutine in another task.
         """
@@ -440,7 +444,13 @@ class _Holder:
             task = asyncio.current_task()
         except RuntimeError:  # another thread prepares the coroutine for `run_coroutine_threadsafe`
             return None
+        if last is not None and last.is_unchanged(task):
+            return last
         return None if task is None else cls(task)
+
+    def is_unchanged(self, task: asyncio.Task[Any] | None) -> bool:
+        """Whether this is that task, and it has as many cancellations as when it asked."""
+        return task is self._task and self._task.cancelling() == self._cancellations_count
 
     def has_failed(self) -> bool:
         task = self._task

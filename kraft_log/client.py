@@ -462,6 +462,8 @@ class Consumer:
 
     def __next__(self) -> Record:
         """Mark the previous record as finished, and wait for the next record."""
+        if (record := self._member.take_at_once()) is not None:
+            return record
         if not (records := run(self._member.take())):
             raise StopIteration
         return records[0]
@@ -489,7 +491,10 @@ class Consumer:
 
         It returns None earlier if the consumer is stopped, or if a rebalance waits for you to call `commit`.
         """
-        records = run(self._member.take(timeout_s=checked_wait_s("timeout_s", timeout_s)))
+        seconds = checked_wait_s("timeout_s", timeout_s)
+        if (record := self._member.take_at_once()) is not None:
+            return record
+        records = run(self._member.take(timeout_s=seconds))
         return records[0] if records else None
 
     def commit(self) -> bool:
@@ -532,6 +537,8 @@ class _Loop:
         return self
 
     def __next__(self) -> Record:
+        if (record := self._member.take_at_once(self)) is not None:
+            return record
         if not (records := run(self._member.take(loop=self))):
             raise StopIteration
         return records[0]

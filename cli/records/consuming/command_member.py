@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 
 ATTEMPT_S: Final = 5.0
 """How long the member waits beyond a long poll's own timeout before it gives up on the node."""
-POLL_BYTES: Final = 2 << 20
 PRINTED_AT_ONCE: Final = 1_000
 """How many records are printed in one step. A rebalance waits for one such step, even if the output is slow."""
 
@@ -60,7 +59,6 @@ class CommandMember:
             start,
             isolation,
             rebalance_timeout_s or REBALANCE_TIMEOUT_S,
-            poll_bytes=POLL_BYTES,
             name_prefix="kraft-consume",
         )
         if decoded is not None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from kraft_log._mutex import new_mutex
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Collection, Iterator, Sequence
 
     from kraft_log.records import Record
 
@@ -85,19 +85,57 @@ class HeldRecords:
                 self.in_hand = [polled.popleft() for _ in range(min(count, len(polled)))]
             return self.in_hand
 
+    def advance(self) -> Record | None:
+        """Finish the record in hand and hand out the next, as `finish` and `take(1)` do, but in far fewer steps.
+
+        It does so only if that record continues the finished ones of its partition, and nothing else needs attention.
+        Otherwise it changes nothing, and returns None.
+        """
+        with self._mutex:
+            polled = self.polled
+            if len(self.in_hand) != 1 or not polled or self.must_release or self.is_void or self._skipped:
+                return None
+            done = self.in_hand[0]
+            partition = done.topic, done.partition
+            span = self.finished.get(partition)
+            if span is None or done.offset < span[1]:
+                return None
+            # These lines make no call, so the exception of a signal handler can't come between them.
+            self.finished[partition] = span[0], done.offset + 1
+            record = polled[0]
+            self.in_hand = (record,)
+            del polled[0]
+            return record
+
     def finish(self) -> None:
         """Mark the records in hand as finished."""
         with self._mutex:
-            for record in self.in_hand:
-                partition = record.topic, record.partition
-                start = self._start_of(record) if self._skipped else record.offset
+            for earliest, latest in self._stretches_in_hand():
+                partition = earliest.topic, earliest.partition
+                start = self._start_of(earliest) if self._skipped else earliest.offset
                 first, end = self.finished.get(partition, (start, start))
                 # The member has lost the partition and got it back, so it has begun again at the committed offset.
-                if record.offset < end:
+                if earliest.offset < end:
                     first = start
                     self.is_void = self.is_in_batch
-                self.finished[partition] = first, record.offset + 1
+                self.finished[partition] = first, latest.offset + 1
             self.in_hand = ()
+
+    def _stretches_in_hand(self) -> Iterator[tuple[Record, Record]]:
+        """Yield the first and the last record of each stretch that has one partition and rising offsets.
+
+        While the member knows of a gap, each record is a stretch of its own, because the gap may lie before it.
+        """
+        if not self.in_hand:
+            return
+        earliest = latest = self.in_hand[0]
+        for record in self.in_hand[1:]:
+            is_same_partition = record.partition == latest.partition and record.topic == latest.topic
+            if not is_same_partition or record.offset <= latest.offset or self._skipped:
+                yield earliest, latest
+                earliest = record
+            latest = record
+        yield earliest, latest
 
     def _start_of(self, record: Record) -> int:
         """Return the record's offset, or the start of the gap before it, which an atomic commit must cover too."""

@@ -52,8 +52,7 @@ A new coordinator waits at least 6 s for the members of the old one. So a member
 before another member gets its partitions.
 """
 POLL_S: Final = 1.0
-POLL_RECORDS: Final = 2_000
-FAR_POLL_RECORDS: Final = 10_000
+POLL_RECORDS: Final = 10_000
 FAR_POSITIONS_S: Final = 10.0
 """How often a far member that keeps getting records spends a round trip on `_commit_positions`."""
 POLL_INTERVAL_S: Final = 0.2
@@ -143,6 +142,8 @@ class ClientMember:
         self._has_asked_for_commit = False
         """Whether a `take` has returned early in this rebalance, so that the application could commit."""
         self._positions_committed_s = -math.inf
+        self._commit_due_s = math.inf
+        """When the background work should have offered the finished records for a commit again."""
 
     @property
     def is_stopped(self) -> bool:
@@ -169,8 +170,6 @@ class ClientMember:
         except BaseException:
             await self.exit(is_clean=False)
             raise
-        if self._cluster.is_far:
-            self.poll_records = FAR_POLL_RECORDS
 
     async def exit(self, *, is_clean: bool) -> None:
         """Commit the finished records and leave the group.
@@ -223,6 +222,18 @@ class ClientMember:
 
     # ---- the application's records
 
+    def take_at_once(self, loop: object = None, holder: Holder | None = None) -> Record | None:
+        """Do `take` for one record in the usual case, without a coroutine. In any other case return None.
+
+        Usually the caller is the one that took the last record, and the next record is waiting.
+        """
+        if loop is not self._loop or holder is not self._holder or self._is_hurried or self._left.is_set():
+            return None
+        now_s = monotonic()
+        if now_s >= self._instance.confirmed_s + CONFIRMED_S or (holder is not None and now_s >= self._commit_due_s):
+            return None
+        return self._held.advance() if os.getpid() == self._pid else None
+
     async def take(
         self,
         count: int = 1,
@@ -248,8 +259,12 @@ class ClientMember:
             self.end_loop()
             self._loop = loop
         held = self._held
-        now_s = monotonic()
         held.finish()
+        now_s = monotonic()
+        if holder is not None and now_s >= self._commit_due_s:
+            # A task that never waits would keep the event loop from committing until the polled records are used up.
+            await self.runtime.sleep(0)
+            now_s = monotonic()
         # Nearly every call finds its records waiting, and is spared the cost of the loop below.
         is_usual = not (self.is_stopped or held.must_release) and self._is_confirmed(now_s)
         if is_usual and (records := held.take(count, takes_fewer=False)):
@@ -436,6 +451,7 @@ class ClientMember:
         while not self.is_stopped:
             async with self._requests:
                 await self._commit(self._held.ranges_due())
+                self._commit_due_s = monotonic() + HEARTBEAT_S
                 await self._release_if_due()
                 is_busy = self._cluster.is_far and self._instance.polled_s > self._instance.confirmed_s
                 if monotonic() > self._positions_committed_s + (FAR_POSITIONS_S if is_busy else HEARTBEAT_S):
@@ -511,6 +527,7 @@ class ClientMember:
                     return
                 with contextlib.suppress(Exception):  # the next poll raises what lasts
                     await self._beat(self._cluster.attempt_s)
+                self._commit_due_s = monotonic() + HEARTBEAT_S
 
     async def _beat(self, timeout_s: float) -> None:
         instance = self._instance

@@ -363,3 +363,16 @@ def test_polled_records_are_held_back_while_the_coordinator_does_not_confirm_the
         polled = records.poll(0.1)
         records.stop()
     assert polled is None
+
+
+@pytest.mark.ci
+async def test_a_task_that_never_waits_commits_within_a_poll(kraft_client, kraft_cluster, topic, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.consuming.member.HEARTBEAT_S", 0.1)
+    monkeypatch.setattr("kraft_log.core.consuming.member.CONFIRMED_S", 1000)
+    kraft_client.send_many(topic, [b"x"] * 2000)
+    async with AsyncClient(kraft_cluster.http_servers) as kraft, kraft.consume(topic, group=topic) as records:
+        async for record in records:
+            time.sleep(0.001)  # noqa: ASYNC251 - the subject  # sleeps: as a handler that blocks the event loop
+            if any(offsets := committed(kraft_client, topic)) or record.offset == 1999:
+                break
+    assert 0 < offsets[0] <= record.offset < 1999
