@@ -1,19 +1,23 @@
 """`kraft produce --input json`: makes a record of each element of an array, or of each value in a series of values.
 
-JSON lines are such a series. Only one element at a time is in memory. Invariant: a record is the element's own text
-without the blanks between its tokens, so numbers keep their digits. Input that is not JSON, including NaN, is refused
-with its line number.
+JSON lines are such a series, and are parsed in blocks. A block with anything unusual is parsed again, element by
+element. That gives the same records, and alone reports errors. Only a piece of the input is in memory at a time.
+
+Invariant: a record is the element's own text without the blanks between its tokens, so numbers keep their digits. Input
+that is not JSON, including NaN, is refused with its line number.
 """
 
 import json
 import re
 from collections.abc import Callable, Generator
-from typing import Final, NoReturn
+from contextlib import suppress
+from operator import attrgetter
+from typing import Final, NoReturn, cast
 
 import msgspec
 
 from cli.records.inputs.file_kinds import PRINTED_RECORD
-from cli.records.inputs.line_runs import Line
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
@@ -28,6 +32,10 @@ _TOKEN_REST: Final = re.compile(r"[^\s,\]]*")
 _PARTIAL_TOKEN: Final = re.compile(r"[^\r\n]{0,12}\Z")
 """Matches a short rest at the end of the text, which may be a number, word or escape that is not complete yet."""
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_decode_text: Final = msgspec.json.Decoder(str).decode
+_decode_texts: Final = msgspec.json.Decoder(list[str]).decode
+_BLOCK_CHARACTERS: Final = 1 << 17
+"""About how much text is parsed at once. An unusual line makes only its own block slow."""
 
 
 def _refuse_constant(name: str) -> NoReturn:
@@ -55,14 +63,21 @@ class JsonReader:
         self._position = 0
         self._dropped_lines = 0
         self._count = 0
+        self._unusual_end = 0
+        """Where the last block ends that must be parsed element by element."""
+        self._decode_keyed = _keyed_decoder(key_field)
 
     def records(self) -> Records:
         """Yield the records, numbered from 1."""
         if (yield from self._peek()) != "[":
             line = None
             while (yield from self._peek()):
-                line = yield from self._element()
-                yield line
+                # The first element may need a hint.
+                if self._count and (block := self._block()) is not None:
+                    yield block
+                else:
+                    line = yield from self._element()
+                    yield line
             if self._count == 1 and line is not None:
                 self._advise_on_wrapper(line.value or b"")
             return
@@ -73,6 +88,37 @@ class JsonReader:
             if (arrays := arrays + 1) == 2:
                 self._notice("the input has several arrays, and each element is a record; without --input each line is")
             yield from self._array()
+
+    def _block(self) -> InputRun | None:
+        """Take the next complete lines if each is one valid element. Otherwise take nothing, and return None."""
+        start = self._position
+        if start < self._unusual_end or self._decode_keyed is None:
+            return None
+        end = self._text.rfind("\n", start, start + _BLOCK_CHARACTERS)
+        self._unusual_end = start + _BLOCK_CHARACTERS if end < 0 else end
+        if end < 0:
+            return None
+        format_json = msgspec.json.format
+        try:
+            values = [format_json(text, indent=-1) for text in self._text[start:end].encode().split(b"\n") if text]
+            keys = None
+            if self._key_field is not None:
+                keys = self._keys_from(list(map(attrgetter("key"), map(self._decode_keyed, values))))
+        except (ValueError, RecursionError, msgspec.DecodeError):
+            return None
+        numbers = range(self._count + 1, self._count + 1 + len(values))
+        self._position = end
+        self._count += len(values)
+        if keys is not None and None in keys:
+            return InputRun.of(list(map(Line, numbers, keys, values)))
+        return InputRun(numbers, cast("list[bytes] | None", keys), values)
+
+    def _keys_from(self, fields: list[msgspec.Raw]) -> list[bytes | None]:
+        """Do what `_key_from` does, for many fields at once."""
+        if not self._key_is_json:
+            with suppress(msgspec.ValidationError):  # the keys are not all strings
+                return list(map(str.encode, _decode_texts(b"[%b]" % b",".join(fields))))
+        return list(map(self._key_from, map(bytes, fields)))
 
     def _array(self) -> Records:
         self._position += 1
@@ -110,6 +156,7 @@ class JsonReader:
         while len(added) < min(len(rest), RECORD_CHARACTERS_MAX - len(rest)) and self._source.has_more:
             added += self._source.read()
         self._text = rest + added
+        self._unusual_end = 0
         self._position = 0
 
     def _element(self) -> Generator[None, None, Line]:
@@ -159,10 +206,12 @@ class JsonReader:
         fields = _decode_fields(value)
         if name not in fields:
             raise self._fault(f"the element has no field {name!r} for --key-field: it has {', '.join(fields)[:200]}")
-        key = bytes(fields[name])
-        if key == b"null":
+        return self._key_from(bytes(fields[name]))
+
+    def _key_from(self, field: bytes) -> bytes | None:
+        if field == b"null":
             return None
-        return msgspec.json.decode(key, type=str).encode() if key[:1] == b'"' and not self._key_is_json else key
+        return _decode_text(field).encode() if field[:1] == b'"' and not self._key_is_json else field
 
     def _advise_on_wrapper(self, value: bytes) -> None:
         """Print a hint if the only value is an object with a list of objects, as many APIs wrap their records."""
@@ -179,6 +228,15 @@ class JsonReader:
     def _fault(self, cause: str, position: int | None = None) -> Failure:
         line = self._dropped_lines + self._text.count("\n", 0, self._position if position is None else position) + 1
         return Failure(f"element {self._count + 1}, line {line}: {cause}")
+
+
+def _keyed_decoder(key_field: str | None) -> Callable[[bytes], object] | None:
+    """Return a decoder that finds only this field of an object, as `key`. It is None if msgspec refuses the name."""
+    try:
+        keyed = msgspec.defstruct("Keyed", [("key", msgspec.Raw)], rename={"key": key_field or ""}, gc=False)
+    except ValueError:  # it has a quote, a backslash or a control character
+        return None
+    return msgspec.json.Decoder(keyed).decode
 
 
 def _end_of(pattern: re.Pattern[str], text: str, position: int) -> int:

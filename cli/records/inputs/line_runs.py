@@ -51,11 +51,21 @@ class InputRun:
         return cls([line.number for line in lines], others=lines)
 
     @classmethod
+    def compact(cls, lines: Sequence[Line]) -> "InputRun":
+        """Return a run of at least one record, in columns if the records are plain. Later steps then take less time."""
+        numbers, keys, values, headers, timestamps_ms, partitions = zip(*lines, strict=True)
+        count = len(lines)
+        has_details = any(headers) or timestamps_ms.count(None) < count or partitions.count(None) < count
+        if has_details or None in values or 0 < keys.count(None) < count:
+            return cls(numbers, others=lines)
+        return cls(numbers, None if keys[0] is None else keys, values)
+
+    @classmethod
     def join(cls, runs: Sequence["InputRun"]) -> "InputRun":
-        """Return one run with the records of all `runs`. Plain runs must agree in whether they have keys."""
+        """Return one run with the records of all `runs`."""
         if len(runs) == 1:
             return runs[0]
-        if any(run.others is not None for run in runs):
+        if any(run.others is not None or (run.keys is None) != (runs[0].keys is None) for run in runs):
             return cls.of([line for run in runs for line in run])
         numbers = list[int]()
         keys = list[bytes]()

@@ -214,7 +214,8 @@ def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[In
     except Failure:
         yield InputRun.of(lines)
         raise
-    yield InputRun.of(lines)
+    if lines:
+        yield InputRun.compact(lines)
 
 
 def one_by_one(texts: Iterable[bytes], parser: Parser) -> Iterator[InputRun]:

@@ -9,7 +9,10 @@ import binascii
 import json
 import re
 from collections.abc import Callable, Collection
-from typing import Any, Final
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cli.records.inputs.line_runs import Line
 from cli.records.inputs.text_encoding import not_text
@@ -26,6 +29,27 @@ _MEMBER: Final = re.compile(r'\s*[{,]\s*(?P<name>"(?:[^"\\]|\\.)*")\s*:\s*')
 _LEAVE_OUT: Final = "to write each line as a value, leave out --input ndjson"
 _TIMESTAMP_MS_MAX: Final = 1 << 61
 """How far a timestamp may lie before or after 1970, so that the difference of any two fits into a record batch."""
+_PARTITION_MAX: Final = 2**31 - 1
+
+
+class _TextHeader(Struct, gc=False, forbid_unknown_fields=True):
+    name: str
+    value: str | None
+
+
+class _TextDocument(Struct, gc=False, forbid_unknown_fields=True):
+    """The usual document: one of `kraft consume` in which the key, the value and the headers are text or null."""
+
+    value: str | None
+    key: str | UnsetType | None = UNSET
+    headers: tuple[_TextHeader, ...] | UnsetType = UNSET
+    timestamp: Annotated[int, Meta(ge=-_TIMESTAMP_MS_MAX, le=_TIMESTAMP_MS_MAX)] | UnsetType = UNSET
+    partition_id: Annotated[int, Meta(ge=0, le=_PARTITION_MAX)] | UnsetType = UNSET
+    topic_name: str | UnsetType = UNSET
+    offset: int | UnsetType = UNSET
+
+
+_decode_text_document: Final = msgspec.json.Decoder(_TextDocument).decode
 
 
 class DocumentFormat:
@@ -41,6 +65,8 @@ class DocumentFormat:
 
     def parse(self, number: int, text: bytes) -> Line | None:
         """Return the record of one line, or None if the line has none. Raise Failure for an invalid document."""
+        if self._event is None and (line := _text_line(number, text)) is not None:
+            return line
         try:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
             return self._parse(number, text.decode("utf-8-sig", errors).strip(), errors)
@@ -87,6 +113,28 @@ class DocumentFormat:
             (name, _own_content("the value of a header", content, None)) for name, content in _headers(document)
         )
         return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
+
+
+def _text_line(number: int, text: bytes) -> Line | None:
+    """Return the record of a `_TextDocument`, far sooner than `_parse` does. Return None for any other text."""
+    try:
+        document = _decode_text_document(text)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+    # The decoder overlooks a name that is given twice. Such a text is longer than the document, apart from its blanks.
+    size_bytes = len(msgspec.json.encode(document))
+    if size_bytes != len(text) and size_bytes != len(msgspec.json.format(text, indent=-1)):
+        return None
+    key = document.key
+    value = document.value
+    return Line(
+        number,
+        key.encode() if isinstance(key, str) else None,
+        None if value is None else value.encode(),
+        tuple((it.name, _encode(it.name, it.value)) for it in document.headers) if document.headers else (),
+        None if document.timestamp is UNSET else document.timestamp,
+        None if document.partition_id is UNSET else document.partition_id,
+    )
 
 
 def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -214,7 +262,7 @@ def _from_base64(name: str, text: Any) -> bytes | None:
 
 def _metadata(document: dict[str, Any], timestamp: str, partition: str) -> tuple[int | None, int | None]:
     """Return the record's timestamp and partition, read from the document's fields with these names, and check them."""
-    limits = {timestamp: (-_TIMESTAMP_MS_MAX, _TIMESTAMP_MS_MAX), partition: (0, 2**31 - 1)}
+    limits = {timestamp: (-_TIMESTAMP_MS_MAX, _TIMESTAMP_MS_MAX), partition: (0, _PARTITION_MAX)}
     for name, (minimum, maximum) in limits.items():
         if (value := document.get(name)) is not None and not (type(value) is int and minimum <= value <= maximum):
             raise ValueError(f"{name} must be a whole number{' of milliseconds' if name == timestamp else ''}")

@@ -213,6 +213,36 @@ def test_json_keeps_its_spelling_as_an_array_or_as_lines(read):
     assert "several arrays" in read("json", "[1]\n[2]")[1]
 
 
+def test_json_lines_give_the_same_records_in_a_block_as_one_by_one(read):
+    keys = {'"a"': b"a", '"\\u00e9\\n"': "é\n".encode(), '""': b"", "-0": b"-0", "1.0e3": b"1.0e3", "null": None}
+    for fields in (list(keys)[:3], list(keys)[:5], list(keys)):
+        content = "".join(f'{{"k": 0, "k": {field}}}\r\n' for field in fields * 2)
+        expected = [(n, keys[field], f'{{"k":0,"k":{field}}}'.encode()) for n, field in enumerate(fields * 2, 1)]
+        lines, said = read("json", content, key_field="k")
+        assert ([line[:3] for line in lines], said) == (expected, "")
+    lines, _ = read("json", '{"a\\"b":1}\n' * 3, key_field='a"b')
+    assert [line.key for line in lines] == [b"1"] * 3
+
+
+def test_a_fault_among_json_lines_is_named_with_its_element_and_line(read):
+    for bad, cause in (
+        ('{"k":NaN}', "NaN is not a number of JSON"),
+        ('{"k":1,}', "not JSON at"),
+        ("\x0c", "not JSON at"),
+        ('{"other":1}', "the element has no field 'k'"),
+        ("12", "the element is not an object"),
+    ):
+        lines, said = read("json", f'{{"k":1}}\n{{"k":2}}\n\n{{"k":3}}\n{bad}\n{{"k":4}}\n', key_field="k")
+        assert [line.key for line in lines] == [b"1", b"2", b"3"]
+        assert said.startswith(f"element 4, line 5: {cause}"), said
+
+
+def test_records_with_and_without_keys_keep_them_when_blocks_are_joined(read, monkeypatch):
+    monkeypatch.setattr(text_input, "_BLOCK_LINES", 2)
+    lines, _ = read("csv", "k,v\na,1\nb,2\n,3\n,4\nc,5\n", key_field="k")
+    assert [line.key for line in lines] == [b"a", b"b", None, None, b"c"]
+
+
 def test_a_fault_is_named_and_only_the_records_before_it_are_read(read, monkeypatch):
     monkeypatch.setattr("cli.records.inputs.csv_input.RECORD_CHARACTERS_MAX", 100)
     monkeypatch.setattr("cli.records.inputs.json_input.RECORD_CHARACTERS_MAX", 100)
