@@ -12,6 +12,7 @@ import time
 
 import pytest
 
+from cli.client.http_client import HttpClient
 from tests.cli.harness.real_cluster import KRAFT, PROJECT, Cluster
 from wire.record_batch import build_batch
 
@@ -33,6 +34,29 @@ def test_ten_thousand_lines_go_in_and_come_out_byte_for_byte(cluster):
     assert written["records"] == 10_000
     found = cluster.run("consume", "access", "--from-beginning", "-n", "10000")
     assert sorted(found.removesuffix(b"\n").split(b"\n")) == sorted(lines)
+
+
+@pytest.mark.ci
+def test_all_topics_are_described_as_by_name_but_without_a_request_for_each(cluster, kraft, monkeypatch):
+    def note(client, call, **options):
+        targets.append(call.target)
+        return request(client, call, **options)
+
+    settings = {"plain": (), "own": ("-c", "retention.ms=5"), "warned": ("-c", "max.message.bytes=2000000000")}
+    for name, options in settings.items():
+        cluster.run("topic", "create", f"described-{name}", "-p", "2", *options)
+    at = ("-b", cluster.address)
+    names = kraft("topic", "list", "-q", *at).out.split()
+    targets = []
+    request = HttpClient.request
+    monkeypatch.setattr(HttpClient, "request", note)
+    monkeypatch.setattr("cli.topic.CONFIGS_PAGE", 2)
+    described = kraft("topic", "describe", *at)
+    assert any("/topics/-/configs" in target for target in targets)
+    assert [target for target in targets if "/topics/described" in target] == []
+    assert "Configs: retention.ms=5\n" in described.out
+    assert "described-warned: max.message.bytes: no request can carry" in described.err
+    assert described == kraft("topic", "describe", *names, *at)
 
 
 @pytest.mark.ci

@@ -1239,11 +1239,13 @@ class Routes:
 
     @route
     def list_all_topic_configs(
-        self, *, limit: int | None = None, after: str | None = None
+        self, *, limit: int | None = None, after: str | None = None, brief: bool | None = None
     ) -> Call[api_types.TopicConfigDataList]:
         """List the settings of all topics, in pages."""
         return build(
-            "GET /v3/clusters/-/topics/-/configs", {"limit": limit, "after": after}, shapes=("kind metadata data",)
+            "GET /v3/clusters/-/topics/-/configs",
+            {"limit": limit, "after": after, "brief": brief},
+            shapes=("kind metadata data",),
         )
 
     @route

@@ -14,6 +14,7 @@ from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.client_quotas import QuotaEntity, QuotaKey
 from metadata.requests import AlterAclsRequest, AlterClientQuotasRequest
+from tests.api.kafka.harness.rights import allow, deny, set_acls
 from tests.clusters import RealCluster
 
 ACCOUNT = "system:serviceaccount:shop:app"
@@ -302,3 +303,17 @@ async def test_kafka_configs_changes_one_mechanism_and_deletes_the_other(kraft):
     changes = ("--add-config", "SCRAM-SHA-512=[password=new]", "--delete-config", "SCRAM-SHA-256")
     await kraft.says("shims", "kafka-configs", *server, "--alter", *changes)
     assert list(kraft.node.image.access.users["bob"]) == ["SCRAM-SHA-512"]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    "settings", [["authorizer.class.name=kafka.Authorizer", "allow.everyone.if.no.acl.found=true"]]
+)
+async def test_a_topic_whose_settings_are_hidden_is_not_described_as_having_none(kraft):
+    await kraft.says("topic", "create", "open", "secret", "-c", "retention.ms=5")
+    describing = allow("*", Operation.DESCRIBE, ResourceType.TOPIC, "secret")
+    await set_acls(kraft.node, describing, deny("*", Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, "secret"))
+    assert await kraft.says("topic", "list", "-q") == ["open", "secret"]
+    refused = await kraft("topic", "describe")
+    assert (refused.code != 0, "Topic: open" in refused.out, "secret" in refused.out) == (True, True, False)
+    assert refused == await kraft("topic", "describe", "open", "secret")
