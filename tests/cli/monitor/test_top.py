@@ -112,6 +112,7 @@ def test_a_report_fits_the_screen(space):
     }
     report = {
         "healthy": False,
+        "conditions": [],
         "reasons": [f"{number} " + "reason " * 60 for number in range(9)],
         "topics_count": 1000,
         "partitions_count": 10_000,
