@@ -66,11 +66,11 @@ async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, so
     rejecting = "work", "t", "-g", "senders", "--drain", "-b", source.servers, "--", "sh", "-c", "exit 65"
     assert await (await asyncio.create_subprocess_exec(*KRAFT, *rejecting)).wait() == 0
     await kraft(source, "acl", "grant", "team", "read", "-g", "senders")
-    hidden = await as_team("group", "retry", "senders", "--dry-run")
+    hidden = await as_team("group", "retry", "senders", "--dry-run", code=6)
     assert hidden.out == ""
     assert "topics that you may not describe are not shown" in hidden.err
     await kraft(source, "group", "retry", "senders", "--discard", "-y")
-    assert await as_team("group", "retry", "senders", "--dry-run") == hidden  # it reveals nothing
+    assert await as_team("group", "retry", "senders", "--dry-run", code=6) == hidden  # it reveals nothing
 
 
 @pytest.mark.ci
