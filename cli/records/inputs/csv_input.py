@@ -3,14 +3,18 @@
 Only a piece of the file is in memory at a time. Invariant: a cell keeps its exact text unless a schema gives its column
 a type. A row whose number of cells does not match the header is refused, because its cells may have moved into the
 wrong columns.
+
+Rows that need no attention are converted in blocks. A block with any other row is read again row by row, which gives
+the same records, and alone reports errors.
 """
 
 import csv
 import io
 import re
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -26,13 +30,14 @@ from cli.records.inputs.csv_layout import (
     sample_rows,
 )
 from cli.records.inputs.later_headers import HeaderWatch, Likeness
-from cli.records.inputs.line_runs import Line
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 
 SAMPLE_LINES: Final = 100
 FAINT_HEADERS_MAX: Final = 5
+_BLOCK_LINES: Final = 200
 INDEX_NAME: Final = "column_1"
 """The field name for the first column if the header leaves it empty, as pandas does for its index."""
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*\s*')
@@ -89,6 +94,12 @@ class _Lines:
             raise Failure(f"line {self.taken + len(self.waiting) + 1} is longer than {RECORD_CHARACTERS_MAX >> 20} MiB")
         self.waiting += lines
 
+    def skip(self, count: int) -> None:
+        """Consume lines that were read straight from `waiting`."""
+        for _ in range(count):
+            self.waiting.popleft()
+        self.taken += count
+
     def begin_row(self) -> int:
         """Start a new row, whose length is counted from 0, and return the number of its first line."""
         self._row_number = self.taken + 1
@@ -135,6 +146,8 @@ class CsvReader:
         self._header_has_quotes = False
         self._noticed: set[str] = set()
         self._faint_headers_count = 0
+        self._unusual_end = 0
+        """The last line of the last block that must be read row by row."""
 
     def records(self) -> Records:
         csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
@@ -158,6 +171,9 @@ class CsvReader:
                 self._check_width(row)
                 yield self._record(row)
                 last = row
+                while block := self._usual_rows(skips_blanks=has_blanks):
+                    yield self._run_of(block)
+                    last = Row(self._lines.taken, block[-1])
         if last is not None and _TOTAL.fullmatch(last.cells[0]):
             self._notice(f"line {last.number} looks like a row of totals, and becomes a record like the others")
 
@@ -195,10 +211,7 @@ class CsvReader:
     def _rows(self, *, skips_blanks: bool) -> Iterator[Row | None]:
         """Yield the rows that are not empty, and None before each wait for input."""
         lines = self._lines
-        quoting: Final = csv.QUOTE_MINIMAL if self._has_quotes else csv.QUOTE_NONE
-        reader = csv.reader(
-            lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True, quoting=quoting
-        )
+        reader = self._reader(lines, skips_blanks=skips_blanks)
         checks_quotes = self._options.quotes is None
         while lines.waiting or not self._source.is_over:
             if not lines.waiting:
@@ -218,6 +231,48 @@ class CsvReader:
             if checks_quotes and self._names and (len(lines.row_lines) > 1 or self._separator == "\t"):
                 self._check_quotes(Row(number, cells))
             yield Row(number, cells)
+
+    def _reader(self, lines: Iterable[str], *, skips_blanks: bool) -> Iterator[list[str]]:
+        quoting: Final = csv.QUOTE_MINIMAL if self._has_quotes else csv.QUOTE_NONE
+        return csv.reader(lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True, quoting=quoting)
+
+    def _usual_rows(self, *, skips_blanks: bool) -> list[list[str]]:
+        """Take the next waiting lines if each is a row that needs no check or conversion. Otherwise take none."""
+        options = self._options
+        lines = self._lines
+        converts_cells = options.null_marker is not None or options.value_types or options.key_types
+        if lines.taken < self._unusual_end or converts_cells or "" in self._names or not lines.waiting:
+            return []
+        texts = list(islice(lines.waiting, _BLOCK_LINES))
+        self._unusual_end = lines.taken + len(texts)
+        text = "".join(texts)
+        has_header = any(lines.taken < number <= self._unusual_end for number in options.header_lines)
+        has_doubtful_quotes = self._separator == "\t" and '"' in text
+        if has_header or has_doubtful_quotes or BYTE_ORDER_MARK in text or len(text) > RECORD_CHARACTERS_MAX:
+            return []
+        try:
+            rows = list(self._reader(texts, skips_blanks=skips_blanks))
+        except csv.Error:
+            return []
+        if len(rows) < len(texts) or set(map(len, rows)) != {len(self._names)}:
+            return []
+        assert self._watch is not None
+        if not (all(map(extent, rows)) if options.has_one_header else self._watch.are_usual(rows)):
+            return []
+        lines.skip(len(texts))
+        return rows
+
+    def _run_of(self, rows: list[list[str]]) -> InputRun:
+        """Return the records of the rows that `_usual_rows` has just taken, as `_record` would."""
+        numbers = range(self._lines.taken - len(rows) + 1, self._lines.taken + 1)
+        objects = [dict(zip(self._names, cells, strict=True)) for cells in rows]
+        values = list(map(msgspec.json.encode, objects))
+        if (key_field := self._options.key_field) is None:
+            return InputRun(numbers, None, values)
+        keys = [fields[key_field].encode() for fields in objects]
+        if all(keys):
+            return InputRun(numbers, keys, values)
+        return InputRun.of(list(map(Line, numbers, [key or None for key in keys], values)))
 
     def _check_quotes(self, row: Row) -> None:
         """Report quotes that may be ordinary characters, as they are in many files with tabs or `|`.

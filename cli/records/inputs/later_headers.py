@@ -5,6 +5,7 @@ columns that have had only numbers.
 """
 
 from enum import Enum, auto
+from itertools import chain
 from typing import Final
 
 from cli.records.inputs.csv_layout import BLANKS, extent
@@ -34,6 +35,14 @@ class HeaderWatch:
         self._folded = frozenset(name.casefold() for name in self._named)
         self._numeric: list[int] | None = None
         """The columns in which every cell so far was empty or began like a number. None before the first row."""
+
+    def are_usual(self, rows: list[list[str]]) -> bool:
+        """Return whether all these rows take the short way of `likeness`. They must be as wide as the header."""
+        if not self._numeric or self._numeric[0] >= len(self._names):
+            return False
+        column = self._numeric[0]
+        has_numbers = _NUMBER_STARTS.issuperset([cells[column][:1] for cells in rows])
+        return has_numbers and self._named.isdisjoint(chain.from_iterable(rows))
 
     def likeness(self, cells: list[str], *, has_byte_order_mark: bool) -> Likeness:
         """Judge the next row."""

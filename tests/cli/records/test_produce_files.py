@@ -237,6 +237,21 @@ def test_a_fault_among_json_lines_is_named_with_its_element_and_line(read):
         assert said.startswith(f"element 4, line 5: {cause}"), said
 
 
+def test_an_unusual_row_is_noticed_among_many_usual_ones(read):
+    usual = "".join(f"{n},a\n" for n in range(450))
+    for odd, records, notice in (
+        ("n,k", 900, "line 452 repeats the header"),
+        (",", 900, ""),
+        ("1,a,b", 450, "line 452 does not have the header's 2 cells"),
+        ('1,"a\nb"', 901, ""),
+        ("1,", 901, ""),
+    ):
+        lines, said = read("csv", f"n,k\n{usual}{odd}\n{usual}", key_field="k")
+        assert (len(lines), said[: len(notice) or None]) == (records, notice)
+        assert lines[449][:3] == (451, b"a", b'{"n":"449","k":"a"}')
+        assert [line.number for line in lines if not line.key] == ([452] if odd == "1," else [])
+
+
 def test_records_with_and_without_keys_keep_them_when_blocks_are_joined(read, monkeypatch):
     monkeypatch.setattr(text_input, "_BLOCK_LINES", 2)
     lines, _ = read("csv", "k,v\na,1\nb,2\n,3\n,4\nc,5\n", key_field="k")
