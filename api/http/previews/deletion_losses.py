@@ -13,21 +13,18 @@ from msgspec import Meta, Struct, structs
 
 from api.http.access.needs import NamedIn, on_group, on_topic
 from api.http.access.rights import client_rights
-from api.http.groups.group_listing import GroupQuery, list_facts
-from api.http.groups.group_resources import GroupFacts
 from api.http.previews import job_losses
 from api.http.previews.job_losses import JobLosses, NewStart, count_lost_jobs, read_progress
 from api.http.protocol.errors import ApiError, bad_request
-from api.http.routing.context import Context, context_of
+from api.http.protocol.group_errors import share_errors
+from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import topic_by_name_soon
 from api.http.routing.route import SecondCopy
 from api.http.schedules.views import client_of
-from api.http.shares.share_groups import PATH
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.errors import OutcomeUnknownError
-from broker.groups.group import GroupType
 from broker.steps import Pace, gather
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
@@ -88,7 +85,7 @@ async def preview_trim(request: web.Request, context: Context, body: PlannedTrim
         count_lost_jobs(request, starts),
         _in_time("records", _record_losses(context, emptied)),
         _in_time("scheduled records", _schedule_losses(request, emptied if body.deletes_topics else [])),
-        _in_time("queues' jobs", _queue_losses(request, set(body.queues))),
+        _in_time("queues' jobs", _queue_losses(context, set(body.queues))),
     )
     return structs.replace(jobs, sentences=[*of_records, *of_schedules, *filter(None, [jobs.warning]), *of_queues])
 
@@ -147,29 +144,28 @@ async def _schedule_losses(request: web.Request, topics: Sequence[Topic]) -> lis
     return [f"{counted(pending_count, 'scheduled record')} will never be delivered."] if pending_count else []
 
 
-async def _queue_losses(request: web.Request, names: set[str]) -> list[str]:
+async def _queue_losses(context: Context, names: set[str]) -> list[str]:
     """Return sentences about each of these groups that is a queue with jobs or dead letters."""
-    if not names:
+    if not context.node.groups.has_topic:
         return []
-    listed, _ = await list_facts(request, GroupQuery(), PATH, GroupType.SHARE)
     found: dict[str, list[str]] = {}
 
-    async def describe(queue: GroupFacts) -> None:
-        name = queue.consumer_group_id
-        if name in names and client_rights().may(Operation.DESCRIBE, ResourceType.GROUP, name):
+    async def describe(name: str) -> None:
+        if client_rights().may(Operation.DESCRIBE, ResourceType.GROUP, name):
             try:
-                found[name] = await _losses_of_queue(context_of(request), queue)
+                found[name] = await _losses_of_queue(context, name)
             except ApiError as error:
-                if error.status != 404:  # a queue that was deleted meanwhile loses nothing
+                if error.status != 404:  # a group that is missing, or is no queue, loses no jobs
                     found[name] = [f"Could not count the jobs of queue {name}: {error.message}."]
 
-    await _for_each(listed, describe)
+    await _for_each(names, describe)
     return [sentence for name in sorted(found) for sentence in found[name]]
 
 
-async def _losses_of_queue(context: Context, queue: GroupFacts) -> list[str]:
-    name = queue.consumer_group_id
-    partitions = await read_progress(context, queue, Pace())
+async def _losses_of_queue(context: Context, name: str) -> list[str]:
+    with share_errors(name):
+        coordinator = context.node.groups.coordinator_of(name)
+    partitions = await read_progress(context, name, coordinator.broker_id, Pace())
     topics = map(context.node.image.topic, {progress.topic_name for progress in partitions})
     states = await _read_states(context, filter(None, topics))
     started = [progress for progress in partitions if progress.start_offset is not None]

@@ -139,15 +139,15 @@ async def count_lost_jobs(request: web.Request, starts: NewStarts) -> JobLosses:
 
 async def _count_queue(context: Context, queue: GroupFacts, starts: NewStarts, pace: Pace) -> _QueueLoss:
     loss = _QueueLoss(queue.consumer_group_id)
-    for progress in await read_progress(context, queue, pace):
+    for progress in await read_progress(context, queue.consumer_group_id, queue.coordinator_id, pace):
         if (new_start := starts.get((progress.topic_name, progress.partition_id))) is not None:
             loss.add(progress, new_start)
     return loss
 
 
-async def read_progress(context: Context, queue: GroupFacts, pace: Pace) -> list[Progress]:
+async def read_progress(context: Context, name: str, coordinator_id: int, pace: Pace) -> list[Progress]:
     """Return the queue's progress in each partition, from its coordinator. Raises ApiError."""
-    if queue.coordinator_id == context.node.broker_id:
+    if coordinator_id == context.node.broker_id:
         now_ms = context.node.clock.wall_ms()
         return await pace.collect(
             Progress(
@@ -158,11 +158,11 @@ async def read_progress(context: Context, queue: GroupFacts, pace: Pace) -> list
                 lag=None if view.progress is None else view.progress.lag,
                 dead_count=counts_of([view], now_ms).dead_count,
             )
-            for view in await visible_views(context, queue.consumer_group_id)
+            for view in await visible_views(context, name)
         )
-    if (coordinator := context.node.image.brokers.get(queue.coordinator_id)) is None:
-        raise coordinator_unavailable(f"broker {queue.coordinator_id} has been removed")
-    path = f"{PATH}/{quote(queue.consumer_group_id, safe='')}"
+    if (coordinator := context.node.image.brokers.get(coordinator_id)) is None:
+        raise coordinator_unavailable(f"broker {coordinator_id} has been removed")
+    path = f"{PATH}/{quote(name, safe='')}"
     return (await ask(context, coordinator, path, _decoder, timeout_s=context.settings.fetch_timeout_s)).partitions
 
 

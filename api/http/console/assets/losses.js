@@ -50,9 +50,9 @@ async function* finishedJobLosses(read, topic, group, starts) {
   const lost = sum(data.map((one) => Math.max(0, (starts.get(one.partition_id) ?? 0) - one.log_start_offset)));
   if (lost)
     yield `With retention.queue, topic ${topic} deletes all records before the first unfinished job of queue ${group}. About ${counted(lost, "record")} will go, even if a mirror or a backup has not copied them.`;
-  const others = (await read("listKraftConsumerLags", { topic })).data
-    .map((one) => one.consumer_group_id)
-    .filter((one) => one !== group);
+  const lags = await read("listKraftConsumerLags", { topic });
+  const others = lags.data.map((one) => one.consumer_group_id).filter((one) => one !== group);
+  if (!lags.is_complete) yield `Other groups may read ${topic} too: not all coordinators have responded.`;
   if (others.length > 0)
     yield `These groups read ${topic} too, and lose the records that ${group} finishes before them: ${others.slice(0, 10).join(", ")}${others.length > 10 ? " and more" : ""}.`;
 }
