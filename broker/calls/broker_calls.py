@@ -9,12 +9,12 @@ calls go through a third broker until an attempt succeeds (T3).
 
 import asyncio
 import itertools
-from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
 from broker.calls.connection import CallConnection
 from broker.calls.handlers import CallHandlers
+from broker.calls.link import Connect, Link
 from broker.calls.messages import (
     CALLS_MECHANISM,
     RECORDS_MECHANISM,
@@ -212,68 +212,42 @@ class BrokerCalls:
         await self._connecting.close()
 
 
-class _Link:
-    """One connection to a broker, with the calls that wait for replies. Calls can be made before it has opened."""
+class _Link(Link[CallConnection[Reply]]):
+    """One connection to a broker. Calls can be made before it has opened, and any failure or timeout closes it."""
 
-    def __init__(
-        self,
-        broker_id: int,
-        connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]],
-        buffers: ReceiveBuffers,
-        tasks: Tasks,
-    ) -> None:
-        self.is_closed = False
-        self._broker_id = broker_id
-        self._loop = asyncio.get_running_loop()
-        self._connection: CallConnection[Reply] | None = None
-        self._waiting: dict[int, tuple[Request, asyncio.Future[Reply | Exception]]] = {}
-        self._connecting = tasks.start(self._open(connect, buffers), f"connect to {broker_id}")
+    def __init__(self, broker_id: int, connect: Connect, buffers: ReceiveBuffers, tasks: Tasks) -> None:
+        self._has_connected = False
+        self._unsent: dict[int, Request] = {}
+        """The calls that wait for the connection, by their numbers and in their order (T1)."""
+        super().__init__(broker_id, CallConnection, connect, buffers, tasks)
 
-    async def _open(
-        self, connect: Callable[[int], Coroutine[Any, Any, asyncio.Transport]], buffers: ReceiveBuffers
-    ) -> None:
-        try:
-            self._connection = CallConnection(
-                await connect(self._broker_id),
-                Reply,
-                buffers,
-                on_message=self._on_reply,
-                on_lost=lambda _: self.close("the connection was lost"),
-            )
-        except OSError as error:
-            self.close(str(error) or "no connection in time")
-            return
-        for request, _ in self._waiting.values():
-            self._connection.send(request)
+    def _on_connection(self, connection: CallConnection[Reply]) -> None:
+        self._has_connected = True
+        for request in self._unsent.values():
+            connection.send(request)
+
+    def _on_no_connection(self, reason: str) -> None:
+        self.close(reason)
+
+    def _on_lost(self, _: CallConnection[Reply]) -> None:
+        self.close("the connection was lost")
 
     async def ask(self, request: Request, timeout_s: float) -> Reply:
-        future: asyncio.Future[Reply | Exception] = self._loop.create_future()
-        self._waiting[request.number] = request, future
+        future: asyncio.Future[Reply | str] = self._loop.create_future()
+        self._waiting[request.number] = future
         timer = self._loop.call_later(timeout_s, self.close, f"no response within {timeout_s:g} s")
         try:
-            if self._connection is not None:
+            if self._connection is None:
+                self._unsent[request.number] = request
+            else:
                 self._connection.send(request)
             outcome = await future
         finally:
             timer.cancel()
-            del self._waiting[request.number]
-        if isinstance(outcome, Exception):
-            raise outcome
+            self._waiting.pop(request.number, None)
+            self._unsent.pop(request.number, None)
+        if isinstance(outcome, str):
+            # If the connection never opened, no request was sent, so the call certainly had no effect (S15).
+            kind = OutcomeUnknownError if self._has_connected else RefusedError
+            raise kind(ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} is not reachable: {outcome}")
         return outcome
-
-    def _on_reply(self, _: CallConnection[Reply], reply: Reply) -> None:
-        if (waiting := self._waiting.get(reply.number)) is not None and not waiting[1].done():
-            waiting[1].set_result(reply)
-
-    def close(self, reason: str) -> None:
-        self.is_closed = True
-        self._connecting.cancel()
-        if self._connection is not None:
-            self._connection.close()
-        # If the connection never opened, no request was sent, so the calls certainly had no effect (S15).
-        kind = RefusedError if self._connection is None else OutcomeUnknownError
-        for _, future in self._waiting.values():
-            if not future.done():
-                future.set_result(
-                    kind(ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} is not reachable: {reason}")
-                )

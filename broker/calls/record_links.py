@@ -12,12 +12,14 @@ doubt it fails with OutcomeUnknownError.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any, Final
 
 from msgspec import Raw
 
+from broker.calls.connection import CallConnection
 from broker.calls.incoming_records import IncomingRecordCalls
+from broker.calls.link import Connect, Link
 from broker.calls.messages import CANCEL, Answer, BrokerCall, Relay, Reply, Request, answer_in, raw
 from broker.calls.record_connection import RecordConnection
 from broker.errors import OutcomeUnknownError
@@ -29,7 +31,6 @@ from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
 
-Connect = Callable[[int], Coroutine[Any, Any, asyncio.Transport]]
 RECONNECT_S: Final = 0.5
 """The pause after a failed attempt to connect."""
 DETOUR_AFTER_S: Final = 1.0
@@ -146,7 +147,7 @@ class RecordLinks:
         await self._connecting.close()
 
 
-class _Link:
+class _Link(Link[RecordConnection[Reply]]):
     """The link to one process of a broker, over one connection at a time."""
 
     def __init__(
@@ -159,38 +160,23 @@ class _Link:
         *,
         on_break: Callable[[int], None],
     ) -> None:
-        self._tasks = tasks
+        super().__init__(broker.broker_id, RecordConnection, connect, buffers, tasks)
         self.broker_epoch = broker.epoch
         self._on_break = on_break
         self._own_id = own_id
-        self._broker_id = broker.broker_id
-        self._connect = connect
-        self._buffers = buffers
-        self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count()
-        self._connection: RecordConnection[Reply] | None = None
-        self._waiting: dict[int, asyncio.Future[Reply | str]] = {}
-        """For each call by its number, the future that gets the reply, or a text that says why no reply will come."""
         self._deadlines: dict[int, Timer] = {}
         self._failure = ""
         """The reason why the last attempt to connect failed, or an empty string if it did not fail."""
-        self._reconnect_at_s = self._connecting_since_s = 0.0
-        self._is_closed = False
-        self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
+        self._reconnect_at_s = 0.0
+        self._connecting_since_s = self._loop.time()
 
-    async def _open(self) -> None:
-        if not self._failure:
-            self._connecting_since_s = self._loop.time()
-        try:
-            transport = await self._connect(self._broker_id)
-        except OSError as error:
-            self._failure = str(error) or "no connection in time"
-            self._reconnect_at_s = self._loop.time() + RECONNECT_S
-            return
+    def _on_connection(self, _: RecordConnection[Reply]) -> None:
         self._failure = ""
-        self._connection = RecordConnection(
-            transport, Reply, self._buffers, on_message=self._on_reply, on_lost=self._on_lost
-        )
+
+    def _on_no_connection(self, reason: str) -> None:
+        self._failure = reason
+        self._reconnect_at_s = self._loop.time() + RECONNECT_S
 
     @property
     def is_connecting(self) -> bool:
@@ -248,16 +234,14 @@ class _Link:
         After a failed attempt, callers do not wait any more. The next attempts run in the background.
         """
         is_due = not self._failure or self._loop.time() >= self._reconnect_at_s
-        if is_due and self._connecting.done() and not self._is_closed:
-            self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
+        if is_due and self._connecting.done() and not self.is_closed:
+            if not self._failure:
+                self._connecting_since_s = self._loop.time()
+            self._connecting = self._start_connecting()
         if not self._failure:
             await asyncio.wait((self._connecting,))
         if self._connection is None:
             raise NoLinkError(self._broker_id, self._failure or "the connection was lost")
-
-    def _on_reply(self, _: RecordConnection[Reply], reply: Reply) -> None:
-        if (future := self._waiting.pop(reply.number, None)) is not None and not future.done():
-            future.set_result(reply)
 
     def _on_deadline(self, number: int, timeout_s: float, received_bytes: int) -> None:
         """End a call's wait at its deadline, unless a large reply is still arriving.
@@ -275,21 +259,7 @@ class _Link:
         else:
             future.set_result(f"{timeout_s:.1f} s have passed")
 
-    def _on_lost(self, _: RecordConnection[Reply]) -> None:
-        if not self._is_closed:
+    def _on_lost(self, _: CallConnection[Reply]) -> None:
+        if not self.is_closed:
             self._on_break(self._broker_id)
         self._end_calls("the connection was lost")
-
-    def _end_calls(self, reason: str) -> None:
-        self._connection = None
-        waiting, self._waiting = self._waiting, {}
-        for future in waiting.values():
-            if not future.done():
-                future.set_result(reason)
-
-    def close(self, reason: str) -> None:
-        self._is_closed = True
-        self._connecting.cancel()
-        if self._connection is not None:
-            self._connection.close()
-        self._end_calls(reason)
