@@ -57,12 +57,8 @@ class NodeView:
     """This node's own full disks, which it knows without a controller."""
     disk_speeds: Collection[DiskSpeed] = ()
     """The sync times of this node's own disks."""
-    set_aside: Collection[SetAsideRecords] = ()
-    """The records that are set aside in this node's own log directories."""
     store: StoreReport | None = None
     """This node's own report about the store, or None while no topic has remote storage."""
-    unserved: Unserved | None = None
-    """The reason why this node's own clients have waited for over a minute, or None if they have not."""
     wrong_clock: WrongClock | None = None
     """How far this node's own clock is from the majority's, or None unless it is known to be wrong."""
     standstill: Finding | None = None
@@ -95,7 +91,16 @@ def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
         for reported in troubles.findings or ()
         if reported.broker_id != view.node_id and reported.condition in CONDITIONS
     )
-    return list(dict.fromkeys((*view.findings, *others)))
+    # Nodes of the previous release send these two as fields.
+    of_fields = (
+        *(unserved_reason(report) for report in troubles.unserved or () if report.broker_id != view.node_id),
+        *(
+            set_aside_notice(report, is_in_kubernetes=view.is_in_kubernetes)
+            for report in troubles.set_aside
+            if report.broker_id != view.node_id
+        ),
+    )
+    return list(dict.fromkeys((*view.findings, *others, *of_fields)))
 
 
 def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
@@ -240,21 +245,15 @@ def moved_group_notices(troubles: ClusterTroubles) -> list[Finding]:
     ]
 
 
-def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
-    """One notice for each log directory with records that are set aside (S21)."""
-    others = (report for report in troubles.set_aside if report.broker_id != view.node_id)
-    return [
-        Finding(
-            Condition.RECORDS_SET_ASIDE,
-            f"node {report.broker_id} has set aside {_amount_of(report)} in {report.path}: "
-            f"{_set_aside_advice(report.path, view)}",
-        )
-        for report in sorted((*view.set_aside, *others), key=lambda report: report.broker_id)
-    ]
+def set_aside_notice(report: SetAsideRecords, *, is_in_kubernetes: bool) -> Finding:
+    """Return the notice for a log directory with records that are set aside (S21)."""
+    advice = _set_aside_advice(report.path, is_in_kubernetes=is_in_kubernetes)
+    text = f"node {report.broker_id} has set aside {_amount_of(report)} in {report.path}: {advice}"
+    return Finding(Condition.RECORDS_SET_ASIDE, text)
 
 
-def _set_aside_advice(path: str, view: NodeView) -> str:
-    if not view.is_in_kubernetes:
+def _set_aside_advice(path: str, *, is_in_kubernetes: bool) -> str:
+    if not is_in_kubernetes:
         return "`kraft log dirs` lists them; delete that folder when you no longer need them"
     folder = shlex.quote(path)
     log_directory = shlex.quote(str(PurePosixPath(path).parent))
@@ -344,15 +343,11 @@ def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Ite
         yield Finding(Condition.STORE_FAILS, reason)
 
 
-def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[Finding]:
-    """One reason for each node that has failed its clients for a minute (H2)."""
-    others = [report for report in troubles.unserved or () if report.broker_id != view.node_id]
-    for report in sorted([*others, *([view.unserved] if view.unserved else [])], key=lambda report: report.broker_id):
-        more = f" (and {report.count - 1:,} more like it)" if report.count > 1 else ""
-        yield Finding(
-            Condition.CLIENTS_UNSERVED,
-            f"clients of node {report.broker_id} have waited for over a minute: {report.reason}{more}",
-        )
+def unserved_reason(report: Unserved) -> Finding:
+    """Return the reason for a node that has failed its clients for a minute (H2)."""
+    more = f" (and {report.count - 1:,} more like it)" if report.count > 1 else ""
+    text = f"clients of node {report.broker_id} have waited for over a minute: {report.reason}{more}"
+    return Finding(Condition.CLIENTS_UNSERVED, text)
 
 
 def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from msgspec import structs
 
 from broker.health.cluster_health import Health, PartitionSurvey, health_of
 from broker.health.conditions import Condition, Finding
-from broker.health.trouble_reasons import NodeView
+from broker.health.trouble_reasons import NodeView, set_aside_notice
 from metadata.broker_reports import (
     BrokerReport,
     ClusterTroubles,
@@ -198,7 +198,8 @@ def test_a_node_without_a_controller_session_names_the_broken_link(leader_id):
 @pytest.mark.parametrize("is_in_kubernetes", [False, True])
 def test_notices_about_old_volumes_name_kubectl_only_in_a_pod(is_in_kubernetes):
     aside = SetAsideRecords(broker_id=1, path="/data/logs/set-aside", size_bytes=10)
-    facts = view(refused_links=("node 3 is of another quorum",), set_aside=(aside,), is_in_kubernetes=is_in_kubernetes)
+    own = [set_aside_notice(aside, is_in_kubernetes=is_in_kubernetes)]
+    facts = view(refused_links=("node 3 is of another quorum",), findings=own, is_in_kubernetes=is_in_kubernetes)
     about_records, about_link = health(cluster(), view=facts).notices
     assert ("`kubectl exec POD -- kraft log dirs --log-dir /data/logs`" in about_records) == is_in_kubernetes
     assert ("`kubectl delete pvc/data-POD pod/POD`" in about_link) == is_in_kubernetes
