@@ -11,6 +11,7 @@ import { call } from "./request.js";
 
 const PREVIEW_AFTER_MS = 300;
 const CONFLICT = 409;
+const NO_RESPONSE = "The node has not responded, so the change may or may not have been made. Check before you retry.";
 
 /** What `submit` throws to ask before it goes on. The user accepts by ticking `label`, or by typing `nameToType`. */
 export class Question extends Error {
@@ -176,7 +177,7 @@ export function openForm({
       isSending = false;
       update();
       focused.focus();
-      showFailure(error);
+      showFailure(error.name === "TimeoutError" ? new Error(NO_RESPONSE) : error);
     }
   }
 
