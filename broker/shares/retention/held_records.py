@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from broker.coordination.limited_host import NAME_SHOWN_MAX
 from broker.disks.growth import TopicKey, in_mib
-from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.shares.retention.needs import Need, Reason
