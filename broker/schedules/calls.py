@@ -109,6 +109,12 @@ class ListTaskSchedules(ListSchedules, frozen=True):
     """Asks only for the schedules whose ids begin with `task:` (metadata version 10)."""
 
 
+class ListSchedulesWithKey(ListSchedules, frozen=True):
+    """Asks for the same page, in which those schedules keep their key that have this one (metadata version 15)."""
+
+    key: bytes
+
+
 class TopicSchedules(Struct, frozen=True, array_like=True):
     """The summary of a topic's schedules."""
 
@@ -171,6 +177,7 @@ COORDINATOR_CALLS: Final = (
     GetSchedule,
     ListSchedules,
     ListTaskSchedules,
+    ListSchedulesWithKey,
     CountSchedules,
     ExportSchedules,
     ExportStretch,

@@ -150,6 +150,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
             calls.GetSchedule: views.get,
             calls.ListSchedules: views.list_page,
             calls.ListTaskSchedules: views.list_page,
+            calls.ListSchedulesWithKey: views.list_page,
             calls.ExportSchedules: views.export,
             calls.ExportStretch: views.export,
             calls.ListStretches: views.stretches,

@@ -23,6 +23,7 @@ from broker.schedules.calls import (
     ExportStretch,
     GetSchedule,
     ListSchedules,
+    ListSchedulesWithKey,
     ListStretches,
     ListTaskSchedules,
     Pending,
@@ -68,7 +69,8 @@ async def list_page(shard: ScheduleShard, call: ListSchedules) -> list[Pending]:
             break
         pending = _pending(shard, shard.core.timetable(call.topic_id), entry, reader)
         position = entry.position
-        page.append(replace(pending, schedule=replace(pending.schedule, key=None, value=None, headers=())))
+        key = call.key if isinstance(call, ListSchedulesWithKey) and call.key == pending.schedule.key else None
+        page.append(replace(pending, schedule=replace(pending.schedule, key=key, value=None, headers=())))
         await pace.pause_if_due()
     return page
 

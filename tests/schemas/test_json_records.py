@@ -63,6 +63,10 @@ async def test_json_is_written_read_and_searched_by_the_latest_schema(api, name,
                 one["value"] for one in map(json.loads, (await answer.read()).split(b"\n")[:-1]) if "value" in one
             ]
         assert (len(values), values[:1]) == (count, [expected][:count]), search
+    address = f"{path}/records:stream?offset=earliest&timeout=0&format=binary&search_decoded=1&json=item:coffee"
+    async with api.cluster.client.get(api.cluster.url(address), headers={"Accept": "application/x-ndjson"}) as answer:
+        found = [line for line in map(json.loads, (await answer.read()).splitlines()) if "value" in line]
+    assert found == (await api.ok("GET", f"{path}/partitions/0/records?offset=1&format=binary"))["records"]
 
 
 @pytest.mark.ci

@@ -33,6 +33,7 @@ from archive.schedules import Timing
 from broker.schedules.calls import Pending
 from broker.schedules.client import ScheduleClient
 from broker.schedules.cron_lines import standard_line, warnings_for
+from broker.schedules.records import deduplicated_id
 from broker.schedules.timing import check_timing, first_time, next_times
 from broker.steps import collect, in_thread_if
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
@@ -41,6 +42,7 @@ from metadata.topic_names import SCHEDULE_SHARDS, check_not_internal
 from wire.errors import RefusedError
 
 LONG_PAGE_BYTES: Final = 16 * 1024
+MATCH_LENGTH_MAX: Final = 1024
 
 
 class ScheduleData(Resource, tag="KraftSchedule"):
@@ -88,6 +90,11 @@ class ScheduleQuery(Query):
     """Where the page begins, from the link `metadata.next` of the previous page."""
     only_tasks: bool = False
     """Only the periodic tasks, whose ids begin with `task:`. It needs metadata version 10."""
+    match: Annotated[str, Meta(min_length=1, max_length=MATCH_LENGTH_MAX)] | None = None
+    """Only the schedules with this id, deduplication id, key, or id of a Celery task. It needs `READ` on the topic.
+
+    `limit` then counts the schedules that are searched, so a page may be empty although more follow.
+    """
 
 
 class TopicScheduleCounts(Answer):
@@ -163,13 +170,33 @@ async def list_schedules(request: web.Request, topic: Topic, query: ScheduleQuer
         after = bytes.fromhex(query.after)
     except ValueError:
         raise bad_request("after is not a position in a list of schedules: follow the link `metadata.next`") from None
-    found = await client_of(request).list_page(topic, after, query.limit + 1, only_tasks=query.only_tasks)
+    key = None
+    if query.match is not None:
+        if query.only_tasks:
+            raise bad_request("match and only_tasks are both given: leave one out")
+        client_rights().require(on_topic(Operation.READ), topic.name)
+        key = query.match.encode()
+    found = await client_of(request).list_page(topic, after, query.limit + 1, only_tasks=query.only_tasks, key=key)
     links = Links(request)
     path = f"/topics/{topic.name}/schedules"
     page = found[: query.limit]
     following = next_path(path, request, page[-1].position.hex()) if len(found) > query.limit else None
+    if query.match is not None:
+        page = _matching(page, query.match)
     data = (ScheduleData(**_fields_of(links, topic, pending)) for pending in page)
     return await links.reply(ScheduleList, path, data, following=following)
+
+
+def _matching(page: list[Pending], text: str) -> list[Pending]:
+    """Return the schedules that have this id or key. Their coordinators have removed all other keys."""
+    ids = {text, deduplicated_id(text)}
+    return [
+        pending
+        for pending in page
+        if pending.schedule.key is not None
+        or pending.schedule.schedule_id in ids
+        or pending.schedule.schedule_id.startswith(f"{text}.eta-")
+    ]
 
 
 def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:

@@ -54,6 +54,7 @@ from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.client_tasks import current_flow, current_request, pause
 from runtime.background.work_queue import LATE_S
+from wire.records import Record
 
 HEARTBEAT_S: Final = 15.0
 PROGRESS_S: Final = 1.0
@@ -90,6 +91,8 @@ class StreamQuery(SearchQuery):
 
     `schema` decodes keys and values that were written with a schema to JSON, and a search then tests that JSON.
     """
+    search_decoded: bool = False
+    """Search the JSON of keys and values that were written with a schema, but send them as `format` says."""
     max_value_bytes: ValueBytesField | None = None
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
     topic_id: str | None = None
@@ -107,6 +110,8 @@ class StreamOptions(NamedTuple):
     wanted: RecordFilter | None
     """The filter of a search, or None if the stream sends all records."""
     decoder: RecordDecoder | None
+    sends_decoded: bool
+    """Whether the records are sent as the decoder returns them. Otherwise it only serves the search."""
     is_recreated: bool
     """Whether the client has resumed with a position in another topic of this name."""
 
@@ -166,15 +171,15 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
         offsets = dict.fromkeys(partitions, EARLIEST)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     decode = form.decode if isinstance(form, DecodedForm) else None
+    decodes = query.format == "schema" or (query.search_decoded and query.is_search)
     options = StreamOptions(
         event_format=_event_format(context, topic, media_type),
         form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
-        wanted=RecordFilter(query, decode, is_stored=query.format != "schema", times=times)
-        if query.is_search
-        else None,
-        decoder=RecordDecoder(context.node.schemas) if query.format == "schema" else None,
+        wanted=RecordFilter(query, decode, is_stored=not decodes, times=times) if query.is_search else None,
+        decoder=RecordDecoder(context.node.schemas) if decodes else None,
+        sends_decoded=query.format == "schema",
         is_recreated=is_recreated,
     )
     is_resumed = bool(last_id)
@@ -383,9 +388,11 @@ class RecordStream:
         if self._options.decoder is None:
             await self._send_runs(at, runs)
         else:
+            stored = {record.offset: record for _, records in runs for record in records}
             async with aclosing(self._options.decoder.decode_all(self._topic.name, runs)) as portions:
                 async for some in portions:
-                    await self._send_runs(at, some if wanted is None else await select(some, wanted, self._searches))
+                    found = some if wanted is None else await select(some, wanted, self._searches)
+                    await self._send_runs(at, found if self._options.sends_decoded else _as_stored(found, stored))
         self._reader.offsets[at] = following
 
     async def _send_runs(self, at: int, runs: RecordRuns) -> None:
@@ -550,6 +557,10 @@ class RecordStream:
     def _check_draining(self) -> None:
         if self._context.is_draining:
             raise _EndedError(DRAINING)
+
+
+def _as_stored(decoded: RecordRuns, stored: dict[int, Record]) -> RecordRuns:
+    return [(timestamp_type, [stored[record.offset] for record in records]) for timestamp_type, records in decoded]
 
 
 async def _finish(writing: asyncio.Future[None]) -> None:

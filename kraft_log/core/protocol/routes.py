@@ -1437,7 +1437,13 @@ class Routes:
 
     @route
     def list_schedules(
-        self, topic: str, *, limit: int | None = None, after: str | None = None, only_tasks: bool | None = None
+        self,
+        topic: str,
+        *,
+        limit: int | None = None,
+        after: str | None = None,
+        only_tasks: bool | None = None,
+        match: str | None = None,
     ) -> Call[api_types.ScheduleList]:
         """List a topic's pending schedules in pages, the next one first, without their records.
 
@@ -1445,7 +1451,7 @@ class Routes:
         """
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/schedules",
-            {"limit": limit, "after": after, "only_tasks": only_tasks},
+            {"limit": limit, "after": after, "only_tasks": only_tasks, "match": match},
             shapes=("kind metadata data",),
         )
 
@@ -2248,6 +2254,7 @@ class Routes:
         timeout: int | None = None,
         max_records: int | None = None,
         format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
+        search_decoded: bool | None = None,
         max_value_bytes: int | None = None,
         topic_id: str | None = None,
         last_event_id: str | None = None,
@@ -2271,6 +2278,7 @@ class Routes:
                 "timeout": timeout,
                 "max_records": max_records,
                 "format": format,
+                "search_decoded": search_decoded,
                 "max_value_bytes": max_value_bytes,
                 "topic_id": topic_id,
                 "lastEventId": last_event_id,
@@ -2297,6 +2305,7 @@ class Routes:
         timeout: int | None = None,
         max_records: int | None = None,
         format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
+        search_decoded: bool | None = None,
         max_value_bytes: int | None = None,
         topic_id: str | None = None,
         last_event_id: str | None = None,
@@ -2320,6 +2329,7 @@ class Routes:
                 "timeout": timeout,
                 "max_records": max_records,
                 "format": format,
+                "search_decoded": search_decoded,
                 "max_value_bytes": max_value_bytes,
                 "topic_id": topic_id,
                 "lastEventId": last_event_id,

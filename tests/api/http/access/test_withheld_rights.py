@@ -197,6 +197,17 @@ async def test_only_an_administrator_restores_schedules_for_another_owner(api, n
     assert (await restored("taken"))["owner"] == "User:ANONYMOUS"
 
 
+async def test_only_a_reader_of_the_topic_finds_schedules_by_their_key(api, node):
+    await api.cluster.create("reminders")
+    path = f"{C}/topics/reminders/schedules"
+    for name in "ann", "bob":
+        await api("POST", path, json={"id": f"for {name}", "key": {"type": "STRING", "data": name}, "delay_s": 3_600})
+    assert [row["id"] for row in (await api("GET", f"{path}?match=bob")).body["data"]] == ["for bob"]
+    await withhold(node, Operation.READ, TOPIC, "reminders")
+    assert (await api("GET", path)).status == 200
+    assert (await api("GET", f"{path}?match=bob")).status == 403
+
+
 async def test_the_list_of_owners_says_who_may_no_longer_write(api, node):
     await api.cluster.create("later")
     await api("POST", f"{C}/topics/later/schedules", json={"id": "a", "delay_s": 3_600})
