@@ -26,12 +26,12 @@ async def test_the_search_leads_to_a_heading_also_behind_a_proxy(tab, cluster):
 
         await tab.set_viewport_size({"width": 390, "height": 800})
         await field.fill("cheat lag")  # a word of the page's title, and one of the heading
-        await expect(results).to_have_count(1)
-        await expect(results).to_be_in_viewport(ratio=1)
+        await expect(results.first).to_contain_text("Show a group's lag")
+        await expect(results.first).to_be_in_viewport(ratio=1)
         await field.press("ArrowDown")
-        await expect(results).to_be_focused()
+        await expect(results.first).to_be_focused()
         await tab.emulate_media(color_scheme="dark")
-        await results.click()
+        await results.first.click()
         await expect(tab.locator("article :target")).to_have_text("Show a group's lag")
         await expect(results).to_have_count(0)
         assert await tab.evaluate("document.documentElement.scrollWidth <= innerWidth")
@@ -39,10 +39,27 @@ async def test_the_search_leads_to_a_heading_also_behind_a_proxy(tab, cluster):
 
 
 async def test_the_search_says_why_it_has_no_results_and_retries_a_failed_download(tab, cluster):
-    await tab.route("**/headings.json", lambda route: route.fulfill(status=502))
+    await tab.route("**/sections.json", lambda route: route.fulfill(status=502))
     await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/manual/README.md")
-    await tab.get_by_role("searchbox").fill("<b>(zebra")
-    await expect(tab.get_by_role("status")).to_contain_text("Could not load the headings (status 502)")
+    await tab.get_by_role("searchbox").fill("<zebra>(")
+    await expect(tab.get_by_role("status")).to_contain_text("Could not load the manual (status 502)")
     await tab.unroute_all(behavior="wait")
     await tab.keyboard.press("Enter")
-    await expect(tab.get_by_role("status")).to_contain_text("No heading has these words")
+    await expect(tab.get_by_role("status")).to_contain_text("No section has these words")
+
+
+async def test_the_navigation_leads_to_a_search_that_finds_settings_and_the_words_of_a_text(tab, cluster):
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console")
+    await tab.get_by_role("navigation", name="Pages").get_by_role("link", name="Manual").click()
+    results = tab.get_by_role("search").get_by_role("link")
+    for typed, section in {
+        "change password": "authentication.md#users",
+        "forgot password": "security.md#the-password-of-admin",
+        "increase partitions": "cheat-sheet.md#add-partitions",
+        "rotate certificate": "security.md#renew-certificates",
+        "min.insync.replicas": "reference/topic-settings.md",
+    }.items():
+        await tab.get_by_role("searchbox").fill(typed)
+        await expect(results.first).to_be_visible()
+        first = await results.evaluate_all("links => links.slice(0, 5).map((link) => link.href)")
+        assert any(section in address for address in first), (typed, first)

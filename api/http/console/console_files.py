@@ -87,10 +87,13 @@ async def get_api_page(request: web.Request) -> web.Response:
     "/console/{path:.+}",
     None,
     needs=NOTHING,
-    answers={200: _FILES, 304: None, 404: {"text/html": bytes, JSON: Error}},
+    answers={200: _FILES, 302: None, 304: None, 404: {"text/html": bytes, JSON: Error}},
+    answer_headers={"Location": "For `manual`, its first page."},
 )
 async def get_file(request: web.Request) -> web.Response:
     """Get a file or a page of the console."""
+    if request.match_info["path"] == "manual":
+        return redirect_to_manual(request, "README.md")
     # A path that is no file name, such as `topics`, names a page.
     asked = FILE.fullmatch(request.match_info["path"])
     if asked is None:
@@ -100,6 +103,10 @@ async def get_file(request: web.Request) -> web.Response:
     if name == PAGE or name not in _file_names(version):
         raise ApiError(404, NOT_FOUND, f"the console has no file {name[:64]!r}: open /console")
     return reply_from(_file(version, name, is_kept=asked["version"] == version), request)
+
+
+def redirect_to_manual(request: web.Request, page: str) -> web.Response:
+    return web.Response(status=302, headers={"Location": f"{_way_to_root(request)}console/manual/{page}"})
 
 
 def _way_to_root(request: web.Request) -> str:

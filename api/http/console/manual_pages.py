@@ -2,7 +2,7 @@
 
 A page is plain HTML at the path of its Markdown file. So the browser itself follows the links between pages and finds
 their headings, also behind a proxy, and a runbook opens without a login and while the cluster has no quorum.
-The search runs in the browser (`assets/manual_search.js`), on a list of all headings that it fetches at its first use.
+The search runs in the browser (`assets/manual_search.js`), on the text of all sections, fetched at its first use.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 
 from api.http.access.needs import NOTHING
-from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS
+from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS, redirect_to_manual
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
 from api.http.routing.declaration import route
@@ -37,7 +37,7 @@ SERVED_AS: Final = {
     ".json": TEXT,
     ".yml": TEXT,
 }
-HEADINGS_FILE: Final = "headings.json"
+SECTIONS_FILE: Final = "sections.json"
 FRAME: Final = """<!doctype html>
 <html lang="en" class="manual">
 <head>
@@ -54,7 +54,7 @@ FRAME: Final = """<!doctype html>
   <a class="brand" href="{root}console"><img src="{root}console/icon.svg" alt="" width="20" height="20">Kraft</a>
   <nav><a href="{root}console">Console</a><a href="{root}console/manual/README.md">Manual</a></nav>
   <div role="search">
-    <input type="search" aria-label="Search the manual's headings" placeholder="Search headings" autocomplete="off">
+    <input type="search" aria-label="Search the manual" placeholder="Search" autocomplete="off">
     <div class="found-headings" tabindex="-1" hidden><p class="muted" role="status"></p><ul></ul></div>
   </div>
 </header>
@@ -72,13 +72,15 @@ _FILES: Final = {media_type.partition(";")[0]: bytes for media_type in SERVED_AS
     None,
     needs=NOTHING,
     answers={200: _FILES, 302: None, 304: None},
-    answer_headers={"Location": "The successor of a page that has gone."},
+    answer_headers={"Location": "The index of a folder."},
 )
 async def get_manual_file(request: web.Request) -> web.Response:
     """Get a page or an image of the manual."""
     name = request.match_info["path"]
-    if name == HEADINGS_FILE:
-        return reply_from(await kept_document(request, MANUAL / name, _headings_reply), request)
+    if name == SECTIONS_FILE:
+        return reply_from(await kept_document(request, MANUAL / name, _sections_reply), request)
+    if (index := posixpath.join(name, "README.md")) in _files():
+        return redirect_to_manual(request, index)
     if name not in _files():
         raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
     return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
@@ -98,18 +100,27 @@ def _reply(name: str) -> KeptReply:
     return keep(render(name, path.read_text(encoding="utf-8")).encode(), SERVED_AS[".md"], PAGE_HEADERS)
 
 
-def _headings_reply() -> KeptReply:
+def _sections_reply() -> KeptReply:
     pages = {name: path for name, path in sorted(_files().items()) if path.suffix == ".md"}
-    headings = {name: headings_of(path.read_text(encoding="utf-8")) for name, path in pages.items()}
-    return keep(json.dumps(headings).encode(), SERVED_AS[".json"])
+    sections = {name: sections_of(path.read_text(encoding="utf-8")) for name, path in pages.items()}
+    return keep(json.dumps(sections).encode(), SERVED_AS[".json"])
 
 
-def headings_of(markdown: str) -> list[dict[str, str]]:
-    """Return the text and the anchor of each heading. It uses patterns, because parsing all pages takes seconds."""
-    prose = re.sub(r"(?ms)^ *(`{3,}).*?^ *\1$", "", markdown)
+def sections_of(markdown: str) -> list[dict[str, str]]:
+    """Return each heading with its anchor and the text below it. It uses patterns, because parsing takes seconds."""
+    without_comments = re.sub(r"(?s)<!--.*?-->", "", markdown)
+    with_flat_code = re.sub(r"(?ms)^ *(`{3,}).*?^ *\1$", lambda code: code[0].replace("\n", " "), without_comments)
+    _, *parts = re.split(r"(?m)^#{1,6} (.+)", with_flat_code)
     used = Counter[str]()
-    headings = re.findall(r"(?m)^#{1,6} (.+)", prose)
-    return [{"text": heading.replace("`", ""), "anchor": _next_anchor(heading, used)} for heading in headings]
+    return [
+        {"heading": heading.replace("`", ""), "anchor": _next_anchor(heading, used), "text": _plain_text(text)}
+        for heading, text in zip(parts[::2], parts[1::2], strict=True)
+    ]
+
+
+def _plain_text(markdown: str) -> str:
+    """Return the words of a section, without the addresses of links and the marks of code, emphasis and tables."""
+    return " ".join(re.sub(r"\]\([^)\s]*\)|```\w*|-{3,}|[`*|\[]", "", markdown).split())
 
 
 def _next_anchor(heading: str, used: Counter[str]) -> str:

@@ -6,7 +6,7 @@ from urllib.parse import urljoin
 
 import pytest
 
-from api.http.console.manual_pages import headings_of, render
+from api.http.console.manual_pages import render, sections_of
 from broker.health.conditions import Condition
 
 
@@ -40,7 +40,7 @@ async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "name",
-    ["none.md", "operate", "..%2FREADME.md", "%2Fetc%2Fhostname", "a%00.md", "x" * 999],
+    ["none.md", "none", "..%2FREADME.md", "%2Fetc%2Fhostname", "a%00.md", "x" * 999],
     ids=lambda name: name[:20],
 )
 async def test_the_manual_serves_no_other_files(api, name):
@@ -79,12 +79,19 @@ def test_a_table_has_no_inline_styles():
     assert "style" not in table
 
 
-def test_headings_leave_out_comments_in_code_and_number_repeated_anchors():
-    markdown = "# A `b`\n\n```sh\n# comment\n```\n\n## Limits\n\n### Limits\n"
-    assert headings_of(markdown) == [
-        {"text": "A b", "anchor": "a-b"},
-        {"text": "Limits", "anchor": "limits"},
-        {"text": "Limits", "anchor": "limits-1"},
+@pytest.mark.parametrize(("path", "index"), [("", ""), ("/", ""), ("/guides", "guides/"), ("/guides/", "guides/")])
+async def test_a_folder_leads_to_its_index_below_the_path_of_a_proxy(api, path, index):
+    async with api.cluster.client.get(api.cluster.url(f"/console/manual{path}"), allow_redirects=False) as answer:
+        target = urljoin(f"/proxy/console/manual{path}", answer.headers["Location"])
+    assert target == f"/proxy/console/manual/{index}README.md"
+
+
+def test_sections_leave_comments_in_code_as_text_and_number_repeated_anchors():
+    markdown = "# A `b`\n\n```sh\n# comment\n```\n\n## Limits\n<!-- x -->\n[`a.b`](c.md) **d**\n\n### Limits\n"
+    assert sections_of(markdown) == [
+        {"heading": "A b", "anchor": "a-b", "text": "# comment"},
+        {"heading": "Limits", "anchor": "limits", "text": "a.b d"},
+        {"heading": "Limits", "anchor": "limits-1", "text": ""},
     ]
     assert '<h3 id="limits-1">' in article(markdown)
 
@@ -92,7 +99,7 @@ def test_headings_leave_out_comments_in_code_and_number_repeated_anchors():
 @pytest.mark.regression
 async def test_the_search_has_every_heading_of_every_page_without_a_login(api):
     api.cluster.apply_acls("alice")
-    pages = json.loads((await api("GET", "/console/manual/headings.json")).body)
+    pages = json.loads((await api("GET", "/console/manual/sections.json")).body)
     assert len(pages) > 100
     for name, headings in pages.items():
         html = (await api("GET", f"/console/manual/{name}")).body.decode()
