@@ -72,9 +72,9 @@ async def test_fields_become_columns_and_times_follow_the_chosen_zone(tab, clust
     try:
         await tab.reload()
         shown = ["2025-01-01 21:00:00.000", "1", "\N{EN DASH}", str(2**62 + 1), "<b>", "Oslo", "2026-07-01 19:00:00"]
-        await expect(rows(tab).first.locator("td")).to_contain_text(shown)
+        await expect(rows(tab).nth(1).locator("td")).to_contain_text(shown)
         assert await tab.locator("main b, main i").count() == 0
-        await tab.get_by_label("From", exact=True).select_option("From a time")
+        await tab.get_by_label("From", exact=True).select_option("A range of time")
         await tab.get_by_label("Time", exact=True).fill("2025-01-01T21:00")
         assert tab.url.count(f"time={int(datetime(2025, 1, 1, 12, tzinfo=UTC).timestamp())}000")
     finally:

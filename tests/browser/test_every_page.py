@@ -99,7 +99,7 @@ async def test_all_pages_work_below_the_path_of_a_proxy_on_a_narrow_screen(tab, 
         await tab.get_by_role("button", name="Create topic").click()
         await tab.get_by_label("Name").fill("by-proxy")
         await tab.keyboard.press("Enter")
-        await expect(tab).to_have_url(f"{proxy}/console/topics?topic=by-proxy")
+        await expect(tab).to_have_url(re.compile(rf"^{proxy}/console/topics\?topic=by-proxy&"))
         await tab.goto("about:blank")
     assert outside == []
 

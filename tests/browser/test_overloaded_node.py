@@ -1,5 +1,7 @@
 """The console waits for `Retry-After` when an overloaded node refuses a read, a change or a stream."""
 
+import re
+
 import pytest
 from playwright.async_api import expect
 
@@ -17,7 +19,7 @@ async def test_the_console_creates_a_topic_and_shows_its_records_despite_refusal
         await tab.get_by_role("button", name="Create topic").click()
         await tab.get_by_label("Name").fill("crowded")
         await tab.keyboard.press("Enter")
-        await expect(tab).to_have_url(f"http://{proxy.address}/console/topics?topic=crowded")
+        await expect(tab).to_have_url(re.compile(rf"^http://{proxy.address}/console/topics\?topic=crowded&"))
         write(cluster, "crowded", {"value": text("hello")})
         await tab.reload()
         await expect(rows(tab)).to_contain_text(["hello"])

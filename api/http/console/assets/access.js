@@ -27,7 +27,6 @@ const MEANINGS = {
 };
 
 export function open(root) {
-  const problem = element("div");
   const modeButtons = Object.keys(MEANINGS).map((mode) => [
     mode,
     button(mode[0].toUpperCase() + mode.slice(1), setControl, mode, ""),
@@ -39,16 +38,19 @@ export function open(root) {
   );
   const meaning = element("span", { class: "muted" });
   const control = element("div", { class: "toolbar" }, modes, meaning);
-  const refused = element("div", { class: "pane" });
   const refusals = createTable({
     label: "Denied",
+    identity: ["principal", "host", "operation", "resource_type", "name"],
     columns: [
       ...rightColumns,
       { title: "Times", cell: (one) => count(one.count), isNumber: true, width: "80px", order: (one) => one.count },
     ],
   });
+  const refusedTitle = element("h2");
+  const refused = element("div", { class: "pane", hidden: true }, refusedTitle, refusals.root);
   const users = createTable({
     label: "Users",
+    identity: ["user_name"],
     empty: "There are no users",
     columns: [
       { title: "User", cell: (one) => one.user_name, order: (one) => one.user_name },
@@ -63,6 +65,7 @@ export function open(root) {
   });
   const rights = createTable({
     label: "ACLs",
+    identity: ["principal", "host", "permission", "operation", "resource_type", "pattern_type", "resource_name"],
     empty: "There are no ACLs",
     columns: [
       ...rightColumns,
@@ -71,6 +74,7 @@ export function open(root) {
   });
   const quotas = createTable({
     label: "Quotas",
+    identity: ["entity"],
     empty: "There are no quotas, so clients are not throttled",
     columns: [
       { title: "For", cell: (one) => marked(quotaOwner(one), one) },
@@ -89,46 +93,39 @@ export function open(root) {
     return element("button", { type: "button", class: kind, onclick }, text);
   }
 
-  async function load(signal) {
-    const asked = { signal };
-    const names = ["getKraftAccessControl", "listKraftUsers", "getKafkaAcls", "listKraftQuotas"];
-    const [state, ...lists] = await Promise.all(names.map((name) => call(name, {}, asked)));
-    showControl(state);
-    [users, rights, quotas].forEach((table, index) => table.setRows(lists[index].data));
+  // Each part loads by itself, because each may need another permission.
+  const parts = [];
+  const loading = { now: () => parts.forEach((part) => part.now()) };
+  function loaded(operation, onLoad, ...content) {
+    const problem = element("div");
+    parts.push(keepLoaded(problem, async (signal) => onLoad(await call(operation, {}, { signal })), LOAD_MS));
+    return element("div", { class: "pane" }, problem, content);
   }
 
   function showControl(state) {
     for (const [mode, made] of modeButtons) made.ariaPressed = String(mode === state.control);
     show(meaning, MEANINGS[state.control]);
-    show(
-      refused,
-      state.refusals.length > 0 && [
-        element("h2", {}, state.control === "on" ? "Recently denied" : "Would be denied"),
-        refusals.root,
-      ],
-    );
+    show(refusedTitle, state.control === "on" ? "Recently denied" : "Would be denied");
+    refused.hidden = state.refusals.length === 0;
     refusals.setRows(state.refusals);
   }
 
-  const section = (name, table, ...more) =>
+  const section = (name, operation, table, ...more) =>
     element(
       "div",
       { class: "pane" },
       element("div", { class: "toolbar" }, element("h2", {}, name), element("span", { class: "spacer" }), more),
-      table.root,
+      loaded(operation, ({ data }) => table.setRows(data), table.root),
     );
   show(
     root,
     pageHead(title),
-    problem,
-    control,
-    refused,
-    section("Users", users, button("Create user", createUser, null, "")),
-    section("ACLs", rights, button("Add ACL", addAcl, null, "")),
-    section("Quotas", quotas, button("Set quota", setQuota, null, "")),
+    loaded("getKraftAccessControl", showControl, control, refused),
+    section("Users", "listKraftUsers", users, button("Create user", createUser, null, "")),
+    section("ACLs", "getKafkaAcls", rights, button("Add ACL", addAcl, null, "")),
+    section("Quotas", "listKraftQuotas", quotas, button("Set quota", setQuota, null, "")),
   );
-  const loading = keepLoaded(problem, load, LOAD_MS);
-  return () => loading.end();
+  return () => parts.forEach((part) => part.end());
 }
 
 const rightColumns = [
@@ -145,7 +142,7 @@ const rightColumns = [
     width: "min(140px, 20vw)",
   },
   { title: "On", cell: resourceText, order: resourceText },
-  { title: "From", cell: (one) => (one.host === "*" ? "anywhere" : one.host), isWide: true, width: "140px" },
+  { title: "From", cell: (one) => (one.host === "*" ? "anywhere" : one.host), width: "140px" },
 ];
 
 /** The text, with a mark if the ACL or quota can never apply. */

@@ -1,16 +1,24 @@
 // Which node the page talks to: its own, and while that one does not respond, another one of the cluster.
+// It also notices when the figures of that node can't be current.
 
 import { HOME } from "./addresses.js";
 import { createStore, repeat } from "./store.js";
 
-const ASK_EVERY_MS = 5000;
+const ASK_EVERY_MS = 2000;
 const ANSWER_MS = 3000;
 
 /** `node`: the address that requests go to, or null while no node answers. `home`: the one that served this page. */
 export const connection = createStore({ home: HOME, node: HOME });
 
+/** Why the figures on the page may be old, or null if they are current. */
+export const staleness = createStore(null);
+
 let others = [];
 let search = null;
+let leaving = new AbortController();
+
+/** A signal that aborts when the page switches to another node because the present one does not respond. */
+export const whenNodeIsLeft = () => leaving.signal;
 
 /** Takes the addresses that the API lists; a page that came over TLS uses no others. */
 export function knowNodes(origins) {
@@ -42,26 +50,38 @@ async function look() {
     [...asked].map(([one, answer]) => answer.then((alive) => (alive ? one : Promise.reject()))),
   ).catch(() => null);
   if (found !== node) connection.set({ home: HOME, node: found });
+  if (found !== null && found !== node && (node === null || !(await asked.get(node)))) {
+    leaving.abort(new TypeError("the node does not respond")); // as `fetch` fails without a response
+    leaving = new AbortController();
+  }
   return found;
 }
 
-async function isAlive(origin) {
+/** Returns the reasons why a node is not ready, such as a missing quorum; null if it does not respond. */
+async function probe(origin) {
   try {
-    const response = await fetch(`${origin}/healthz`, { signal: AbortSignal.timeout(ANSWER_MS), cache: "no-store" });
-    return response.ok || response.status === 429; // an overloaded node is there
+    const response = await fetch(`${origin}/readyz`, { signal: AbortSignal.timeout(ANSWER_MS), cache: "no-store" });
+    if (response.ok || response.status === 429) return []; // an overloaded node is there
+    return (await response.json()).reasons ?? null; // a proxy's error has none
   } catch {
-    return false;
+    return null;
   }
 }
 
-/** Notices that the node is away also while nothing is asked, and returns to the page's own node. */
+const isAlive = async (origin) => (await probe(origin)) !== null;
+
+/** Notices that the node is away or not ready also while nothing is asked, and returns to the page's own node. */
 export function watchNodes() {
-  return repeat(findNodeIfAway, ASK_EVERY_MS);
+  return repeat(checkNode, ASK_EVERY_MS);
 }
 
-async function findNodeIfAway() {
+async function checkNode() {
   const { node } = connection.get();
-  if (node !== HOME || !(await isAlive(node))) await findNode();
+  const reasons = node === null ? null : await probe(node);
+  if (reasons === null) staleness.set(`${nameOf(node ?? HOME)} does not respond`);
+  else staleness.set(reasons.length > 0 ? `${nameOf(node)} is not ready (${reasons.join("; ")})` : null);
+  if (reasons === null) await findNode();
+  else if (node !== HOME) findNode(); // its wait for a node that hangs must not delay the next check
 }
 
 function loopback(origin) {

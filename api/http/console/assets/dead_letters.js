@@ -124,6 +124,7 @@ export function createDeadLetters(group, onChange) {
     const open = (letter) => refreshAfter(openLetter(letter, topic));
     const table = createTable({
       label: "Dead letters",
+      identity: ["partition_id", "offset"],
       onOpen: open,
       columns: [
         cardColumn("Job", "job", jobOf, { width: "15%" }),

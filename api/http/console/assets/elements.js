@@ -5,6 +5,7 @@ const SVG = "http://www.w3.org/2000/svg";
 const COMMAND = /(?<![^\s(])`([^`]+)`(?!\w)/;
 const SHOWN_ATTRIBUTES = ["title", "aria-label", "placeholder"];
 const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
+const listeners = new WeakMap(); // of each node, by type, so that `update` can hand them over
 
 /**
  * `element("button", {class: "primary", onclick: save}, "Save")`. Functions are listeners; `style` and `dataset` take
@@ -23,13 +24,18 @@ export function drawing(name, properties = {}, ...children) {
 function fill(node, properties, children) {
   for (const [name, value] of Object.entries(properties)) {
     if (value === null || value === undefined || value === false) continue;
-    if (typeof value === "function") node.addEventListener(name.slice(2), value);
+    if (typeof value === "function") listen(node, name.slice(2), value);
     else if (name === "style" || name === "dataset") Object.assign(node[name], value);
     else if (name === "value" || value === true) node[name] = value;
     else node.setAttribute(name, SHOWN_ATTRIBUTES.includes(name) ? visible(String(value)) : value);
   }
   node.append(...shownChildren(children));
   return node;
+}
+
+function listen(node, type, listener) {
+  node.addEventListener(type, listener);
+  listeners.set(node, { ...listeners.get(node), [type]: listener });
 }
 
 function shownChildren(children) {
@@ -46,6 +52,33 @@ export function visible(text) {
 export function show(node, ...children) {
   node.replaceChildren(...shownChildren(children));
   return node;
+}
+
+/**
+ * As `show`, but the nodes that are there stay, with their focus and selected text, and become like the new ones.
+ * So nobody may keep a new node to change it later, unless it is `aria-busy`: such a node is put in itself.
+ */
+export function update(node, ...children) {
+  const wanted = shownChildren(children).map((child) => (child instanceof Node ? child : new Text(child)));
+  const present = [...node.childNodes];
+  for (const old of present.slice(wanted.length)) old.remove();
+  wanted.forEach((next, index) => (present[index] ? assimilate(present[index], next) : node.append(next)));
+  return node;
+}
+
+function assimilate(old, next) {
+  if (old.nodeName !== next.nodeName || old.ariaBusy || next.ariaBusy) return old.replaceWith(next);
+  if (old instanceof Text) return old.data !== next.data && old.replaceData(0, old.length, next.data);
+  for (const name of old.getAttributeNames()) if (!next.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of next.attributes) {
+    if (old.getAttribute(name) === value) continue;
+    if (name === "style")
+      old.style.cssText = value; // the content security policy forbids the attribute
+    else old.setAttribute(name, value);
+  }
+  for (const [type, listener] of Object.entries(listeners.get(old) ?? {})) old.removeEventListener(type, listener);
+  for (const [type, listener] of Object.entries(listeners.get(next) ?? {})) listen(old, type, listener);
+  update(old, [...next.childNodes]);
 }
 
 /** A message in which each command between two backticks is code. Backticks inside a name stay as they are. */

@@ -2,8 +2,10 @@
 
 import { badge, element, show, visible } from "./elements.js";
 import { bytes } from "./format.js";
-import { errorNotice } from "./notices.js";
+import { errorNotice, notice } from "./notices.js";
 import { repeat } from "./store.js";
+
+const SLOW_MS = 5000;
 
 /** `entries`: `[label, value, hint?]`; a value is a text or a node. */
 export function tiles(entries) {
@@ -47,19 +49,33 @@ export function meter(share, text) {
 
 /**
  * Calls `load(signal)` again and again, as `repeat` does; `place` shows why it fails, until it works again. What follows
- * it is hidden while the user may not see it, or it does not exist.
+ * it is hidden while the user may not see it, or it does not exist. It is pale while a refresh fails or takes long.
  */
 export function keepLoaded(place, load, everyMs) {
-  const showProblem = (error) => {
+  let hasLoaded = false;
+
+  function showProblem(error) {
     show(place, error && errorNotice(error));
     place.classList.toggle("stands-alone", [403, 404].includes(error?.status));
-  };
+    place.classList.toggle("has-failed", error !== null);
+  }
+
+  function showDelay() {
+    if (!hasLoaded || place.classList.contains("has-failed")) return;
+    show(place, notice("warning", "These figures may be old: their refresh takes long."));
+    place.classList.add("has-failed");
+  }
+
   return repeat(async (signal) => {
+    const timer = setTimeout(showDelay, SLOW_MS);
     try {
       await load(signal);
+      hasLoaded = true;
       if (!signal.aborted) showProblem(null);
     } catch (error) {
       if (!signal.aborted) showProblem(error);
+    } finally {
+      clearTimeout(timer);
     }
   }, everyMs);
 }
@@ -67,10 +83,12 @@ export function keepLoaded(place, load, everyMs) {
 /** The same for a part that a page can do without: `part` is hidden if the user may not see it, and pale while it cannot be loaded. */
 export function keepLoadedIfAllowed(part, load, everyMs) {
   const loading = repeat(async (signal) => {
+    const timer = setTimeout(() => part.classList.add("is-stale"), SLOW_MS);
     const error = await load(signal).then(
       () => null,
       (failure) => failure,
     );
+    clearTimeout(timer);
     if (signal.aborted) return;
     part.classList.toggle("is-stale", error !== null);
     part.title = visible(error?.message ?? "");

@@ -35,16 +35,23 @@ export function duration(ms) {
 }
 
 /** The zone that the user has chosen for all times, such as `Asia/Tokyo`; null for the browser's. */
-export const timeZone = createStore(localStorage.getItem(ZONE));
+export const storedZone = () => localStorage.getItem(ZONE);
+
+/** The zone in which times are shown now: the stored one, or that of a shared address. */
+export const timeZone = createStore(storedZone());
+
+export function storeZone(zone) {
+  zone ? localStorage.setItem(ZONE, zone) : localStorage.removeItem(ZONE);
+  timeZone.set(zone);
+}
 
 let offsets = null;
 timeZone.subscribe((zone) => {
   try {
     offsets = zone && new Intl.DateTimeFormat("en", { timeZone: zone, timeZoneName: "longOffset" });
   } catch {
-    return timeZone.set(null); // the browser no longer knows it
+    timeZone.set(null); // the browser does not know it
   }
-  zone ? localStorage.setItem(ZONE, zone) : localStorage.removeItem(ZONE);
 });
 
 /** How far the user's zone is ahead of UTC at this time. */

@@ -64,6 +64,7 @@ export function openGroup(root, route, group) {
 
   const table = createTable({
     label: "Lag by partition",
+    identity: ["topic_name", "partition_id"],
     empty: "The group has no committed offsets and no assigned partitions",
     columns: [
       {

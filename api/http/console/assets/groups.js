@@ -35,6 +35,7 @@ function openList(root, route) {
   const lagCell = createLagCells(ending.signal);
   const table = createTable({
     label: "Consumer groups",
+    identity: ["consumer_group_id"],
     empty: "No consumer group",
     onOpen: (group) => route.go(groupAddress(group.consumer_group_id)),
     columns: [

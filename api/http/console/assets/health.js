@@ -1,7 +1,7 @@
 // The health of the cluster: in a few words for the header of every page, and with its reasons for the overview.
 
 import { HOME, pageAddress, topicAddress } from "./addresses.js";
-import { connection } from "./connection.js";
+import { connection, staleness } from "./connection.js";
 import { badge, element, pane, show, withCode } from "./elements.js";
 import { count, counted } from "./format.js";
 import { notice } from "./notices.js";
@@ -43,6 +43,7 @@ function isPending(state) {
 function summaryOf(state) {
   if (state === null || state.error?.status === 403 || state.error?.name === "AbortError") return null;
   if (state.error) return ["warning", "Health unknown"];
+  if (staleness.get() !== null) return state.healthy ? ["warning", "Health unknown"] : ["bad", "Unhealthy"];
   const fenced = state.fenced_brokers;
   const troubles = [
     fenced.length > 0 && (fenced.length === 1 ? `Node ${fenced[0]} is offline` : `${fenced.length} nodes are offline`),
@@ -57,8 +58,8 @@ function summaryOf(state) {
 /** Shows the health in the header. */
 export function showHealthIn(place) {
   let shown;
-  health.subscribe((state) => {
-    const [kind, text] = summaryOf(state) ?? [];
+  function showSummary() {
+    const [kind, text] = summaryOf(health.get()) ?? [];
     if (text === shown) return; // screen readers announce each change
     shown = text;
     show(
@@ -70,7 +71,9 @@ export function showHealthIn(place) {
           element("span", {}, text),
         ),
     );
-  });
+  }
+  health.subscribe(showSummary);
+  staleness.subscribe(showSummary);
 }
 
 /** The name and severity of a message's condition, and a link to its runbook at a node that responds. */
@@ -133,6 +136,7 @@ function verdictOf(state, fold) {
 export function createTroubles() {
   const table = createTable({
     label: "Partitions with problems",
+    identity: ["topic_name", "partition_id"],
     columns: [
       {
         title: "Topic",
@@ -155,6 +159,8 @@ export function createTroubles() {
   root.hidden = true;
 
   function showState(state) {
+    root.classList.toggle("is-stale", Boolean(state.error));
+    if (state.error) return;
     const worst = new Map();
     for (const [name, text, kind] of TROUBLES) {
       for (const one of state[`${name}_partitions`]) {

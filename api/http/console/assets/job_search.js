@@ -1,59 +1,91 @@
-// Finds the records and pending schedules that have a key or a task's id, in the topics of a queue.
+// Finds the jobs that have an id or a key: among a queue's pending schedules, its records and its dead letters.
 
-import { count } from "./format.js";
-import { findPartitions, searchBack } from "./record_reader.js";
+import { fromBase64, textOf } from "./octets.js";
+import { openPages } from "./record_pages.js";
 import { call } from "./request.js";
 
-const FOUND_MAX = 5;
+const FOUND_MAX = 20;
 const PAGE_SCHEDULES = 1000;
-const SCHEDULES_MAX = 20_000;
 
-/** Returns `{records, schedules, gaps}`: the newest records, the next schedules, and a sentence for each part that was not searched. */
-export async function searchJobs(topics, id, { signal, onProgress }) {
-  const [schedules, gaps] = [[], new Set()];
-  let records = [];
+/** Each way in which a record names its job. A delayed or deduplicated task has the id of its schedule in a header. */
+function filtersFor(id) {
+  const quoted = JSON.stringify(id);
+  return [{ key: id }, { json: `id:${quoted}` }, { header: `__schedule.id:${quoted}` }];
+}
 
-  async function inEachTopic(search) {
-    for (const topic of topics) {
-      const onGap = (gap) => gap && gaps.add(`${topic}: ${gap.message}`);
-      await search(topic, onGap).catch(onGap);
-      signal.throwIfAborted();
+/**
+ * Returns `{jobs, schedules, hasMore, gaps}`: the positions `{topic, partition, offset}` of the newest jobs, the next
+ * schedules, and a sentence for each part that was not searched. `onProgress` gets the name of each part.
+ */
+export async function searchJobs({ group, topics, deadLetterTopic }, id, { signal, onProgress }) {
+  const schedules = [];
+  const jobs = new Map();
+  const gaps = new Set();
+
+  async function searchPart(name, search) {
+    const onLoss = (message) => gaps.add(`${name}: ${message}`);
+    onProgress(name);
+    await search({ signal, onLoss, onProgress: (done, total) => onProgress(name, done, total) }).catch((error) =>
+      onLoss(error.message),
+    );
+    signal.throwIfAborted();
+  }
+
+  /** `jobOf(record)` returns the position of the record's job, or null if that belongs to another queue. */
+  async function searchRecords(topic, jobOf, calls) {
+    for (const filter of filtersFor(id)) {
+      const pages = await openPages({ topic, partition: null, filter, isBack: true, format: "auto" }, signal);
+      if (pages.partitions.some((one) => one.end === null)) calls.onLoss("a partition has no leader");
+      let foundCount = 0;
+      function add(records) {
+        for (const record of records) {
+          const job = jobOf(record);
+          if (job === null) continue;
+          foundCount++;
+          if (!jobs.has(JSON.stringify(job))) jobs.set(JSON.stringify(job), { job, timestamp: record.timestamp });
+        }
+      }
+      // One more than is shown tells whether there are more.
+      while (foundCount <= FOUND_MAX && (await pages.next({ ...calls, add }, FOUND_MAX + 1)).hasMore);
     }
   }
 
-  const searchRecords = (filter) => async (topic, onGap) => {
-    const partitions = await findPartitions(topic, null, signal);
-    const onRecords = (found) =>
-      (records = [...records, ...found.map((one) => ({ ...one, topic }))].sort(newestFirst).slice(0, FOUND_MAX));
-    const positions = partitions.map((one) => one.end ?? "latest");
-    if (positions.includes("latest")) onGap({ message: "a partition has no leader" });
-    await searchBack({ topic, only: null, filter }, partitions, positions, {
-      signal,
-      limit: 1,
-      onRecords,
-      onGap,
-      onProgress: (done, total) => onProgress(topic, done, total),
-    });
-  };
-
-  // Schedules come first, so that one which falls due meanwhile is found as a record.
-  await inEachTopic(async (topic, onGap) => schedules.push(...(await searchSchedules(topic, id, signal, onGap))));
-  // A Celery task has its id as the key, and one of Kraft's own tasks has it in the value.
-  await inEachTopic(searchRecords({ key: id }));
-  if (records.length + schedules.length === 0) await inEachTopic(searchRecords({ json: `id:${id}` }));
-  return { records, schedules: schedules.slice(0, FOUND_MAX), gaps: [...gaps] };
-}
-
-const newestFirst = (one, other) => other.timestamp - one.timestamp || other.offset - one.offset;
-
-/** The schedule of a Celery task has a random suffix, so the node can't look it up. */
-async function searchSchedules(topic, id, signal, onGap) {
-  for (let after = null, searched = 0; searched < SCHEDULES_MAX; searched += PAGE_SCHEDULES) {
-    const { data, metadata } = await call("listKraftSchedules", { topic, after, limit: PAGE_SCHEDULES }, { signal });
-    const found = data.filter((one) => one.id === id || one.id.startsWith(`${id}.eta-`));
-    if (found.length > 0 || !metadata.next) return found;
-    after = new URL(metadata.next, location.href).searchParams.get("after");
+  async function searchSchedules(topic) {
+    let after = null;
+    do {
+      const query = { topic, match: id, after, limit: PAGE_SCHEDULES };
+      const { data, metadata } = await call("listKraftSchedules", query, { signal });
+      schedules.push(...data);
+      after = metadata.next && new URL(metadata.next, location.href).searchParams.get("after");
+    } while (after && schedules.length <= FOUND_MAX);
   }
-  onGap({ message: `only the next ${count(SCHEDULES_MAX)} schedules were searched` });
-  return [];
+
+  function jobOfLetter({ headers }) {
+    const header = (name) =>
+      textOf(fromBase64(headers.findLast((one) => one.name === `__dlq.errors.${name}`)?.value ?? ""));
+    const job = { topic: header("topic"), partition: Number(header("partition")), offset: Number(header("offset")) };
+    return header("group") === group && topics.includes(job.topic) ? job : null;
+  }
+
+  // This is the order in which a job passes them, so that one which moves on meanwhile is found at its next place.
+  for (const topic of topics) await searchPart(`the schedules of ${topic}`, () => searchSchedules(topic));
+  for (const topic of topics) {
+    const jobOf = (record) => ({ topic, partition: record.partition_id, offset: record.offset });
+    await searchPart(topic, (calls) => searchRecords(topic, jobOf, calls));
+  }
+  if (deadLetterTopic) {
+    const unlessMissing = (error) => error.status === 404 || Promise.reject(error); // the first dead letter creates it
+    await searchPart(deadLetterTopic, (calls) =>
+      searchRecords(deadLetterTopic, jobOfLetter, calls).catch(unlessMissing),
+    );
+  }
+  const newest = [...jobs.values()].sort(
+    (one, other) => other.timestamp - one.timestamp || other.job.offset - one.job.offset,
+  );
+  return {
+    jobs: newest.slice(0, FOUND_MAX).map(({ job }) => job),
+    schedules: schedules.slice(0, FOUND_MAX),
+    hasMore: Math.max(newest.length, schedules.length) > FOUND_MAX,
+    gaps: [...gaps],
+  };
 }

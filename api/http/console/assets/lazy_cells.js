@@ -21,7 +21,10 @@ export function createLazyCells({ read, together, freshMs }) {
     const values = await read(keys).catch(() => []);
     if (known.size > KEPT_MAX) known.clear();
     keys.forEach((key, index) => known.set(key, { value: values[index] ?? null, at: Date.now() }));
-    for (const { key, node, draw } of waiting) if (keys.includes(key)) show(node, draw(known.get(key).value));
+    for (const { key, node, draw } of waiting.filter(({ key }) => keys.includes(key))) {
+      show(node, draw(known.get(key).value));
+      node.ariaBusy = null;
+    }
     waiting = waiting.filter(({ key }) => !keys.includes(key));
     readWaiting();
   }
@@ -30,6 +33,7 @@ export function createLazyCells({ read, together, freshMs }) {
     const last = known.get(key);
     const node = element("span", {}, last ? draw(last.value) : "…");
     if (last && Date.now() - last.at < freshMs) return node;
+    node.ariaBusy = "true";
     waiting.push({ key, node, draw });
     if (!isReading) setTimeout(readWaiting); // when the cell is in the table
     isReading = true;

@@ -3,15 +3,16 @@
 // A page is a link in the navigation, and a module of the same name that exports `title` and `open(root, route, signal)`:
 // it builds into `root`, and may return a function that ends what it started; `signal` aborts when the user leaves.
 // `route.query` has the parameters of the address; `route.keep({topic})` writes them into the address, without opening
-// the page again. Links are plain `<a>` with an address of `addresses.js`; `route.go` does the same as a click on one.
+// the page again, and `route.advance` does so in a new entry of the browser's history.
+// Links are plain `<a>` with an address of `addresses.js`; `route.go` does the same as a click on one.
 
 import { HOME, pageAddress } from "./addresses.js";
-import { connection, findNode, nameOf, watchNodes } from "./connection.js";
+import { connection, findNode, nameOf, staleness, watchNodes } from "./connection.js";
 import { closeDialogs } from "./dialog.js";
 import { element, emptyState, isPlainClick, show, visible } from "./elements.js";
 import { health, showHealthIn, watchHealth } from "./health.js";
 import { errorNotice, notice } from "./notices.js";
-import { learnNodes, login, logIn, logOut } from "./request.js";
+import { forgetLogin, learnNodes, login, logIn, logOut } from "./request.js";
 import { repeat } from "./store.js";
 
 const ALIASES = new Map([
@@ -22,7 +23,8 @@ const ALIASES = new Map([
 const LEARN_EVERY_MS = 30_000;
 
 const root = document.getElementById("page");
-const links = [...document.querySelectorAll("#pages a")];
+const navigation = [...document.querySelectorAll("#pages a")];
+const links = navigation.filter((link) => link.id !== "manual");
 let opening = new AbortController();
 
 /** The page that a link or the location names; null if it leads out of the console. */
@@ -49,6 +51,10 @@ const route = {
     }
     history.replaceState(null, "", `${pageAddress(nameIn(location))}${query.size ? `?${query}` : ""}`);
   },
+  advance(changes) {
+    history.pushState(null, "", location.href);
+    this.keep(changes);
+  },
 };
 
 /** Shows another page, as a link to it does. After a redirect, the browser's Back skips the page that is left. */
@@ -68,6 +74,7 @@ async function openPage() {
     one === link ? one.setAttribute("aria-current", "page") : one.removeAttribute("aria-current");
   if (login.get().refusal) return showLogin();
   if (!link) return showNoPage();
+  if (health.get()?.error?.status === 403) watchAsUser(); // the user may have got the permission since
   try {
     const module = await import(`./${name}.js`);
     if (signal.aborted) return;
@@ -79,7 +86,10 @@ async function openPage() {
   } catch (error) {
     const node = await findNode();
     if (signal.aborted) return;
-    if (node !== HOME && node !== null) return location.assign(addressAt(node)); // it has the files that are missing
+    if (node !== HOME && node !== null) {
+      forgetLogin();
+      return location.assign(addressAt(node)); // it has the files that are missing
+    }
     show(
       root,
       errorNotice({ message: `This page cannot be shown: ${error.message}` }, () => location.reload()),
@@ -90,7 +100,7 @@ async function openPage() {
 
 function showNoPage() {
   document.title = "No such page · Kraft";
-  const pages = links.map(({ href, textContent }) => element("a", { class: "button", href }, textContent));
+  const pages = navigation.map(({ href, textContent }) => element("a", { class: "button", href }, textContent));
   show(
     root,
     emptyState(
@@ -161,8 +171,8 @@ function showLogin() {
 
 let learning = null;
 let watching = null;
-let shownRefusal = login.get().refusal;
-login.subscribe(({ user, refusal }) => {
+let shownLogin = login.get();
+login.subscribe(({ user, refusal, takesTokens }) => {
   const dark = () => matchMedia("(prefers-color-scheme: dark)").matches;
   const changeTheme = () => {
     const now = document.documentElement.dataset.theme ?? (dark() ? "dark" : "light");
@@ -184,11 +194,18 @@ login.subscribe(({ user, refusal }) => {
       "◐",
     ),
   );
-  if (refusal === shownRefusal) return;
-  shownRefusal = refusal;
+  if (refusal === shownLogin.refusal && takesTokens === shownLogin.takesTokens) return;
+  shownLogin = login.get();
   learning?.now();
   watchAsUser();
   openPage();
+});
+
+// A page that the browser restores from its history has a login in memory, which the user may have ended since.
+addEventListener("pageshow", ({ persisted }) => {
+  if (!persisted || login.get().user === null) return;
+  show(document.body);
+  location.reload();
 });
 
 /** Each user may see other things. */
@@ -208,8 +225,13 @@ connection.subscribe(({ home, node }) => {
   if (node === home) return show(line);
   if (node === null)
     return show(line, notice("bad", "No node of the cluster responds. The page resumes as soon as a node does."));
-  const there = element("a", { href: addressAt(node) }, nameOf(node));
+  const there = element("a", { href: addressAt(node), onclick: forgetLogin }, nameOf(node));
   show(line, notice("warning", element("span", {}, `${nameOf(home)} does not respond. Switched to `, there, ".")));
+});
+
+staleness.subscribe((reason) => {
+  root.classList.toggle("is-old", reason !== null);
+  show(document.getElementById("staleness"), reason && notice("warning", `The figures may be old: ${reason}.`));
 });
 
 // -- the start ------------------------------------------------------------------------------------------------------

@@ -6,7 +6,8 @@ import { badge, element, pageHead, pane, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, meter, tiles } from "./figures.js";
 import { bytes, count, rate } from "./format.js";
 import { createTroubles, createVerdict, health } from "./health.js";
-import { call, RequestError } from "./request.js";
+import { notice } from "./notices.js";
+import { call, ifDenied, RequestError } from "./request.js";
 import { createNodeSettings } from "./settings.js";
 import { createTable } from "./table.js";
 import { createTraffic } from "./traffic.js";
@@ -16,6 +17,7 @@ export const title = "Nodes";
 const LOAD_MS = 5000;
 const BUSY_HINT = "How full the node's core was in the last seconds. At 100%, clients wait";
 const MEMORY_HINT = "The memory that the node uses, and the limit of its container or machine";
+const DENIED = "The quorum, disks and traffic are not shown: they need DESCRIBE on the cluster.";
 const CHARTS = [
   ["records_in_per_s", { title: "Records written per second", format: rate }],
   ["requests_per_s", { title: "Requests per second", format: rate }],
@@ -28,20 +30,20 @@ export function open(root, route) {
   return node === null ? openList(root, route) : openNode(root, route, node);
 }
 
-/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories`, `busy` and `memory`. */
+/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories`, `busy` and `memory`. `quorum` is null if the user may not see it. */
 async function readNodes(signal) {
   const ask = (operation, values = {}) => call(operation, values, { signal });
+  const list = (operation, values) => ask(operation, values).catch(ifDenied({ data: [] }));
   const [brokers, quorum, disks, versions, rates] = await Promise.all([
     ask("listKafkaBrokers"),
-    ask("getKraftQuorum"),
-    ask("listKraftLogDirectories"),
-    ask("listKraftBrokerVersions"),
-    ask("listKraftBrokerRates", { seconds: 1 }),
+    ask("getKraftQuorum").catch(ifDenied(null)),
+    list("listKraftLogDirectories"),
+    list("listKraftBrokerVersions"),
+    list("listKraftBrokerRates", { seconds: 1 }),
   ]);
   const nodes = brokers.data.map((broker) => {
     const isIt = (one) => one.broker_id === broker.broker_id;
-    const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
-    const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "observer";
+    const role = quorum ? roleOf(broker.broker_id, quorum) : "–";
     const directories = disks.data.find(isIt)?.log_directories;
     const memory = { used: rates.data.find(isIt)?.memory_used_bytes, limit: rates.data.find(isIt)?.memory_limit_bytes };
     return {
@@ -54,6 +56,11 @@ async function readNodes(signal) {
     };
   });
   return { quorum, nodes };
+}
+
+function roleOf(id, { leader_id, voters }) {
+  if (id === leader_id) return "controller";
+  return voters.some((one) => one.node_id === id) ? "voter" : "observer";
 }
 
 function quorumTiles({ leader_id, term, voters, observers, wanted_voters, generation }) {
@@ -82,6 +89,7 @@ function openList(root, route) {
   const troubles = createTroubles();
   const table = createTable({
     label: "Nodes",
+    identity: ["broker_id"],
     onOpen: (one) => route.go(nodeAddress(one.broker_id)),
     columns: [
       {
@@ -158,7 +166,7 @@ function openList(root, route) {
 
   async function load(signal) {
     const { quorum, nodes } = await readNodes(signal);
-    show(figures, quorumTiles(quorum));
+    show(figures, quorum ? quorumTiles(quorum) : notice("", DENIED));
     table.setRows(nodes);
   }
 
@@ -175,8 +183,9 @@ function openList(root, route) {
   );
   const loading = keepLoaded(problem, load, LOAD_MS);
   const unsubscribe = health.subscribe((state) => {
-    if (state === null || state.error) return;
-    verdict.showState(state);
+    if (state === null) return;
+    verdict.root.classList.toggle("is-stale", Boolean(state.error));
+    if (!state.error) verdict.showState(state);
     troubles.showState(state);
   });
   return () => [loading.end, charts.end, unsubscribe].forEach((end) => end());
@@ -188,6 +197,7 @@ function openNode(root, route, id) {
   const addresses = element("dl", { class: "facts" });
   const disks = createTable({
     label: "Disks",
+    identity: ["path"],
     empty: "The node does not respond",
     columns: [
       { title: "Log directory", cell: (one) => element("code", { title: one.path }, one.path) },
@@ -199,7 +209,8 @@ function openNode(root, route, id) {
   });
 
   async function load(signal) {
-    const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
+    const { quorum, nodes } = await readNodes(signal);
+    const node = nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [
       ["State", stateBadge(node)],
@@ -217,6 +228,7 @@ function openNode(root, route, id) {
         ["Replicas", count(node.replicas_count)],
         ["Out of sync", behindCell(node), "Replicas that are not in sync"],
       ]),
+      !quorum && notice("", DENIED),
     );
     const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
     show(
@@ -226,7 +238,7 @@ function openNode(root, route, id) {
         element("dd", { class: "mono" }, `${at.host}:${at.port}`),
       ]),
     );
-    disks.setRows(node.directories ?? []);
+    disks.setRows(quorum && (node.directories ?? []));
   }
 
   const charts = createCharts((series) => String(series.id) === id);

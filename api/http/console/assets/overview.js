@@ -91,6 +91,7 @@ export function open(root) {
   function showHealth(state) {
     showFigures();
     if (state === null) return;
+    troubles.showState(state);
     if (state.error)
       return show(
         verdict.root,
@@ -122,7 +123,6 @@ export function open(root) {
         ),
       );
     verdict.showState(state, isWell, isNew);
-    troubles.showState(state);
   }
 
   const traffic = createTrafficCharts((now) => {
@@ -181,6 +181,7 @@ function createBusiestTopics() {
   const problem = element("div");
   const table = createTable({
     label: "Busiest topics",
+    identity: ["topic_name"],
     empty: "No topic has traffic now",
     columns: [
       { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name) }, one.topic_name) },
@@ -216,6 +217,7 @@ function createLaggingGroups() {
   let latest = null; // the promise of the latest response
   const table = createTable({
     label: "Consumer lag",
+    identity: ["consumer_group_id", "topic_name"],
     empty: "No group has lag",
     columns: [group, { ...topic, isWide: true }, line, lag, growth],
   });

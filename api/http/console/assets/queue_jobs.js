@@ -3,7 +3,7 @@
 import { pageAddress, recordAddress } from "./addresses.js";
 import { decode } from "./decoders.js";
 import { openForm } from "./dialog.js";
-import { badge, element, pane, select, show } from "./elements.js";
+import { badge, element, pane, select, show, update } from "./elements.js";
 import { count, counted, duration, zonedTime } from "./format.js";
 import { searchJobs } from "./job_search.js";
 import { createLazyCells } from "./lazy_cells.js";
@@ -139,6 +139,7 @@ export function createJobs(group, onChange) {
     typeof job.blocked_by_offset === "number" ? `blocked by ${job.blocked_by_offset}` : timeText(job);
   const table = createTable({
     label: "Jobs",
+    identity: ["topic_name", "partition_id", "offset"],
     empty: "No job is running, delayed or blocked",
     onOpen: open,
     columns: [
@@ -177,7 +178,7 @@ export function createJobs(group, onChange) {
 
   async function update(queue, signal) {
     runAll.hidden = !queue.delayed_count;
-    finder.setTopics([...new Set(queue.partitions.map((one) => one.topic_name))]);
+    finder.setQueue(queue);
     try {
       const { jobs, total_count, deliveries_max, unanswered } = await call(
         "listKraftShareGroupJobs",
@@ -313,39 +314,52 @@ function createFinder(group, open) {
   const stateAt = (position, signal) => call("listKraftShareGroupJobs", { group, ...position }, { signal });
   const line = (...parts) => element("div", {}, parts);
   let topics = [];
+  let deadLetterTopic = "";
   let search = new AbortController();
+  let found = null; // what `searchJobs` has returned, with the `states` of its jobs
 
   /** Lists what has this key. A task that was retried has several records, and perhaps a schedule. */
   async function findKey(id, signal) {
     show(outcome, element("small", {}, "Searching…"));
     const onProgress = (name, done, total) =>
-      show(outcome, element("small", {}, `Searching ${name}: ${count(done)} of ${count(total)} records…`));
-    const { records, schedules, gaps } = await searchJobs(topic.value ? [topic.value] : topics, id, {
-      signal,
-      onProgress,
+      show(
+        outcome,
+        element("small", {}, `Searching ${name}`, total > 0 && `: ${count(done)} of ${count(total)} records`, "…"),
+      );
+    const queue = { group, topics: topic.value ? [topic.value] : topics, deadLetterTopic };
+    found = { ...(await searchJobs(queue, id, { signal, onProgress })), states: [], isLoading: false };
+    await showFound(found, () => true);
+  }
+
+  /** Shows the result, after it has asked for the present state of each job whose last state `mayHaveChanged`. */
+  async function showFound(result, mayHaveChanged) {
+    const { jobs, schedules, hasMore, gaps, states } = result;
+    const stateOf = (job, at) =>
+      mayHaveChanged(states[at]?.jobs?.[0].state)
+        ? stateAt(job, search.signal).catch((error) => ({ error }))
+        : states[at];
+    result.isLoading = true;
+    result.states = await Promise.all(jobs.map(stateOf));
+    result.isLoading = false;
+    if (result !== found) return;
+    const details = detailsColumn(async (job) => {
+      await open(job);
+      await showFound(result, () => true);
     });
-    const states = await Promise.all(
-      records.map((one) => stateAt({ topic: one.topic, partition: one.partition_id, offset: one.offset }, signal)),
-    );
+    const stateText = (state) =>
+      state.error ? [badge("unknown"), " ", state.error.message] : [jobState(state), " ", details.cell(state.jobs[0])];
     const scheduleLink = (one) =>
       element("a", { href: pageAddress("schedules", { topic: one.topic_name, id: one.id }) }, one.topic_name);
-    show(
+    update(
       outcome,
       schedules.map((one) =>
         line(scheduleLink(one), " ", badge("scheduled"), ` for ${zonedTime(Date.parse(one.due))}`),
       ),
-      records.map((one, at) =>
-        line(
-          jobLink(one.topic, one.partition_id, one.offset),
-          " ",
-          jobState(states[at]),
-          " ",
-          detailsColumn(open).cell(states[at].jobs[0]),
-        ),
-      ),
+      jobs.map((job, at) => line(jobLink(job.topic, job.partition, job.offset), " ", stateText(result.states[at]))),
+      hasMore && notice("", "There are more matches than these newest jobs and next schedules."),
       gaps.map((text) => notice("warning", `The search is incomplete in ${text}`)),
-      records.length + schedules.length + gaps.length === 0 &&
-        notice("", "No job has this id or key. It was not sent here, or retention has deleted it."),
+      jobs.length + schedules.length + gaps.length === 0 &&
+        notice("", "No job has this id or key. It was not sent here, or its record has been deleted."),
     );
   }
 
@@ -362,11 +376,15 @@ function createFinder(group, open) {
     event.preventDefault();
     search.abort();
     const { signal } = (search = new AbortController());
+    found = null;
     show(outcome);
     find(signal).catch((error) => signal.aborted || show(outcome, errorNotice(error)));
   }
 
-  function setTopics(names) {
+  function setQueue(queue) {
+    deadLetterTopic = queue.settings["errors.deadletterqueue.topic.name"];
+    if (found && !found.isLoading) showFound(found, (state) => !["finished", "dead"].includes(state));
+    const names = [...new Set(queue.partitions.map((one) => one.topic_name))];
     if (String(names) === String(topics)) return;
     topics = names;
     show(
@@ -390,7 +408,7 @@ function createFinder(group, open) {
       element("button", {}, "Find job"),
     ),
   );
-  return { root: [form, outcome], setTopics, end: () => search.abort() };
+  return { root: [form, outcome], setQueue, end: () => search.abort() };
 }
 
 /** The state and the details of the one job that `listKraftShareGroupJobs` returns for an offset. */

@@ -123,6 +123,7 @@ function createJobsTab(group, onChange) {
   const time = (title, field) => column(title, field, { cell: (one) => duration(one[field]), isWide: true });
   const partitions = createTable({
     label: "Jobs by partition",
+    identity: ["topic_name", "partition_id"],
     empty: "The queue reads no topic",
     columns: [
       {

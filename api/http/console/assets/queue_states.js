@@ -55,6 +55,7 @@ export function createQueueTable(options) {
   const figure = (title, draw, hint) => ({ title, cell: of(draw), isNumber: true, isWide: true, width: "115px", hint });
   return createTable({
     label: "Queues",
+    identity: ["share_group_id"],
     columns: [
       {
         title: "Queue",

@@ -1,32 +1,53 @@
-// How the list shows records: the decoders of key and value, fields as columns, and the time zone.
+// How the list shows records: the decoders of key and value, fields as columns, sorting and the time zone.
 //
-// The address has decoders and columns, so that it can be shared; the browser remembers them for each topic.
+// The address has all of that, so that it can be shared. For an address with none of it, the browser remembers the
+// decoders and columns of each topic.
 
 import { HOME } from "./addresses.js";
 import { DECODERS } from "./decoders.js";
 import { openForm } from "./dialog.js";
 import { element, searchBox, select } from "./elements.js";
-import { timeZone } from "./format.js";
+import { storedZone, storeZone, timeZone } from "./format.js";
 
-const NAMES = ["key_as", "value_as", "column"];
+const NAMES = ["key_as", "value_as", "column", "zone"];
+const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 const storageKey = (topic) => `kraft.display ${HOME} ${topic}`;
 
-/** Returns `{key, value, columns}`: two names of `DECODERS`, and the paths of fields. */
+/** Returns `{key, value, columns, sort}`: two names of `DECODERS`, the paths of fields, and the `sort` of a table. */
 export function readDisplay(topic, address) {
   const given = NAMES.some((name) => address.has(name))
     ? address
     : new URLSearchParams(localStorage.getItem(storageKey(topic)) ?? "");
   const decoder = (name) => DECODERS.find(([one]) => one === given.get(name))?.[0] ?? "auto";
-  return { key: decoder("key_as"), value: decoder("value_as"), columns: given.getAll("column") };
+  const sort = address.has("sort") ? { title: address.get("sort"), isDescending: address.has("descending") } : null;
+  return { key: decoder("key_as"), value: decoder("value_as"), columns: given.getAll("column"), sort };
 }
 
-export function addressOfDisplay({ key, value, columns }) {
+/** Shows times in the address's zone until `signal` aborts. The user's own choice stays stored. */
+export function useZoneOf(address, signal) {
+  if (!address.has("zone")) return;
+  const zone = address.get("zone");
+  if (zone !== (timeZone.get() ?? LOCAL_ZONE)) timeZone.set(zone);
+  signal.addEventListener("abort", () => timeZone.set(storedZone()));
+}
+
+function rememberedParts({ key, value, columns }) {
   return { key_as: key === "auto" ? [] : [key], value_as: value === "auto" ? [] : [value], column: columns };
+}
+
+export function addressOfDisplay(display) {
+  const sort = display.columns.includes(display.sort?.title) ? display.sort : null;
+  return {
+    ...rememberedParts(display),
+    sort: sort?.title,
+    descending: sort?.isDescending ? 1 : null,
+    zone: timeZone.get() ?? LOCAL_ZONE,
+  };
 }
 
 function remember(topic, display) {
   const kept = new URLSearchParams(
-    Object.entries(addressOfDisplay(display)).flatMap(([name, values]) => values.map((one) => [name, one])),
+    Object.entries(rememberedParts(display)).flatMap(([name, values]) => values.map((one) => [name, one])),
   );
   kept.size ? localStorage.setItem(storageKey(topic), kept) : localStorage.removeItem(storageKey(topic));
 }
@@ -39,7 +60,7 @@ export function createDisplayBar(topic, display, { fields, onChange }) {
   }
 
   function changeZone({ target }) {
-    timeZone.set(target.value || null);
+    storeZone(target.value || null);
     onChange();
   }
 
@@ -55,7 +76,10 @@ export function createDisplayBar(topic, display, { fields, onChange }) {
       DECODERS,
       display[name],
     );
-  const zones = [["", "Local time"], ...new Set(["UTC", ...Intl.supportedValuesOf("timeZone")])];
+  const zones = [
+    ["", "Local time"],
+    ...new Set(["UTC", timeZone.get() ?? "UTC", ...Intl.supportedValuesOf("timeZone")]),
+  ];
   const controls = element(
     "div",
     { class: "actions display" },

@@ -2,22 +2,29 @@
 
 import { HOME } from "./addresses.js";
 import { copyButton, download } from "./clipboard.js";
+import { connection } from "./connection.js";
 import { openForm } from "./dialog.js";
 import { element } from "./elements.js";
-import { count } from "./format.js";
+import { count, counted } from "./format.js";
+import { announce } from "./notices.js";
 import { fromBase64, textOf } from "./octets.js";
-import { filterOf } from "./record_query.js";
 import { formatOf, readStored } from "./record_reader.js";
 import { addressOf, login } from "./request.js";
 
+const END_OF_TIME_MS = Date.UTC(9999, 0);
+
 const asWritten = (one, other) => one.partition_id - other.partition_id || one.offset - other.offset;
 
-/** Asks whether to save the records of the list, and says how to get all of the topic. */
-export function openExport(topic, query, records, signal) {
-  const command = query.text === "" ? consumeCommand(topic, query) : searchCommand(topic, query);
+/** Asks whether to save the records of the list, and says how to get all pages of its `view`, which is that of `openPages`. */
+export function openExport(view, partitions, records, signal) {
+  const { topic } = view;
+  const isSearch = Object.keys(view.filter).length > 0;
+  const command = `${isSearch ? searchCommand(view, partitions) : consumeCommand(view)} > ${topic}.jsonl`;
 
   async function submit() {
-    const stored = await readStored(topic, records.toSorted(asWritten), { signal });
+    const stored = await readStored(topic, records.toSorted(asWritten), { signal, skipsDeleted: true });
+    if (stored.length < records.length)
+      announce(`The file lacks ${counted(records.length - stored.length, "record")}, deleted meanwhile.`, "warning");
     download(
       `${topic}.jsonl`,
       stored.map((record) => `${JSON.stringify(lineOf(topic, record))}\n`),
@@ -30,13 +37,7 @@ export function openExport(topic, query, records, signal) {
       {},
       `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`,
     ),
-    element(
-      "p",
-      {},
-      query.text === ""
-        ? "To export the whole topic, use the command line:"
-        : "To export all matches, use the command line:",
-    ),
+    element("p", {}, `To export all ${isSearch ? "matches" : "records"} of this view, use the command line:`),
     element("pre", { class: "wrapped", tabindex: "0" }, command),
     element(
       "div",
@@ -56,22 +57,46 @@ function lineOf(topic, { partition_id, offset, timestamp, key, value, headers })
   return { topic_name: topic, partition_id, offset, timestamp, key: plain(key), value: plain(value), headers: named };
 }
 
-function consumeCommand(topic, { partition }) {
-  const user = login.get().user;
-  const options = [partition === null ? "" : ` -p ${partition}`, user === null ? "" : ` --user ${quoted(user)}`].join(
-    "",
-  );
-  return `kraft consume ${topic} --from-beginning${options} -b ${HOME} --format ndjson > ${topic}.jsonl`;
+function consumeCommand({ topic, partition, offset, sinceMs, untilMs }) {
+  const at = (ms) => `@${new Date(Math.min(ms, END_OF_TIME_MS)).toISOString()}`;
+  const { user, authorization } = login.get();
+  const words = [
+    `kraft consume ${topic}`,
+    sinceMs !== null && `-o ${at(sinceMs)}:${at(untilMs ?? END_OF_TIME_MS)}`, // only a range leaves out older records
+    offset !== null && `-o ${offset}:end`,
+    sinceMs === null && offset === null && "--from-beginning",
+    partition !== null && `-p ${partition}`,
+    user !== null && (isToken(authorization) ? "--token-file token.txt" : `--user ${quoted(user)}`),
+    `-b ${connection.get().node ?? HOME} --format ndjson`,
+  ];
+  return words.filter(Boolean).join(" ");
 }
 
-function searchCommand(topic, { partition, ...query }) {
-  const parameters = { topic, offset: "earliest", timeout: 0, format: formatOf(topic), ...filterOf(query) };
-  const address =
-    partition === null
-      ? addressOf("streamRecords", parameters)
-      : addressOf("streamPartitionRecords", { ...parameters, partition });
-  const user = login.get().user;
-  return `curl -N${user === null ? "" : ` -u ${quoted(user)}`} ${quoted(HOME + address)} -H 'Accept: application/x-ndjson'`;
+const isToken = (authorization) => authorization.startsWith("Bearer ");
+
+/** The node searches what it has decoded, as for the list, but sends the stored bytes, which `kraft produce` can load. */
+function searchCommand({ topic, partition, filter, offset, sinceMs, untilMs }, partitions) {
+  const starts = partitions.filter(({ id }) => partition === null || id === partition).map(() => offset ?? "earliest");
+  const parameters = {
+    topic,
+    partition,
+    ...(sinceMs === null
+      ? { lastEventId: starts.join(",") }
+      : { timestamp: sinceMs, until: untilMs ?? END_OF_TIME_MS }),
+    timeout: 0,
+    ...(formatOf(topic) === "schema" ? { search_decoded: 1 } : { format: formatOf(topic) }),
+    ...filter,
+  };
+  const address = addressOf(partition === null ? "streamRecords" : "streamPartitionRecords", parameters);
+  const { user, authorization } = login.get();
+  const node = connection.get().node ?? HOME;
+  const words = [
+    "curl -fsSN",
+    user !== null && (isToken(authorization) ? '-H "Authorization: Bearer ${token:?}"' : `-u ${quoted(user)}`),
+    node.startsWith("https:") && "--cacert ca.pem",
+    `${quoted(node + address)} -H 'Accept: application/x-ndjson'`,
+  ];
+  return words.filter(Boolean).join(" ");
 }
 
 function quoted(text) {

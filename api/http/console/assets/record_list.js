@@ -7,11 +7,9 @@ import { fieldsOf, stringOf } from "./json_text.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { marked, matchesIn } from "./matches.js";
 import { hex } from "./octets.js";
-import { isBackwards } from "./record_query.js";
 import { readStored } from "./record_reader.js";
 import { createTable } from "./table.js";
 
-const SHOWN_MAX = 5000;
 const PREVIEW_CHARACTERS = 400;
 const PREVIEW_OCTETS = 80;
 const BEFORE_MATCH = 20; // characters
@@ -21,10 +19,10 @@ const FIELDS_MAX = 300;
 const WIDEST = 38; // characters of a key or a field: a UUID fits
 
 /**
- * Shows records as `display` says, with the matches of `query`; `onOpen` and `onMove` are those of `createTable`.
- * Returns `{root, records(), fields(), clear(), add(found), redraw()}`.
+ * Shows records as `display` says, with the matches of `query`; `onOpen`, `onMove` and `onSort` are those of `createTable`.
+ * Returns `{root, records(), fields(), clear(), append(found), prepend(found, countMax), redraw()}`.
  */
-export function createRecordList({ topic, partitions, query, display, signal }, { onOpen, onMove }) {
+export function createRecordList({ topic, partitions, query, display, signal }, { onOpen, onMove, onSort }) {
   const root = element("div", { class: "records" });
   const storedCell = createLazyCells({
     read: (records) => readStored(topic, records, { signal, isWhole: false }),
@@ -67,9 +65,12 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     table = createTable({
       label: "Records",
       columns: columns.filter(Boolean),
+      identity: ["partition_id", "offset"],
       onOpen,
       onMove,
-      empty: "No records here",
+      sort: display.sort,
+      onSort,
+      empty: query.live ? `Waiting for ${query.text === "" ? "records" : "a match"}` : "No records here",
     });
     fieldsByRecord = new WeakMap();
     show(root, table.root);
@@ -167,19 +168,21 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     redraw();
   }
 
-  /** Adds records in their order: the newest first, except when one reads on from a place. */
-  function add(found) {
-    const direction = query.live || isBackwards(query) ? -1 : 1;
-    const order = (one, other) =>
-      direction *
-      (one.timestamp - other.timestamp || one.offset - other.offset || one.partition_id - other.partition_id);
-    found.sort(order);
-    records ??= [];
-    const isAbove = records.length > 0 && found.length > 0 && order(found.at(-1), records[0]) < 0;
-    records = isAbove ? found.concat(records) : records.concat(found).sort(order);
-    if (query.live) records.length = Math.min(records.length, SHOWN_MAX);
-    fit(found, false);
-    table.setRows(records, isAbove ? found.length : 0);
+  function append(found) {
+    setRecords((records ?? []).concat(found), found);
+  }
+
+  /** Returns the last records, for which there is no room any more. */
+  function prepend(found, countMax) {
+    const all = found.concat(records ?? []);
+    setRecords(all.slice(0, countMax), found);
+    return all.slice(countMax);
+  }
+
+  function setRecords(all, added) {
+    records = all;
+    fit(added, false);
+    table.setRows(records);
   }
 
   /** The paths in the first records, those of later elements of lists left out. */
@@ -192,7 +195,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     return [...new Set(found.map(([path]) => path))].slice(0, FIELDS_MAX);
   }
 
-  return { root, records: () => records ?? [], fields, clear, add, redraw };
+  return { root, records: () => records ?? [], fields, clear, append, prepend, redraw };
 }
 
 /** A string without its quotes, and a time in the user's zone. */
@@ -201,9 +204,12 @@ function fieldText(json) {
   return instantOf(text) === null ? text : time(instantOf(text));
 }
 
-/** Numbers by their value, before all else. */
+/** Numbers by their value, also those in strings, such as decimals. Whole numbers keep all their digits. */
 function orderOf(json) {
-  return json === null ? null : /^-?\d/.test(json) ? Number(json) : fieldText(json);
+  if (json === null) return null;
+  const text = fieldText(json);
+  if (/^-?\d+$/.test(text)) return BigInt(text);
+  return /^-?\d+(\.\d+)?(e[+-]?\d+)?$/i.test(text) ? Number(text) : text;
 }
 
 function keyLength(part, decoder) {

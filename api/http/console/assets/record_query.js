@@ -1,6 +1,6 @@
 // What the messages page reads: where from, and which records. The address has it, so that it can be shared.
 
-import { element, select } from "./elements.js";
+import { element, select, show } from "./elements.js";
 import { duration, time, timeOfInput, timeZone } from "./format.js";
 
 const PLACES = [
@@ -10,7 +10,7 @@ const PLACES = [
   [60, "Last hour"],
   [1440, "Last 24 hours"],
   ["offset", "From an offset"],
-  ["time", "From a time"],
+  ["time", "A range of time"],
 ];
 const NUMBERED = ["offset", "time", "last"];
 const FILTERS = [
@@ -28,31 +28,42 @@ const HINTS = {
 
 /**
  * `partition`: a number, or null for all. `from`: newest, oldest, offset, time or last; `at` is its offset, time or minutes.
+ * `until`: with a time, the first time that is left out, or null.
  * `filter` and `text`: what to search, as the API's parameters have it; no text searches nothing. `live`: follow what is written.
  */
 export function readQuery(address) {
   const filter = FILTERS.map(([name]) => name).find((name) => address.has(name)) ?? "contains";
-  const place = NUMBERED.find((name) => /^\d+$/.test(address.get(name) ?? ""));
+  const live = address.get("live") === "1";
+  const isNumber = (name) => !live && /^\d+$/.test(address.get(name) ?? "");
+  const place = NUMBERED.find(isNumber);
   return {
     partition: address.has("partition") ? Number(address.get("partition")) : null,
-    from: place ?? (address.get("from") === "oldest" ? "oldest" : "newest"),
+    from: place ?? (address.get("from") === "oldest" && !live ? "oldest" : "newest"),
     at: place ? Number(address.get(place)) : null,
+    until: place === "time" && isNumber("until") ? Number(address.get("until")) : null,
     filter,
     text: address.get(filter) ?? "",
     hasCase: address.get("case") === "1",
-    live: address.get("live") === "1",
+    live,
   };
 }
 
-/** Whether the newest records come first. */
-export const isBackwards = ({ from }) => from === "newest" || from === "last";
-
-/** The search as the API has it. */
-export const filterOf = ({ filter, text, hasCase }) =>
-  text === "" ? {} : { [filter]: text, ignore_case: hasCase ? null : 1 };
+/** What `openPages` needs to read the records of a query now. */
+export function viewOf(topic, { partition, from, at, until, filter, text, hasCase }) {
+  const sinceTimes = { time: at, last: Math.max(0, Date.now() - 60_000 * at) };
+  return {
+    topic,
+    partition,
+    filter: text === "" ? {} : { [filter]: text, ignore_case: hasCase ? null : 1 },
+    isBack: from === "newest" || from === "last",
+    offset: from === "offset" ? at : null,
+    sinceMs: sinceTimes[from] ?? null,
+    untilMs: until,
+  };
+}
 
 /** The parameters of the address for a query. Another query does not have the open record. */
-export function addressOfQuery({ partition, from, at, filter, text, hasCase, live }) {
+export function addressOfQuery({ partition, from, at, until, filter, text, hasCase, live }) {
   const none = {
     contains: null,
     key: null,
@@ -69,21 +80,18 @@ export function addressOfQuery({ partition, from, at, filter, text, hasCase, liv
     partition,
     from: from === "oldest" ? from : null,
     ...place,
+    until,
     [filter]: text,
     case: hasCase ? 1 : null,
     live: live ? 1 : null,
   };
 }
 
-/** The controls. `change(next)` gets what the user has changed. */
+/** The controls. `change(next)` gets what the user has changed. Returns `{root, refresh()}`, for changes by others. */
 export function createQueryBar(partitions, query, change, signal) {
   const onPartition = (event) => change({ partition: event.target.value === "" ? null : Number(event.target.value) });
-  const numbers = partitions.map((one) => [one.id, `Partition ${one.id}`]);
-  const partition = select(
-    { onchange: onPartition, "aria-label": "Partition" },
-    [["", "All partitions"], ...numbers],
-    query.partition ?? "",
-  );
+  const partition = select({ onchange: onPartition, "aria-label": "Partition" }, []);
+  const place = createPlace(query, change, signal);
   const text = element("input", {
     type: "search",
     value: query.text,
@@ -104,52 +112,76 @@ export function createQueryBar(partitions, query, change, signal) {
     search();
   }
 
-  return element(
+  function refresh() {
+    const options = [["", "All partitions"], ...partitions.map((one) => [one.id, `Partition ${one.id}`])];
+    show(partition, [...select({}, options).children]).value = query.partition ?? "";
+    place.refresh();
+  }
+
+  const root = element(
     "form",
-    { class: "toolbar query", onsubmit: onSubmit },
+    { class: "toolbar query", noValidate: true, onsubmit: onSubmit },
     partition,
-    createPlace(query, change, signal),
+    place.root,
     element("span", { class: "joined" }, filter, text, element("button", {}, "Search")),
     element("label", { class: "check" }, hasCase, "Match case"),
   );
+  refresh();
+  return { root, refresh };
 }
 
 function createPlace(query, change, signal) {
-  const chosen = (from) => (query.from === from ? query.at : null);
-  const go = (from, at) => change({ from, at, live: false });
-  const inputs = {
-    offset: element("input", {
-      type: "number",
-      min: "0",
-      placeholder: "Offset",
-      "aria-label": "Offset",
-      value: chosen("offset") ?? "",
-      onchange: ({ target }) => target.value && go("offset", Number(target.value)),
-    }),
-    time: element("input", {
-      type: "datetime-local",
-      step: "1",
-      "aria-label": "Time",
-      onchange: ({ target }) => target.value && go("time", timeOfInput(target.value)),
-    }),
+  const go = (from, at, until = null) => change({ from, at, until, live: false });
+  const offset = element("input", {
+    type: "number",
+    min: "0",
+    placeholder: "Offset",
+    "aria-label": "Offset",
+    onchange: () => offset.value && offset.validity.valid && go("offset", Number(offset.value)),
+  });
+  const timeInput = (label) =>
+    element("input", { type: "datetime-local", step: "1", "aria-label": label, onchange: onTimes });
+  const since = timeInput("Time");
+  const until = timeInput("Until");
+  const parts = {
+    offset,
+    time: element("span", { class: "toolbar" }, since, element("label", { class: "check" }, "to before", until)),
   };
 
+  /** An empty field leaves its end of the range open. */
+  function onTimes() {
+    const [sinceMs, untilMs] = [since, until].map(({ value }) => (value ? Math.max(0, timeOfInput(value)) : null));
+    if (!Number.isNaN(sinceMs + untilMs)) go("time", sinceMs ?? 0, untilMs);
+  }
+
+  function showPart(from) {
+    for (const [name, part] of Object.entries(parts)) part.hidden = name !== from;
+  }
+
   function choosePlace(from) {
-    for (const [name, input] of Object.entries(inputs)) input.hidden = name !== from;
-    if (inputs[from]) inputs[from].focus();
+    showPart(from);
+    if (from === "offset") offset.focus();
+    else if (from === "time") since.focus();
     else if (/^\d/.test(from)) go("last", Number(from));
     else go(from, null);
   }
 
-  for (const [name, input] of Object.entries(inputs)) input.hidden = name !== query.from;
-  const first = chosen("last") ?? query.from;
-  const places = PLACES.some(([one]) => one === first)
-    ? PLACES
-    : [...PLACES, [first, `Last ${duration(60_000 * first)}`]];
-  const showTime = () => chosen("time") !== null && (inputs.time.value = time(query.at).slice(0, 19).replace(" ", "T"));
-  signal.addEventListener("abort", timeZone.subscribe(showTime));
-  return [
-    select({ "aria-label": "From", onchange: ({ target }) => choosePlace(target.value) }, places, first),
-    ...Object.values(inputs),
-  ];
+  function showTimes() {
+    const asInput = (ms) => (ms ? time(ms).replace(" ", "T") : "");
+    since.value = asInput(query.from === "time" && query.at);
+    until.value = asInput(query.until);
+  }
+
+  function refresh() {
+    chooser.value = query.from === "last" ? query.at : query.from;
+    offset.value = query.from === "offset" ? query.at : "";
+    showPart(query.from);
+    showTimes();
+  }
+
+  const isOther = query.from === "last" && !PLACES.some(([minutes]) => minutes === query.at);
+  const places = isOther ? [...PLACES, [query.at, `Last ${duration(60_000 * query.at)}`]] : PLACES;
+  const chooser = select({ "aria-label": "From", onchange: () => choosePlace(chooser.value) }, places);
+  signal.addEventListener("abort", timeZone.subscribe(showTimes));
+  return { root: [chooser, ...Object.values(parts)], refresh };
 }

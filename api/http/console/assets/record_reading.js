@@ -1,150 +1,179 @@
-// The ways to read for the messages page. Each takes a `reader`, adds what it finds, and returns the way to read the next
-// page, or null at the end.
-//
-// `reader`: `{topic, query, signal}`, and what to call: `add(records)`, `onProgress(done, total, what?)` while it takes long,
-// `onFollow()` when new records are awaited, `onGap(error or null)`.
+// Reads what a query asks for into the list of records, and says how far that is and what the list lacks.
 
-import { filterOf, isBackwards } from "./record_query.js";
-import { findPartitions, follow, readBack, readOn, searchBack } from "./record_reader.js";
-import { call } from "./request.js";
+import { element, show, update } from "./elements.js";
+import { count, counted } from "./format.js";
+import { errorNotice, notice } from "./notices.js";
+import { openPages } from "./record_pages.js";
+import { viewOf } from "./record_query.js";
+import { follow } from "./record_reader.js";
 
-const FOUND_MAX = 200;
-const PENDING_MAX = 5000;
-const ASKED_AT_ONCE = 50;
+const LIVE_MAX = 5000;
+const LIVE_DRAW_MS = 100;
 const STREAMED_MAX = 500; // partitions
+const LOSSES_SHOWN = 3;
+const OUT_OF_ORDER =
+  "The times are out of order, so More may add records of any time. Each partition is listed by offset, without gaps.";
 
-/** The way to read for a query. */
-export function readingFor(query) {
-  if (query.live) return followRecords;
-  const read = query.text === "" ? browse : isBackwards(query) ? searchNewest : searchOn;
-  return query.from === "last" ? since(Math.max(0, Date.now() - 60_000 * query.at), read) : read;
-}
+/**
+ * One reading at a time. `status` has the buttons that stop, pause and continue it, and `remarks` what the list lacks.
+ * `change(next)` changes the query. Returns `{start(), view(), status, remarks}`.
+ */
+export function createReading({ topic, query, signal }, list, change) {
+  const text = element("span", { class: "muted" });
+  const bar = element("progress", { "aria-label": "Done" });
+  const button = (name, onclick) => element("button", { type: "button", onclick }, name);
+  const stop = button("Stop", () => current.abort());
+  const more = button("More", run);
+  const pause = button("Pause", togglePause);
+  const problem = element("div");
+  const lacks = element("div", { class: "troubles" });
+  let current = new AbortController();
+  let reading = null;
 
-/** The same way for the records from a time on. Producers set the times, so older records may lie between them. */
-function since(sinceMs, read) {
-  return async ({ add, ...reader }) => {
-    const next = await read({
-      ...reader,
-      sinceMs,
-      add: (records) => add(records.filter((record) => record.timestamp >= sinceMs)),
-    });
-    return next && since(sinceMs, next);
-  };
-}
-
-/** Lets the partitions begin at a time, if there is one. */
-async function narrow(topic, partitions, sinceMs, signal) {
-  const filled = sinceMs === undefined ? [] : partitions.filter((one) => one.end > one.start);
-  for (let first = 0; first < filled.length; first += ASKED_AT_ONCE) {
-    const move = async (one) => (one.start = await findStart(topic, one, { from: "time", at: sinceMs }, signal));
-    await Promise.all(filled.slice(first, first + ASKED_AT_ONCE).map(move));
-  }
-  return partitions;
-}
-
-async function browse({ topic, query, signal, sinceMs, ...calls }) {
-  const partitions = await narrow(topic, await findPartitions(topic, query.partition, signal), sinceMs, signal);
-  const isBack = isBackwards(query);
-  const positions = partitions.map((one) => startIn(one, query));
-  const silent = partitions.filter((one) => one.end === null).map((one) => one.id);
-  if (silent.length)
-    calls.onGap({
-      message: `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.`,
-    });
-
-  async function readPage(calls) {
-    await (isBack ? readBack : readOn)(topic, partitions, positions, calls);
-    const isEnd = partitions.every((one, index) =>
-      isBack ? positions[index] <= one.start : positions[index] >= one.end,
-    );
-    return isEnd ? null : readPage;
-  }
-
-  return readPage({ signal, ...calls });
-}
-
-function startIn(partition, { from, at }) {
-  if (isBackwards({ from })) return partition.end;
-  if (from === "oldest") return partition.start;
-  if (from === "time") return { timestamp: at };
-  return Math.min(partition.end, Math.max(partition.start, at));
-}
-
-/** The partitions to search or to follow, which a node does together for some hundred at most. */
-async function findStreamed(topic, query, signal) {
-  const partitions = await findPartitions(topic, query.partition, signal);
-  if (partitions.length <= STREAMED_MAX) return partitions;
-  throw new Error(`${topic} has more than ${STREAMED_MAX} partitions: choose one of them to search or follow it.`);
-}
-
-async function searchNewest({ topic, query, signal, sinceMs, ...calls }) {
-  const partitions = await narrow(topic, await findStreamed(topic, query, signal), sinceMs, signal);
-  const positions = partitions.map((one) => one.end ?? "latest");
-  const wanted = { topic, only: query.partition, filter: filterOf(query) };
-
-  async function searchMore({ signal, add, onProgress, onGap }) {
-    onProgress(0, 0);
-    await searchBack(wanted, partitions, positions, { signal, limit: FOUND_MAX, onRecords: add, onProgress, onGap });
-    return partitions.some((one, index) => positions[index] > one.start) ? searchMore : null;
-  }
-
-  return searchMore({ signal, ...calls });
-}
-
-async function searchOn({ topic, query, signal, ...calls }) {
-  const partitions = await findStreamed(topic, query, signal);
-  const positions = await Promise.all(partitions.map((one) => findStart(topic, one, query, signal)));
-  const wanted = { topic, only: query.partition, filter: filterOf(query) };
-
-  async function searchMore({ signal, add, onProgress, onGap }) {
-    let found = 0;
-    const onRecords = (records) => {
-      found += records.length;
-      add(records);
+  function start() {
+    reading = {
+      view: viewOf(topic, query),
+      pages: null,
+      page: { hasMore: true, isOutOfOrder: false },
+      losses: new Set(),
+      live: query.live && { positions: null, pending: [], isPaused: false, dropped: null },
     };
-    const onLine = (searched, line) => onProgress(searched, searched + line.remaining_records);
-    onProgress(0, 0);
-    await follow(wanted, positions, { signal, limit: FOUND_MAX, onRecords, onProgress: onLine, onGap });
-    return found >= FOUND_MAX ? searchMore : null;
+    list.clear();
+    run();
   }
 
-  return searchMore({ signal, ...calls });
-}
-
-async function findStart(topic, partition, query, signal) {
-  if (query.from !== "time") return startIn(partition, query);
-  const found = await call(
-    "listKafkaPartitionOffsets",
-    { topic, partition: partition.id, timestamp: query.at },
-    { signal },
-  );
-  return found.offset ?? partition.end;
-}
-
-async function followRecords({ topic, query, signal, add, onFollow, onProgress, onGap }) {
-  const partitions = await findStreamed(topic, query, signal);
-  const positions = partitions.map((one) => one.end ?? "latest");
-  if (query.text === "") await readBack(topic, partitions, [...positions], { signal, add, onProgress, onGap });
-  onFollow();
-  let pending = [];
-  const addPending = () => {
-    add(pending);
-    pending = [];
-    onFollow();
-  };
-  const onRecords = (records) => {
-    if (pending.length === 0) requestAnimationFrame(addPending);
-    pending.push(...records);
-    if (pending.length > 2 * PENDING_MAX) {
-      // nothing is drawn while the window is hidden
-      pending.sort((one, other) => other.timestamp - one.timestamp).length = PENDING_MAX;
+  /** Continues the reading where it is: after More, and after a failure or Stop. */
+  async function run() {
+    current.abort();
+    const mine = (current = new AbortController());
+    const ending = AbortSignal.any([signal, mine.signal]);
+    const own = reading;
+    const ifShown =
+      (act) =>
+      (...values) =>
+        own === reading && act(...values);
+    const calls = {
+      signal: ending,
+      add: ifShown(list.append),
+      onProgress: ifShown(showProgress),
+      onWait: ifShown((error) => show(problem, error && errorNotice(error))),
+      onLoss: ifShown(addLoss),
+    };
+    const hadFocus = document.activeElement === more;
+    bar.hidden = stop.hidden = more.hidden = pause.hidden = true;
+    text.textContent = "Reading…";
+    show(problem);
+    let hasFailed = false;
+    try {
+      own.pages ??= await openPages(own.view, ending);
+      await (own.live ? followLive(own, calls) : readPage(own, calls));
+    } catch (error) {
+      hasFailed = !ending.aborted;
+      if (hasFailed) show(problem, errorNotice(error, run));
     }
-  };
-  await follow({ topic, only: query.partition, filter: filterOf(query) }, positions, {
-    signal,
-    isLive: true,
-    onRecords,
-    onGap,
-  });
-  return null;
+    if (mine !== current || signal.aborted) return;
+    if (!hasFailed) list.append([]); // which says if there is none
+    bar.hidden = stop.hidden = true;
+    more.hidden = hasFailed || !own.page.hasMore;
+    text.textContent = `${summary()}${ending.aborted ? ", stopped" : ""}`;
+    showLacks();
+    if (hadFocus && document.activeElement === document.body) more.focus();
+  }
+
+  async function readPage(own, calls) {
+    own.page = await own.pages.next(calls);
+  }
+
+  function showProgress(done, total) {
+    stop.hidden = bar.hidden = false;
+    bar.value = total ? done / total : 0;
+    if (query.text !== "")
+      text.textContent = `${count(done)} of ${count(total)} records searched, ${count(list.records().length)} found`;
+  }
+
+  function summary() {
+    const listedCount = list.records().length;
+    if (listedCount > 0 || query.text === "" || reading.page.hasMore) return counted(listedCount, "record");
+    const searched =
+      reading.view.untilMs === null ? counted(reading.pages.offsetsCount, "record") : "this range of time";
+    return `No match in ${searched}${query.filter === "json" ? " (only JSON and values with a schema have fields)" : ""}`;
+  }
+
+  function addLoss(message) {
+    reading.losses.add(message);
+    showLacks();
+  }
+
+  function showLacks() {
+    const { pages, page, losses, live } = reading;
+    const silent = pages?.partitions.filter((one) => one.end === null).map((one) => one.id) ?? [];
+    const missing = `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.`;
+    const others = losses.size > LOSSES_SHOWN && `${count(losses.size - LOSSES_SHOWN)} more parts are missing.`;
+    update(
+      lacks,
+      silent.length > 0 && errorNotice({ message: missing }, start),
+      [...[...losses].slice(0, LOSSES_SHOWN), others].filter(Boolean).map((loss) => notice("warning", loss)),
+      !live && page.hasMore && page.isOutOfOrder && element("small", {}, OUT_OF_ORDER),
+      live && live.dropped && droppedNotice(live.dropped),
+    );
+  }
+
+  // -- Live -----------------------------------------------------------------------------------------------------------
+
+  /** The newest page, and above it the records in the order of their arrival. A search shows only new matches. */
+  async function followLive(own, calls) {
+    const { pages, live, view } = own;
+    if (pages.partitions.length > STREAMED_MAX)
+      throw new Error(`${topic} has more than ${STREAMED_MAX} partitions: choose one of them to follow it.`);
+    if (live.positions === null && query.text === "") await pages.next(calls);
+    calls.signal.throwIfAborted();
+    live.positions ??= pages.partitions.map((one) => one.end ?? "latest");
+    bar.hidden = stop.hidden = true;
+    pause.hidden = false;
+    showArrivals();
+    let timer = 0;
+    const draw = () => {
+      timer = 0;
+      if (!calls.signal.aborted) showArrivals();
+    };
+    function onRecords(records) {
+      live.pending = live.pending.concat(records);
+      drop(live, live.pending.splice(0, live.pending.length - LIVE_MAX));
+      timer ||= setTimeout(draw, LIVE_DRAW_MS);
+    }
+    await follow(pages.source, view.partition, live.positions, { ...calls, isLive: true, onRecords, onProgress: null });
+  }
+
+  function showArrivals() {
+    const { live } = reading;
+    if (!live.isPaused) drop(live, list.prepend(live.pending.splice(0).reverse(), LIVE_MAX));
+    const listed = counted(list.records().length, "record");
+    text.textContent = live.isPaused ? `Paused, ${listed}, ${count(live.pending.length)} new` : `Following, ${listed}`;
+    update(pause, live.isPaused ? "Resume" : "Pause");
+    showLacks();
+  }
+
+  function togglePause() {
+    reading.live.isPaused = !reading.live.isPaused;
+    showArrivals();
+  }
+
+  function droppedNotice({ droppedCount, firstMs, lastMs }) {
+    const onclick = () => change({ live: false, from: "time", at: Math.max(0, firstMs), until: lastMs + 1 });
+    const message = `Live keeps the newest ${count(LIVE_MAX)} records, and has left out ${count(droppedCount)}.`;
+    return notice("warning", element("span", {}, message), button("Show their range of time", onclick));
+  }
+
+  const status = element("div", { class: "toolbar status" }, bar, text, stop, more, pause);
+  return { start, view: () => reading.view, status, remarks: [problem, lacks] };
+}
+
+/** Counts the records that Live has no room for, and remembers their range of time. */
+function drop(live, records) {
+  for (const { timestamp } of records) {
+    const dropped = (live.dropped ??= { droppedCount: 0, firstMs: timestamp, lastMs: timestamp });
+    dropped.droppedCount++;
+    dropped.firstMs = Math.min(dropped.firstMs, timestamp);
+    dropped.lastMs = Math.max(dropped.lastMs, timestamp);
+  }
 }

@@ -1,7 +1,7 @@
 // Requests to the HTTP API, with the user's login. A read goes on at another node if its own one is away.
 
 import { HOME } from "./addresses.js";
-import { connection, findNode, knowNodes, knownNodes } from "./connection.js";
+import { connection, findNode, knowNodes, knownNodes, whenNodeIsLeft } from "./connection.js";
 import { OPERATIONS } from "../operations.js"; // made by the node
 import { createStore } from "./store.js";
 
@@ -28,19 +28,23 @@ export class RequestError extends Error {
 
 /**
  * `call("getKafkaTopic", {topic})` returns the answer. Parameters that the path does not name are the query, without
- * those that are null. A body is sent as JSON, unless it is text already. `parse` reads the answer.
+ * those that are null. A body is sent as JSON, unless it is text already. `parse` reads the answer, and `onHeaders` gets its headers.
  * `isRead`: it changes nothing, and is sent again if a node goes away.
  */
-export async function call(operation, parameters = {}, { body, signal, isRead, parse = JSON.parse } = {}) {
+export async function call(operation, parameters = {}, { body, signal, isRead, parse = JSON.parse, onHeaders } = {}) {
   const timeout = AbortSignal.timeout(ANSWER_MS);
   const response = await send(operation, parameters, {
     body,
     isRead,
     signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
   });
+  onHeaders?.(response.headers);
   const text = await response.text();
   return text ? parse(text) : null;
 }
+
+/** For `catch` after a request whose part of a page may be left out: a user without the permission gets `fallback`. */
+export const ifDenied = (fallback) => (error) => (error.status === 403 ? fallback : Promise.reject(error));
 
 /** Calls `onLines` with the JSON objects of an answer that may have no end, as they come; `onHeaders` first. */
 export async function stream(operation, parameters, { signal, onHeaders, onLines, parse }) {
@@ -88,9 +92,10 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
   const method = OPERATIONS[operation][0];
   const mayRepeat = isRead ?? method === "GET";
   const address = addressOf(operation, parameters);
-  const headers = { Accept: accept, ...loginHeaders(login.get().authorization) };
+  const { authorization } = login.get();
+  const headers = { Accept: accept, ...loginHeaders(authorization) };
   if (body !== undefined) headers["Content-Type"] = "application/json";
-  const options = { method, headers, signal, body: typeof body === "object" ? JSON.stringify(body) : body };
+  const options = { method, headers, body: typeof body === "object" ? JSON.stringify(body) : body };
   const patientUntil = performance.now() + ELECTION_MS;
   for (let tries = knownNodes().length + 2; ; tries--) {
     const node = connection.get().node ?? (await findNode());
@@ -98,8 +103,10 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
       throw new RequestError(0, {
         message: "No node of the cluster responds. The page resumes as soon as a node does.",
       });
+    // A read does not wait for a node that hangs. A change does, because only that node can report its outcome.
+    const ending = AbortSignal.any([signal, mayRepeat && whenNodeIsLeft()].filter(Boolean));
     try {
-      return await checked(await fetchPatiently(node + address, options));
+      return await checked(await fetchPatiently(node + address, { ...options, signal: ending }));
     } catch (error) {
       const isOfProxy = error.status >= 500 && error.body.error_code === undefined;
       if (isOfProxy && !mayRepeat)
@@ -112,8 +119,9 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
         continue;
       }
       if (error.status === 401) {
-        const refusal = login.get().authorization ? error.message : "Log in to see this page.";
-        keepLogin({ user: null, refusal, takesTokens: error.takesTokens });
+        const refusal = authorization ? error.message : (login.get().refusal ?? "Log in to see this page.");
+        const isOfThisLogin = authorization === login.get().authorization;
+        if (isOfThisLogin) keepLogin({ user: null, refusal, takesTokens: error.takesTokens });
         throw new DOMException(refusal, "AbortError"); // the login stands in the place of the page
       }
       if (!(error instanceof TypeError)) throw error; // TypeError: there is no answer
@@ -179,11 +187,16 @@ export async function logIn({ user, password, token }) {
   const authorization = token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...octets))}`;
   const node = connection.get().node ?? (await findNode());
   await checked(await fetchPatiently(node + addressOf("getKafkaCluster"), { headers: loginHeaders(authorization) }));
-  keepLogin({ user: token ? "token" : user, refusal: null, authorization });
+  keepLogin({ user: token ? "token" : user, refusal: null, authorization, takesTokens: login.get().takesTokens });
 }
 
 export function logOut() {
-  keepLogin({ user: null, refusal: "You are logged out." });
+  keepLogin({ user: null, refusal: "You are logged out.", takesTokens: login.get().takesTokens });
+}
+
+/** Before the tab goes to another node's address. A logout there could not reach the login that is stored for this one. */
+export function forgetLogin() {
+  sessionStorage.removeItem(LOGIN);
 }
 
 /** Only this tab has the login, and only until it is closed. */

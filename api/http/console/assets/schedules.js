@@ -56,6 +56,7 @@ function openAll(root, route) {
   );
   const table = createTable({
     label: "Topics with schedules",
+    identity: ["topic_name"],
     onOpen: (row) => route.go(addressOf(row.topic_name)),
     columns: [
       {
@@ -142,6 +143,7 @@ function openTopic(root, topic, openedId) {
   const total = element("small", { role: "status" });
   const table = createTable({
     label: "Pending schedules",
+    identity: ["id"],
     empty: "No pending schedule",
     onOpen: (row) => openSchedule(topic, row, loading.now),
     columns: [

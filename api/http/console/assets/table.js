@@ -1,21 +1,37 @@
 // A table that draws only the rows in view, so that 100,000 rows scroll like ten.
+//
+// A row keeps its elements for as long as it is in view, so a refresh disturbs no click, focus or selection.
 
-import { element, show } from "./elements.js";
+import { element, update } from "./elements.js";
 
 const ROWS_AROUND = 16;
 const ROWS_AHEAD = 4;
-let tables = 0;
+const DOUBLE_CLICK_MS = 600;
+let idsCount = 0;
 
 /**
- * `columns`: `{title, cell(row), width?, isNumber?, isWide?, order?(row), hint?}`. `cell` returns a text or a node;
+ * `columns`: `{title, cell(row), width?, isNumber?, isWide?, order?(row), hint?}`. `cell` returns a text or new nodes;
  * `width` is CSS, and columns without one share the rest; `isWide` ones are left out on narrow screens; columns with
- * `order` sort by what it returns. `onOpen(row)` runs on a click and on Enter, `onMove(row)` when the arrow keys choose a row. Returns `{root, setRows, choose}`.
+ * `order` sort by what it returns.
+ *
+ * `identity` names the fields by which a row is recognized after a refresh. Without it, a changed row is another row.
+ * `onOpen(row)` runs on a click and on Enter, and `onMove(row)` when the arrow keys choose a row.
+ * `sort` is `{title, isDescending}` or null, and `onSort` gets each new one. Returns `{root, setRows}`.
  */
-export function createTable({ label, columns, onOpen = null, onMove = null, empty = "Nothing to show" }) {
-  const id = `table-${++tables}`;
-  const above = element("td");
-  const below = element("td");
-  const body = element("tbody");
+export function createTable({
+  label,
+  columns,
+  identity = null,
+  onOpen = null,
+  onMove = null,
+  sort = null,
+  onSort = null,
+  empty = "Nothing to show",
+}) {
+  const spaceRow = () => element("tr", { class: "space", "aria-hidden": "true" }, element("td"));
+  const above = spaceRow();
+  const below = spaceRow();
+  const body = element("tbody", { onpointerdown: hold });
   const heads = columns.map((column) =>
     element(
       "th",
@@ -38,39 +54,63 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
   const root = element("div", { class: "table", onscroll: () => schedule() }, table);
 
   let given = null;
+  let isChanged = true; // whether `rows` is behind `given`
   let rows = [];
-  let sorted = null; // {column, isDescending}
-  let chosen = null;
-  let drawn = new Map();
+  let keys = []; // of `rows`
+  let chosenKey = null;
+  let drawn = new Map(); // the elements of the rows, by key
   let frame = 0;
+  let isHeld = false;
+  let holdTimer = 0;
 
   const rowHeight = () => parseFloat(getComputedStyle(root).getPropertyValue("--row")) || 30;
 
-  /** Shows these rows; null: they are not known yet. `addedAbove`: how many of them are new at the top, so that a reader's place stays. */
-  function setRows(next, addedAbove = 0) {
+  /** Shows these rows; null: they are not known yet. */
+  function setRows(next) {
     given = next;
-    rows = sorted ? [...(next ?? [])].sort(compare) : (next ?? []);
-    if (addedAbove && !sorted && root.scrollTop > 0) root.scrollTop += addedAbove * rowHeight();
-    table.setAttribute("aria-rowcount", rows.length + 1);
-    drawn.clear();
+    isChanged = true;
     schedule();
   }
 
-  function compare(one, other) {
-    const [a, b] = [one, other].map(sorted.column.order);
-    const difference = a === b ? 0 : (a ?? -Infinity) < (b ?? -Infinity) ? -1 : 1;
-    return sorted.isDescending ? -difference : difference;
+  /** The rows stay as they are from a press until a second click is no longer to be expected. */
+  function hold() {
+    isHeld = true;
+    clearTimeout(holdTimer);
+    const pressed = new AbortController();
+    const release = () => {
+      isHeld = false;
+      schedule();
+    };
+    const onEnd = () => {
+      pressed.abort();
+      holdTimer = setTimeout(release, DOUBLE_CLICK_MS);
+    };
+    for (const type of ["pointerup", "pointercancel", "contextmenu", "blur"])
+      addEventListener(type, onEnd, { signal: pressed.signal });
   }
 
-  function sortBy(column) {
-    const isDescending = sorted?.column === column ? !sorted.isDescending : Boolean(column.isNumber);
-    sorted = { column, isDescending };
-    heads.forEach((head, index) =>
-      columns[index] === column
-        ? head.setAttribute("aria-sort", isDescending ? "descending" : "ascending")
-        : head.removeAttribute("aria-sort"),
-    );
+  /** The third click on a column brings back the order of the page. */
+  function sortBy({ title, isNumber = false }) {
+    if (sort?.title !== title) sort = { title, isDescending: isNumber };
+    else sort = sort.isDescending === isNumber ? { title, isDescending: !isNumber } : null;
+    onSort?.(sort);
+    isHeld = false;
+    keys = []; // no row keeps its place
     setRows(given);
+  }
+
+  /** Takes over the given rows. Returns by how many places the row at `index` and its neighbour have both moved. */
+  function takeRows(index) {
+    const sorted = columns.find((column) => column.order && column.title === sort?.title);
+    const direction = sort?.isDescending ? "descending" : "ascending";
+    heads.forEach((head, at) => (head.ariaSort = columns[at] === sorted ? direction : null));
+    const [key, nextKey] = keys.slice(index, index + 2);
+    rows = sorted ? sortedBy(given ?? [], sorted.order, sort.isDescending) : [...(given ?? [])];
+    keys = keysOf(rows, identity);
+    isChanged = false;
+    table.ariaRowCount = rows.length + 1;
+    const found = keys.indexOf(key);
+    return found >= 0 && keys[found + 1] === nextKey ? found - index : 0;
   }
 
   function schedule() {
@@ -80,60 +120,76 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
   function draw() {
     frame = 0;
     const height = rowHeight();
-    const top = Math.min(root.scrollTop, Math.max(0, rows.length * height - root.clientHeight)); // there may be fewer rows now
+    const isRefresh = isChanged && !isHeld;
+    const moved = isRefresh ? takeRows(Math.floor(root.scrollTop / height)) : 0;
+    const place = root.scrollTop > 0 ? root.scrollTop + moved * height : 0; // a reader's rows stay in view
+    const top = Math.min(place, Math.max(0, rows.length * height - root.clientHeight)); // there may be fewer rows now
     const rowsInView = (around) => [
       Math.max(0, Math.floor(top / height) - around),
       Math.min(rows.length, Math.ceil((top + root.clientHeight) / height) + around),
     ];
     const [nearest, farthest] = rowsInView(ROWS_AHEAD);
-    if (drawn.has(nearest) && drawn.has(farthest - 1)) return; // as in most steps of a scroll
+    if (!isRefresh && drawn.has(keys[nearest]) && drawn.has(keys[farthest - 1])) return; // as in most steps of a scroll
     const [first, last] = rowsInView(ROWS_AROUND);
     const before = drawn;
     drawn = new Map();
-    for (let index = first; index < last; index++) drawn.set(index, before.get(index) ?? drawRow(rows[index], index));
-    above.style.height = `${first * height}px`;
-    below.style.height = `${(rows.length - last) * height}px`;
-    if (rows.length === 0)
-      return show(
-        body,
-        element(
-          "tr",
-          {},
-          element(
-            "td",
-            { colspan: heads.filter((head) => head.offsetWidth > 0).length, class: "muted" },
-            given === null ? "Not known yet" : empty,
-          ),
-        ),
-      );
-    show(
-      body,
-      first > 0 && element("tr", { class: "space", "aria-hidden": "true" }, above),
-      [...drawn.values()],
-      last < rows.length && element("tr", { class: "space", "aria-hidden": "true" }, below),
-    );
+    for (let index = first; index < last; index++) {
+      const node = before.get(keys[index]) ?? createRow(keys[index]);
+      if (isRefresh || !before.has(keys[index])) fillRow(node, index);
+      drawn.set(keys[index], node);
+    }
+    above.firstChild.style.height = `${first * height}px`;
+    below.firstChild.style.height = `${(rows.length - last) * height}px`;
+    if (rows.length === 0) arrange([emptyRow()]);
+    else arrange([first > 0 && above, ...drawn.values(), last < rows.length && below].filter(Boolean));
+    if (moved !== 0) root.scrollTop = place;
+    markChosen();
   }
 
-  function drawRow(row, index) {
-    const cells = columns.map((column) => element("td", { class: classOf(column) }, column.cell(row)));
-    const open = onOpen && ((event) => !event.target.closest("a, button, input") && choose(row, true));
-    const properties = { id: `${id}-${index}`, class: onOpen && "can-open", "aria-rowindex": index + 2, onclick: open };
-    return element("tr", { ...properties, "aria-selected": row === chosen && "true" }, cells);
+  function emptyRow() {
+    const colspan = heads.filter((head) => head.offsetWidth > 0).length;
+    return element("tr", {}, element("td", { colspan, class: "muted" }, given === null ? "Not known yet" : empty));
   }
 
-  /** Marks a row; `opens`: as a click on it does. */
-  function choose(row, opens = false) {
-    chosen = row;
-    const index = rows.indexOf(row);
-    for (const [at, node] of drawn)
-      at === index ? node.setAttribute("aria-selected", "true") : node.removeAttribute("aria-selected");
-    if (index >= 0) table.setAttribute("aria-activedescendant", `${id}-${index}`);
-    if (opens) onOpen?.(row);
+  /** Makes these the body's rows, and moves only those that are out of order. The focus of a row that goes stays in the table. */
+  function arrange(nodes) {
+    const focused = body.contains(document.activeElement) && document.activeElement;
+    for (const old of [...body.children]) if (!nodes.includes(old)) old.remove();
+    nodes.forEach((node, index) => body.children[index] !== node && body.insertBefore(node, body.children[index]));
+    if (focused) (focused.isConnected ? focused : table).focus({ preventScroll: true });
+  }
+
+  function createRow(key) {
+    function onClick({ target }) {
+      if (target.closest("a, button, input")) return;
+      choose(key);
+      onOpen(rows[keys.indexOf(key)]);
+    }
+    const cells = columns.map((column) => element("td", { class: classOf(column) }));
+    return element("tr", { id: `row-${++idsCount}`, class: onOpen && "can-open", onclick: onOpen && onClick }, cells);
+  }
+
+  function fillRow(node, index) {
+    node.ariaRowIndex = index + 2;
+    columns.forEach((column, at) => update(node.children[at], column.cell(rows[index])));
+  }
+
+  function choose(key) {
+    chosenKey = key;
+    markChosen();
+  }
+
+  function markChosen() {
+    for (const [key, node] of drawn) node.ariaSelected = key === chosenKey ? "true" : null;
+    if (drawn.has(chosenKey)) table.setAttribute("aria-activedescendant", drawn.get(chosenKey).id);
+    else table.removeAttribute("aria-activedescendant");
   }
 
   function onKey(event) {
-    if (event.target !== table || rows.length === 0) return;
-    const index = rows.indexOf(chosen);
+    if (event.target !== table) return;
+    draw(); // the key may come before the frame that shows what was typed into a search
+    if (rows.length === 0) return;
+    const index = keys.indexOf(chosenKey);
     const page = Math.max(1, Math.floor(root.clientHeight / rowHeight()) - 2);
     const targets = {
       ArrowDown: index + 1,
@@ -143,11 +199,11 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
       Home: 0,
       End: rows.length - 1,
     };
-    if (event.key === "Enter" && index >= 0) onOpen?.(chosen);
+    if (event.key === "Enter" && index >= 0) onOpen?.(rows[index]);
     else if (event.key in targets) {
       const next = Math.min(rows.length - 1, Math.max(0, targets[event.key]));
       reveal(next);
-      choose(rows[next]);
+      choose(keys[next]);
       onMove?.(rows[next]);
     } else return;
     event.preventDefault();
@@ -163,7 +219,27 @@ export function createTable({ label, columns, onOpen = null, onMove = null, empt
   }
 
   new ResizeObserver(schedule).observe(root);
-  return { root, setRows, choose };
+  return { root, setRows };
+}
+
+/** A different text for each row. Rows with the same identity are numbered. */
+function keysOf(rows, identity) {
+  const counts = new Map();
+  return rows.map((row) => {
+    const key = JSON.stringify(identity ? identity.map((name) => row[name]) : row);
+    counts.set(key, (counts.get(key) ?? 0) + 1);
+    return `${key} ${counts.get(key)}`;
+  });
+}
+
+/** In ascending order, what is missing comes first, then numbers, then texts. */
+function sortedBy(rows, order, isDescending) {
+  const kindOf = (value) => (value === null || value === undefined ? 0 : typeof value === "string" ? 2 : 1);
+  const compare = (one, other) => kindOf(one) - kindOf(other) || (one > other) - (one < other);
+  return rows
+    .map((row) => ({ row, value: order(row) }))
+    .sort((one, other) => (isDescending ? -1 : 1) * compare(one.value, other.value))
+    .map(({ row }) => row);
 }
 
 function classOf(column) {

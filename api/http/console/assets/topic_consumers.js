@@ -24,6 +24,7 @@ export function createConsumersTab({ topic, route }) {
   const { group, line, lag, growth } = LAG_COLUMNS;
   const table = createTable({
     label: "Consumers",
+    identity: ["consumer_group_id"],
     empty: "No group reads this topic, or has committed an offset for it",
     onOpen: (one) => route.go(groupAddress(one.consumer_group_id)),
     columns: [

@@ -99,9 +99,14 @@ export function openTopic(root, route, topic) {
 
   function showTab(name) {
     tab?.end();
-    route.keep({ show: name === "messages" ? null : name });
     tab = TABS.get(name)[1]({ topic, route, partitions });
     show(place, tab.root);
+  }
+
+  function chooseTab(name) {
+    const shown = name === "messages" ? null : name;
+    if (shown !== route.query.get("show")) route.advance({ show: shown });
+    showTab(name);
   }
 
   const chosen = TABS.has(route.query.get("show")) ? route.query.get("show") : "messages";
@@ -115,11 +120,12 @@ export function openTopic(root, route, topic) {
     head,
     problem,
     readOnly,
-    element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, showTab), figures),
+    element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, chooseTab), figures),
     place,
   );
   const loading = keepLoaded(problem, load, PARTITIONS_MS);
   const schedulesLoading = keepLoadedIfAllowed(scheduled, showSchedules, PARTITIONS_MS);
+  route.keep({ show: chosen === "messages" ? null : chosen });
   showTab(chosen);
   return () => {
     loading.end();

@@ -17,6 +17,7 @@ export function createPartitionsTab({ topic, partitions }) {
   const charts = element("div", { class: "pair" }, messages.root, volume.root);
   const table = createTable({
     label: "Partitions",
+    identity: ["partition_id"],
     columns: [
       { title: "Partition", cell: partitionCell, order: (one) => one.partition_id },
       {

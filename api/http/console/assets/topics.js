@@ -36,6 +36,7 @@ function openList(root, route) {
   const withInternal = element("input", { type: "checkbox", checked: route.query.has("internal"), onchange: showRows });
   const table = createTable({
     label: "Topics",
+    identity: ["topic_name"],
     empty: "No topic to show",
     onOpen: ({ topic_name }) => route.go(topicAddress(topic_name)),
     columns: [

@@ -6,7 +6,7 @@ import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
 import { notice } from "./notices.js";
-import { call } from "./request.js";
+import { call, ifDenied } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
@@ -53,6 +53,7 @@ function openList(root, route) {
   );
   const table = createTable({
     label: "Transactional ids",
+    identity: ["transactional_id"],
     empty: "No transactional id",
     onOpen: (one) => route.go(addressOf(one)),
     columns: [
@@ -80,10 +81,9 @@ function openList(root, route) {
         { state: route.query.get("state"), contains: route.query.get("search") || null },
         { signal },
       ),
-      call("listKraftHangingTransactions", {}, { signal }).catch((error) => {
-        if (error.status !== 403) throw error;
-        return { data: [], unanswered: [], total_count: 0 };
-      }),
+      call("listKraftHangingTransactions", {}, { signal }).catch(
+        ifDenied({ data: [], unanswered: [], total_count: 0 }),
+      ),
     ]);
     show(total, ids.total_count > ids.data.length && `first ${count(ids.data.length)} of `, count(ids.total_count));
     table.setRows(ids.data);
@@ -164,6 +164,7 @@ function openOne(root, transactional_id) {
   );
   const table = createTable({
     label: "Partitions",
+    identity: ["topic_name", "partition_id"],
     empty: "No partition in an open transaction",
     columns: [
       { title: "Partition", cell: partitionName },

@@ -1,0 +1,80 @@
+"""A job is found by each id that `enqueue` returns or takes, and by its key, wherever it is."""
+
+import re
+from contextlib import closing
+
+import pytest
+from playwright.async_api import expect
+
+from kraft_log import Client
+from kraft_log.tasks import Queue
+from tests.browser.controls import ask, button
+from tests.browser.messages_page import address, text, write
+from tests.faults.harness.cluster import Cluster
+from tests.waiting import until
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with closing(Cluster(tmp_path_factory.mktemp("find"), 1, ["offsets.topic.num.partitions=1"])) as made:
+        yield made
+
+
+@pytest.fixture
+def task(node, request):
+    """A task in a queue with one partition, whose name is the first word after `test_a_`."""
+    with Client(node.servers) as client:
+        queue = Queue(request.node.name.split("_")[2], client=client, partitions=1)
+        yield queue.task(name="charge")(lambda: None)
+
+
+def finish(node, name, outcome):
+    wanted = {"topics": [name], "max_records": 1, "lock_ms": HOUR_MS, "timeout": 20_000}
+    (job,) = ask(node, "POST", f"/share-groups/{name}/records:acquire", wanted)["records"]
+    ask(node, "POST", f"/share-groups/{name}/records:acknowledge", {outcome: [job["receipt"]], "delay_ms": HOUR_MS})
+
+
+async def finds(tab, wanted, *lines):
+    await tab.get_by_label("Task id or key").fill(wanted)
+    await button(tab, "Find job").click()
+    await expect(tab.get_by_role("status", name="Found jobs").locator("> *")).to_have_text([*map(re.compile, lines)])
+
+
+async def test_a_pending_or_waiting_job_is_found_by_each_of_its_names(tab, node, task):
+    later = task.using(key="erin", delay_s=3600).enqueue()
+    later_once = task.using(deduplication_id="receipt-17", delay_s=3600).enqueue()
+    once = task.using(deduplication_id="receipt-18").enqueue()
+    first = task.using(key="acme").enqueue()
+    for _ in range(3):
+        write(node, "pending", *[{"value": text("{}")}] * 800)
+    task.using(key="acme").enqueue()
+    task.using(key=first.id).enqueue()
+    await tab.goto(f"{address(node)}/queues?queue=pending")
+    await expect(tab.get_by_role("combobox", name="Topic")).to_contain_text("pending")
+    for wanted in "erin", later.id, "receipt-17", later_once.id:
+        await finds(tab, wanted, "pending scheduled for")
+    for wanted in "receipt-18", once.id:
+        await finds(tab, wanted, "pending-0 at 0 waiting")
+    await finds(tab, "acme", "at 2402 waiting", "at 1 waiting")
+    await finds(tab, first.id, "at 2403 waiting", "at 1 waiting")
+    finish(node, "pending", "accept")
+    finish(node, "pending", "accept")
+    await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("at 1 finished")
+    await finds(tab, "nobody", "No job has this id or key")
+    await tab.route("**/schedules?*match=*", lambda route: route.fulfill(status=403, json={"message": "denied"}))
+    await finds(tab, "erin", "incomplete in the schedules of pending: denied")
+
+
+async def test_a_dead_job_is_found_after_its_record_is_gone(tab, node, task):
+    dead = task.using(key="zoe").enqueue()
+    finish(node, "dead", "reject")
+    await until(lambda: ask(node, "GET", "/share-groups/dead")["dead_count"] == 1)
+    node.kraft("topic", "trim", "dead", "-o", "end")
+    await tab.goto(f"{address(node)}/queues?queue=dead")
+    await expect(tab.get_by_role("grid", name="Dead letters")).to_be_visible()
+    for wanted in dead.id, "zoe":
+        await finds(tab, wanted, "dead-0 at 0 dead")
