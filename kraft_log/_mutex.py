@@ -7,16 +7,19 @@ Python 3.14 may run a handler between an `__enter__` that is written in C and it
 import sys
 import threading
 from contextlib import AbstractContextManager, suppress
-from typing import cast
+from typing import Any, TypeAlias, cast
+
+Mutex: TypeAlias = AbstractContextManager[object, None]
 
 
 class _Mutex:
-    """Wraps whatever `threading.Lock` is at the time, so that greenlets still yield to each other under gevent."""
+    """Wraps whatever `threading.RLock` is at the time, so that greenlets still yield to each other under gevent."""
 
-    __slots__ = ("__exit__", "_acquire")
+    __slots__ = ("__exit__", "_acquire", "_is_owned")
 
     def __init__(self) -> None:
-        lock = threading.Lock()
+        lock: Any = threading.RLock()
+        self._is_owned = lock._is_owned  # noqa: SLF001 - see `check_not_held`
         self._acquire = lock.acquire
         # This is the lock's own method, because a handler may run at the start of any function in Python.
         self.__exit__ = lock.__exit__
@@ -31,11 +34,18 @@ class _Mutex:
             raise
 
 
-def new_mutex() -> AbstractContextManager[object, None]:
-    """Return a lock that is not reentrant. Use it for every lock that the application's thread may take."""
-    return cast(
-        "AbstractContextManager[object, None]", _Mutex() if sys.version_info[:2] == (3, 14) else threading.Lock()
-    )
+def new_mutex() -> Mutex:
+    """Return a lock that knows its thread. Use it for every lock that the application's thread may take."""
+    return cast("Mutex", _Mutex() if sys.version_info[:2] == (3, 14) else threading.RLock())
+
+
+def check_not_held(mutex: Mutex) -> None:
+    """Raise RuntimeError if this thread holds the mutex, which means that a handler has interrupted its block."""
+    if cast("Any", mutex)._is_owned():  # noqa: SLF001 - every RLock has it, for `threading.Condition`
+        raise RuntimeError(
+            "this call has interrupted the client in the same thread, as a signal handler does, and would wait for it: "
+            "let the handler set a flag, and make the call afterwards"
+        )
 
 
 def start_safely(thread: threading.Thread) -> None:

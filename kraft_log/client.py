@@ -147,9 +147,9 @@ class Client(BaseClient):
             print(kraft.send_many("mails", mails))  # 1000
 
         Each item of `messages` is a `Message`, a record or a plain value, and is converted as in `send`. The client
-        holds about half a megabyte at a time, or up to 16 MiB for a distant cluster, so `messages` may be a generator
-        of any length. The call stops at the first failure, and the error's `progress` then says which messages were
-        written.
+        writes them in runs of half a megabyte, which grow up to 16 MiB for many partitions or a distant cluster. So
+        `messages` may be a generator of any length. The call stops with the run that has the first failure, and the
+        error's `progress` then says which messages were written.
         """
         return run(self._parts.producer.send_many(topic, messages, schema=schema))
 

@@ -20,7 +20,7 @@ from api.http.openapi.field_texts import in_one_line, texts_of_fields
 from api.http.openapi.schemas import structs_in
 from api.http.protocol import errors, group_errors
 from api.http.protocol.answers import Error
-from api.http.protocol.media import JSON, NDJSON
+from api.http.protocol.media import JSON, MSGPACK, NDJSON
 from api.http.routes import routes
 from api.http.routing.path_templates import PATH_PARTS
 from api.http.routing.route import Route, by_media_type
@@ -183,6 +183,7 @@ def _method(declared: Route, types: Types) -> str:
         arguments.append("{" + ", ".join(f"{field.encode_name!r}: {_argument(field)}" for field in query) + "}")
     if declared.body is not None:
         media_type, kind = _content(declared.body)
+        kind = bytes if media_type == MSGPACK else kind  # a call encodes only JSON by itself
         parameters.append(f"body: {annotation(kind)}{' | None = None' * declared.body_is_optional}")
         arguments += ["body=body", *[f"content_type={media_type!r}"] * (media_type != JSON)]
     parameters += ["*"] * bool(query)

@@ -367,12 +367,14 @@ def test_the_pages_that_code_names_exist():
 def test_the_page_has_the_limits_of_the_http_api():
     from api.http.reads.partition_records import POLL_TIMEOUT_MS_MAX  # noqa: PLC0415 - aiohttp takes a good part of a second
     from api.http.settings import MIB, HttpSettings  # noqa: PLC0415 - as above
+    from api.http.writes.bundles import PARTS_MAX  # noqa: PLC0415 - as above
 
     config, _ = load_config(None, {}, [])
     settings = HttpSettings()
     wanted = {
         "size of a body, also after gunzip (`http.body.max.bytes`)": f"{config.http_body_max_bytes // MIB} MiB",
         "records in a request": f"{settings.batch_records_max:,}",
+        "parts in a `records:bundle`": f"{PARTS_MAX:,}",
         "entries in a `records:batch`": f"{settings.batch_entries_max:,}",
         "wait of a long poll": f"{POLL_TIMEOUT_MS_MAX // 1000} s",
         "time to send the headers of a request": f"{config.http_header_timeout_ms // 1000} s",

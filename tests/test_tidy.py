@@ -43,6 +43,7 @@ FIELDS_OF_A_PROTOCOL = frozenset(
         "isr_nodes",
         "last_known_elr",
         "is_under_min_isr",
+        "under_min_isr_partition_ids",
         *(f"{state}_min_isr_partitions{count}" for state in ("under", "at") for count in ("", "_count")),
     }
 )

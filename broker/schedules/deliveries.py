@@ -52,13 +52,13 @@ from broker.schedules.shard import ScheduleShard, present_at
 from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
+from kraft_log.core.partitioner import partition_for_key
 from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.topic_configs import MIRROR_SOURCE
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import ErrorCode, InvalidRecord, RefusedError
-from wire.partitioner import partition_for_key
 from wire.record_batch import build_batch
 
 ROUND_RECORDS: Final = 500

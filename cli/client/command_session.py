@@ -34,6 +34,10 @@ class CommandSession:
     def is_far(self) -> bool:
         return self._client.is_far
 
+    @property
+    def needs_small_writes(self) -> bool:
+        return self._client.needs_small_writes
+
     async def size(self, topic: str) -> int:
         return self._client.api.get_topic(topic)["partitions_count"]
 

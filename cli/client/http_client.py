@@ -241,7 +241,7 @@ class HttpClient:
 
     @property
     def needs_small_writes(self) -> bool:
-        """Whether bulk writes must keep their usual size even if the cluster is far."""
+        """Whether bulk writes must keep their usual size, however far the cluster or wide the topic is."""
         return self._requester.needs_small_writes
 
     @property

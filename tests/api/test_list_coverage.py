@@ -22,6 +22,7 @@ ANSWERED_IN_STEPS = """
 """
 ANSWERED_UP_TO_A_LIMIT = """
     /records:batch /topics/{topic}/records:batch /topics/{topic}/records /topics/{topic}/records:stream
+    /topics/{topic}/records:bundle /topics/{topic}
     /topics/{topic}/partitions/{partition}/records /topics/{topic}/partitions/{partition}/records:consume
     /topics/{topic}/partitions/{partition}/records:stream /topics/{topic}/schemas/{schema_id} /topics/-/rates
     /topics/-/partitions/-/reassignment /topics/{topic}/partitions/-/reassignment /partitions:elect-leaders

@@ -62,7 +62,7 @@ async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monk
 
 
 async def test_no_task_factory_gets_the_clients_tasks(kraft_cluster, topic):
-    """An eager factory would run a writer's first step inside `add`, where it waits for ever for the writer's mutex."""
+    """An eager factory would run a collector's first step inside `add`, before the write is queued."""
     names = []
 
     def factory(loop, work, **keywords):
@@ -72,7 +72,7 @@ async def test_no_task_factory_gets_the_clients_tasks(kraft_cluster, topic):
     asyncio.get_running_loop().set_task_factory(factory)
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
         await kraft.send(topic, "a")
-    assert not [name for name in names if name.startswith(("PartitionWriter.", "Background."))]
+    assert not [name for name in names if name.startswith(("Dispatcher.", "Background."))]
 
 
 def test_a_failing_token_does_not_hide_that_a_record_may_be_written(connect, proxy, topic, monkeypatch):

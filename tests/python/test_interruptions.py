@@ -15,7 +15,6 @@ import pytest
 from kraft_log import AsyncClient, Client, Unavailable
 from kraft_log._mutex import _Mutex, new_mutex
 from kraft_log.celery.feed import Feed, Pool
-from kraft_log.core.producing.partition_writer import PartitionWriter, PendingWrite
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.testing import async_cluster
 from tests.python.harness.both_clients import values
@@ -101,17 +100,17 @@ def interrupt(action, number):
 
 @pytest.mark.parametrize("make", [new_mutex, _Mutex])
 def test_a_mutex_is_free_after_a_signal_handler_has_raised_anywhere_in_its_use(make, monkeypatch):
-    lock = threading.Lock()
+    lock = threading.RLock()
     with monkeypatch.context() as patch:
-        patch.setattr("kraft_log._mutex.threading", SimpleNamespace(Lock=lambda: lock))
+        patch.setattr("kraft_log._mutex.threading", SimpleNamespace(RLock=lambda: lock))
         mutex = make()
 
     def use():
         with mutex:
-            assert lock.locked()
+            assert lock._is_owned()
 
     for number in itertools.takewhile(lambda number: interrupt(use, number), itertools.count(1)):
-        assert not lock.locked(), number
+        assert not lock._is_owned(), number
     assert number > 1
 
 
@@ -171,24 +170,6 @@ def test_the_client_works_after_a_signal_handler_has_raised_anywhere_in_a_send(
     numbers = [int(text) for text in stored.values() if text.isdecimal()]
     assert numbers == sorted(set(numbers))
     assert number > 20
-
-
-def test_a_sender_that_an_interrupted_send_has_left_sends_nothing():
-    senders = []
-
-    def spawn(work):
-        senders.append(work)
-        if len(senders) == 1:
-            raise KeyboardInterrupt
-
-    writer = PartitionWriter(SimpleNamespace(runtime=SimpleNamespace(spawn=spawn), timeout_s=1), None, "t", 0)
-    write = PendingWrite([], 1, 0, needs_schema=False, ended=threading.Event())
-    with pytest.raises(KeyboardInterrupt):
-        writer.add(write)
-    writer.add(write)
-    for sender, has_taken in zip(senders, (False, True), strict=True):
-        run(sender)
-        assert write.ended.is_set() == has_taken
 
 
 AT_EXIT = """

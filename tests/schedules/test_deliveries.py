@@ -8,6 +8,7 @@ import pytest
 from broker import steps
 from broker.schedules import changes, core, deliveries, host, timetable
 from kraft_log.celery.refusals import is_temporary
+from kraft_log.core.partitioner import partition_for_key
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
@@ -16,7 +17,6 @@ from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
 from tests.schedules.sites import HOUR_S, eventually, scheduling_site, text
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
-from wire.partitioner import partition_for_key
 
 
 def due_ms(receipt):

@@ -21,12 +21,12 @@ from broker.groups.offsets import TopicPartition
 from broker.schemas.validation import check_at_leader
 from broker.steps import Pace, in_thread_if
 from broker.transactions.transaction import TransactionPartition
+from kraft_log.core.partitioner import partitions_for_keys
 from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
 from metadata.image import Topic
 from metadata.topic_names import check_not_internal
 from wire.errors import RefusedError
-from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
 
 

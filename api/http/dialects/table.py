@@ -14,7 +14,7 @@ from typing import Final
 
 from api.http.dialects.json_keys import JACKSON, ORJSON, RAPIDJSON, JsonStyle
 from api.http.protocol.errors import ApiError, bad_request
-from wire.partitioner import murmur2
+from kraft_log.core.partitioner import murmur2
 
 
 class Extension(Enum):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from wire.partitioner import partitions_for_keys
+from kraft_log.core.partitioner import partitions_for_keys
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -28,7 +28,7 @@ from metadata.bounds import MAX_CONFIGS, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICAS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
 from metadata.requests import ConfigChange, CreatePartitionsRequest, CreateTopicRequest, DeleteTopicRequest
-from metadata.topic_configs import MIRROR_SOURCE
+from metadata.topic_configs import MIRROR_SOURCE, min_in_sync_replicas
 from metadata.topic_names import INTERNAL_TOPICS, check_name, has_internal_id
 from wire.identifiers import uuid_to_text
 
@@ -91,6 +91,10 @@ class TopicData(Resource, tag="KafkaTopic"):
     authorized_operations: list[str] | UnsetType = UNSET
     mirror_source: str | UnsetType = UNSET
     """The setting `mirror.source`. It is present only while the topic is a mirror or is being restored."""
+    offline_partition_ids: list[int] | UnsetType = UNSET
+    """The partitions without a leader. It is present only if there are any, and not in a list of topics."""
+    under_min_isr_partition_ids: list[int] | UnsetType = UNSET
+    """The partitions with too few in-sync replicas for a write, in the same way."""
 
 
 class TopicDataList(Listing, tag="KafkaTopicList"):
@@ -145,9 +149,21 @@ async def list_topics(request: web.Request, context: Context, query: TopicQuery)
 
 
 @route("GET", TOPIC, "getKafkaTopic", needs=DESCRIBE_TOPIC)
-async def get_topic(request: web.Request, topic: Topic, query: TopicQuery) -> TopicData:
+async def get_topic(request: web.Request, context: Context, topic: Topic, query: TopicQuery) -> TopicData:
     """Describe a topic."""
-    return _topic_body(Links(request), topic, with_operations=query.include_authorized_operations)
+    resource = _topic_body(Links(request), topic, with_operations=query.include_authorized_operations)
+    # A producer asks this every few seconds, so it needs no other node, and little time for each partition.
+    image = context.node.image
+    wanted_count = min_in_sync_replicas(topic.configs, context.node.topic_defaults)
+    offline = [index for index in range(len(topic.partitions)) if image.leader_of(topic, index) is None]
+    lacking_replicas = [
+        index
+        for index, partition in enumerate(topic.partitions)
+        if len(partition.in_sync_replicas) < partition.in_sync_replicas_needed(wanted_count)
+    ]
+    resource.offline_partition_ids = offline or UNSET
+    resource.under_min_isr_partition_ids = lacking_replicas or UNSET
+    return resource
 
 
 @route(

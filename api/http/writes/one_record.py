@@ -10,7 +10,7 @@ from api.http.routing.paths import leader_headers
 from api.http.writes.records_v3 import SchemaRecordV3, fields_of, receipt_of
 from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX, WriteResult, write
 from api.http.writes.schema_encoding import encode_records, stored_bytes
-from wire.partitioner import partitions_for_keys
+from kraft_log.core.partitioner import partitions_for_keys
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable

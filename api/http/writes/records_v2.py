@@ -6,11 +6,13 @@ headers and a timestamp. Unknown fields are refused. The answer is `{"offsets":[
 
 import datetime as dt
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from contextlib import suppress
+from typing import Annotated, Any, Final
 
 import msgspec
-from msgspec import UNSET, Raw, Struct, UnsetType
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
+from api.http.protocol import json_guard
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
 from api.http.writes.records_v3 import Headers, SchemaIdField, header_fields
@@ -20,6 +22,9 @@ from wire.record_batch import RecordFields
 
 STORED: Final = frozenset({"key", "value"})
 """The fields of a JSON record whose JSON text is stored unchanged."""
+PLAIN_RECORDS_MAX: Final = 10_000
+PLAIN_BYTES_MAX: Final = 1024 * 1024
+"""The limits within which a plain body is decoded without a pause. They cover the requests of Kraft's client."""
 _NULL: Final = b"null"
 
 
@@ -81,6 +86,37 @@ class PackedRecords(Struct, gc=False, forbid_unknown_fields=True):
     records: list[PackedRecord]
 
 
+class PlainRecord(Struct, gc=False, forbid_unknown_fields=True):
+    key: bytes | None = None
+    value: bytes | None = None
+
+
+class _PlainRecords(Struct, gc=False, forbid_unknown_fields=True):
+    records: Annotated[list[PlainRecord], Meta(max_length=PLAIN_RECORDS_MAX)]
+
+
+class PlainBody(Struct, gc=False):
+    """The usual MessagePack body, whose records have only keys and values of bytes."""
+
+    records: list[PlainRecord]
+    size_bytes: int
+    headers_count: int = 0
+
+
+class DetailedBody(Struct, gc=False):
+    """Any other MessagePack body."""
+
+    records: list[PackedRecord]
+    size_bytes: int
+
+    @property
+    def headers_count(self) -> int:
+        return sum(len(record.headers) for record in self.records if record.headers)
+
+
+PackedBody = PlainBody | DetailedBody
+
+
 class OffsetV2(Struct, gc=False, forbid_unknown_fields=True):
     """The partition and offset of a written record, or the error that says why the write has failed."""
 
@@ -108,6 +144,18 @@ json_decoder: Final = msgspec.json.Decoder(JsonRecords)
 schema_decoder: Final = msgspec.json.Decoder(SchemaRecords)
 binary_decoder: Final = msgspec.json.Decoder(BinaryRecords)
 packed_decoder: Final = msgspec.msgpack.Decoder(PackedRecords)
+_decode_plain: Final = msgspec.msgpack.Decoder(_PlainRecords).decode
+
+
+async def decode_packed(body: bytes) -> PackedBody:
+    """Decode a MessagePack body. Raises ApiError if it is invalid, or has too many records and headers.
+
+    The types of a plain body limit what its decoding costs. So it is decoded once, without a count beforehand.
+    """
+    if len(body) <= PLAIN_BYTES_MAX:
+        with suppress(msgspec.DecodeError, ValueError):
+            return PlainBody(_decode_plain(body).records, len(body))
+    return DetailedBody((await json_guard.decode_msgpack(packed_decoder, body)).records, len(body))
 
 
 def json_content(raw: Raw | UnsetType) -> bytes | None:

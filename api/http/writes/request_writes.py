@@ -43,11 +43,11 @@ from api.http.writes.leader_appends import (
 )
 from broker.errors import read_only_error
 from broker.steps import gather, in_thread_if
+from kraft_log.core.partitioner import partitions_for_keys
 from metadata.image import Broker, Topic
 from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import check_not_internal
 from runtime.background.client_tasks import pause
-from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
 
 TIMEOUT_MS_MAX: Final = 120_000

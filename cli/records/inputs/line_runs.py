@@ -11,7 +11,8 @@ from itertools import accumulate, groupby, repeat
 from operator import add
 from typing import Any, Final, NamedTuple
 
-RUN_BYTES: Final = 512 * 1024  # well below Kafka's default max.message.bytes of 1 MiB
+from kraft_log.core.producing.write_plan import RUN_BYTES
+
 RUN_RECORDS: Final = 10_000
 RECORDS_FACTOR_MAX: Final = 5
 """The text for `--resume-at` has a bit for each line of a run, and the operator must be able to copy it."""
@@ -106,7 +107,7 @@ class InputRun:
 
 @dataclass(slots=True)
 class RunScale:
-    """The size of the next run. The producer changes it between two runs if its cluster is far."""
+    """The size of the next run. The producer changes it between two runs, as `write_plan.py` decides."""
 
     factor: float = 1
     due_s: float = math.inf

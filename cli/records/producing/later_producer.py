@@ -63,7 +63,7 @@ class LaterProducer(Producer):
     def _split_by_partition(self, run: InputRun) -> dict[int, InputRun]:
         return {NO_PARTITION: run}
 
-    def _scale_runs(self, size_bytes: int, seconds: float) -> None:
+    def _scale_runs(self, fullness: float, partitions_count: int, seconds: float) -> None:
         """Keep the runs small, because their requests are sent one after another."""
 
     def _batches_of(self, lines: InputRun) -> list[InputRun]:

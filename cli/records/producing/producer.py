@@ -4,11 +4,12 @@ It builds the batches itself, as a Kafka client does, so that it controls keys, 
 numbered, repeated and halved by `kraft_log/core/producing/write_rules.py`. Only batches with acks=all have numbers.
 
 The partitions of a run are written side by side, and the next run begins when all have ended. So each key keeps its
-order, and each partition has at most one batch in doubt. For a far cluster, the size of the runs follows the link.
+order, and each partition has at most one batch in doubt. `write_plan.py` chooses the partitions and the size of the
+runs, and small numbered batches make their first attempt together (`bundles.py`).
 
 Invariants:
 - A numbered batch that was sent never goes to another partition, because only its own partition can recognize a copy
-  that a proxy has delivered (P2).
+  that a proxy has delivered (P2). It is repeated only as it was, and is not cut at a refused line.
 - A batch without numbers is never sent again if it may have reached a leader (S15).
 """
 
@@ -19,7 +20,6 @@ import math
 import threading
 import time
 from bisect import bisect_left
-from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
@@ -28,17 +28,18 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
 from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.inputs.line_runs import RUN_BYTES, RUN_RECORDS, InputRun, RunScale
+from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, RunScale
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize, batch_slices
+from kraft_log.core.links.sizes import RUN_TARGET_S, batch_slices
 from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
+from kraft_log.core.producing.bundles import NEAR_AT_ONCE, Bundles, Part, fill_bundles
+from kraft_log.core.producing.write_plan import RUN_BYTES, Layout, PartitionChoice, RunSize, gathering_s, layout_of
 from kraft_log.core.producing.write_rules import Identities, Sequencer, Stamp, is_about_records, send_batches
 from kraft_log.core.protocol.foreign_answers import unconfirmed_write
 from kraft_log.core.requests.session import CALLS
 from kraft_log.errors import Refused, Unavailable
 from wire.compression import Compression
-from wire.partitioner import partition_for_key, partitions_for_keys
 from wire.record_batch import assemble_batch, build_batch
 from wire.record_columns import encode_columns
 
@@ -58,12 +59,6 @@ LOOK_UP_SHARE: Final = 0.03
 """The share of its time that the command may spend on asking which partitions take records, within these two ages."""
 COUNT_AGE_S: Final = 1.0
 """After this time, the producer asks again how many partitions the topic has, before its next write."""
-FAR_RUN_BYTES_MIN: Final = 128 * 1024
-BATCH_BYTES_MIN: Final = 16 * 1024
-"""A run does not shrink below this size for each partition, because the requests themselves would fill the link."""
-FAR_RUN_BYTES_MAX: Final = 16 << 20
-GATHERING_S: Final = 1.0
-"""How long an enlarged run waits for its input."""
 RECORD_OVERHEAD_BYTES: Final = 12
 
 
@@ -125,6 +120,14 @@ class SentBatch(NamedTuple):
     """All offsets below this one were committed before the batch was sent."""
 
 
+class _Repeat(NamedTuple):
+    """A part that goes again by itself."""
+
+    part: Part[InputRun]
+    spent_s: float
+    """How much of its timeout the bundle has used up."""
+
+
 class _RecordRefusal(Failure):
     """The cluster has refused the record with this line number, and would take others."""
 
@@ -160,10 +163,10 @@ class Producer:
         """The numbers of each batch of the unfinished run, by its partition and its first line."""
         self._partitions_count = len(listed)
         self._count_due_s = time.monotonic() + COUNT_AGE_S
-        self._partitions = self._choose(listed)
+        self._check_requested_partition()
+        self._writable = _writable_partitions(listed)
         self._look_up_due_s = time.monotonic() + LEADERS_AGE_S_MIN
-        # start at a random partition: small inputs must not all go to partition 0
-        self._rotation = time.monotonic_ns() // 1000 % len(self._partitions)
+        self._choice = PartitionChoice(time.monotonic_ns() // 1000)
         self._acknowledged: list[InputRun] = []  # the parts of the unfinished run
         self._compression = self._topic_compression() if options.compression is None else options.compression
         self._identities = self._get_identities()
@@ -171,7 +174,15 @@ class Producer:
         self._concurrent = ConcurrentRequests(
             client, first=AT_ONCE_MAX if client.is_far else AT_ONCE_FIRST, slow_s=RUN_TARGET_S
         )
-        self._run_size = TransferSize(least=FAR_RUN_BYTES_MIN, first=RUN_BYTES, most=FAR_RUN_BYTES_MAX)
+        self._bundles = Bundles(self._session, options.topic)
+        self._concurrent_bundles = ConcurrentRequests(
+            client, first=AT_ONCE_MAX if client.is_far else NEAR_AT_ONCE, slow_s=RUN_TARGET_S
+        )
+        self._repeats: dict[int, _Repeat] = {}
+        """The parts of the unfinished run that a bundle has not written, by partition."""
+        self._has_lost_bundle = False
+        """Whether a bundle of this run has written nothing. The rest then goes alone, until the first failure."""
+        self._run_size = RunSize()
         self._uploads_ahead = False
         self._refusals: list[_RecordRefusal] = []
         self._failures: list[Failure] = []
@@ -179,21 +190,13 @@ class Producer:
         self._is_abandoned = False
         """Whether `write` has raised. Threads that still run then begin no batch, and change nothing in the report."""
 
-    def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
-        """Return the partitions for records without a key: the partition of `-p`, or else all that take records."""
+    def _check_requested_partition(self) -> None:
         requested = self._options.partition
-        if requested is None:
-            # A partition's end is unknown if it has no leader, or if its leader does not answer.
-            led = [entry for entry in listed if entry["log_end_offset"] is not None]
-            led = led or [entry for entry in listed if entry["leader_id"] is not None]
-            in_sync = [entry for entry in led if not entry.get("is_under_min_isr")]
-            return [entry["partition_id"] for entry in in_sync or led or listed]
-        if requested >= len(listed):
-            last = len(listed) - 1
+        if requested is not None and requested >= self._partitions_count:
+            last = self._partitions_count - 1
             raise Failure(
                 f"topic {self._options.topic} has no partition {requested}: it has 0 to {last}", ExitCode.NOT_FOUND
             )
-        return [requested]
 
     def write(self, run: InputRun) -> None:
         """Write one run; its batches are acknowledged when this returns.
@@ -202,13 +205,16 @@ class Producer:
         """
         self._acknowledged.clear()
         self._stamps.clear()
+        self._repeats.clear()
+        self._has_lost_bundle = False
         self._unfinished = run
         earlier_bytes = self.receipts.bytes
         began_s = time.monotonic()
         parts = self._split_by_partition(run)
         self._uploads_ahead = pays_to_upload_ahead(self._options.run_scale.factor, len(parts))
         try:
-            list(self._concurrent.map(lambda part: self._send(*part), parts.items()))
+            left = self._send_bundles(parts)
+            list(self._concurrent.map(lambda part: self._send(*part), left))
         except BaseException:
             with self._mutex:
                 self._is_abandoned = True
@@ -217,19 +223,15 @@ class Producer:
             raise self._failures[0] if self._failures else min(self._refusals, key=lambda refusal: refusal.number)
         self._finished = ResumePoint.from_line(run.numbers[-1] + 1, self._finished.later)
         self._unfinished = None
-        if self._client.is_far or self._options.run_scale.factor > 1:
-            # A run that is full of tiny records counts like any other full run.
-            size_bytes = max(self.receipts.bytes - earlier_bytes, len(run) * RUN_BYTES // RUN_RECORDS)
-            self._scale_runs(size_bytes, time.monotonic() - began_s)
+        fullness = _fullness(self.receipts.bytes - earlier_bytes, len(run))
+        self._scale_runs(fullness, len(parts), time.monotonic() - began_s)
 
-    def _scale_runs(self, size_bytes: int, seconds: float) -> None:
-        """Adapt the next run to the size and the duration of the last one."""
-        self._run_size.note(size_bytes, seconds, min(RUN_TARGET_S, self._session.timeout_s / 8))
-        if self._client.needs_small_writes:
-            self._run_size.bytes = min(self._run_size.bytes, RUN_BYTES)
+    def _scale_runs(self, fullness: float, partitions_count: int, seconds: float) -> None:
+        """Adapt the next run to the last one."""
+        self._run_size.note(self._session, fullness=fullness, partitions_count=partitions_count, seconds=seconds)
         scale = self._options.run_scale
-        scale.factor = max(self._run_size.bytes, min(RUN_BYTES, self._partitions_count * BATCH_BYTES_MIN)) / RUN_BYTES
-        scale.due_s = time.monotonic() + GATHERING_S if scale.factor > 1 else math.inf
+        scale.factor = self._run_size.scale
+        scale.due_s = time.monotonic() + gathering_s(scale.factor) if scale.factor > 1 else math.inf
 
     def resume_point(self, *, with_doubtful: bool = False) -> ResumePoint:
         """Return which records of the input are acknowledged. With `with_doubtful`, those in `doubts` count too."""
@@ -258,18 +260,22 @@ class Producer:
         # An old number misplaces no record without a key, so a far cluster is asked less often.
         if time.monotonic() >= self._count_due_s + (LEADERS_AGE_S_MAX if is_unkeyed and self._client.is_far else 0):
             self._count_partitions()
-        partitions: Sequence[int]
-        if run.others is not None:
-            named = list(map(self._partition_of, run.others))
-            in_turn = iter(self._partitions_in_turn(named.count(None), run) if None in named else ())
-            partitions = [next(in_turn) if partition is None else partition for partition in named]
-        elif run.keys is not None:
-            partitions = partitions_for_keys(run.keys, self._partitions_count)
-        elif (partitions := self._partitions_in_turn(len(run), run))[0] == partitions[-1]:
-            return {partitions[0]: run}
-        indexes: defaultdict[int, list[int]] = defaultdict(list)
-        for index, partition in enumerate(partitions):
-            indexes[partition].append(index)
+        keys: Sequence[bytes | None]
+        named = {}
+        if run.others is None:
+            keys = run.keys or [None] * len(run)
+        else:
+            keys = [line.key for line in run.others]
+            named = {} if self._options.by_key else self._named_partitions(run.others)
+        fullness = 1.0
+        if self._partitions_count > 1 and run.keys is None and None in keys:
+            if time.monotonic() >= self._look_up_due_s:
+                self._look_up_leaders()
+            if self._options.run_scale.factor > 1:
+                fullness = _fullness(sum(run.sizes()), len(run))
+        indexes = self._choice.divide(Layout(self._partitions_count, self._writable), keys, named, fullness)
+        if len(indexes) == 1:
+            return dict.fromkeys(indexes, run)
         return {partition: run.select(some) for partition, some in indexes.items()}
 
     def _count_partitions(self) -> None:
@@ -281,10 +287,13 @@ class Producer:
         self._partitions_count = topic["partitions_count"]
         self._count_due_s = time.monotonic() + COUNT_AGE_S
 
-    def _partition_of(self, line: Line) -> int | None:
-        if line.partition is not None and not self._options.by_key:
-            return self._check_partition(line.partition, line)
-        return None if line.key is None else partition_for_key(line.key, self._partitions_count)
+    def _named_partitions(self, lines: Sequence[Line]) -> dict[int, int]:
+        """Return the partition of each record that names its own, by the record's index."""
+        return {
+            index: self._check_partition(line.partition, line)
+            for index, line in enumerate(lines)
+            if line.partition is not None
+        }
 
     def _check_partition(self, partition: int, line: Line) -> int:
         if partition >= self._partitions_count:  # it may have just been added
@@ -299,34 +308,88 @@ class Producer:
             ExitCode.NOT_FOUND,
         )
 
-    def _partitions_in_turn(self, count: int, run: InputRun) -> list[int]:
-        """Return a partition for each of `count` records without a key. A larger run is spread over more partitions."""
-        if self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
-            self._look_up_leaders()
-        chosen: list[int] = []
-        is_enlarged = self._options.run_scale.factor > 1
-        wanted_count = max(1, sum(run.sizes()) // RUN_BYTES, len(run) // RUN_RECORDS) if is_enlarged else 1
-        for left_count in range(min(wanted_count, len(self._partitions), count), 0, -1):
-            self._rotation = (self._rotation + 1) % len(self._partitions)
-            chosen += [self._partitions[self._rotation]] * ((count - len(chosen)) // left_count)
-        return chosen
-
     def _look_up_leaders(self) -> None:
         """Find out again which partitions take records, because a batch can't change its partition once it is sent."""
         began_s = time.monotonic()
         api = self._client.api.using(retry=False, timeout_s=self._session.attempt_s)
         with contextlib.suppress(Failure):  # the write reports the failure if it lasts
-            self._partitions = self._choose(api.list_partitions(self._options.topic)["data"])
+            self._writable = _writable_partitions(api.list_partitions(self._options.topic)["data"])
         now_s = time.monotonic()
         self._look_up_due_s = now_s + min(max((now_s - began_s) / LOOK_UP_SHARE, LEADERS_AGE_S_MIN), LEADERS_AGE_S_MAX)
 
+    def _send_bundles(self, parts: dict[int, InputRun]) -> list[tuple[int, InputRun]]:
+        """Make the first attempt for the batches that can share a request. Return the parts that are not written."""
+        if self._identities is None or len(parts) == 1:
+            return list(parts.items())
+        groups = list(fill_bundles(parts.items(), lambda part: _measure(part[1])))
+        bundles = [group for group in groups if len(group) > 1]
+        written = set[int]().union(*self._concurrent_bundles.map(self._send_bundle, bundles))
+        return [(partition, lines) for partition, lines in parts.items() if partition not in written]
+
+    def _send_bundle(self, group: list[tuple[int, InputRun]]) -> list[int]:
+        """Send one batch to each of the partitions, and return those that have written it. Note any Failure."""
+        if self._has_lost_bundle or not self._bundles.is_usable:
+            return []
+        began_s = time.monotonic()
+        deadline_s = began_s + self._session.timeout_s
+        parts = [run_or_fail(self._to_part(partition, lines, deadline_s)) for partition, lines in group]
+        with self._mutex:
+            if self._is_abandoned or self._failures:
+                return []
+            self.doubts.update(group)
+        scale = self._options.run_scale.factor
+        run_or_fail(
+            self._bundles.send(parts, deadline_s, {"_is_given_up": lambda: self._is_abandoned}, run_scale=scale)
+        )
+        spent_s = min(time.monotonic() - began_s, self._session.attempt_s)
+        with self._mutex:
+            if not self._is_abandoned:
+                for part in parts:
+                    self._note_part(part, spent_s)
+        written = [part.partition for part in parts if part.offset is not None]
+        if not written:
+            self._has_lost_bundle = True
+        return written
+
+    async def _to_part(self, partition: int, lines: InputRun, deadline_s: float) -> Part[InputRun]:
+        sequencer = self._sequencer(partition)
+        batch = await sequencer.number(lines, deadline_s)
+        self._stamps[partition, lines.numbers[0]] = batch.stamp
+        return Part(partition, sequencer, batch, self._build_batch(lines, batch.stamp), is_record_batch=True)
+
+    def _note_part(self, part: Part[InputRun], spent_s: float) -> None:
+        lines = part.batch.records
+        if part.offset is not None:
+            self._note_written(part.partition, lines, (part.offset, part.offset + len(lines) - 1))
+            return
+        self._repeats[part.partition] = _Repeat(part, spent_s)
+        if not part.batch.is_in_doubt:
+            del self.doubts[part.partition]
+        if part.throttled is not None:
+            self._failures.append(failure_of(part.throttled))
+
+    def _note_written(self, partition: int, lines: InputRun, offsets: tuple[int, int] | None) -> None:
+        self._acknowledged.append(lines)
+        del self.doubts[partition]
+        self.receipts.add(partition, lines, offsets)
+
+    def _sequencer(self, partition: int) -> Sequencer:
+        assert self._identities is not None
+        if partition not in self._sequencers:
+            self._sequencers[partition] = Sequencer(
+                self._session, self._identities.after, self._options.topic, partition, lambda: self._is_abandoned
+            )
+        return self._sequencers[partition]
+
     def _send(self, partition: int, lines: InputRun) -> None:
         """Write the records to the partition, up to the first record that is refused, and note any Failure."""
-        if self._refusals:
+        is_repeat = partition in self._repeats
+        if self._refusals and not is_repeat:
             lines = lines[: bisect_left(lines.numbers, min(refusal.number for refusal in self._refusals))]
         try:
             if lines:
-                run_or_fail(send_batches(self._batches_of(lines), partial(self._send_batch, partition)))
+                batches = [lines] if is_repeat else self._batches_of(lines)
+                run_or_fail(send_batches(batches, partial(self._send_batch, partition)))
         except _RecordRefusal as refusal:
             self._refusals.append(refusal)
         except Failure as failure:
@@ -355,28 +418,27 @@ class Producer:
         offsets = None if answer is None else _offsets_in(answer)
         with self._mutex:
             if not self._is_abandoned:
-                self._acknowledged.append(lines)
-                del self.doubts[partition]
-                self.receipts.add(partition, lines, offsets)
+                self._note_written(partition, lines, offsets)
 
     async def _post(self, partition: int, lines: InputRun, following: InputRun | None) -> Answer | None:
         """Send a batch. Return the answer, or None if it has no offsets."""
         topic = self._options.topic
         acks = self._options.acks
+        repeat = self._repeats.pop(partition, None)
 
         def build(lines: InputRun, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
             self._stamps[partition, lines.numbers[0]] = stamp
             call = CALLS.produce_record_to_partition(topic, partition, {}, acks=acks, timeout=timeout_ms)
-            return call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH), {}
+            if repeat is not None and repeat.part.batch.stamp == stamp:
+                body = repeat.part.body  # a new one would have other timestamps
+            else:
+                body = self._build_batch(lines, stamp)
+            return call._replace(body=body, content_type=RECORD_BATCH), {}
 
         if self._identities is None:
             return await self._session.request(build(lines, None, None)[0])
-        if partition not in self._sequencers:
-            self._sequencers[partition] = Sequencer(
-                self._session, self._identities.after, topic, partition, lambda: self._is_abandoned
-            )
-        deadline_s = time.monotonic() + self._session.timeout_s
-        return await self._sequencers[partition].write(
+        deadline_s = time.monotonic() + self._session.timeout_s - (0 if repeat is None else repeat.spent_s)
+        return await self._sequencer(partition).write(
             lines, build, deadline_s, following=following, run_scale=self._options.run_scale.factor
         )
 
@@ -411,6 +473,23 @@ class Producer:
         identities = Identities(self._session)
         run_or_fail(identities.after(None, time.monotonic() + self._session.timeout_s))
         return identities
+
+
+def _writable_partitions(listed: Sequence[PartitionData]) -> Sequence[int]:
+    """Return the partitions for records without a key."""
+    offline = [entry["partition_id"] for entry in listed if entry["leader_id"] is None]
+    silent = [entry["partition_id"] for entry in listed if entry["log_end_offset"] is None]
+    lacking_replicas = [entry["partition_id"] for entry in listed if entry.get("is_under_min_isr")]
+    return layout_of(len(listed), offline, silent, lacking_replicas).writable
+
+
+def _measure(lines: InputRun) -> tuple[int, int]:
+    return sum(lines.sizes()) + RECORD_OVERHEAD_BYTES * len(lines), len(lines)
+
+
+def _fullness(size_bytes: int, records_count: int) -> float:
+    """Return how many usual runs these records would fill."""
+    return max(size_bytes / RUN_BYTES, records_count / RUN_RECORDS)
 
 
 def _offsets_in(answer: Answer) -> tuple[int, int]:

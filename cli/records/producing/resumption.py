@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from cli.records.inputs.line_runs import InputRun, Line
 from cli.terminal.failure import Failure
+from kraft_log.core.producing.write_plan import progress_of
 
 _BITMAP_BYTES_MAX: Final = 16 << 20
 """More than the lines of one run need, even if each of its rows has many lines."""
@@ -70,8 +71,7 @@ class ResumePoint(NamedTuple):
     def after(self, numbers: Sequence[int], written: Iterable[int]) -> "ResumePoint":
         """Return the point after the next records, with the line `numbers`, of which those in `written` are written."""
         done = self.later.union(written)
-        first = next((number for number in numbers if number not in done), numbers[-1] + 1)
-        return self.from_line(first, done)
+        return self.from_line(progress_of(numbers, done).written_count, done)
 
     @classmethod
     def from_line(cls, first: int, written: frozenset[int]) -> "ResumePoint":

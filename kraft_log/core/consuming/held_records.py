@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, TypeAlias
 
-from kraft_log._mutex import new_mutex
+from kraft_log._mutex import check_not_held, new_mutex
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -58,6 +58,10 @@ class HeldRecords:
     def awaits_commit(self) -> bool:
         """Whether there are finished records that only the application may commit, by hand or in an atomic batch."""
         return bool(self.finished) and (self.is_in_batch or not self._auto_commit)
+
+    def check_not_interrupted(self) -> None:
+        """Raise RuntimeError in a signal handler that has interrupted a change of these records."""
+        check_not_held(self._mutex)
 
     def add(self, records: Sequence[Record]) -> None:
         """Queue the records of a poll."""

@@ -179,6 +179,7 @@ class ClientMember:
         """
         if os.getpid() != self._pid:
             return  # a forked child leaves the block too, and the membership is its parent's
+        self._held.check_not_interrupted()
         self._put_back_abandoned()
         if not is_clean:
             self.stop()
@@ -370,11 +371,13 @@ class ClientMember:
     def _check_entered(self) -> None:
         if not self._has_entered or os.getpid() != self._pid:
             raise RuntimeError("read a consumer inside its `with` block, in the process that entered the block")
+        self._held.check_not_interrupted()
 
     # ---- atomic batches
 
     def begin_batch(self) -> None:
         """Open an atomic batch. The member commits nothing by itself until `end_batch`."""
+        self._held.check_not_interrupted()
         if self._held.is_in_batch or not self._has_entered or self._left.is_set():
             raise RuntimeError("use atomic(commit=...) inside the consumer's `with` block, one batch at a time")
         self._put_back_abandoned()

@@ -7,42 +7,37 @@ the topic's number of partitions.
 from __future__ import annotations
 
 import os
-import struct
-from collections import defaultdict
+import threading
 from collections.abc import AsyncIterable, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
-from kraft_log._mutex import new_mutex
-from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize
 from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
-from kraft_log.core.producing.partition_writer import (
-    REQUEST_BYTES_MAX,
-    REQUEST_RECORDS_MAX,
-    STALLED_S,
-    PartitionWriter,
-    PendingWrite,
-    Row,
-    own_copy,
-)
-from kraft_log.core.producing.rows import MAY_WRAP_VALUES, check_topic, to_row
+from kraft_log.core.partitioner import partition_for_key
+from kraft_log.core.producing.bulk_send import BulkSend
+from kraft_log.core.producing.bundles import Bundles
+from kraft_log.core.producing.dispatcher import Dispatcher
+from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX, STALLED_S, PartitionWriter
+from kraft_log.core.producing.pending_writes import PendingWrite, Run, own_copy
+from kraft_log.core.producing.rows import check_topic, to_row
+from kraft_log.core.producing.write_plan import Layout, PartitionChoice, layout_of
 from kraft_log.core.producing.write_rules import Identities
 from kraft_log.core.runtimes.runtime import Background
-from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Unavailable
-from kraft_log.records import Message, Receipt, to_bytes, to_document
+from kraft_log.errors import KraftError, Progress, Unavailable
+from kraft_log.records import Message, Receipt
 
 if TYPE_CHECKING:
+    from kraft_log.core.producing.bulk_send import Gathered, Writes
     from kraft_log.core.requests.session import Session
 
 WAITING_BYTES_MAX: Final = 32 * 2**20
-"""The limit on records that wait to be sent. Above it, a send to a stalled topic or partition fails at once."""
-GATHERING_S: Final = 0.1
-"""`send_many` writes the gathered messages when a message arrives at least this long after the first of them."""
-FAR_RUN_BYTES_MAX: Final = 16 * 2**20
-"""How much `send_many` writes at a time to a far cluster, so that its pause for the last response matters little."""
-_SEED: Final = 0x9747B28C
-_MULTIPLIER: Final = 0x5BD1E995
-_MASK: Final = 0xFFFFFFFF
+"""The limit on the records that stalled topics and partitions hold. Above it, a further send to them fails at once.
+
+Above twice the limit, so does a send to any partition that has not accepted records within `PROVEN_S`. Otherwise each
+partition of a frozen node could take records until it is found to be stalled.
+"""
+PROVEN_S: Final = 10.0
 
 
 class _Topic:
@@ -52,43 +47,55 @@ class _Topic:
         self.name = name
         self.look_up: Background[int] | None = None
         self.look_up_began_s = 0.0
-        self.waiters: set[object] = set()
-        """A mark for each send that is waiting for the look-up of the topic's number of partitions.
+        self.waiters: dict[object, int] = {}
+        """A mark for each send that is waiting for the look-up of the topic's number of partitions, with its thread.
 
         A count would stay wrong after an exception from a signal handler, and `close` would wait for ever.
         """
         self.waiting_bytes = 0
         """The total size of the records of the sends that are waiting for that look-up."""
-        self._mutex = new_mutex()
-        self.writers: dict[int, PartitionWriter] = {}
+        self.choice = PartitionChoice(int.from_bytes(os.urandom(2)), self._is_stalled)
+        self._writers: dict[int, PartitionWriter] = {}
+        """A writer is never dropped, because a new one would begin at sequence 0 in the same epoch (P2)."""
         self._session = session
         self._identities = identities
-        self._rotation = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
+        self._bundles = Bundles(session, name)
+        self._flaws: object = None
+        self._layout = layout_of(0)
 
     def count_bytes(self, size: int) -> None:
-        with self._mutex:
+        with self._session.runtime.mutex:
             self.waiting_bytes = self.waiting_bytes + size if self.waiters else 0
 
     def writer(self, partition: int) -> PartitionWriter:
-        writers = self.writers
+        writers = self._writers
         if partition in writers:
             return writers[partition]
-        return writers.setdefault(partition, PartitionWriter(self._session, self._identities, self.name, partition))
+        writer = PartitionWriter(self._session, self._identities, self._bundles, self.name, partition)
+        return writers.setdefault(partition, writer)
+
+    def layout(self, count: int) -> Layout:
+        """Return the layout of the topic's `count` partitions, with what the last look-up has said about them."""
+        flaws = self._session.flawed_partitions(self.name)
+        if count != self._layout.partitions_count or flaws is not self._flaws:
+            self._layout = layout_of(count, *flaws)
+            self._flaws = flaws
+        return self._layout
 
     def any_writer(self, count: int, now_s: float) -> PartitionWriter:
-        """Choose the writer for records without a key, among the topic's `count` partitions.
+        """Choose the writer for a record without a key, among the topic's `count` partitions.
 
-        The records join the current writer if records are already waiting there and more fit into its next request.
-        Otherwise they go to the next partition that is not stalled.
+        The record joins the current writer if records are already waiting there and more fit into its next request.
         """
-        writer = self.writer(self._rotation % count)
+        layout = self.layout(count)
+        writer = self.writer(self.choice.present(layout))
         if 0 < writer.waiting_bytes < REQUEST_BYTES_MAX and now_s < writer.stalls_s:
             return writer
-        for _ in range(count):
-            self._rotation += 1
-            if now_s < (writer := self.writer(self._rotation % count)).stalls_s:
-                break
-        return writer
+        return self.writer(self.choice.advance(layout))
+
+    def _is_stalled(self, partition: int) -> bool:
+        writer = self._writers.get(partition)
+        return writer is not None and monotonic() >= writer.stalls_s
 
 
 class Producer:
@@ -97,6 +104,7 @@ class Producer:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._identities = Identities(session)
+        self._dispatcher = Dispatcher(session)
         self._topics: dict[str, _Topic] = {}
 
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
@@ -106,23 +114,25 @@ class Producer:
         size = row.size
         now_s = monotonic()
         session = self._session
-        write = PendingWrite([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
+        write = PendingWrite([row], size, Run(now_s + session.timeout_s), schema, session.runtime.signal())
         if topic.waiters or (count := session.known_size(name, now_s)) is None:
             count = await self._size(topic, size)
             now_s = monotonic()
         if partition is not None:
             writer = topic.writer(partition)
+        elif row.key is None:
+            writer = topic.any_writer(count, now_s)
         else:
-            writer = (
-                topic.any_writer(count, now_s) if row.key is None else topic.writer(partition_for_key(row.key, count))
-            )
-        self._add(writer, write, now_s)
+            writer = topic.writer(partition_for_key(row.key, count))
+        if self._has_no_room(writer, now_s):
+            raise _too_much_waits()
         try:
+            self._dispatcher.add(((writer, write),))
             if writer.has_long_write:  # otherwise all earlier writes end before this deadline, and no timer is needed
                 await writer.wait_for_turn(write)
             await write.ended.wait()
         except BaseException:
-            write.is_withdrawn = True
+            write.run.is_withdrawn = True
             raise
         if write.error is not None:
             raise write.error
@@ -132,73 +142,75 @@ class Producer:
         """Write all messages to the topic `name`, and return their number. This implements `Client.send_many`."""
         if isinstance(messages, str | bytes | bytearray | Mapping):
             raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
-        run = _BulkSend(self, self._session, self._topic(name), schema=schema)
+        bulk = BulkSend(self._session, partial(self.write_run, self._topic(name), schema=schema), schema=schema)
         try:
             if isinstance(messages, AsyncIterable):
                 async for message in messages:
-                    if run.add(message):
-                        await run.write()
+                    if bulk.gather((message,)):
+                        await bulk.advance()
             else:
-                for message in messages:
-                    if run.add(message):
-                        await run.write()
+                rest = iter(messages)
+                while bulk.gather(rest):
+                    await bulk.advance()
         except Exception as error:
             # The error comes from the caller's iterable or from an invalid message. The messages before it are still
             # written.
-            if not run.has_failed:
-                await run.write()
-                error.add_note(f"send_many has written the {run.written_count} messages before this error")
+            if not bulk.has_failed:
+                await bulk.write()
+                error.add_note(f"send_many has written the {bulk.written_count} messages before this error")
                 if isinstance(error, KraftError):
-                    error.progress = Progress(run.written_count)
+                    error.progress = Progress(bulk.written_count)
             raise
-        await run.write()
-        return run.written_count
+        await bulk.write()
+        return bulk.written_count
 
-    async def write_rows(
-        self, topic: _Topic, rows: list[Row], named: Mapping[int, int], size: int, *, schema: bool
-    ) -> list[tuple[PendingWrite, list[int]]]:
+    async def write_run(self, topic: _Topic, gathered: Gathered, *, schema: bool) -> Writes:
         """Write the rows to their partitions at the same time, and wait until each partition has an outcome.
 
-        `named` has the partition of each row that names its own, by the row's index. Returns the write to each
-        partition, with the indexes of its rows. A failure is not raised, but is in that write's `error`.
+        The failure of a partition is not raised, but is in its write's `error`.
         """
-        deadline_s = monotonic() + self._session.timeout_s
-        count = await self._size(topic, size)
+        rows, sizes, named, fullness = gathered
+        runtime = self._session.runtime
+        runtime.check_may_wait()
+        run = Run(monotonic() + self._session.timeout_s, scale=max(1, int(fullness)))
+        is_grown = run.scale > 1  # such a run has its own bound, and does not count against `WAITING_BYTES_MAX`
+        count = await self._size(topic, 0 if is_grown else sum(sizes))
+        indexes = topic.choice.divide(topic.layout(count), [row.key for row in rows], named, fullness)
+        run.uploads_ahead = pays_to_upload_ahead(run.scale, len(indexes))
         now_s = monotonic()
-        requests_count = max(1, size // REQUEST_BYTES_MAX, len(rows) // REQUEST_RECORDS_MAX)
-        keyless = [topic.any_writer(count, now_s).partition for _ in range(requests_count)]
-        rows_per_request = -(-len(rows) // requests_count)
-        indexes: defaultdict[int, list[int]] = defaultdict(list)
-        for index, row in enumerate(rows):
-            by_key = keyless[index // rows_per_request] if row.key is None else partition_for_key(row.key, count)
-            indexes[named.get(index, by_key)].append(index)
-        writes = []
+        writes: Writes = []
+        accepted = []
+        for partition, own in indexes.items():
+            is_whole = len(own) == len(rows)
+            own_rows = rows if is_whole else list(map(rows.__getitem__, own))
+            own_size = sum(sizes if is_whole else map(sizes.__getitem__, own))
+            write = PendingWrite(own_rows, own_size, run, schema, runtime.signal())
+            writes.append((write, own))
+            writer = topic.writer(partition)
+            if is_grown or not self._has_no_room(writer, now_s):
+                accepted.append((writer, write))
+            else:
+                write.error = _too_much_waits()
         try:
-            for partition, own in indexes.items():
-                own_rows = [rows[index] for index in own]
-                own_size = size * len(own) // len(rows)
-                if requests_count > 1:  # the size then decides whether the rows need several requests
-                    own_size = sum(row.size for row in own_rows)
-                write = PendingWrite(own_rows, own_size, deadline_s, schema, self._session.runtime.signal())
-                write.run_scale = requests_count
-                write.uploads_ahead = pays_to_upload_ahead(requests_count, len(indexes))
-                self._add(topic.writer(partition), write, now_s)
-                writes.append((write, own))
-            for write, _ in writes:
+            self._dispatcher.add(accepted)
+            for _, write in reversed(accepted):  # the last usually ends last, so that the caller wakes only once
                 await write.ended.wait()
         except BaseException:
-            for write, _ in writes:
-                write.is_withdrawn = True
+            run.is_withdrawn = True
             raise
         return writes
 
     async def wait_until_idle(self) -> None:
         """Wait until every send that has begun has its outcome."""
+        runtime = self._session.runtime
+        runtime.check_may_wait()
+        # A send of this same thread was interrupted by a signal handler, and continues only after this call.
+        own_thread = None if runtime.can_await else threading.get_ident()
         for topic in list(self._topics.values()):
-            while topic.waiters:
-                await self._session.runtime.sleep(0.001)
-            for writer in list(topic.writers.values()):
-                await writer.wait_until_idle()
+            while any(thread != own_thread for thread in list(topic.waiters.values())):
+                await runtime.sleep(0.001)
+        for write in self._dispatcher.unfinished_writes():
+            await write.ended.wait()
 
     def _topic(self, name: str) -> _Topic:
         try:
@@ -218,38 +230,42 @@ class Producer:
             return count
         look_up = None if topic.look_up is None or topic.look_up.ended.is_set() else topic.look_up
         is_stalled = look_up is not None and monotonic() > topic.look_up_began_s + STALLED_S
-        if is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
+        if is_stalled and self._waiting_bytes(monotonic()) > WAITING_BYTES_MAX:
             raise _too_much_waits()
         waiter = object()
         try:
-            topic.waiters.add(waiter)
+            topic.waiters[waiter] = threading.get_ident()
             topic.count_bytes(records_bytes)
+            if look_up is None and len(topic.waiters) > 1:
+                await session.runtime.sleep(0)  # the earlier sends have been woken, and go first
             # A reader may have learnt the size meanwhile. This send still joins the look-up, since earlier ones wait.
             if look_up is None and count is not None:
-                await session.runtime.sleep(0)  # the earlier sends have been woken, and go first
                 return count
-            if look_up is None:
-                topic.look_up_began_s = monotonic()
-                look_up = topic.look_up = Background(session.runtime, _look_up_size(session, topic.name))
-            return await look_up.result()
+            return await self._look_up(topic)
         except KraftError as error:
             raise own_copy(error) from error.__cause__
         finally:
-            topic.waiters.discard(waiter)
+            topic.waiters.pop(waiter, None)
             topic.count_bytes(-records_bytes)
 
-    def _add(self, writer: PartitionWriter, write: PendingWrite, now_s: float) -> None:
-        """Give the write to the writer, or fail it at once if the writer is stalled and the client's buffer is full."""
-        if now_s > writer.stalls_s and self._waiting_bytes() > WAITING_BYTES_MAX:
-            write.error = _too_much_waits()
-            write.ended.set()
-        else:
-            writer.add(write)
+    async def _look_up(self, topic: _Topic) -> int:
+        """Join the running look-up or begin one. If its task is cancelled and the caller is not, begin another."""
+        while True:
+            if (look_up := topic.look_up) is None or look_up.ended.is_set():
+                topic.look_up_began_s = monotonic()
+                look_up = topic.look_up = Background(self._session.runtime, _look_up_size(self._session, topic.name))
+            await look_up.ended.wait()
+            if not look_up.is_cancelled:
+                return await look_up.result()
 
-    def _waiting_bytes(self) -> int:
-        topics = list(self._topics.values())
-        in_writers = sum(writer.waiting_bytes for topic in topics for writer in list(topic.writers.values()))
-        return in_writers + sum(topic.waiting_bytes for topic in topics)
+    def _has_no_room(self, writer: PartitionWriter, now_s: float) -> bool:
+        """Whether a write must fail at once, as `WAITING_BYTES_MAX` describes."""
+        if now_s > writer.stalls_s:
+            return self._waiting_bytes(now_s) > WAITING_BYTES_MAX
+        return now_s > writer.accepted_s + PROVEN_S and self._dispatcher.stalled_bytes(now_s) > 2 * WAITING_BYTES_MAX
+
+    def _waiting_bytes(self, now_s: float) -> int:
+        return self._dispatcher.stalled_bytes(now_s) + sum(topic.waiting_bytes for topic in list(self._topics.values()))
 
 
 async def _look_up_size(session: Session, topic: str) -> int:
@@ -258,112 +274,3 @@ async def _look_up_size(session: Session, topic: str) -> int:
 
 def _too_much_waits() -> Unavailable:
     return Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records are already waiting for the cluster: retry later")
-
-
-class _BulkSend:
-    """The state of one call of `send_many`. It gathers one request's worth of messages at a time, and writes them.
-
-    For a far cluster it gathers as many as the link carries in `RUN_TARGET_S`. No write is under way while it gathers,
-    so the caller's iterable may block or raise at any time.
-    """
-
-    def __init__(self, producer: Producer, session: Session, topic: _Topic, *, schema: bool) -> None:
-        self.written_count = 0
-        self.has_failed = False
-        self._producer = producer
-        self._session = session
-        self._topic = topic
-        self._schema = schema
-        self._rows: list[Row] = []
-        self._named: dict[int, int] = {}
-        """The partition of each gathered message that names its own, by the message's index in `_rows`."""
-        self._size = 0
-        self._due_s = 0.0
-        self._run_size = TransferSize(least=REQUEST_BYTES_MAX, most=FAR_RUN_BYTES_MAX)
-        self._full_bytes = REQUEST_BYTES_MAX
-        """The size of the gathered messages at which one more request is full."""
-        self._full_count = REQUEST_RECORDS_MAX
-        """The number of the gathered messages at which one more request is full."""
-
-    def add(self, message: object) -> bool:
-        """Gather a `Message`, a record or a plain value. Returns whether it is time to call `write`."""
-        if isinstance(message, MAY_WRAP_VALUES):
-            row, partition = to_row(message if isinstance(message, Message) else Message(message), schema=self._schema)
-            if partition is not None:
-                self._named[len(self._rows)] = partition
-        else:
-            row = Row(to_document(message) if self._schema else to_bytes(message))
-        now_s = monotonic()
-        self._due_s = self._due_s or now_s + GATHERING_S
-        self._rows.append(row)
-        self._size += row.size
-        if self._size < self._full_bytes and len(self._rows) < self._full_count:
-            return now_s >= self._due_s
-        self._full_bytes += REQUEST_BYTES_MAX
-        self._full_count += REQUEST_RECORDS_MAX
-        self._due_s += GATHERING_S
-        return max(self._size, self._full_bytes) > self._run_size.bytes or now_s >= self._due_s
-
-    async def write(self) -> None:
-        """Write the gathered messages. Raises KraftError, whose `progress` says which messages were written."""
-        rows = self._rows
-        named = self._named
-        size = self._size
-        first = self.written_count
-        self._rows = []
-        self._named = {}
-        self._size = 0
-        self._due_s = 0.0
-        # A request that is full of tiny records counts like any other full request.
-        counted_bytes = max(size, self._full_bytes - REQUEST_BYTES_MAX)
-        began_s = monotonic()
-        self._full_bytes = REQUEST_BYTES_MAX
-        self._full_count = REQUEST_RECORDS_MAX
-        if not rows:
-            return
-        self.has_failed = True
-        try:
-            writes = await self._producer.write_rows(self._topic, rows, named, size, schema=self._schema)
-        except KraftError as error:
-            error.progress = Progress(first)
-            raise
-        if errors := [write.error for write, _ in writes if write.error is not None]:
-            # An unknown outcome takes precedence, because the other errors promise that nothing has changed.
-            worst = next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
-            progress = _progress(writes, first)
-            worst.add_note(f"send_many has written the first {progress.written_count} messages: see error.progress")
-            if isinstance(worst, KraftError):
-                worst.progress = progress
-            raise worst
-        self.written_count += len(rows)
-        self.has_failed = False
-        if self._session.needs_small_writes:
-            self._run_size.bytes = REQUEST_BYTES_MAX
-        elif self._session.is_far and not self._schema:  # a node encodes only one request's worth at a time
-            self._run_size.note(counted_bytes, monotonic() - began_s, min(RUN_TARGET_S, self._session.timeout_s / 8))
-
-
-def _progress(writes: list[tuple[PendingWrite, list[int]]], first: int) -> Progress:
-    """Return which messages are written, after one of `writes` has failed. They began with message `first`."""
-    missing = min(own[write.written_count] for write, own in writes if write.error is not None)
-    later = [index for write, own in writes for index in own[: write.written_count] if index > missing]
-    doubtful = [index for write, own in writes for index in own[write.written_count :][: write.doubtful_count]]
-    return Progress(first + missing, *(tuple(sorted(first + index for index in some)) for some in (later, doubtful)))
-
-
-def partition_for_key(key: bytes, partitions_count: int) -> int:
-    """Choose a key's partition as Kafka's Java client does (`Utils.murmur2`). A test checks that nodes choose the same.
-
-    Return the partition for records with this key, from 0 to `partitions_count - 1`.
-    """
-    if partitions_count == 1:
-        return 0
-    value = _SEED ^ len(key)
-    whole = len(key) & ~3
-    for (word,) in struct.iter_unpack("<I", key[:whole]):
-        mixed = (word * _MULTIPLIER) & _MASK
-        value = ((value * _MULTIPLIER) ^ ((mixed ^ (mixed >> 24)) * _MULTIPLIER)) & _MASK
-    if whole < len(key):
-        value = ((value ^ int.from_bytes(key[whole:], "little")) * _MULTIPLIER) & _MASK
-    value = ((value ^ (value >> 13)) * _MULTIPLIER) & _MASK
-    return ((value ^ (value >> 15)) & 0x7FFFFFFF) % partitions_count

@@ -10,7 +10,7 @@ import sys
 import warnings
 from typing import Final
 
-from kraft_log.core.producing.partition_writer import Row
+from kraft_log.core.producing.pending_writes import Row
 from kraft_log.records import Message, Record, ScheduledMessage, to_bytes, to_document, to_headers
 
 MAY_WRAP_VALUES: Final = (Message, Record, ScheduledMessage, list, tuple)

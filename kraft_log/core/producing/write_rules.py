@@ -9,6 +9,8 @@ Invariants:
   sent another copy that was written. The leader would take other records with that number for a repetition, and
   acknowledge them without writing them. So after a failure, the partition's next batch has a higher producer epoch.
   That also keeps a late copy of the failed batch from being written after later records.
+- A batch that has left in a bundle, or whose turn has failed, keeps its numbers and its doubt for its next attempt
+  (S15). Its numbers are spent all the same, so any other batch gets a higher epoch.
 """
 
 from __future__ import annotations
@@ -16,15 +18,18 @@ from __future__ import annotations
 import os
 from functools import partial
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar, Unpack
+
+from msgspec import Struct
 
 from kraft_log._clock import monotonic
 from kraft_log.core.links.uploads_ahead import UploadsAhead
 from kraft_log.core.protocol.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
 from kraft_log.core.protocol.foreign_answers import TOO_LARGE, is_from_node
 from kraft_log.core.protocol.full_disks import fails_on_full_disk
+from kraft_log.core.protocol.retries import PostponedError
 from kraft_log.core.requests.session import CALLS, empty_write
-from kraft_log.errors import KraftError, Refused
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -37,6 +42,8 @@ SCHEDULES_MAX: Final = 1_000
 """The most schedules that a node takes in one request."""
 REPEAT_S_MAX: Final = 300.0
 """The longest time for which a request with a key is repeated. The cluster recognizes it for twice as long."""
+TURN_S: Final = 0.25
+"""How long a node waits for a partition in a turn, which is an attempt that must soon make room for other batches."""
 _SEQUENCES: Final = 2**31
 """Sequence numbers wrap around to 0 here, as for Kafka's producers."""
 
@@ -82,6 +89,21 @@ class Stamp(NamedTuple):
     producer_id: int
     producer_epoch: int
     base_sequence: int
+
+
+class NumberedBatch(Struct, Generic[Records], eq=False):
+    """Records that have got their numbers, and may be sent only as they are."""
+
+    records: Records
+    stamp: Stamp
+    is_in_doubt: bool = False
+    """Whether an attempt may have written the records, so that no later refusal proves the opposite (S15)."""
+
+
+def node_timeout_ms(sender: Sender, left_s: float, *, is_turn: bool) -> int:
+    """Return the `timeout` of a write. The node gives up before the client, so its response can name the outcome."""
+    wait_s = 0.9 * min(sender.attempt_s, left_s)
+    return max(1, int(1000 * (min(wait_s, TURN_S) if is_turn else wait_s)))
 
 
 class Identities:
@@ -139,9 +161,36 @@ class Sequencer:
         self._identity: Identity | None = None
         self._sequence: int | None = None
         """The number of the next record, or None if the next batch needs a new producer epoch."""
+        self.unsettled: NumberedBatch[Any] | None = None
+        """The batch that has been numbered, and has neither succeeded nor failed for good."""
         self._uploads = UploadsAhead()
         self._ahead: _Request | None = None
         """The request whose upload has begun beside the last batch."""
+
+    async def number(self, records: Records, deadline_s: float) -> NumberedBatch[Records]:
+        """Give the records the next numbers, or return the unsettled batch if it is this object. Raises KraftError."""
+        if self.unsettled is not None and self.unsettled.records is records:
+            return self.unsettled
+        self.unsettled = None
+        if self._identity is None or self._sequence is None:
+            self._identity = await self._identity_after(self._identity, deadline_s)
+            self._sequence = 0
+        # The epoch counts as spent from here on, so that every way out without a success leaves it spent.
+        sequence, self._sequence = self._sequence, None
+        self.unsettled = NumberedBatch(records, Stamp(*self._identity, sequence))
+        return self.unsettled
+
+    def note_written(self, batch: NumberedBatch[Any]) -> None:
+        """Continue the sequence after the unsettled batch."""
+        assert batch is self.unsettled
+        self.unsettled = None
+        self._sequence = _stamp_after(batch).base_sequence
+
+    def give_up(self) -> None:
+        """Forget the unsettled batch, if there is one. Its numbers stay spent."""
+        self.unsettled = None
+        self._ahead = None
+        self._uploads.drop()
 
     async def write(
         self,
@@ -151,6 +200,7 @@ class Sequencer:
         *,
         following: Records | None = None,
         run_scale: float = 1,
+        is_turn: bool = False,
         may_restart: bool = True,
     ) -> Answer | None:
         """Write the records as one batch, all or none, and return the node's answer. Raises KraftError.
@@ -161,56 +211,76 @@ class Sequencer:
         `following` is the object that the caller will write next if this batch succeeds. Its upload begins meanwhile.
         `run_scale` says how many usual requests' worth of records share the link. The batch may move for that many
         timeouts, so that a run which has grown on a fast link does not fail when the link slows down.
+        With `is_turn`, it raises PostponedError instead of waiting for a stalled partition. The batch stays unsettled.
 
         Call it only through `send_in_halves`, because the halves of a refused batch inherit that batch's numbers.
         """
-        if self._identity is None or self._sequence is None:
-            self._identity = await self._identity_after(self._identity, deadline_s)
-            self._sequence = 0
-        # The epoch counts as spent from here on, so that every way out without a success leaves it spent.
-        sequence, self._sequence = self._sequence, None
-        attempt_s = self._sender.attempt_s
+        batch = await self.number(records, deadline_s)
         left_s = deadline_s - monotonic()
-        # The node gives up a little before the client does, so that its answer says what has become of the records.
-        timeout_ms = max(1, int(min(attempt_s, left_s) * 900))
-        stamp = Stamp(*self._identity, sequence)
-        next_sequence = (sequence + len(records)) % _SEQUENCES
+        timeout_ms = node_timeout_ms(self._sender, left_s, is_turn=is_turn)
         request, self._ahead = self._ahead, None
-        options: Options = {"repeatable": True, "patient": True, "attempt_s": attempt_s, "timeout_s": left_s}
+        options: Options = {"repeatable": True, "patient": True, "attempt_s": self._sender.attempt_s}
+        options["timeout_s"] = left_s
+        options["_is_turn"] = is_turn
         if run_scale > 1:
             options["_extra_moving_s"] = (run_scale - 1) * self._sender.timeout_s
         if request is not None or following is not None:
             options["_exchange"] = self._uploads.exchange
-        if request is None or request.records is not records or request.stamp != stamp:
-            request = _Request(records, stamp, *build(records, stamp, timeout_ms))
-        if following is not None:
-            next_stamp = Stamp(*self._identity, next_sequence)
+        if request is None or request.records is not records or request.stamp != batch.stamp:
+            request = _Request(records, batch.stamp, *build(records, batch.stamp, timeout_ms))
+        if following is not None and not is_turn:
+            next_stamp = _stamp_after(batch)
             self._uploads.following = build(following, next_stamp, timeout_ms)
             self._ahead = _Request(following, next_stamp, *self._uploads.following)
         options["headers"] = request.headers
         options["_is_given_up"] = self._is_given_up
         options["_fails_on_full_disk"] = fails_on_full_disk.get()
         try:
-            answer = await self._request(request.call, options, is_large=run_scale > 1)
+            answer = await self._request(batch, request.call, options, is_large=run_scale > 1)
         except KraftError as error:
-            self._uploads.drop()
+            if error.code == WRITTEN_BEFORE:
+                self.note_written(batch)
+                self._uploads.drop()
+                return None
+            self.give_up()
             if may_restart and isinstance(error, Refused) and error.code in (OUT_OF_ORDER_SEQUENCE, FENCED_PRODUCER):
                 # The leader does not expect these numbers, as after its log has lost records or was restored from a
                 # backup. It would have recognized a written copy, so the batch can take the numbers of a new epoch.
                 return await self.write(records, build, deadline_s, run_scale=run_scale, may_restart=False)
-            if error.code != WRITTEN_BEFORE:
-                if len(records) > 1 and is_about_records(error):
-                    self._sequence = sequence
-                raise
-            answer = None
-        self._sequence = next_sequence
+            if len(records) > 1 and is_about_records(error):
+                self._sequence = batch.stamp.base_sequence
+            raise
+        self.note_written(batch)
         return answer
 
-    def _request(self, call: Call[Any], options: Options, *, is_large: bool) -> Awaitable[Answer]:
-        if not is_large:
-            return self._sender.request(call, self._key, **options)
-        request = partial(self._sender.request, leader_of=self._key)
-        return self._sender.quota_queue.send(request, call, empty_write(self._key[0]), options)
+    async def _request(self, batch: NumberedBatch[Any], call: Call[Any], options: Options, *, is_large: bool) -> Answer:
+        """Make the batch's call, and keep its doubt true however that ends."""
+        was_in_doubt = batch.is_in_doubt
+        options["_is_in_doubt"] = was_in_doubt
+        batch.is_in_doubt = True  # for a cancellation
+        try:
+            if not is_large:
+                return await self._sender.request(call, self._key, **options)
+            request = partial(self._sender.request, leader_of=self._key)
+            return await self._sender.quota_queue.send(request, call, empty_write(self._key[0]), options)
+        except PostponedError as postponed:
+            batch.is_in_doubt = isinstance(postponed.error, OutcomeUnknown)
+            raise
+        except OutcomeUnknown:
+            raise
+        except Exception as error:
+            if was_in_doubt:  # the error has come before an attempt, as from the application's token function
+                cause = error if isinstance(error, KraftError) else type(error).__name__
+                raise OutcomeUnknown(
+                    f"the records may have been written, and their retry has failed: {cause}"
+                ) from error
+            batch.is_in_doubt = False
+            raise
+
+
+def _stamp_after(batch: NumberedBatch[Any]) -> Stamp:
+    producer_id, epoch, sequence = batch.stamp
+    return Stamp(producer_id, epoch, (sequence + len(batch.records)) % _SEQUENCES)
 
 
 # ---- keys

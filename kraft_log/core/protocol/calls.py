@@ -106,6 +106,10 @@ class CommonOptions(TypedDict, total=False):
     """How much longer than that timeout a transfer may move, because it shares the link with others of its call."""
     _on_overrun: Callable[[float], None]
     """Called with the seconds that do not count against the timeout, for a caller that has a deadline of its own."""
+    _is_in_doubt: bool
+    """Whether an earlier request has carried the same write, and its outcome is unknown."""
+    _is_turn: bool
+    """Whether to raise PostponedError in place of a retry after a 503 or a lost response."""
     _exchange: Any
     """The value of `Attempt.exchange`."""
     _is_given_up: Callable[[], bool] | None

@@ -75,6 +75,15 @@ class NotANodeError(NoAnswerError):
     """An address has answered, but not as a node of the client's cluster. The request was not carried out."""
 
 
+class PostponedError(Exception):
+    """A request with the option `_is_turn` could be retried, but leaves that to its caller."""
+
+    def __init__(self, error: KraftError) -> None:
+        super().__init__(str(error))
+        self.error = error
+        """The request's error, if it is not retried."""
+
+
 class Next(NamedTuple):
     """What to do before the next attempt."""
 
@@ -103,7 +112,7 @@ class Attempts:
         self._extra_s = options.get("_extra_moving_s", 0.0) if limits_whole_call else math.inf
         """How far beyond the deadline bytes may still move."""
         self._has_overrun = False
-        self.is_in_doubt = False
+        self.is_in_doubt = options.get("_is_in_doubt", False)
         """Whether an attempt may have changed something, so that any error must be `OutcomeUnknown`."""
         self._timeouts_count = 0
         self._last_answer: Answer | None = None
@@ -169,6 +178,7 @@ class Attempts:
         """
         self._discount_overrun(now_s, is_sent=silence.is_sent)
         self._silences.append(silence)
+        self._last_silence = silence
         self._timeouts_count += silence.has_timed_out
         self.is_in_doubt |= silence.is_sent and self._call.is_write
         if silence.is_sent:
@@ -236,6 +246,13 @@ class Attempts:
             # After a 503 another node is asked, because this node may be isolated from the others.
             return Next(pause_s, changes_node=answer.status == 503)
         raise self._answer_error(answer)
+
+    def postponed(self) -> PostponedError:
+        """Return the error that ends a turn, after an `on_` method has allowed another attempt."""
+        if self._last_answer is not None:
+            return PostponedError(self._answer_error(self._last_answer))
+        self._silences = self._silences or [self._last_silence]
+        return PostponedError(self._silence_error())
 
     def _answer_error(self, answer: Answer) -> KraftError:
         details: Any = node_error(answer) or not_ready(answer) or {"message": explain(self._call, answer)}

@@ -1806,6 +1806,21 @@ class Routes:
         return build("POST /v3/clusters/-/trim-preview", body=body, shapes=("lost_jobs_count is_complete warning",))
 
     @route
+    def produce_bundle(self, topic: str, body: bytes, *, timeout: int | None = None) -> Call[api_types.BundleResponse]:
+        """Write one idempotent batch to each of several partitions.
+
+        Each part has its own outcome. The response does not wait for a partition that is much slower than the
+        others.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/records:bundle",
+            {"timeout": timeout},
+            body=body,
+            content_type="application/msgpack",
+            shapes=("results",),
+        )
+
+    @route
     def produce_lines(
         self, topic: str, body: bytes, *, key: str | None = None, key_header: str | None = None
     ) -> Call[api_types.LinesReceipt]:

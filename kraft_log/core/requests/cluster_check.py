@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
 from kraft_log._clock import monotonic
-from kraft_log._mutex import new_mutex
+from kraft_log._mutex import Mutex, new_mutex
 from kraft_log.core.protocol.error_codes import OTHER_CLUSTER
 from kraft_log.core.protocol.foreign_answers import is_overloaded
 from kraft_log.core.protocol.older_nodes import older_node_notice
@@ -66,7 +66,7 @@ class Question(Protocol[S_contra]):
 class ClusterCheck(Generic[S]):
     """Knows a client's cluster, and which addresses may be used for it. Several requesters and threads may share it."""
 
-    def __init__(self, given: Iterable[S], on_change: Callable[[str], None]) -> None:
+    def __init__(self, given: Iterable[S], on_change: Callable[[str], None], mutex: Mutex | None = None) -> None:
         """`on_change` is called with a sentence for the user when the client has followed to another cluster."""
         self.identity = UNKNOWN
         """The header's value: the cluster id, and then a slash and the id of the formation if that is known."""
@@ -87,7 +87,7 @@ class ClusterCheck(Generic[S]):
         """The learned addresses, each with the time at which it last answered as a node of this cluster."""
         self._next_check_s = math.inf
         self._checks_count = 0
-        self._changing = new_mutex()
+        self._changing = mutex or new_mutex()
 
     def learn(self, cluster_id: str, servers: Iterable[S]) -> None:
         """Allow the servers that the cluster `cluster_id` advertises, wherever they lead to the client's cluster."""

@@ -114,6 +114,7 @@ class Requester(Generic[S]):
         self._changes_count = 0
         self._quickest_s = math.inf
         self._small_writes_until_s = -math.inf
+        self._loopback_until_s = -math.inf
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
         self._lost_s: dict[str, float] = {}
@@ -128,12 +129,13 @@ class Requester(Generic[S]):
 
     @property
     def needs_small_writes(self) -> bool:
-        """Whether an attempt has lately lost its response, got a 429, or gone to a loopback address.
+        """Whether an attempt has lately lost its response, got a 429, or gone through a tunnel.
 
         A far cluster at a loopback address is behind a tunnel. That takes megabytes at once, and their time in it looks
         like silence.
         """
-        return monotonic() < self._small_writes_until_s
+        now_s = monotonic()
+        return now_s < self._small_writes_until_s or (self.is_far and now_s < self._loopback_until_s)
 
     async def request(
         self, call: Call[Any], options: Options, preferred: S | None = None, early: EarlyAttempt[S] | None = None
@@ -175,6 +177,9 @@ class Requester(Generic[S]):
             if following.changes_node:
                 self.put_last(server)
                 server = self.servers[0]
+                if options.get("_is_turn"):
+                    await self.runtime.sleep(PAUSE_S)
+                    raise attempts.postponed()
             if following.pause_s:
                 await self.runtime.sleep(following.pause_s)
         raise OutcomeUnknown("the caller has given the request up")
@@ -431,8 +436,10 @@ class Requester(Generic[S]):
 
     def _note_link(self, answer: Answer, began_s: float) -> None:
         """Update `needs_small_writes` and `is_far` with the response to an attempt."""
-        if answer.status == ABOVE_QUOTA or answer.peer.startswith(_LOOPBACK_PREFIXES):
+        if answer.status == ABOVE_QUOTA:
             self._small_writes_until_s = monotonic() + SMALL_WRITES_S
+        if answer.peer.startswith(_LOOPBACK_PREFIXES):
+            self._loopback_until_s = monotonic() + SMALL_WRITES_S
         if answer.status == HTTPStatus.OK:  # an error may come from a nearer proxy, or before the request's end
             self._quickest_s = min(self._quickest_s, monotonic() - began_s)
 

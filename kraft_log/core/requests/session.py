@@ -41,6 +41,8 @@ NODES_AGE_S: Final = 60.0
 """For how long the list of nodes stays valid."""
 TOPIC_AGE_S: Final = 5.0
 """For how long a topic's size is cached. After a topic has grown, keys may go to their old partitions for this long."""
+_log: Final = logging.getLogger("kraft_log")
+"""A call of `getLogger` in a send could leave the lock of `logging` held, if a signal handler raises in it."""
 _NEVER_READ: Final = (0, -math.inf)
 
 
@@ -57,8 +59,8 @@ class Session:
         self.pid = os.getpid()
         self.secrets = settings.secrets
         self._settings = settings
-        cluster = ClusterCheck(settings.servers, self._forget_cluster)
-        cluster.on_older_node = logging.getLogger("kraft_log").warning
+        cluster = ClusterCheck(settings.servers, self._forget_cluster, runtime.mutex)
+        cluster.on_older_node = _log.warning
         self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s, cluster)
         self._requester.new_refusal_pause = settings.new_refusal_pause
         self._has_adopted_nodes = False
@@ -68,6 +70,7 @@ class Session:
         self._nodes_read_s = -math.inf
         self._leaders: dict[tuple[str, int], int] = {}
         self._sizes: dict[str, tuple[int, float]] = {}
+        self._flawed_partitions: dict[str, tuple[Sequence[int], ...]] = {}
 
     @property
     def is_far(self) -> bool:
@@ -76,7 +79,7 @@ class Session:
 
     @property
     def needs_small_writes(self) -> bool:
-        """Whether bulk writes must keep their usual size even if the cluster is far."""
+        """Whether bulk writes must keep their usual size, however far the cluster or wide the topic is."""
         return self._requester.needs_small_writes
 
     @property
@@ -141,6 +144,18 @@ class Session:
         if leader_of is not None and (leader_id := answer.headers.get("x-leader-id", "")).isdecimal():
             self._leaders[leader_of] = int(leader_id)
         return answer
+
+    def leader_id(self, topic: str, partition: int) -> int:
+        """Return the last known leader of a partition, or -1 if it is unknown or the client can't choose its node."""
+        if len(self._nodes) < 2:
+            return -1
+        leader_id = self._leaders.get((topic, partition), -1)
+        return leader_id if leader_id in self._nodes else -1
+
+    def note_leader(self, topic: str, partition: int, leader_id: int | None) -> None:
+        """Keep the leader that a response has named in its body."""
+        if leader_id is not None:
+            self._leaders[topic, partition] = leader_id
 
     def _add_port_hint(self, error: KraftError) -> None:
         """Name the HTTP port in the error if no node has ever responded, and an address has a default Kafka port."""
@@ -215,7 +230,7 @@ class Session:
         self._nodes_read_s = -math.inf
         self._leaders = {}
         self._sizes = {}
-        logging.getLogger("kraft_log").warning("%s", notice)
+        _log.warning("%s", notice)
 
     # ---- topics
 
@@ -227,9 +242,16 @@ class Session:
     async def size(self, topic: str, **options: Unpack[Options]) -> int:
         """Return the topic's number of partitions, which may be cached. Raises Refused for a missing topic."""
         if (count := self.known_size(topic, monotonic())) is None:
-            count = (await self.ask(CALLS.get_topic(topic), **options))["partitions_count"]
+            described = await self.ask(CALLS.get_topic(topic), **options)
+            count = described["partitions_count"]
+            offline = described.get("offline_partition_ids", ())
+            self._flawed_partitions[topic] = offline, described.get("under_min_isr_partition_ids", ())
             self._sizes[topic] = count, monotonic()
         return count
+
+    def flawed_partitions(self, topic: str) -> tuple[Sequence[int], ...]:
+        """Return the partitions without a leader and those with too few in-sync replicas, as `size` has read them."""
+        return self._flawed_partitions.get(topic, ())
 
     async def before_write(self, topic: str, preparation: Awaitable[T]) -> T:
         """Await a request that prepares a write. If it is refused for lack of a right, raise the write's own refusal.
@@ -302,11 +324,11 @@ class Session:
 
     async def _warn_of_other_settings(self, topic: str, settings: Mapping[str, object]) -> None:
         """Log each of these settings that the existing topic does not have."""
-        warn = logging.getLogger("kraft_log").warning
+        warn = _log.warning
         try:
             rows = (await self.ask(CALLS.list_topic_configs(topic), timeout_s=self.attempt_s))["data"]
         except KraftError as error:  # most likely the user may not see them, which is no reason to warn at each start
-            logging.getLogger("kraft_log").info("topic %s exists, and its settings were not compared: %s", topic, error)
+            _log.info("topic %s exists, and its settings were not compared: %s", topic, error)
             return
         in_force = {row["name"]: row["value"] or "" for row in rows}
         for key, value in settings.items():

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import socket
 from collections import Counter
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log._clock import monotonic, monotonic_with_sleep
+from kraft_log._mutex import new_mutex
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.protocol.retries import ANSWER_S_MAX, NoAnswerError
 from kraft_log.core.runtimes.runtime import Attempt, T, WaitEndedError, no_answer
@@ -78,6 +80,17 @@ class _Signal:
 def _wake(waiter: asyncio.Future[None]) -> None:
     if not waiter.done():
         waiter.set_result(None)
+
+
+class _Task(asyncio.Task[None]):
+    """A task that takes its first step before a cancellation. A usual task would end without running any `finally`."""
+
+    def cancel(self, msg: Any = None) -> bool:
+        work: Any = self.get_coro()
+        if self.done() or inspect.getcoroutinestate(work) != inspect.CORO_CREATED:
+            return super().cancel(msg)
+        self.get_loop().call_soon(super().cancel, msg)  # the first step is in the loop's queue already
+        return True
 
 
 class _BrokenConnectionError(Exception):
@@ -219,10 +232,12 @@ class AsyncRuntime:
     """The `Runtime` of `AsyncClient`. It owns an aiohttp session and the client's background tasks."""
 
     can_await = True
+    cancellation: tuple[type[BaseException], ...] = (asyncio.CancelledError,)
 
     def __init__(self) -> None:
         # Python 3.11 makes a system call whenever it looks up the running loop, which every send would have to pay.
         self._loop = asyncio.get_running_loop()
+        self.mutex = new_mutex()
         self._session: aiohttp.ClientSession | None = None
         self._requests_counts: Counter[aiohttp.ClientSession] = Counter()
         """The running requests of `_session`, and of each earlier session until it is closed."""
@@ -319,8 +334,14 @@ class AsyncRuntime:
 
     async def let_others_run(self) -> None:
         """Let the other tasks that are ready run first. A cancellation during this step is ignored."""
-        with contextlib.suppress(asyncio.CancelledError):
+        try:
             await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) is not None:
+                task.uncancel()  # or `asyncio.Timeout` would take the task's next timeout for a cancellation
+
+    def check_may_wait(self) -> None:
+        """Do nothing, because a handler can't await anything, and so never waits for what it has interrupted."""
 
     def signal(self) -> _Signal:
         """Return a new signal, which is not set."""
@@ -335,10 +356,9 @@ class AsyncRuntime:
         # A callback at the end of each task would cost as much as a short job, so ended tasks are dropped in bulk.
         if len(self._tasks) >= self._tasks_max:
             self._drop_ended_tasks()
-        task = asyncio.Task(work, loop=self._loop)  # not `create_task`, as in `start_task`
+        task = _Task(work, loop=self._loop)  # not `create_task`, as in `start_task`
         self._tasks.add(task)
-        # The cancellation is deferred, because a task that is cancelled before its first step runs no `finally`.
-        return lambda: task.get_loop().call_soon(task.cancel)
+        return task.cancel
 
     def _drop_ended_tasks(self) -> None:
         self._tasks -= {task for task in self._tasks if task.done()}
@@ -362,7 +382,7 @@ class AsyncRuntime:
 
     async def close(self) -> None:
         """Cancel the background tasks and close the connections."""
-        # Let new tasks take their first step, so that their `finally` runs when they are cancelled.
+        # Let the new tasks of `start_task` take their first step, so that their `finally` runs when they are cancelled.
         await asyncio.sleep(0)
         self._drop_ended_tasks()
         for task in self._tasks:

@@ -20,8 +20,9 @@ import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic_with_sleep
-from kraft_log._mutex import new_mutex, start_safely
+from kraft_log._mutex import check_not_held, new_mutex, start_safely
 from kraft_log.core.protocol.retries import WAIT_S_MIN, NoAnswerError
+from kraft_log.core.runtimes.background_logs import check_not_reporting, enter_background, leave_background
 from kraft_log.core.runtimes.blocking_connection import Connection
 from kraft_log.core.runtimes.runtime import Attempt, WaitEndedError, no_answer
 from kraft_log.core.runtimes.transfer import IDLE_CONNECTION_S
@@ -138,12 +139,14 @@ class BlockingRuntime:
     """The `Runtime` of `Client` and the command line. It reuses idle connections and threads, and is thread-safe."""
 
     can_await = False
+    cancellation: tuple[type[BaseException], ...] = ()
 
     def __init__(self, on_long_poll: Callable[[socket.socket, float], None] | None = None) -> None:
         """`on_long_poll` is called after a long poll is sent, with the socket and the seconds left for the answer.
 
         It may wait for the answer itself, and may raise an exception to end the request.
         """
+        self.mutex = new_mutex()
         self._on_long_poll = on_long_poll
         self._idle: dict[tuple[int, str, int], list[Connection]] = {}
         """The open connections that are not in use, by process id, host and port.
@@ -255,9 +258,15 @@ class BlockingRuntime:
     async def let_others_run(self) -> None:
         """Do nothing, because other threads run even if this thread does not yield."""
 
+    def check_may_wait(self) -> None:
+        """Raise RuntimeError at Python's exit, and in a handler that has interrupted what it would wait for."""
+        _check_threads_run()
+        check_not_held(self.mutex)
+        check_not_reporting()
+
     def signal(self) -> ThreadSignal:
         """Return a new signal, which is not set. Waiting for it blocks the thread."""
-        _check_threads_run()  # before the caller takes a lock that a stopped thread may hold
+        self.check_may_wait()  # before the caller takes a lock that a stopped thread may hold
         return ThreadSignal()
 
     def lock(self) -> _Lock:
@@ -284,7 +293,11 @@ class BlockingRuntime:
         """Run `work`, and then each coroutine that `spawn` gives this thread, until it is idle for long or released."""
         inbox: queue.SimpleQueue[Coroutine[Any, Any, None] | None] = queue.SimpleQueue()
         while work is not None:
-            run(work)
+            enter_background()
+            try:
+                run(work)
+            finally:
+                leave_background()
             self._idle_threads.append(inbox)
             try:
                 work = inbox.get(timeout=IDLE_THREAD_S if closings_count == self._closings_count else 0)

@@ -8,11 +8,13 @@ import ssl
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from kraft_log.core.protocol.retries import NoAnswerError
+from kraft_log.errors import OutcomeUnknown
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping
     from contextlib import AbstractAsyncContextManager
 
+    from kraft_log._mutex import Mutex
     from kraft_log.core.protocol.calls import Answer, Call
 
 T = TypeVar("T")
@@ -97,6 +99,13 @@ class Runtime(Protocol):
 
     can_await: bool
     """Whether there is an event loop, so that the application's own coroutines can be awaited."""
+    cancellation: tuple[type[BaseException], ...]
+    """The exceptions with which someone else ends a background task."""
+    mutex: Mutex
+    """Guards the state that callers share with the background tasks for which they wait. Its blocks never wait."""
+
+    def check_may_wait(self) -> None:
+        """Raise RuntimeError if a wait for a background task might never end. `signal` checks this too."""
 
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send the request and return the answer, of any status; raises NoAnswerError."""
@@ -114,7 +123,10 @@ class Runtime(Protocol):
     def signal(self) -> Signal: ...
     def lock(self) -> AbstractAsyncContextManager[object]: ...
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
-        """Run the coroutine in the background, and return a function that cancels it. Threads can't be cancelled."""
+        """Run the coroutine in the background, and return a function that cancels it. Threads can't be cancelled.
+
+        The coroutine begins in any case, so that it can handle a cancellation.
+        """
 
     def for_jobs(self, slots_count: int) -> Runtime:
         """Return a runtime for this many jobs at a time, which shares no thread with this one. The caller closes it."""
@@ -148,6 +160,9 @@ class Background(Generic[T]):
 
     def __init__(self, runtime: Runtime, work: Coroutine[Any, Any, T]) -> None:
         self.ended = runtime.signal()
+        self.is_cancelled = False
+        """Whether the work's own task was cancelled, as by a program that cancels all tasks."""
+        self._cancellation = runtime.cancellation
         self._error: BaseException | None = None
         try:
             runtime.spawn(self._run(work))
@@ -158,6 +173,10 @@ class Background(Generic[T]):
     async def _run(self, work: Coroutine[Any, Any, T]) -> None:
         try:
             self._value = await work
+        except self._cancellation:
+            # A waiter that was not cancelled itself must not seem to be.
+            self.is_cancelled = True
+            self._error = OutcomeUnknown("the client's background task was cancelled")
         except BaseException as error:  # noqa: BLE001 - raised by `result`
             self._error = error
         self.ended.set()

@@ -3,7 +3,7 @@
 import gzip
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from types import UnionType
 from typing import Any, Final, NamedTuple, get_args
@@ -82,7 +82,8 @@ def http_cases() -> Iterator[HttpCase]:
         path = path.replace("/0/records:consume", "/-/records:consume")
         # The name WIDE belongs to a consumer group, so a request for a share group of that name would just be refused.
         path = path.replace(f"/share-groups/{WIDE}", "/share-groups/queue")
-        for names, found in (lists := lists_of(route.body)).items():
+        lists = {} if route.name == "produceKraftBundle" else lists_of(route.body)  # `_hard_bundles` has its cases
+        for names, found in lists.items():
             where = ".".join(names)
             count = found.max_length or COUNTS.get((route.path.rpartition("/")[2], where), COUNT)
             yield HttpCase(f"{name}: {count:,} {where}", route.method, path, partial(_full, route, lists, names, count))
@@ -95,6 +96,7 @@ def http_cases() -> Iterator[HttpCase]:
         if route.method == "GET" and not route.is_stream and any(map(lists_of, route.answers.values())):
             yield HttpCase(name, "GET", path + "?timeout=0" * route.changes_state)
     yield from _hard_bodies()
+    yield from _hard_bundles()
 
 
 def wide_changes() -> Iterator[HttpCase]:
@@ -159,6 +161,25 @@ def _with_headers(encode: Callable[[object], bytes], records_count: int, headers
 
 def _batch_of_headers(count: int) -> bytes:
     return bytes(build_batch([(None, None, [("", b"")] * count, 0)], compression=Compression.ZSTD))
+
+
+def _bundle(parts_count: int, records: Sequence[object]) -> bytes:
+    body = msgspec.msgpack.encode({"records": records})
+    producer = {"producer_id": parts_count + len(records), "producer_epoch": 0, "base_sequence": 0}
+    parts = [{"partition_id": partition, "body": body, "producer": producer} for partition in range(parts_count)]
+    return msgspec.msgpack.encode({"parts": parts})
+
+
+def _hard_bundles() -> Iterator[HttpCase]:
+    path = f"{C}/topics/{WIDE}/records:bundle"
+    for name, parts_count, records in (
+        ("500 parts of 100 records", 500, [{"value": b"x" * 300}] * 100),
+        ("500 parts of 396 headers", 500, [{"headers": [{"name": "h"}] * 99}] * 4),
+        ("too many records", 500, [{}] * 10_000),
+        ("too many parts", 150_000, []),
+    ):
+        body = partial(_bundle, parts_count, records)
+        yield HttpCase(f"POST records:bundle: {name}", "POST", path, body, {"Content-Type": "application/msgpack"})
 
 
 def _hard_bodies() -> Iterator[HttpCase]:

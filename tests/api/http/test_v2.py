@@ -6,8 +6,8 @@ import msgpack
 import msgspec
 import pytest
 
+from kraft_log.core.partitioner import partition_for_key
 from wire.errors import ErrorCode, RefusedError
-from wire.partitioner import partition_for_key
 
 JSON_V2 = {"Content-Type": "application/vnd.kafka.json.v2+json"}
 BINARY_V2 = {"Content-Type": "application/vnd.kafka.binary.v2+json"}

@@ -8,6 +8,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 from urllib.parse import parse_qs, unquote, urlsplit
 
+import msgspec
+
 from kraft_log.core.release import VERSION
 from tests.cli.harness.fake_replication import FakeReplication
 from wire.record_batch import build_batch, iterate_batches
@@ -139,7 +141,7 @@ class FakeCluster:
         if rest == "/retention-preview":
             return 200, {"warning": None}
         answer = self._about_topic(method, name, rest, query, document, body)
-        is_append = method == "POST" and rest.endswith("/records") and rest != "/records"
+        is_append = method == "POST" and rest.endswith(("/records", "/records:bundle")) and rest != "/records"
         return "drop" if is_append and self.hang_up_after and self.hang_up_after.pop(0) else answer
 
     def _about_topic(self, method: str, name: str, rest: str, query: Any, document: Any, body: bytes) -> Answer:
@@ -159,6 +161,8 @@ class FakeCluster:
             return 200, {"data": [self._partition(name, index) for index in range(len(self.topics[name]))]}
         if rest == "/partitions/-/records:consume":
             return self._consume(name, document)
+        if rest == "/records:bundle":
+            return 200, {"results": [self.write_part(name, part) for part in msgspec.msgpack.decode(body)["parts"]]}
         partition, _, what = rest.removeprefix("/partitions/").partition("/")
         log = self.topics[name][int(partition)]
         if what == "records" and method == "GET":
@@ -209,6 +213,11 @@ class FakeCluster:
             "log_end_offset": None if gone else len(log),
             "size_bytes": None if gone else 61,
         }
+
+    def write_part(self, name: str, part: dict[str, Any]) -> dict[str, Any]:
+        """Return the result for one part of a bundle."""
+        _, receipt = self._append(name, part["partition_id"], self.topics[name][part["partition_id"]], part["body"])
+        return {"outcome": "written", "offset": receipt["base_offset"], "leader_id": 1}
 
     def _append(self, name: str, partition: int, log: list[dict[str, Any]], body: bytes) -> Answer:
         first = len(log)

@@ -9,7 +9,7 @@ import pytest
 from cli.records.inputs.line_runs import RUN_RECORDS
 from cli.records.inputs.line_source import LINE_BYTES_MAX, LineFormat, runs
 from cli.terminal.failure import Failure
-from wire.partitioner import partition_for_key
+from kraft_log.core.partitioner import partition_for_key
 
 
 def unavailable(outcome: str):
@@ -293,3 +293,45 @@ def test_above_a_quota_it_waits_and_goes_on(kraft, cluster, partitions):
     cluster.rules.append(lambda _, target: (left.pop(), refusal) if left and "/records" in target else None)
     assert kraft("produce", "slow", stdin=b"a\nb\n").code == 0
     assert cluster.values("slow") == ["a", "b"]
+
+
+KEYED = b"".join(b"k%d:%d\n" % (number, number) for number in range(30))
+
+
+def writes_of(cluster):
+    return [target.partition("?")[0].rpartition("/")[2] for _, target in cluster.requests if "/records" in target]
+
+
+@pytest.mark.parametrize(("acks", "expected"), [("all", ["records:bundle"]), ("1", ["records"] * 3)])
+def test_only_numbered_batches_share_a_request(kraft, cluster, acks, expected):
+    cluster.add_topic("a", 3)
+    assert "Wrote 30 records" in kraft("produce", "a", "-K", ":", "--acks", acks, stdin=KEYED).out
+    assert writes_of(cluster) == expected
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("response", ["drop", (404, b"<html>"), (413, b"<html>"), unavailable("not_written")])
+def test_p2_the_parts_of_a_failed_bundle_go_again_as_they_were(kraft, cluster, response):
+    cluster.add_topic("a", 3)
+    real, bodies = cluster.answer, []
+
+    def hide_response(method, target, body):
+        answer = real(method, target, body)
+        bodies.extend([body] * ("/records" in target))
+        return response if "/records:bundle" in target else answer
+
+    cluster.answer = hide_response
+    assert "Wrote 30 records" in kraft("produce", "a", "-K", ":", stdin=KEYED).out
+    assert writes_of(cluster) == ["records:bundle", *["records"] * 3]
+    assert all(body in bodies[0] for body in bodies)
+    assert sorted(map(int, cluster.values("a"))) == list(range(30))
+
+
+def test_s15_a_refusal_after_a_lost_bundle_leaves_all_its_records_in_doubt(kraft, cluster):
+    cluster.add_topic("a", 3)
+    cluster.hang_up_after.append(True)
+    too_large = 413, {"error_code": 413, "message": "too large", "outcome": "not_written"}
+    cluster.rules.append(lambda _, target: too_large if "/records?" in target else None)
+    ended = kraft("produce", "a", "-K", ":", stdin=KEYED)
+    assert "0 records acknowledged, 30 with an unknown outcome" in ended.err
+    assert len(writes_of(cluster)) <= 1 + 3

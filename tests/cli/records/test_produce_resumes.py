@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 
+import msgspec
 import pytest
 
 from cli.records.inputs import line_runs, line_source
@@ -42,6 +43,16 @@ def partition_in(target):
     return int(re.search(r"/partitions/(\d+)/", target)[1])
 
 
+def answer_parts(answer, target, body):
+    """Respond to a bundle with what `answer` does for each part's own request."""
+    results = []
+    for part in msgspec.msgpack.decode(body)["parts"]:
+        own_target = target.replace("/records:bundle", f"/partitions/{part['partition_id']}/records")
+        status, document = answer("POST", own_target, part["body"])
+        results.append({"outcome": "written", "offset": document["base_offset"]} if status == 200 else document)
+    return 200, {"results": results}
+
+
 def follow_advice(report, resume, written_doubts):
     """Return the options for the next attempt, as an operator who has looked into the doubtful partitions would."""
     if advice := re.search(r"\((--resume-at) (\S+)\)", report):
@@ -60,6 +71,8 @@ class Accidents:
         self.has_signalled = False
         self.written_doubts = set()
         """The partitions whose batch with an unknown outcome was written."""
+        self._lasting = {}
+        """The response for each batch that has had an accident, so that the repetition of a bundle's part fails too."""
         self._mutex = threading.Lock()
         self._answer, self._chance = cluster.answer, chance
         cluster.answer = self.answer
@@ -71,8 +84,12 @@ class Accidents:
     def _answer_alone(self, method, target, body):
         if method != "POST" or "/records" not in target:
             return self._answer(method, target, body)
+        if "/records:bundle" in target:
+            return answer_parts(self._answer_alone, target, body)
         if b"OVERSIZED" in body:
             return TOO_LARGE
+        if body in self._lasting:
+            return self._lasting[body]
         if not self.left_count or self.has_signalled or self._chance.random() > 0.15:
             return self._answer(method, target, body)
         self.left_count -= 1
@@ -84,7 +101,7 @@ class Accidents:
         if accident == "unknown and written":
             self.written_doubts.add(partition_in(target))
             self._answer(method, target, body)
-        return FULL if accident == "full" else UNKNOWN
+        return self._lasting.setdefault(body, FULL if accident == "full" else UNKNOWN)
 
 
 @pytest.mark.sampled(1)
@@ -137,12 +154,13 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
 @pytest.mark.parametrize("written_doubts", [{0, 2}, {1, 2, 3}])
 def test_an_import_with_several_doubtful_batches_resumes_exactly(kraft, cluster, written_doubts):
     cluster.add_topic("a", 5)
-    real, together = cluster.answer, threading.Barrier(5)
+    real = cluster.answer
 
     def lose_outcomes(method, target, body):
         if "/records" not in target:
             return real(method, target, body)
-        together.wait(30)  # all partitions of the run are under way at the same time
+        if "/records:bundle" in target:
+            return answer_parts(lose_outcomes, target, body)
         if partition_in(target) in written_doubts:
             real(method, target, body)
         return real(method, target, body) if partition_in(target) == 4 else UNKNOWN

@@ -58,7 +58,8 @@ def load(kraft, kraft_cluster, kraft_client, monkeypatch):
     async def send_with_fate(requester, attempt):
         if attempt.call.accept.endswith("recordbatch"):
             return load.on_fetch(await send(requester, attempt))
-        fate = load.fates.pop(0) if load.fates and attempt.call.content_type.endswith("recordbatch") else "fine"
+        is_write = attempt.call.content_type.endswith("recordbatch") or "/records:bundle" in attempt.call.target
+        fate = load.fates.pop(0) if load.fates and is_write else "fine"
         if fate == "refused":
             return error(403)
         answer = None if fate == "lost" else await send(requester, attempt)
@@ -90,6 +91,7 @@ def test_the_printed_command_resumes_exactly_after_repeated_failures(load, parti
 def test_grown_runs_with_several_batches_for_a_partition_resume_exactly(load, monkeypatch, partitions):
     monkeypatch.setattr("cli.records.inputs.line_runs.RunScale.factor", property(lambda _: 3, lambda *_: None))
     monkeypatch.setattr("kraft_log.core.links.sizes.BATCH_RECORDS_MAX", 7)
+    monkeypatch.setattr("kraft_log.core.producing.bundles.BUNDLE_RECORDS_MAX", 7)
     ended = load.begin(*["fine", "fine", "written", "fine", "lost"] * 2, partitions=partitions)
     for _ in range(4):
         ended = load.resume() if ended.code else ended

@@ -16,9 +16,9 @@ from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.producing.producer import ProduceOptions, Producer
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.invocation import Invocation
+from kraft_log.core.partitioner import partition_for_key
 from tests.cli.harness.real_cluster import KRAFT
 from tests.waiting import wait_until
-from wire.partitioner import partition_for_key
 
 
 @pytest.fixture

@@ -157,7 +157,7 @@ class FaultyProxy(http.server.ThreadingHTTPServer):
                 return self._forward(request)
             case Fault.REFUSED_COPY:
                 return _refusal(503, "this node is starting")
-            case Fault.FULL_COPY if "Producer-Seq" in request.headers:
+            case Fault.FULL_COPY if "Producer-Seq" in request.headers or "/records:bundle" in request.path:
                 return _refusal(507, "the disk is full")
             case Fault.LATE | Fault.HELD:
                 with self._lock:

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from kraft_log import Client, KraftError
+from kraft_log import Client, KraftError, Message
 
 PARTITIONS = 3
 TIMEOUT_S = 120.0
@@ -63,7 +63,19 @@ class Ledger:
                 if error.status != FULL_DISK:  # that refusal is final, although a hidden copy was written (S15)
                     raise
 
+    def _send_to_all_partitions(self) -> None:
+        """Write a run, whose batches share a request."""
+        numbers = list(itertools.islice(self._numbers, PARTITIONS))
+        try:
+            self._kraft.send_many(self._name, [Message(str(one), partition=one % PARTITIONS) for one in numbers])
+        except KraftError as error:
+            if error.status != FULL_DISK:
+                raise
+            numbers = [numbers[at] for at in (*range(error.progress.written_count), *error.progress.also_written)]
+        self._written |= dict.fromkeys(numbers)
+
     def _write(self) -> None:
+        self._send_to_all_partitions()
         self._send_to_each_partition()
         *together, soon, never = itertools.islice(self._numbers, 4)
         with self._kraft.atomic() as batch:
@@ -75,6 +87,7 @@ class Ledger:
         self._kraft.schedule(self._name, str(never), id=f"never-{never}", delay_s=3600)
         if not self._kraft.cancel_schedule(self._name, f"never-{never}"):
             self._not_cancelled.add(never)
+        self._send_to_all_partitions()
         self._send_to_each_partition()
 
     def _catch_up(self, consumer: Any) -> None:

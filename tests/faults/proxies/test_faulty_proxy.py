@@ -6,6 +6,7 @@ import pytest
 
 from kraft_log import Client, KraftError
 from kraft_log.core.consuming.instance import Instance
+from kraft_log.core.producing.bundles import Bundles
 from kraft_log.core.producing.write_rules import Sequencer
 from kraft_log.core.requests import requester
 from tests.faults.proxies.faulty_proxy import Fault, FaultyProxy, at_random
@@ -18,7 +19,9 @@ def ports_of(cluster):
 
 
 @pytest.fixture
-def violations(kraft_cluster, kraft_topic):
+def violations(kraft_cluster, kraft_topic, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.producing.bundles.REFUSED_S", 0)  # so that bundles meet every fault
+
     def run(plan, waves, kind="blocking"):
         with (
             FaultyProxy(ports_of(kraft_cluster), plan) as proxy,
@@ -71,6 +74,17 @@ def p2_a_refused_sequence_is_used_again(patch):
     patch.setattr(Sequencer, "write", write_and_keep_sequence)
 
 
+def p2_a_part_is_repeated_with_new_numbers(patch):
+    send = Bundles.send
+
+    async def send_and_forget_numbers(self, parts, *arguments, **options):
+        await send(self, parts, *arguments, **options)
+        for part in parts:
+            part.sequencer.give_up()
+
+    patch.setattr(Bundles, "send", send_and_forget_numbers)
+
+
 def p3_a_lost_answer_counts_as_received(patch):
     last_sent = property(lambda self: self._sequence - 1, lambda *_: None)
     patch.setattr(Instance, "_received", last_sent, raising=False)
@@ -82,6 +96,7 @@ def p3_a_lost_answer_counts_as_received(patch):
     [
         (p1_a_page_counts_as_a_refusal, Fault.PAGE, "stopped"),
         (p2_a_refused_sequence_is_used_again, Fault.FULL_COPY, "lost"),
+        (p2_a_part_is_repeated_with_new_numbers, Fault.PAGE, "written twice"),
         (p3_a_lost_answer_counts_as_received, Fault.TWICE, "skipped"),
     ],
 )

@@ -25,10 +25,11 @@ def far(monkeypatch):
     for name, value in {
         "requests.requester.FAR_S": 0,
         "requests.requester._LOOPBACK_PREFIXES": (),
-        "producing.producer.REQUEST_RECORDS_MAX": BATCH,
-        "producing.producer.GATHERING_S": 60,
-        "producing.producer.RUN_TARGET_S": 60,
-        "producing.partition_writer.BATCH_RECORDS_MAX": BATCH,
+        "producing.bulk_send.REQUEST_RECORDS_MAX": BATCH,
+        "producing.write_plan.GATHERING_S": 60,
+        "producing.write_plan.RUN_TARGET_S": 60,
+        "producing.pending_writes.BATCH_RECORDS_MAX": BATCH,
+        "producing.bundles.BUNDLE_RECORDS_MAX": 2 * BATCH,
         "links.sizes.BATCH_RECORDS_MAX": BATCH,
         "consuming.reader.PAGE_BYTES": 100,
         "consuming.reader.FAR_PAGE_BYTES_MAX": 400,
@@ -104,14 +105,14 @@ def test_the_progress_of_a_large_run_is_exact(kraft, kraft_cluster, has_keys):
     ("link", "expected"), [("direct", [10, 40, 30]), ("tunnel", [10] * 8), ("timeout", [10, 40, 10, 10, 10])]
 )
 def test_runs_grow_only_on_a_direct_link_without_timeouts(connect, proxy, topic, monkeypatch, link, expected):
-    write_rows, counts = Producer.write_rows, []
+    write_run, counts = Producer.write_run, []
 
-    def count_rows(producer, topic, rows, *arguments, **keywords):
-        counts.append(len(rows))
+    def count_rows(producer, topic, gathered, **keywords):
+        counts.append(len(gathered.rows))
         proxy.losses += ["/records?"] * (link == "timeout" and len(counts) == 2)
-        return write_rows(producer, topic, rows, *arguments, **keywords)
+        return write_run(producer, topic, gathered, **keywords)
 
-    monkeypatch.setattr(Producer, "write_rows", count_rows)
+    monkeypatch.setattr(Producer, "write_run", count_rows)
     if link == "tunnel":
         monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", _LOOPBACK_PREFIXES)
     connect(proxy.address, timeout_s=600).send_many(topic, range(80))

@@ -13,6 +13,7 @@ import pytest
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log._clock import monotonic_with_sleep
 from kraft_log.core.links.sizes import TransferSize
+from kraft_log.core.producing.write_plan import RUN_BYTES
 from kraft_log.core.protocol.calls import Answer, Call
 from kraft_log.core.protocol.retries import Attempts, NoAnswerError
 from kraft_log.core.queues.acquire_size import AcquireSize
@@ -110,8 +111,8 @@ def test_a_transfer_that_stalls_halfway_is_retried(connect, link, topic):
 def test_a_run_that_has_grown_survives_a_link_that_slows_down(connect, link, topic, monkeypatch):
     monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
     monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 0)
-    monkeypatch.setattr("kraft_log.core.producing.producer.REQUEST_BYTES_MAX", 50_000)
-    monkeypatch.setattr("kraft_log.core.producing.producer.FAR_RUN_BYTES_MAX", 400_000)
+    monkeypatch.setattr("kraft_log.core.producing.bulk_send.REQUEST_BYTES_MAX", 50_000)
+    monkeypatch.setattr("kraft_log.core.producing.write_plan.RUN_BYTES_MAX", 8 * RUN_BYTES)
 
     def messages():
         yield from [bytes(10_000)] * 150
@@ -165,7 +166,7 @@ def test_ctrl_c_stops_the_upload_of_send_many(link, topic, request):
 
 @pytest.mark.ci
 def test_a_send_times_out_while_a_grown_run_is_still_moving(connect, link, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.producing.producer.REQUEST_BYTES_MAX", 10_000)
+    monkeypatch.setattr("kraft_log.core.producing.bulk_send.REQUEST_BYTES_MAX", 10_000)
     kraft, link.bytes_per_s = connect(link.servers, timeout_s=2), 60_000
     with ThreadPoolExecutor() as threads:
         bulk = threads.submit(kraft.send_many, topic, [VALUE * 2])

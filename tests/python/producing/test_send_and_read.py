@@ -14,9 +14,9 @@ import pydantic
 import pytest
 
 from kraft_log import Message, OutcomeUnknown, Progress, Refused, Retry, Unavailable
+from kraft_log.core.partitioner import partition_for_key
 from tests.cli.harness.closed_port import closed_port
 from tests.python.harness.both_clients import values
-from wire.partitioner import partition_for_key
 
 NOW_MS = int(dt.datetime.now(dt.UTC).timestamp()) * 1000
 ORDER_SCHEMA = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}

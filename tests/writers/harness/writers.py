@@ -8,6 +8,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
+import msgspec
+
 import kraft_log
 from kraft_log.tasks import Queue
 from tests.writers.harness.nodes import C
@@ -122,6 +124,27 @@ def _batch(nodes, topic, records, headers=()):
 def _idempotent(nodes, topic, records):
     producer_id = nodes.must("POST", f"{C}/producers", {})["producer_id"]
     return _batch(nodes, topic, records, {"Producer-Id": producer_id, "Producer-Epoch": 0, "Producer-Seq": 0})
+
+
+def _bundle(nodes, topic, records):
+    """A part has no message, so a part that fails must fail alone too, and that gives the outcomes."""
+    rows = [
+        {"key": each.key, "value": each.value, "timestamp": each.time_ms or None}
+        | {"headers": [{"name": name, "value": content} for name, content in each.headers]}
+        for each in records
+    ]
+    producer_id = nodes.must("POST", f"{C}/producers", {})["producer_id"]
+    producer = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0}
+    part = {"partition_id": 0, "body": msgspec.msgpack.encode({"records": rows}), "producer": producer}
+    bundle = msgspec.msgpack.encode({"parts": [part]})
+    status, body = nodes.post(f"{C}/topics/{topic}/records:bundle", bundle, {"Content-Type": "application/msgpack"})
+    if status != 200:
+        return [_outcome(status, body)] * len(records)
+    if body["results"][0]["outcome"] == "written":
+        return [WRITTEN] * len(records)
+    outcomes = _idempotent(nodes, topic, records)
+    assert WRITTEN not in outcomes
+    return outcomes
 
 
 def _lines(nodes, topic, records):
@@ -266,6 +289,7 @@ WRITERS = {
     "ndjson": Writer(_ndjson, frozenset()),
     "batch": Writer(_batch, routes=("produceRecordsBatch",), sends_megabytes=True),
     "idempotent": Writer(_idempotent, fails_together=True, sends_megabytes=True),
+    "bundle": Writer(_bundle, routes=("produceKraftBundle",), fails_together=True),
     "v2": Writer(partial(_v2, ""), _NO_HEADERS, ("produceRecordsV2",)),
     "v2-partition": Writer(partial(_v2, "/partitions/0"), _NO_HEADERS, ("produceRecordsToPartitionV2",)),
     "webhook": Writer(_one_by_one(_webhook), _TEXT_AND_KEY, ("produceKraftWebhook",)),

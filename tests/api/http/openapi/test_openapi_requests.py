@@ -45,6 +45,7 @@ REFUSED |= dict.fromkeys(("createKraftCheckpoint", "adoptKraftStoredTopics", "ta
 """Only a broker that has stopped for good can be deleted; a healthy cluster has nothing to recover; a small partition
 has moved before one can look; and the nodes know no store."""
 REFUSED["restoreKraftSchedules"] = 400  # its body comes from a checkpoint, so the document has no example of it
+REFUSED["produceKraftBundle"] = 415  # its body is MessagePack, so the document has no example of it
 REFUSED["resumeConsumerInstance"] = 400  # its query comes from an earlier answer
 REFUSED["cancelKraftShareGroupJob"] = 409  # its job comes from a list of jobs
 REFUSED["cancelKraftShareGroupKey"] = 409  # the queue is not ordered

@@ -12,10 +12,10 @@ from api.http.writes import records_v3
 from broker import batch_checks
 from broker.batch_checks import LOOP_WEIGHT_MAX
 from broker.errors import OutcomeUnknownError
+from kraft_log.core.partitioner import partition_for_key
 from metadata.requests import CreateTopicRequest
 from tests.api.http.conftest import quick, waits_for_leaders
 from wire.errors import ErrorCode, RefusedError
-from wire.partitioner import partition_for_key
 from wire.record_batch import HEADER_BYTES, build_batch, read_header, rebuild_batch
 
 RECORDS = "/v3/clusters/-/topics/t/records"

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wire.partitioner import TOGETHER_MIN, murmur2, partition_for_key, partitions_for_keys
+from kraft_log.core.partitioner import TOGETHER_MIN, murmur2, partition_for_key, partitions_for_keys
 
 KAFKA_VECTORS = [  # org.apache.kafka.common.utils.UtilsTest
     (b"21", -973932308),
