@@ -103,6 +103,8 @@ class Responses:
     async def _serve(self, route):
         if self.fails:
             return await route.fulfill(status=500, json={"error_code": 500, "message": "mocked"})
+        if "/subjects" in route.request.url:
+            return await route.continue_()  # the rows are names, which can't change
         path = route.request.url.partition("?")[0].partition("/clusters/-/")[2].removeprefix("topics/-/")
         response = await route.fetch()
         body = await response.json() | MOCKED.get(path, {})
@@ -132,7 +134,7 @@ async def refresh(tab, responses):
 @pytest.mark.parametrize(("label", "page"), TABLES)
 async def test_a_table_keeps_its_row_and_focus_through_a_change_and_a_failure(tab, node, label, page):
     responses = Responses()
-    await tab.route("**/v3/clusters/-/**", responses.on_request)
+    await tab.route(re.compile(r"/v3/clusters/-/|/subjects"), responses.on_request)
     await tab.set_viewport_size({"width": 390, "height": 800})
     await tab.goto(f"{address(node)}/{page}")
     grid = tab.get_by_role("grid", name=label, exact=True)
