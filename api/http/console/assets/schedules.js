@@ -98,7 +98,8 @@ function openAll(root, route) {
       blocked.map((row) => notice("bad", withCode(`${row.topic_name}: ${row.obstacle}`))),
     );
     table.setRows(data);
-    show(list, data.length ? table.root : none);
+    const content = data.length ? table.root : none;
+    if (!list.contains(content)) show(list, content); // putting the table in again would take its focus
   }
 
   async function create() {
