@@ -429,7 +429,8 @@ async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab
     await button(tab, "Change retention.ms").click()
     await dialog.get_by_label("Value").fill("30")
     await button(dialog, "Save").click()
-    await expect(dialog).to_contain_text("from 7 days to 30 ms. Retention will delete about 25 records. Queue payers")
+    await expect(dialog).to_contain_text("from 7 days to 30 ms.")
+    await expect(dialog).to_contain_text("Retention will delete about 25 records. Queue payers")
     await button(dialog, "Save").click()
     await expect(button(dialog, "Save")).to_have_class("danger")
     assert ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["is_default"]
