@@ -7,8 +7,7 @@ once, and the comparison goes on while the quorum has no leader. The majority's 
 A node whose clock is wrong stamps and validates by the majority's time. It deletes nothing by age, because a deletion
 can wait and can't be undone. After a start, it deletes nothing by age until a heartbeat's answer has that time again.
 
-Clocks are not compared in a cluster of fewer than three nodes. They are not compared before metadata version 5 either,
-because some nodes may then not send their time.
+Clocks are not compared in a cluster of fewer than three nodes.
 """
 
 import math
@@ -19,7 +18,6 @@ from msgspec import UNSET, UnsetType
 
 from broker.clock import Clock
 from broker.event_log import logger
-from metadata import features
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import WrongClock
 from metadata.deciding.clock_comparison import APART_MS_MAX, CLOCKS_MIN
@@ -150,6 +148,4 @@ class ClockCheck:
         return WrongClock(self._broker_id, ahead_ms) if abs(ahead_ms) > APART_MS_MAX else None
 
     def _is_compared(self) -> bool:
-        image = self._image()
-        has_version = image.cluster_metadata_version >= features.CLOCK_CHECKS
-        return has_version and len(image.brokers) >= CLOCKS_MIN and not self.is_shared
+        return len(self._image().brokers) >= CLOCKS_MIN and not self.is_shared

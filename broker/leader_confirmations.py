@@ -27,7 +27,6 @@ from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.replication.replica_context import Leadership
 from kraft.errors import OutcomeUnknown
-from metadata import features
 from metadata.requests import BARRIER
 from wire.errors import ErrorCode, RefusedError
 
@@ -37,10 +36,7 @@ BARRIER_WAIT_S: Final = 1.0
 
 
 class ListLeaderEpochs(BrokerCall[list[int]], frozen=True):
-    """Asks a broker which leader epoch its image has for each of these partitions, or -1 for an unknown partition.
-
-    Brokers know this call from metadata version 5 on.
-    """
+    """Asks a broker which leader epoch its image has for each of these partitions, or -1 for an unknown partition."""
 
     partitions: list[tuple[UUID, int]]
 
@@ -60,14 +56,8 @@ class LeaderConfirmations:
         self._is_working = False
         calls.incoming.serve(ListLeaderEpochs, self._list_epochs)
 
-    def confirm(self, leadership: Leadership) -> asyncio.Future[bool] | None:
-        """Return a future whose result is true if no other broker had become the leader before this call.
-
-        Return None before metadata version 5. No confirmation is needed then, because no broker is fenced before its
-        session has ended.
-        """
-        if self._node.image.cluster_metadata_version < features.FAST_FAILOVER:
-            return None
+    def confirm(self, leadership: Leadership) -> asyncio.Future[bool]:
+        """Return a future whose result is true if no other broker had become the leader before this call."""
         confirmation: asyncio.Future[bool] = self._node.loop.create_future()
         self._waiting.append((leadership, confirmation))
         if not self._is_working:

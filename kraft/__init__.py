@@ -5,7 +5,6 @@ hold its types.
 
 - `files/` has the journal, and the term and vote.
 - `peers/` has the links between nodes.
-- `fetching/` brings the log to observers, until the voters are written to it.
 """
 
 import sys

@@ -114,8 +114,8 @@ class Elections(PinnedSyncObj):
     def on_deaths(self, dead_ids: Collection[int]) -> None:
         """If the leader is among `dead_ids`, give it up and campaign without waiting for the election timeout.
 
-        This does nothing before the voters are in the log, because until then `Core.contradicts_observer` relies on the
-        leader's lease.
+        This does nothing before the voters are in the log, because until then observers of 0.14.0 may fetch the log
+        from voters, which relies on the leader's lease.
         """
         leader = self.leader
         if leader is None or leader.id not in dead_ids or not self.voter_sets.applied.is_logged:

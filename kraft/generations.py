@@ -58,8 +58,6 @@ def standing_of(core: "Core") -> Standing:
     """Return this node's report for a recovery. Call it on the core's thread."""
     entries = core.journal.entries_between(core.committed, core.journal.last_index)
     ends = [(term, max(index for _, index, _ in run)) for term, run in groupby(entries, key=lambda entry: entry[2])]
-    # An observer that has fetched the log has the state but no entries, so it knows no term for them.
-    is_fetched = core.fetched_index > core.journal.last_index
     return Standing(
         node_id=core.config.node_id,
         directory=core.journal.directory_id.bytes,
@@ -68,8 +66,8 @@ def standing_of(core: "Core") -> Standing:
         voters=core.voters,
         leader_id=core.leader_id,
         term=core.term,
-        commit_index=max(core.committed, core.fetched_index),
-        term_ends=((-1, core.fetched_index),) if is_fetched else tuple(ends),
+        commit_index=core.committed,
+        term_ends=tuple(ends),
     )
 
 

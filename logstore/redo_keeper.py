@@ -118,8 +118,6 @@ class RedoKeeper:
 
     def __init__(self, disk: Disk, flusher: Flusher, settings: RedoSettings | None) -> None:
         self.path = f"{disk.path}/{FILE_NAME}"
-        self.is_allowed = False
-        """Whether the cluster's metadata version allows the mark, after which there is no way back to 0.3.0."""
         self.replayed = Replayed()
         self.redone_bytes: dict[str, int] = {}
         """The position at which the last replayed entry of each segment file ends."""
@@ -268,7 +266,7 @@ class RedoKeeper:
             self._in_use.tick()
         elif self._pause_ticks:
             self._pause_ticks -= 1
-        elif self.is_allowed and self._settings.size_bytes and disk.small_appends and self._preparation is None:
+        elif self._settings.size_bytes and disk.small_appends and self._preparation is None:
             self._prepare_if_worthwhile()
 
     def wipe_if_due(self, now_ms: int) -> None:

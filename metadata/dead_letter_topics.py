@@ -8,7 +8,6 @@ import hashlib
 import re
 from typing import Final
 
-from metadata import features
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.file_defaults import most_cautious
 from metadata.group_configs import (
@@ -20,7 +19,6 @@ from metadata.group_configs import (
 from metadata.image import Image, Topic
 from metadata.topic_configs import TAKES_DEAD_LETTERS
 from metadata.topic_names import MAX_NAME_LENGTH, check_name
-from metadata.versions import check_version
 from wire.errors import ErrorCode, RefusedError
 
 INTERNAL_PREFIX: Final = "__"
@@ -69,7 +67,7 @@ def prefix_in_force(image: Image, of_file: str) -> str:
     return image.broker_configs.get(CLUSTER_WIDE, {}).get(DEAD_LETTER_NAME_PREFIX, of_file)
 
 
-def check_new_name(image: Image, name: str, *, prefix: str) -> None:
+def check_new_name(name: str, *, prefix: str) -> None:
     """Raise RefusedError unless a group may send its dead letters to a topic with this name."""
     refusal = f"config {DEAD_LETTER_TOPIC!r} can't be {name!r}"
     if not name.startswith(prefix):
@@ -86,8 +84,6 @@ def check_new_name(image: Image, name: str, *, prefix: str) -> None:
         check_name(name)
     except RefusedError as invalid:
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"{refusal}: {invalid.message}") from None
-    if not name.startswith(DEAD_LETTER_PREFIX):
-        check_version(image, features.DEAD_LETTER_SETTINGS, f"a dead-letter topic without {DEAD_LETTER_PREFIX!r}")
 
 
 def would_be_created(image: Image, name: str) -> bool:
@@ -95,7 +91,7 @@ def would_be_created(image: Image, name: str) -> bool:
 
     Only the image decides, so that the node which checks a client's permission agrees with the node which creates.
     """
-    if image.topic(name) is not None or image.cluster_metadata_version < features.DEAD_LETTER_SETTINGS:
+    if image.topic(name) is not None:
         return False
     value = image.broker_configs.get(CLUSTER_WIDE, {}).get(CREATE_DEAD_LETTER_TOPICS)
     if value is None and image.file_defaults:

@@ -2,6 +2,8 @@
 
 Nodes of two releases run side by side while the version is one that both know: a node writes only commands and
 snapshots that the others can read. An operator raises the version when all nodes run the newer release.
+
+A cluster below `LOWEST_SERVED_VERSION` is raised to that version by its starting nodes, and does nothing else before.
 """
 
 from typing import Final, TypeVar
@@ -11,8 +13,19 @@ from msgspec import structs
 from metadata import features
 from metadata.answers import AdminAnswer, Done, Refused
 from metadata.commands import Command, SetMetadataVersion, SetTransactionVersion
-from metadata.image import FIRST_METADATA_VERSION, LATEST_METADATA_VERSION, LATEST_TRANSACTION_VERSION, Image
-from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
+from metadata.image import (
+    FIRST_METADATA_VERSION,
+    LATEST_METADATA_VERSION,
+    LATEST_TRANSACTION_VERSION,
+    LOWEST_SERVED_VERSION,
+    Image,
+)
+from metadata.requests import (
+    AdminRequest,
+    SetMetadataVersionRequest,
+    SetTransactionVersionRequest,
+    UnregisterBrokerRequest,
+)
 from wire.errors import ErrorCode, RefusedError
 
 FIRST_ERROR_CODES: Final = frozenset(
@@ -32,27 +45,31 @@ def supported_version(image: Image) -> int:
     return min((broker.metadata_version_max for broker in image.brokers.values()), default=FIRST_METADATA_VERSION)
 
 
-def version_of(image: Image, broker_id: int) -> int:
-    """The highest metadata version that a broker supports, as far as this image knows."""
-    broker = image.brokers.get(broker_id)
-    return FIRST_METADATA_VERSION if broker is None else broker.metadata_version_max
+def check_served(image: Image, request: AdminRequest) -> None:
+    """Refuse a client's request (BROKER_NOT_AVAILABLE) below `LOWEST_SERVED_VERSION`, unless it helps to get there."""
+    if not image.is_served and not isinstance(request, SetMetadataVersionRequest | UnregisterBrokerRequest):
+        reason = floor_obstacle(image) or "the cluster is raising its metadata version: try again"
+        raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"nothing was changed, because {reason}")
+
+
+def floor_obstacle(image: Image) -> str | None:
+    """Return which brokers keep the cluster below `LOWEST_SERVED_VERSION` and what helps, or None if none does.
+
+    No rule may drop such a broker by itself: it may still run, or have the only copy of some records.
+    """
+    if not (behind := _brokers_behind(image, LOWEST_SERVED_VERSION)):
+        return None
+    return (
+        f"the cluster needs metadata version {LOWEST_SERVED_VERSION}, and {behind} last ran a release that can't read "
+        "it: start all nodes with this release. If a node is gone for good, start an empty one with its "
+        "server.properties: `kraft node -c FILE --format`"
+    )
 
 
 def check_command(image: Image, command: Command) -> None:
     """Refuse a command that some node of the cluster might not know, before it gets into the log."""
     if image.cluster_metadata_version < command.METADATA_VERSION:
         raise _needs(image, command.METADATA_VERSION)
-
-
-def check_transactions(image: Image) -> None:
-    """Refuse a transaction (UNSUPPORTED_VERSION) while some node of the cluster might misread its markers."""
-    if not image.has_transactions:
-        raise _needs(image, features.TRANSACTIONS, "a transaction")
-
-
-def check_groups(image: Image, subject: str) -> None:
-    """Refuse a new kind of group (UNSUPPORTED_VERSION) while some node of the cluster might skip its records."""
-    check_version(image, features.GROUP_TYPES, subject)
 
 
 def check_setting(image: Image, name: str, needed: int) -> None:
@@ -111,14 +128,8 @@ def decide_version(request: SetMetadataVersionRequest, image: Image, *, secret: 
 
 
 def raise_version(image: Image, version: int, *, secret: bytes) -> SetMetadataVersion:
-    """Return the command that raises the metadata version to `version`. `secret` must be random bytes.
-
-    The secret is left out for version 1, because a node of that version could not read it.
-    """
-    expected = image.cluster_metadata_version
-    if version < features.ACCESS_CONTROL:
-        return SetMetadataVersion(expected_version=expected, version=version)
-    return SetMetadataVersion(expected_version=expected, version=version, secret=secret)
+    """Return the command that raises the metadata version to `version`. `secret` must be random bytes."""
+    return SetMetadataVersion(expected_version=image.cluster_metadata_version, version=version, secret=secret)
 
 
 def decide_transaction_version(request: SetTransactionVersionRequest, image: Image) -> Command | AdminAnswer:

@@ -15,9 +15,9 @@ FEATURE: Final = re.compile(r'^\w+: Final = (\d+).*(?:\n"""(.+))?', re.MULTILINE
 def _row(section: str) -> str:
     """Return the row for one release's section of the source, which begins with the release's number."""
     features = FEATURE.findall(section)
-    latest = max((version for version, _ in features), key=int)
-    texts = (_phrase(line) + ("" if version == latest else f" (from {version})") for version, line in features if line)
-    return f"| {latest} | {section.split(maxsplit=1)[0]} | {', '.join(texts)} |\n"
+    (version,) = {version for version, _ in features}
+    texts = (_phrase(line) for _, line in features if line)
+    return f"| {version} | {section.split(maxsplit=1)[0]} | {', '.join(texts)} |\n"
 
 
 def _phrase(line: str) -> str:
@@ -28,7 +28,8 @@ def _phrase(line: str) -> str:
 
 def filled() -> str:
     """Return the page as it should be."""
-    _, *sections = SOURCE.read_text(encoding="utf-8").split("\n# ---- release ")
+    served = SOURCE.read_text(encoding="utf-8").partition("\n# ---- earlier releases")[0]
+    _, *sections = served.split("\n# ---- release ")
     before, after = re.split(re.escape(HEAD) + r"(?:.+\n)*", PAGE.read_text(encoding="utf-8"))
     return "".join([before, HEAD, *map(_row, sections), after])
 

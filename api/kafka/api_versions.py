@@ -14,7 +14,6 @@ from typing import Final, Protocol
 from api.kafka.context import ListenerContext
 from api.kafka.declaration import kafka_api
 from api.kafka.rights.needs import nothing
-from metadata import features
 from metadata.image import FIRST_METADATA_VERSION, LATEST_METADATA_VERSION, LATEST_TRANSACTION_VERSION
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -42,7 +41,7 @@ FIXED_FEATURES: Final = {
 }
 """The levels of the features for eligible leader replicas, for the newer kinds of groups and for changing the voters.
 
-A cluster has these levels from metadata version 4 on, and no request can change them.
+No request can change these levels.
 """
 SUPPORTED_FEATURES: Final = (
     *(SupportedFeatureKey(name, 0, level) for name, level in FIXED_FEATURES.items()),
@@ -78,8 +77,7 @@ def list_versions(caller: Client, header: RequestHeader, request: ApiVersionsReq
         return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     image = node.image
     levels = {METADATA_FEATURE: image.cluster_metadata_version, TRANSACTION_FEATURE: image.transaction_version}
-    if image.cluster_metadata_version >= features.KAFKA_FEATURE_LEVELS:
-        levels |= FIXED_FEATURES
+    levels |= FIXED_FEATURES
     return ApiVersionsResponse(
         api_keys=_keys(caller),
         supported_features=[

@@ -123,8 +123,6 @@ SERVED_WITHOUT_LOGIN: Final = ServedApis({ApiKey.API_VERSIONS, ApiKey.SASL_HANDS
 """The APIs that a client may still use after its SASL session has expired, so that it can log in again (KIP-368)."""
 SERVED_TO_LOG_IN: Final = ServedApis({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
 """The APIs for a new connection above a quota or a limit on connections. Only a broker's login lets it go on."""
-SERVED_TO_FOLLOWERS: Final = ServedApis({ApiKey.FETCH})
-"""The APIs that a follower may use on a SASL listener without a login, while the cluster has no secret for logins."""
 
 # Every cluster needs these APIs, so no request should wait for their import.
 for _key in (

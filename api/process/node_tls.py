@@ -11,7 +11,6 @@ import ssl
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache
 from typing import Any, Final, NamedTuple
 
 from api.process.pem_files import count_certificates, load_authorities, load_chain, openssl_reason, read_certificates
@@ -20,11 +19,8 @@ from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
 from broker.configuration.stated_access import digest
 from broker.configuration.tls_choice import SUITES, TlsChoice
-from broker.event_log import logger
 from kraft.peers.mutual_tls import accepting_context, dialing_context, is_certificate_at, is_certificate_of, names_of
 from kraft.quorum_config import PeerTls
-from metadata import features
-from metadata.image import Image
 from runtime.tls.contexts import client_context, server_context
 from runtime.tls.expiry import Lifetime, chain_lifetimes
 from runtime.tls.renewed_context import RenewedContext
@@ -103,29 +99,6 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
         loaded.lifetimes,
         loaded.authorities,
     )
-
-
-def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Image]) -> None:
-    """Let a replication listener that is limited to TLS 1.2 offer TLS 1.3 too, until the cluster is upgraded.
-
-    Brokers of older releases replicate only over TLS 1.3, and could otherwise not fetch from this broker.
-    """
-    name = config.replication_listener
-    if name is None or name not in tls.kafka or tls.kafka[name].current.maximum_version != ssl.TLSVersion.TLSv1_2:
-        return
-
-    @cache
-    def log_once() -> None:
-        reason = f"listener {name} offers TLS 1.3, which older nodes need to replicate, until `kraft cluster upgrade`"
-        logger().error("setting not enforced", reason=reason)
-
-    def on_connection(context: ssl.SSLContext) -> None:
-        is_upgraded = image().cluster_metadata_version >= features.TLS_VERSION_LIMIT
-        context.maximum_version = ssl.TLSVersion.TLSv1_2 if is_upgraded else ssl.TLSVersion.TLSv1_3
-        if not is_upgraded and image().topics:
-            log_once()
-
-    tls.kafka[name].on_connection = on_connection
 
 
 def _with_usable_suites(tls: ListenerTls) -> ListenerTls:

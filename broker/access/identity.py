@@ -4,8 +4,6 @@ from typing import Final, NamedTuple
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of clients of a listener that does not authenticate them."""
-UNPROVEN_FOLLOWER: Final = "Node:?"
-"""The principal of a broker that has not logged in, because the cluster has no secret yet. It may only replicate."""
 
 
 class Identity(NamedTuple):

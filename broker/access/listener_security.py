@@ -23,9 +23,6 @@ class ListenerSecurity:
     """How long the answer to a failed login is delayed (`connection.failed.authentication.delay.ms`)."""
     login_bytes_max: int = 512 * 1024
     """The largest request that a client may send before it has logged in (`sasl.server.max.receive.size`)."""
-    trusts_brokers: bool = True
-    """Whether brokers may replicate without a login while the cluster has no secret. That is so if only this machine
-    can reach the listener, or if the operator has accepted the risk (`insecure.listeners`)."""
     principal_of_certificate: Callable[[bytes], str] | None = None
     """Returns the principal for a client's DER-encoded certificate. If it is None, clients need no certificate, and are
     anonymous unless they log in with SASL."""

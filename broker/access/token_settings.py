@@ -7,8 +7,8 @@ AUDIENCE_KEY: Final = "sasl.oauthbearer.expected.audience"
 ANY_AUDIENCE: Final = "*"
 ANY_ISSUER: Final = "*"
 WITHOUT_AUDIENCE: Final = (
-    f"{AUDIENCE_KEY} is not set, so tokens that name an audience (aud) are refused from metadata version 4 on: set it "
-    f"to the audience of this cluster's tokens, or to {ANY_AUDIENCE} for any, which older releases take literally"
+    f"{AUDIENCE_KEY} is not set, so tokens that name an audience (aud) are refused: set it to the audience of this "
+    f"cluster's tokens, or to {ANY_AUDIENCE} for any"
 )
 UNPROTECTED_KEYS: Final = (
     "others could replace the keys on their way; use https://, or accept the risk with insecure.listeners=true"

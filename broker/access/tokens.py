@@ -17,16 +17,13 @@ from jwt.exceptions import PyJWTError
 
 from broker.access.identity import user_principal
 from broker.access.token_keys import ALGORITHMS, KeysNotReadError, TokenKeys
-from broker.access.token_settings import ANY_AUDIENCE, ANY_ISSUER, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
+from broker.access.token_settings import ANY_AUDIENCE, ANY_ISSUER, AUDIENCE_KEY, TokenSettings
 from broker.clock import Clock
-from broker.event_log import logger
-from metadata import features
 from metadata.access.user_names import RESERVED, has_control_character
 from runtime.background.tasks import Tasks
 
 TOKEN_CHARACTERS_MAX: Final = 64 * 1024
 TIME_MAX_S: Final = 2**40
-LOGGED_AUDIENCES_MAX: Final = 20
 
 
 class TokenError(Exception):
@@ -51,21 +48,17 @@ class Tokens:
         *,
         clock: Clock,
         threads: Callable[[int, str], Executor],
-        metadata_version: Callable[[], int | None],
         other_issuers: Callable[[], Collection[str]] = tuple,
         password_users: Callable[[], Container[str] | None] = tuple,
         read: Callable[[str], bytes] | None = None,
     ) -> None:
-        """`metadata_version` returns the cluster's metadata version, or None while the node does not know it.
+        """`other_issuers` returns the issuers of other nodes, which count if this node accepts any (S35).
 
-        `other_issuers` returns the issuers of other nodes, which count if this node accepts any (S35).
         `password_users` returns the names of the users with a password, or None while the node does not know them.
         `read` returns the key set at a URL, and is `read_key_set` by default.
         """
-        self._metadata_version = metadata_version
         self._other_issuers = other_issuers
         self._password_users = password_users
-        self._logged_audiences: set[str] = set()
         self._settings = settings
         self._clock = clock
         self._executor = threads(1, "token-keys")
@@ -132,23 +125,10 @@ class Tokens:
         expected = self._settings.audiences
         audiences = audience if isinstance(audience, list) else [audience]
         if not expected and audience is not None:
-            self._check_unexpected_audience(str(audience)[:200])
-        elif expected and ANY_AUDIENCE not in expected and not any(name in audiences for name in expected):
-            raise TokenError(f"the token is for another audience than {AUDIENCE_KEY}")
-
-    def _check_unexpected_audience(self, audience: str) -> None:
-        """Refuse a token that names an audience although none is expected (RFC 7519, 4.1.3).
-
-        Below metadata version 4 the token passes, since older nodes accept it and all nodes must give the same answer.
-        """
-        version = self._metadata_version()
-        if version is None:
-            raise UndecidedTokenError("this node is starting: try again soon")
-        if version >= features.TOKEN_AUDIENCE:
+            # RFC 7519, 4.1.3
             raise TokenError(f"the token names an audience (aud), and the cluster expects none: set {AUDIENCE_KEY}")
-        if audience not in self._logged_audiences and len(self._logged_audiences) < LOGGED_AUDIENCES_MAX:
-            self._logged_audiences.add(audience)
-            logger().warning("token accepted until the upgrade", audience=audience, reason=WITHOUT_AUDIENCE)
+        if expected and ANY_AUDIENCE not in expected and not any(name in audiences for name in expected):
+            raise TokenError(f"the token is for another audience than {AUDIENCE_KEY}")
 
     def _lifetime_ms(self, claims: dict[str, Any]) -> int:
         now_s = self._clock.wall_ms() / 1000

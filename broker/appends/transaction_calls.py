@@ -59,7 +59,7 @@ class AppendInTransaction(BrokerCall[list[Placement | AppendFailure]], frozen=Tr
     sent_ms: int
     batches: list[tuple[TransactionPartition, bytes]]
     adds: bool = False
-    """Whether the leader has its partitions added to the transaction, not only verified. From metadata version 10."""
+    """Whether the leader has its partitions added to the transaction, not only verified."""
 
 
 class AwaitStable(BrokerCall[bool], frozen=True):

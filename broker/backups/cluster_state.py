@@ -19,7 +19,6 @@ from archive.checkpoints import (
 from archive.completeness import names_restore, with_gaps
 from broker.groups.all_offsets import OffsetsByGroup
 from broker.steps import collect
-from metadata import features
 from metadata.access.access_state import AccessControl
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.image import LATEST_METADATA_VERSION, Image, Topic
@@ -59,7 +58,7 @@ async def cluster_state(
         history=history_of(image),
         metadata_version=image.cluster_metadata_version,
         writer_version=LATEST_METADATA_VERSION,
-        topics=tuple(await collect(_topic_copy(topic, topic_defaults, image) for topic in topics)),
+        topics=tuple(await collect(_topic_copy(topic, topic_defaults) for topic in topics)),
         groups=dict(await collect(groups)),
         settings=image.broker_configs.get(CLUSTER_WIDE, {}),
         access=AccessCopy(
@@ -74,14 +73,13 @@ async def cluster_state(
 
 
 def history_of(image: Image) -> History:
-    """Return what a checkpoint records of the image's history. The image must have metadata version 4 or later."""
+    """Return what a checkpoint records of the image's history."""
     return History(formation_id=image.formation_id, timelines=image.timelines, index=image.applied_index)
 
 
-def _topic_copy(topic: Topic, defaults: Mapping[str, str], image: Image) -> TopicCopy:
+def _topic_copy(topic: Topic, defaults: Mapping[str, str]) -> TopicCopy:
     keys = list(RETENTION_KEYS)
-    has_default_lag = MAX_COMPACTION_LAG in defaults and is_compacted(topic.configs, defaults)
-    if has_default_lag and image.cluster_metadata_version >= features.COPIED_COMPACTION_LAG:
+    if MAX_COMPACTION_LAG in defaults and is_compacted(topic.configs, defaults):
         keys.append(MAX_COMPACTION_LAG)
     copy = TopicCopy(
         topic_id=topic.topic_id,

@@ -24,7 +24,6 @@ from broker.calls.messages import CANCEL, Answer, BrokerCall, Relay, Reply, Requ
 from broker.calls.record_connection import RecordConnection
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
-from metadata import features
 from metadata.image import Broker
 from runtime.background.tasks import Tasks
 from runtime.background.timer import Timer
@@ -107,7 +106,7 @@ class RecordLinks:
     def _detour_to(self, broker: Broker) -> Broker | None:
         """Choose a third broker through which `broker` may be reached, or return None."""
         image = self._node.image
-        if image.cluster_metadata_version < features.PROBES_AND_DETOURS or not broker.in_service:
+        if not broker.in_service:
             return None
         if self._link_to(broker).failing_s < DETOUR_AFTER_S:
             return None
@@ -131,8 +130,6 @@ class RecordLinks:
 
         A broker that has started again needs a new link, because the old connection may never be reset.
         """
-        if broker.metadata_version_max < features.RECORD_FORWARDING:
-            raise NoLinkError(broker.broker_id, "its release takes no records from other brokers")
         if (earlier := self._links.get(broker.broker_id)) is not None:
             earlier.close("it has started again")
         link = self._links[broker.broker_id] = _Link(

@@ -43,7 +43,7 @@ class LogExtent(Struct, frozen=True):
 
 
 class DescribeExtent(BrokerCall[LogExtent], frozen=True):
-    """Asks a broker for the extent of its replica. Releases before 0.4.0 refuse this call and the next."""
+    """Asks a broker for the extent of its replica."""
 
     topic_id: UUID
     partition: int

@@ -94,10 +94,7 @@ def kafka_listeners(
         _advertised(advertised, clients, names, settings),
         replication,
         {
-            at.name: replace(
-                _security(protocols[at.name], own[at.name], tls.get(at.name), has_tokens=has_tokens),
-                trusts_brokers=at.is_loopback or values.get("insecure_listeners", False),
-            )
+            at.name: _security(protocols[at.name], own[at.name], tls.get(at.name), has_tokens=has_tokens)
             for at in clients
         },
         tls,

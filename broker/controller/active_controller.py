@@ -41,7 +41,7 @@ from metadata.requests import (
     RegistrationRequest,
     ReturnedReplicasRequest,
 )
-from metadata.versions import readable_answer, version_of
+from metadata.versions import check_served
 from runtime.background.backoff import wait_for_event
 from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
 
@@ -137,6 +137,8 @@ class ActiveController:
                 await self._catch_up_for(envelope.request, timeout_s)
             if not self.is_active or self._is_recovering:
                 return self._not_controller()
+            if not isinstance(envelope.request, BROKER_REQUESTS):
+                check_served(self._node.image, envelope.request)
             if isinstance(envelope.request, ChangeVoterRequest):
                 return await self._keeping.change_voter(envelope.request)
             decision = self._decide(envelope.request, envelope.command_id)
@@ -184,14 +186,13 @@ class ActiveController:
             self._is_recovering = False
 
     async def answer_peer(self, node_id: int, payload: bytes) -> bytes:
-        """Answer an encoded request of another node, in a form that the node can read even with an older release."""
+        """Answer an encoded request of another node."""
         try:
             envelope = codec.decode_request(payload)
             check_sender(node_id, envelope.request)
         except RefusedError as refused:
             return codec.encode_answer(Refused.of(refused, index=0))
-        answer = await self.handle(envelope, REMOTE_REQUEST_TIMEOUT_S)
-        return codec.encode_answer(readable_answer(answer, version_of(self._node.image, node_id)))
+        return codec.encode_answer(await self.handle(envelope, REMOTE_REQUEST_TIMEOUT_S))
 
     def _decide(
         self, request: DecidedRequest | RegistrationRequest | Heartbeat, command_id: CommandId | None

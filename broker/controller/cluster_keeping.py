@@ -1,7 +1,7 @@
 """Changes voters and moves replicas on the active controller, for an operator or as `RedundancyKeeper` decides.
 
-The driver takes one step at a time, and logs each step with its reason. Nothing happens before metadata version 4, or
-while the cluster is on hold.
+The driver takes one step at a time, and logs each step with its reason. Nothing happens while the cluster is on hold,
+or below the lowest served metadata version.
 """
 
 import asyncio
@@ -15,7 +15,6 @@ from broker.event_log import logger
 from kraft.errors import NotLeader, OutcomeUnknown
 from kraft.peers.origins import dated_origin
 from kraft.quorum import MetadataQuorum, QuorumStatus
-from metadata import features
 from metadata.answers import AdminAnswer, Done, Refused
 from metadata.broker_settings import CLUSTER_WIDE, WANTED_VOTERS
 from metadata.commands import AlterBrokerConfigs, AlterTopicConfigs, ChangePartitions, Command, EndGrowth, MarkBroker
@@ -25,7 +24,6 @@ from metadata.deciding.voter_choice import VoterStep
 from metadata.delta import Delta
 from metadata.image import Image
 from metadata.requests import ChangeVoterRequest
-from metadata.versions import check_version
 from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
@@ -104,7 +102,7 @@ class ClusterKeeping:
         image = self._image()
         controller = self._controller
         must_wait = controller.hold.broker_ids(int(now_ms)) or controller.awaited_brokers(image, int(now_ms))
-        return image.cluster_metadata_version >= features.AUTOMATIC_REPAIR and not must_wait
+        return image.is_served and not must_wait
 
     async def _take_steps(self, keeper: RedundancyKeeper, *, may_change_voters: bool) -> None:
         """Run one round: ask the keeper, propose its commands, and change one voter if that is due."""
@@ -183,7 +181,6 @@ class ClusterKeeping:
         """
         image = self._image()
         node_id = request.node_id
-        check_version(image, features.MEMBERSHIP_CHANGES, "a change of the voters")
         self._controller.hold.check(int(self._clock.monotonic_ms()))
         if node_id not in image.brokers and node_id not in self._quorum.status().voter_ids:
             reason = f"there is no node {node_id}; registered are {sorted(image.brokers)}"

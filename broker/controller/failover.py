@@ -3,7 +3,7 @@
 This part switches on the quorum's watch for the sign of death (`kraft/peers/deaths.py`), and wakes the requests that
 wait for a new leader. It also says how long answers to Kafka clients should wait for a dead leader's successor.
 
-Invariants: The watch begins only at metadata version 5, because a node of an older release assumes that no other node
+Invariants: The watch begins only at a served metadata version, because before it a node may assume that no other node
 leads while its session lasts (S24). A broker that returns from an early fence without a restart was alive all along.
 Every node sees that in the image and then ignores that broker's signs of death for a while, so that the next controller
 does not repeat the mistake (L3).
@@ -13,7 +13,6 @@ import math
 from typing import Final, NamedTuple
 
 from broker.node_context import NodeContext
-from metadata import features
 from metadata.delta import Delta
 from metadata.image import Broker, Image
 
@@ -43,7 +42,7 @@ class Failover:
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         node = self._node
-        is_allowed = image.cluster_metadata_version >= features.FAST_FAILOVER and node.config.fast_failover_enable
+        is_allowed = image.is_served and node.config.fast_failover_enable
         if is_allowed and (delta.metadata_version_changed or delta.changed_brokers):
             node.quorum.watch_for_deaths()
         for broker_id in delta.changed_brokers - {node.broker_id}:

@@ -3,6 +3,8 @@
 The broker epoch is None until this node has applied the registration of *this* process, so that the node never acts
 under the epoch of an earlier process (S10). Lost replicas are reported before the broker serves (S3, S18, S19). Failed
 requests are repeated until the task is cancelled. If the cluster does not know its epoch, the broker registers again.
+
+Below `LOWEST_SERVED_VERSION` the broker only registers. It takes up no replica, and without heartbeats stays fenced.
 """
 
 import asyncio
@@ -70,7 +72,8 @@ class Heartbeats:
         - `synced_end` returns how far a replica on a failed disk was synced, if it was intact (S30).
         - `has_no_disk` returns whether all log directories have failed, so that the controller must fence this broker
           (S19).
-        - `on_registered` gets the broker epoch, once the registration is applied and the losses are reported.
+        - `on_registered` gets the broker epoch, once the registration is applied, the losses are reported, and the
+          metadata version lets the broker serve.
         - `on_reported` gets the reported replicas, once the controller has processed their loss.
         - `on_silence` is called repeatedly while `session` is expired.
         """
@@ -94,6 +97,7 @@ class Heartbeats:
         self._unreported: list[tuple[ReplicaLoss, tuple[UUID, int]]] = []
         self._wants_shutdown = self._delays_fence = False
         self._is_silent = False
+        self._has_begun = False
         self._logged_refusal = ""
         self._log = logger()
         self.broker_epoch: int | None = None
@@ -111,7 +115,8 @@ class Heartbeats:
                     await self._register()
                 elif self._quorum.foreign_leader_id is not None:
                     await self._registration.register()  # S22: a controller of another history refuses this
-                await self._send_heartbeat()
+                if await self._begin_to_serve():
+                    await self._send_heartbeat()
             except RefusedError as refused:
                 self._on_refusal(refused)
             except (OutcomeUnknownError, OutcomeUnknown, TimeoutError) as unknown:
@@ -119,9 +124,19 @@ class Heartbeats:
             self._note_silence()
             await self._wait()
 
+    async def _begin_to_serve(self) -> bool:
+        """Return whether the metadata version lets this broker serve. If so, call `on_registered` once per epoch."""
+        epoch = self.broker_epoch
+        if epoch is None or not await self._registration.reach_served_version() or epoch != self.broker_epoch:
+            return False
+        if not self._has_begun:
+            self._has_begun = True
+            self._on_registered(epoch)
+        return True
+
     def _note_silence(self) -> None:
         is_silent = not self._session.is_live(1000 * asyncio.get_running_loop().time())
-        if is_silent != self._is_silent and self.broker_epoch is not None:
+        if is_silent != self._is_silent and self.broker_epoch is not None and self._has_begun:
             self._is_silent = is_silent
             if is_silent:
                 self._log.warning("controller unreachable", refused="writes that another broker may lead by now")
@@ -159,12 +174,13 @@ class Heartbeats:
         self._delays_fence = delays_fence
         self._soon.set()
 
-    def on_image_change(self, image: Image, _: Delta) -> None:
-        """Send the next heartbeat early while a broker is stopping.
+    def on_image_change(self, image: Image, delta: Delta) -> None:
+        """Send the next heartbeat early if this broker waits for the metadata version, or a broker is stopping.
 
-        That broker waits until all brokers have reported that they have applied the elections of its successors.
+        A stopping broker waits until all brokers have reported that they have applied the elections of its successors.
         """
-        if any(broker.in_controlled_shutdown and not broker.fenced for broker in image.brokers.values()):
+        may_begin = not self._has_begun and bool(delta.metadata_version_changed or delta.changed_brokers)
+        if may_begin or any(broker.in_controlled_shutdown and not broker.fenced for broker in image.brokers.values()):
             self._soon.set()
 
     async def _register(self) -> None:
@@ -190,8 +206,8 @@ class Heartbeats:
         await self._report_losses(mine.epoch)
         proofs.on_registered(mine.epoch, self._node.image)
         self.broker_epoch = mine.epoch
+        self._has_begun = False
         self._log.info("registered", broker_epoch=mine.epoch)
-        self._on_registered(mine.epoch)
 
     async def _report_losses(self, broker_epoch: int) -> None:
         while self._unreported:

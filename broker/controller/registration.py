@@ -14,13 +14,15 @@ from msgspec import structs
 
 from broker.controller.controller_link import ControllerLink
 from broker.disks.log_directories import LogDirectories
+from broker.event_log import logger
 from broker.formation import second_quorum
 from broker.node_context import NodeContext
 from kraft.errors import OtherHistoryError
 from metadata.answers import DirectoriesJudged, RegistrationAnswer
 from metadata.directory_trust import DirectoryTrust
-from metadata.image import Broker
-from metadata.requests import RegistrationRequest
+from metadata.image import LOWEST_SERVED_VERSION, Broker
+from metadata.requests import RegistrationRequest, SetMetadataVersionRequest
+from metadata.versions import supported_version
 from wire.errors import ErrorCode, RefusedError
 
 TIMEOUT_S: Final = 5.0
@@ -74,6 +76,19 @@ class Registration:
         if mine is None or (mine.epoch, mine.incarnation_id) != (answer.broker_epoch, self._request.incarnation_id):
             raise RefusedError(ErrorCode.STALE_BROKER_EPOCH, "this node's metadata lacks its new registration")
         return mine
+
+    async def reach_served_version(self) -> bool:
+        """Have an older cluster raised to `LOWEST_SERVED_VERSION`, and return whether this node's image has it.
+
+        Each node asks for itself, because a controller of the previous release raises nothing. A cluster without topics
+        is left to its controller, whose command also notes that the cluster is new. Raises as `register` does.
+        """
+        image = self._node.image
+        if not image.is_served and image.topics and supported_version(image) >= LOWEST_SERVED_VERSION:
+            answer = await self._link.ask(SetMetadataVersionRequest(version=LOWEST_SERVED_VERSION), timeout_s=TIMEOUT_S)
+            await self._quorum.wait_applied(answer.index, timeout_s=TIMEOUT_S)
+            logger().warning("metadata version raised", before=image.cluster_metadata_version, to=LOWEST_SERVED_VERSION)
+        return self._node.image.is_served
 
     def check_quorum(self) -> None:
         """Raise OtherHistoryError if this node has formed a second quorum, and an older one lists it as a member."""

@@ -6,7 +6,6 @@ from typing import ClassVar, Final
 
 from broker.coordination.host import CoordinatorHost, ShardType
 from broker.state_limits import StateKind, StateUse, limit_bytes
-from metadata import features
 
 LOG_INTERVAL_S: Final = 60.0
 NAME_SHOWN_MAX: Final = 249
@@ -32,7 +31,7 @@ class LimitedHost(CoordinatorHost[ShardType]):
 
     def admits(self, name: str) -> bool:
         """Return whether a new name may be stored. The log explains a refusal, as most Kafka responses have no text."""
-        if self.state_use().ratio < 1 or self._node.image.cluster_metadata_version < features.STATE_LIMITS:
+        if self.state_use().ratio < 1:
             return True
         if (now_s := self._node.loop.time()) >= self._logged_s + LOG_INTERVAL_S:
             self._logged_s = now_s

@@ -1,4 +1,4 @@
-"""Lets a consumer with `client.rack` read from the replica in its rack (KIP-392), from metadata version 8 on.
+"""Lets a consumer with `client.rack` read from the replica in its rack (KIP-392).
 
 A response without records names the broker that the consumer should ask instead, the *preferred read replica*. The
 leader names a follower in the consumer's rack, and every other broker names the leader. Invariants:
@@ -24,7 +24,6 @@ from broker.fetches.fetch_values import FetchResult, ReadPosition
 from broker.node_context import NodeContext
 from broker.replication.replica import Fetched, Replica
 from logstore.log_answers import LogSlice
-from metadata import features
 from metadata.topic_names import is_internal
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
@@ -49,8 +48,7 @@ class RackReader:
 
     @property
     def _is_on(self) -> bool:
-        is_known = self._node.image.cluster_metadata_version >= features.FOLLOWER_READS
-        return is_known and self._config.current.follower_reads_enable
+        return self._config.current.follower_reads_enable
 
     def read(
         self,
@@ -115,7 +113,6 @@ class RackReader:
         topic = image.topics.get(topic_key) if isinstance(topic_key, UUID) else image.topic(topic_key)
         if (
             refused.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            or image.cluster_metadata_version < features.FOLLOWER_READS
             or topic is None
             or not 0 <= index < len(topic.partitions)
             or position.current_leader_epoch > topic.partitions[index].leader_epoch

@@ -29,7 +29,7 @@ class CoordinatedOffsets(Struct, frozen=True):
 
 
 class ListAllOffsets(BrokerCall[CoordinatedOffsets], frozen=True):
-    """Asks a broker for the offsets of all groups that it coordinates. This call exists from metadata version 4 on."""
+    """Asks a broker for the offsets of all groups that it coordinates."""
 
 
 async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> CoordinatedOffsets:

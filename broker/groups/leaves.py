@@ -19,7 +19,6 @@ from broker.groups.group import GroupType
 from broker.groups.host import GroupHost
 from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of
-from metadata import features
 from runtime.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_heartbeat import STATIC_LEAVE_EPOCH, ConsumerGroupHeartbeatResponse
@@ -92,8 +91,7 @@ class Leaves:
         """Return the coordinator's answer, or None if the leave may not be passed on or no coordinator took it."""
         count = len(leave.members)
         if (
-            self._node.image.cluster_metadata_version < features.RELIABLE_LEAVES
-            or not (self._groups.has_topic and count and all(member_id for member_id, _ in leave.members))
+            not (self._groups.has_topic and count and all(member_id for member_id, _ in leave.members))
             or self._passing_count + count > PASSING_MEMBERS_MAX
         ):
             return None

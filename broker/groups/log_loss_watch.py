@@ -45,7 +45,7 @@ NOTICE_MS: Final = 3_600_000
 
 
 class FindCuts(BrokerCall[list[int | None]], frozen=True):
-    """Asks a broker for the offset of each log loss. This call exists from metadata version 5 on.
+    """Asks a broker for the offset of each log loss.
 
     The answer has None for a loss whose partition the broker does not lead.
     """

@@ -8,7 +8,6 @@ offset, and never moves a group back (M4).
 
 from typing import NamedTuple
 
-from metadata import features
 from metadata.image import Image
 from metadata.topic_configs import MIRROR_SOURCE
 
@@ -23,14 +22,6 @@ class PresentOffset(NamedTuple):
 def is_mirror(image: Image, topic_name: str) -> bool:
     topic = image.topic(topic_name)
     return topic is not None and MIRROR_SOURCE in topic.configs
-
-
-def marks_own_offsets(image: Image, topic_name: str) -> bool:
-    """Whether an offset that is set in this topic is marked as the group's own, so that the mirror leaves it alone.
-
-    Only mirrored topics get the mark, and only from metadata version 5 on, because older nodes would lose it.
-    """
-    return image.cluster_metadata_version >= features.OWN_MIRROR_OFFSETS and is_mirror(image, topic_name)
 
 
 def takes_copy(present: PresentOffset | None, offset: int, *, is_guess: bool) -> bool:

@@ -38,7 +38,7 @@ class CommittedOffset(NamedTuple):
     """Whether the offset was set here in a mirrored topic, so that the mirror leaves it alone
     (`mirrored_offsets.py`)."""
     topic_id: UUID | None = None
-    """The id of the topic in which the offset was committed (S17). It is None before metadata version 6."""
+    """The id of the topic in which the offset was committed (S17). It is None if stored before metadata version 6."""
 
 
 class OffsetsToCommit(NamedTuple):

@@ -23,7 +23,6 @@ from broker.event_log import logger
 from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX, NOTICE_MS
 from broker.health.conditions import Condition, Finding
 from broker.steps import Pace, gather, runs
-from metadata import features
 from metadata.topic_names import OFFSETS_TOPIC
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import ErrorCode, RefusedError
@@ -56,7 +55,7 @@ class LogStart(NamedTuple):
 
 
 class NoteLogStarts(BrokerCall[None], frozen=True):
-    """Has a broker compare its groups' offsets with these starts. This call exists from metadata version 7 on."""
+    """Has a broker compare its groups' offsets with these starts."""
 
     starts: list[LogStart]
     image_index: int
@@ -98,8 +97,6 @@ class StartAnnouncer:
         image = self._node.image
         if (topic := image.topic(OFFSETS_TOPIC)) is None:
             return []
-        if image.cluster_metadata_version < features.LOG_START_ANNOUNCEMENTS:
-            return [self._node.broker_id]
         leaders = (image.leader_of(topic, index) for index in range(len(topic.partitions)))
         return sorted({leader.broker_id for leader in leaders if leader is not None})
 

@@ -27,7 +27,6 @@ from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.replication.fetchers import Fetchers, replication_endpoint
 from broker.replication.leader_connection import PACKET_BYTES, open_connection
-from metadata import features
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import NAMED_MAX, ClusterTroubles, UnreachedPort
 from metadata.image import Broker
@@ -81,7 +80,7 @@ class PortProbes:
         self._doubted_ids |= self._links.broken_ids  # if forwarded records never reach a leader, no fetch gets stuck
         self._hanging_ids = troubles.hanging
         is_in_doubt = silent_ids or self._failures or self._doubted_ids or troubles.unreached_ports or troubles.hanging
-        if not is_in_doubt or self._node.image.cluster_metadata_version < features.PROBES_AND_DETOURS:
+        if not is_in_doubt:
             return
         self._doubted_ids.update(silent_ids, self._failed_ids())
         for port in troubles.unreached_ports or ():
@@ -183,13 +182,12 @@ class PortProbes:
             async with _timeout_in_ticks():
                 await connection.log_in(node.broker_id, node.image.access.secret)
             has_logged_in = True
-            if node.image.cluster_metadata_version >= features.LARGE_PORT_PROBES:
+            async with _timeout_in_ticks():
+                await connection.ask_for_large_answer(is_request_large=False)
+            has_large_answer = True
+            if self._tests_requests:
                 async with _timeout_in_ticks():
-                    await connection.ask_for_large_answer(is_request_large=False)
-                has_large_answer = True
-                if self._tests_requests:
-                    async with _timeout_in_ticks():
-                        await connection.ask_for_large_answer(is_request_large=True)
+                    await connection.ask_for_large_answer(is_request_large=True)
         except OSError as error:
             host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
             port = UnreachedPort(
@@ -234,7 +232,7 @@ async def _timeout_in_ticks() -> AsyncIterator[None]:
 
 def may_report_port(node: NodeContext, broker_id: int) -> bool:
     """Whether the broker is known to run, and would report this node's port if it did not reach it."""
-    return broker_id in node.quorum.connected_ids and node.image.cluster_metadata_version >= features.PROBES_AND_DETOURS
+    return broker_id in node.quorum.connected_ids
 
 
 def _describe(error: OSError) -> str:

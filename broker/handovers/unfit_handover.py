@@ -20,7 +20,6 @@ from broker.handovers.leadership_handover import LeadershipHandover
 from broker.handovers.slow_disks import SlowDisks
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
-from metadata import features
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, UnreachedPort, full_disks_of
 from metadata.deciding.elections import first_with_space
 from metadata.deciding.fitness import Fitness, Impairment
@@ -172,9 +171,7 @@ class UnfitHandover:
     def _unconfirmed(self) -> list[Impairment]:
         """Return the impairments of links and the clock that this broker does not have, or has not had for long."""
         unconfirmed = [impairment for impairment in LASTING_MS if not self._has_lasted(impairment)]
-        # Before this version a controller of an older release could give the partitions back.
-        has_version = self._node.image.cluster_metadata_version >= features.WRONG_CLOCK_HANDOVER
-        if not (has_version and self._node.clock_check.is_surely_wrong):
+        if not self._node.clock_check.is_surely_wrong:
             unconfirmed.append(Impairment.WRONG_CLOCK)
         return unconfirmed
 

@@ -46,21 +46,8 @@ def access_notices(image: Image) -> Iterator[Finding]:
     has_undecided_acls = image.access.control is None and len(image.access.acls) > 0
     if image.access.control is AccessControl.REPORT and nodes_with_authorizer(files):
         yield Finding(Condition.ACLS_NOT_ENFORCED, ONLY_REPORTED)
-    if not files or nodes_with_authorizer(files):
-        return
-    # A node of 0.11.0 states its defaults, but no access settings. So a rollback withdraws that node's authorizer.
-    older_ids = sorted(image.file_defaults.keys() - files.keys())
-    if older_ids and shares_authorizer(image.access):
-        yield Finding(Condition.ACLS_NOT_ENFORCED, _open_beside_older(list(files), older_ids))
-    elif has_undecided_acls and all_have_stated:
+    if has_undecided_acls and all_have_stated and not nodes_with_authorizer(files):
         yield Finding(Condition.ACLS_NOT_ENFORCED, NOT_ENFORCED)
-
-
-def _open_beside_older(open_ids: list[int], older_ids: list[int]) -> str:
-    return (
-        f"every client may do everything at {name_nodes(open_ids)}, even if {AUTHORIZER} is set on "
-        f"{name_nodes(older_ids)}, because the settings of release 0.11.0 do not count for other nodes: {CHOOSE_MODE}"
-    )
 
 
 def access_differences(files: Mapping[int, AccessFile]) -> dict[str, str]:

@@ -15,7 +15,6 @@ from broker.health.conditions import Condition, Finding
 from broker.health.spell import WINDOW_S, Spell
 from broker.node_context import NodeContext
 from broker.steps import Pace
-from metadata import features
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 
 SLOW_LAG_S: Final = 1.5
@@ -101,11 +100,9 @@ class FollowerLag:
                 return f", and the core of node {busy_id} is full: give that node more CPU time, or fewer partitions"
         # A lag that is older than the spell is of a replica that gets nothing at all, which no slow link explains.
         lasted_s = max(LINK_BLAMED_AFTER_S, self._slow_lags_s[broker_id])
-        is_known_well = (
-            node.image.cluster_metadata_version >= features.SLOW_LINK_REPORTS
-            and broker_id not in (*troubles.hanging, *(troubles.unreported or ()))
-            and self._spells[broker_id].has_lasted(lasted_s, node.loop.time())
-        )
+        is_known_well = broker_id not in (*troubles.hanging, *(troubles.unreported or ())) and self._spells[
+            broker_id
+        ].has_lasted(lasted_s, node.loop.time())
         if not is_known_well:
             return ": check its log, its disk, its CPU and its network"
         return (

@@ -1,7 +1,7 @@
 """Names the followers that have deleted records which this leader's retention keeps (S34).
 
 Followers adopt their leader's start, so all replicas delete those records once such a follower leads. A follower that
-has only been quicker to delete expired records is not named. That is usual on a nearly full disk, and before 0.12.0.
+has only been quicker to delete expired records is not named. That is usual on a nearly full disk.
 
 The leader may instead have missed a trim (S36). Nothing stores why a start has moved, so only an operator can tell.
 """

@@ -14,7 +14,6 @@ from broker.health.conditions import Condition, Finding
 from broker.health.overload import client_text, user_of
 from broker.node_context import NodeContext
 from broker.state_limits import StateUse
-from metadata import features
 from metadata.integers import MAX_INT64
 from runtime.system.limits import anonymous_bytes
 
@@ -87,9 +86,7 @@ class NodeMemory:
     def _state_finding(self, use: StateUse) -> Finding:
         condition = Condition.STATE_NEARLY_FULL
         effect = "new ones are refused from 100%"
-        if self._node.image.cluster_metadata_version < features.STATE_LIMITS:
-            effect += " after `kraft cluster upgrade`"
-        elif use.ratio >= 1:
+        if use.ratio >= 1:
             condition = Condition.STATE_FULL
             effect = "new ones are refused"
         return Finding(

@@ -43,7 +43,7 @@ def internal_policy_notices(image: Image) -> Iterator[Finding]:
             yield Finding(
                 Condition.INTERNAL_TOPIC_POLICY,
                 f"the internal topic {topic.name} lacks {CLEANUP_POLICY}=compact, so retention may have deleted some "
-                f"of the cluster's state, and nodes before release 0.11.0 still delete it: `kraft topic config "
+                f"of the cluster's state: `kraft topic config "
                 f"{topic.name} -c {CLEANUP_POLICY}=compact`",
             )
 

@@ -9,7 +9,6 @@ from enum import StrEnum
 from typing import Final
 
 from broker.health.conditions import PENDING_PREFIX
-from metadata import features
 from metadata.broker_reports import ClusterTroubles
 from metadata.image import Image
 
@@ -44,7 +43,7 @@ def pending_reasons(
     nodes: dict[str, set[int]] = {check: {node_id} for check in own}
     if troubles is None:
         yield f"{PENDING_PREFIX}what the controller reports to node {node_id}"
-    elif image.cluster_metadata_version >= features.DETAILED_REPORTS:
+    else:
         # A broker that has registered after the summary was made is missing in it too.
         newest_epoch = troubles.newest_broker_epoch or 0
         later = {broker_id for broker_id, broker in others.items() if broker.epoch > newest_epoch}

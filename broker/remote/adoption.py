@@ -11,7 +11,6 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from archive.checkpoints import PartitionCopy, TopicCopy, is_adoptable
 from archive.manifests import Entry, Manifest
@@ -24,7 +23,6 @@ from broker.peer_questions import IdentifyBatch, LeaderBatch, ask
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
 from broker.replication.tiered_records import CopyEnd, is_as_written, is_same_batch
 from kraft.errors import QuorumError
-from metadata import features
 from metadata.image import EPOCH_STEP
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import UNKNOWN_CRC, UNKNOWN_NEWEST_MS, UploadedPartition
@@ -52,15 +50,10 @@ async def adoption_of(
     for some in steps.runs(partitions, PARTITIONS_AT_ONCE):
         files = [PartitionFiles(store, topic.topic_id, partition) for partition in some]
         adopted.update(zip(some, await steps.gather(_adopted(context, each, topic) for each in files), strict=True))
-    change = AdoptPartitions(
+    return AdoptPartitions(
         topic_id=topic.topic_id,
         partitions={partition: taken.uploaded for partition, taken in adopted.items()},
         next_producer_id=next_producer_id,
-    )
-    if context.image.cluster_metadata_version < features.REMOTE_CRCS:
-        return change
-    return replace(
-        change,
         last_crcs={partition: taken.last_crc for partition, taken in adopted.items() if taken.last_crc != UNKNOWN_CRC},
         replaces=tuple(partition for partition, taken in adopted.items() if taken.replaces),
         fork_offsets={at: taken.fork_offset for at, taken in adopted.items() if taken.fork_offset is not None} or UNSET,
@@ -84,15 +77,8 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     last_crc = copy.last_crc
     if last_crc == UNKNOWN_CRC:
         last_crc = await _read_last_crc(files, manifest, is_compacted=not is_adoptable(topic))
-    has_crcs = context.image.cluster_metadata_version >= features.REMOTE_CRCS
-    if not has_crcs and await _has_other_batch(context, files, state.leader, copy.end_offset, last_crc):
-        # The leader has another batch than the store, but this metadata version has no field for the CRC. So record a
-        # leader epoch that no log has, by which the leader finds the difference all the same.
-        uploaded = replace(
-            uploaded, last_leader_epoch=max(uploaded.first_leader_epoch, state.leader_epoch + EPOCH_STEP) - 1
-        )
     replaces = await _is_outdated(files, topic, own, manifest)
-    if not (has_crcs and is_adoptable(topic)):  # for a compacted topic the disks win, so no reader has to go back
+    if not is_adoptable(topic):  # for a compacted topic the disks win, so no reader has to go back
         return _Adopted(uploaded, last_crc, replaces)
     if (leader := context.image.leader_of(context.image.topics[files.topic_id], files.partition)) is None:
         # There is no leader to compare with, and this partition must not block the others. So its readers go back to
@@ -135,16 +121,6 @@ async def _read_last_crc(files: PartitionFiles, manifest: Manifest, *, is_compac
         if batch is not None and (is_compacted or is_as_written(batch)):
             return batch.crc
     return 0 if is_compacted else UNKNOWN_CRC
-
-
-async def _has_other_batch(
-    context: RemoteContext, files: PartitionFiles, leader_id: int, end_offset: int, last_crc: int
-) -> bool:
-    """Return whether the leader has a batch at `end_offset - 1` that differs from the last uploaded batch."""
-    if last_crc == UNKNOWN_CRC:
-        return False
-    batch = (await _ask_leader(context, files, leader_id, end_offset - 1)).batch
-    return batch is not None and (batch.next_offset, batch.crc) != (end_offset, last_crc)
 
 
 async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest) -> int | None:

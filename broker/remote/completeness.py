@@ -47,7 +47,7 @@ class PartitionEnd(Struct, frozen=True, array_like=True, gc=False):
 
 
 class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
-    """Ask a broker to run `await_stable_offsets` for up to `wait_s`. The call exists from metadata version 5 on."""
+    """Ask a broker to run `await_stable_offsets` for up to `wait_s`."""
 
     wait_s: float
 
@@ -127,16 +127,14 @@ class Tails(Struct, frozen=True):
 
     stored: set[Key] = set()
     """The partitions whose stable records are all in the store, and the partitions whose copying is switched off."""
-    ends: Mapping[Key, PartitionEnd] | None = None
-    """Each partition's noted high watermark. None before metadata version 5, because older brokers can't be asked."""
+    ends: Mapping[Key, PartitionEnd] = {}
+    """Each partition's noted high watermark."""
     transactional_ids: Mapping[int, str] = {}
 
     def gap_of(self, key: Key, copy: PartitionCopy, *, is_copied: bool) -> CheckpointGap | None:
         """Return the gap that says why the partition's copy is incomplete, or None if the copy is complete."""
-        end = None if self.ends is None else self.ends.get(key)
+        end = self.ends.get(key)
         if end is None:
-            if is_copied and self.ends is None and key in self.stored:
-                return None
             return CheckpointGap(partition=key[1], cause=GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED)
         if key in self.stored and max(copy.end_offset, end.log_start_offset) >= end.high_watermark:
             return CheckpointGap(partition=key[1], cause=GapCause.LOST) if end.has_lost_records else None

@@ -25,8 +25,7 @@ CALL_GRACE_S: Final = 5.0
 class CheckStoredFiles(BrokerCall[list[tuple[UUID, int]]], frozen=True):
     """Ask a leader to check and repair the files of these partitions.
 
-    The answer lists the whole partitions. See `Leaders.check_files`. A node of release 0.2.0 refuses the call, so its
-    partitions count as not repaired.
+    The answer lists the whole partitions. See `Leaders.check_files`.
     """
 
     partitions: list[tuple[UUID, int]]

@@ -112,7 +112,7 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
         name = await files.put_manifest(draft, writer)
     else:
         return None  # its readers wait, and health names the missing file (R4)
-    return manifest_change(draft, name, image, leader_epoch=state.leader_epoch, expected_number=own.number)
+    return manifest_change(draft, name, leader_epoch=state.leader_epoch, expected_number=own.number)
 
 
 async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition, last_crc: int) -> Manifest | None:

@@ -1,6 +1,6 @@
 """Puts the pending schedules into a checkpoint of the cluster's store, and deletes the files that are left over.
 
-From metadata version 8 on, only the stretches of the coordinators' logs that have changed are read and uploaded
+Only the stretches of the coordinators' logs that have changed are read and uploaded
 (`broker/schedules/stretches.py`). For the others, the checkpoint names the files of the previous checkpoint.
 
 Invariant (D5): a schedule that changes while it is being read moves to the end of its log. So whenever a stretch was
@@ -30,7 +30,6 @@ from archive.store import Store, StoreError
 from broker.event_log import logger
 from broker.remote.context import RemoteContext
 from broker.steps import gather, runs
-from metadata import features
 from metadata.integers import MAX_INT64
 from metadata.topic_names import SCHEDULE_SHARDS
 from wire.errors import ErrorCode, RefusedError
@@ -57,9 +56,6 @@ class ScheduleCopy:
         """
         if not self._host.has_topic:
             return {}
-        if self._context.image.cluster_metadata_version < features.SCHEDULE_FILES:
-            pages = [page for shard in range(SCHEDULE_SHARDS) for page in await self._read(shard, 0, None)]
-            return schedule_sections(pages, [])
         earlier = await self._earlier_files()
         files: list[ScheduleFile] = []
         changed: list[tuple[str, list[SchedulePage]]] = []

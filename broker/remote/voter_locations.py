@@ -85,11 +85,8 @@ class VoterLocations:
         async def ask_voter(voter_id: int) -> Placement | None:
             try:
                 reply = await ask(self._node.quorum, voter_id, question, PlacementReply, timeout_s=timeout_s)
-            except (PeerUnavailable, OutcomeUnknown):
+            except (PeerUnavailable, OutcomeUnknown, RefusedError):
                 return None
-            except RefusedError as refused:  # an older release does not know the question, and has recorded no location
-                is_older = refused.code in (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REQUEST)
-                return Placement.NEW if is_older else None
             return reply.placement
 
         return [answer for answer in await asyncio.gather(*map(ask_voter, voter_ids)) if answer is not None]

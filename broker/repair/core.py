@@ -56,8 +56,6 @@ class Facts:
 
     role: Role = "follower"
     phase: Phase = Phase.NONE
-    is_upgraded: bool = True
-    """Whether the cluster has metadata version 12, before which replicas can't ask each other for batches."""
     is_sole: bool = False
     """Whether the partition has no other replica."""
     is_last: bool = False
@@ -77,13 +75,9 @@ class Facts:
     has_silent_replica: bool = False
 
     @property
-    def can_patch(self) -> bool:
-        return self.role != "unassigned" and (self.is_upgraded or self.is_sole)
-
-    @property
     def keeps_role(self) -> bool:
         """Whether the replica leads or follows in spite of its damage, while its readers wait at the gaps."""
-        return self.can_patch and not self.is_stopped
+        return self.role != "unassigned" and not self.is_stopped
 
 
 def next_step(facts: Facts) -> Step:
@@ -95,38 +89,34 @@ def next_step(facts: Facts) -> Step:
     # 1. The replica is no longer assigned to this broker.
     if facts.role == "unassigned":
         return Step.PAUSE
-    # 2. It has only gaps, can't patch them before the upgrade, and is the last complete replica.
-    if must_leave and facts.is_last and not facts.is_stopped:
-        return Step.PAUSE
-    # 3. It can't keep its role, has other replicas, and is not reported yet.
+    # 2. It can't keep its role, has other replicas, and is not reported yet.
     if must_leave and not facts.is_reported:
         return Step.REPORT
-    # 4. It is cleared for a copy.
+    # 3. It is cleared for a copy.
     if facts.phase is Phase.CLEARED:
         return Step.COPY
-    # 5. It is in any other phase.
+    # 4. It is in any other phase.
     if facts.phase is not Phase.NONE:
         return Step.PAUSE
-    # 6. It is reported and does not lead, and its log is worthless or the upgrade is not done.
-    can_donate = facts.is_upgraded and not facts.is_worthless
-    if must_leave and not leads and not can_donate:
+    # 5. It is reported and does not lead, and its log is worthless.
+    if must_leave and not leads and facts.is_worthless:
         return Step.COPY
-    # 7. It has a gap that this attempt has not tried, and can patch.
-    if facts.has_untried_gap and facts.can_patch:
+    # 6. It has a gap that this attempt has not tried.
+    if facts.has_untried_gap:
         return Step.PATCH
-    # 8. It leads, and has an intact in-sync follower.
+    # 7. It leads, and has an intact in-sync follower.
     if leads and facts.has_successor:
         return Step.HAND_OVER
-    # 9. It leads, is not stopped, and has a gap of which another replica has the very batches.
+    # 8. It leads, is not stopped, and has a gap of which another replica has the very batches.
     if leads and facts.keeps_role and facts.has_exact_donor:
         return Step.REFILL
-    # 10. It follows, and is stopped or has a gap of which another replica has a version.
+    # 9. It follows, and is stopped or has a gap of which another replica has a version.
     if follows and (facts.is_stopped or facts.has_holder):
         return Step.CHECK_LEADER
-    # 11. It has a gap about which another replica has not responded.
+    # 10. It has a gap about which another replica has not responded.
     if facts.has_silent_replica:
         return Step.WAIT_FOR_NODE
-    # 12. No other row applies.
+    # 11. No other row applies.
     return Step.LOST
 
 
@@ -144,4 +134,3 @@ def verify(facts: Facts) -> None:
     assert not (facts.is_sole and (facts.is_reported or facts.has_successor)), facts
     assert not (facts.is_last and facts.has_successor), facts
     assert facts.has_holder or not facts.has_exact_donor, facts
-    assert facts.is_upgraded or facts.phase is Phase.NONE, facts

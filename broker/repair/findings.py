@@ -11,8 +11,6 @@ from broker.node_context import NodeContext
 from broker.repair.donors import Responses
 from logstore.damage_repair import LogGap
 from logstore.partition_log import PartitionLog
-from metadata import features
-from metadata.image import Image
 
 REMEMBERED_MS: Final = 24 * 3_600_000
 FAILING_REPAIRS: Final = 3
@@ -132,7 +130,7 @@ def unreadable_text(log: PartitionLog, node_id: int) -> str:
     )
 
 
-def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int, image: Image) -> str:
+def damage_text(log: PartitionLog, *, node_id: int) -> str:
     """Return the text of `log_damaged` for a log."""
     if log.stopped_from is not None and log.is_only_unreadable:
         return unreadable_text(log, node_id)
@@ -148,12 +146,7 @@ def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int, i
             ". Only its end is missing, as in a folder that is from a backup or was moved after a crash, or after "
             "damage to the redo log"
         )
-    if image.cluster_metadata_version >= features.LOST_END_REPAIR:
-        return (
-            f"{reason}. If no other replica takes over, `kraft partition repair {log.name}` shows what is lost, and "
-            "its option --accept-loss gives that up"
-        )
-    if not lacks_only_end:
-        return reason
-    advice = f"accept the loss: stop this node, delete {recovery_points_path}, and start it"
-    return f"{reason}. If no other replica takes over, {advice}"
+    return (
+        f"{reason}. If no other replica takes over, `kraft partition repair {log.name}` shows what is lost, and "
+        "its option --accept-loss gives that up"
+    )

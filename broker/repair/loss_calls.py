@@ -57,7 +57,7 @@ class AcceptedLoss(NamedTuple):
 
 
 class RepairPartition(BrokerCall[Survey | None], frozen=True):
-    """Asks a leader for a `Survey`. From metadata version 13 on, any node responds for a partition without a leader."""
+    """Asks a leader for a `Survey`. Any node responds for a partition without a leader."""
 
     topic_id: UUID
     partition: int
@@ -65,7 +65,7 @@ class RepairPartition(BrokerCall[Survey | None], frozen=True):
     """The loss that is to be accepted first."""
     kind: LossKind = "batches"
     lost_ids: tuple[int, ...] = ()
-    """The nodes that are gone for good. It is empty before metadata version 13."""
+    """The nodes that are gone for good."""
 
 
 class RepairReplica(BrokerCall[int | None], frozen=True):
@@ -76,7 +76,7 @@ class RepairReplica(BrokerCall[int | None], frozen=True):
 
 
 class MeasureReplica(BrokerCall[IntactExtent | None], frozen=True):
-    """Asks a replica to try a repair now, and how far its log is intact. It needs metadata version 13."""
+    """Asks a replica to try a repair now, and how far its log is intact."""
 
     topic_id: UUID
     partition: int

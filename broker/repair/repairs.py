@@ -28,7 +28,6 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import LeadingReplica
 from logstore.damage_repair import LogGap
 from logstore.partition_log import PartitionLog
-from metadata import features
 from metadata.broker_reports import NAMED_MAX, DamageReport
 from metadata.delta import Delta
 from metadata.image import Image, Partition
@@ -118,7 +117,6 @@ class Repairs:
         return Facts(
             role=_role_of(replica, state, own_id),
             phase=damaged.phase,
-            is_upgraded=self._is_upgraded,
             is_sole=is_sole,
             is_last=electable_ids == {own_id},
             is_stopped=log.stopped_from is not None,
@@ -138,10 +136,6 @@ class Repairs:
                 damaged.verify()
                 verify(self._facts(damaged))
 
-    @property
-    def _is_upgraded(self) -> bool:
-        return self._node.image.cluster_metadata_version >= features.DAMAGE_REPAIR
-
     def _wake_readers(self, damaged: DamagedReplica) -> None:
         replica = damaged.replica
         if replica.repair is not None and not replica.repair.done():
@@ -153,15 +147,11 @@ class Repairs:
         replica = damaged.replica
         log = damaged.replica.log
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
-        was_upgraded = self._is_upgraded
         while damaged.is_damaged:
             damaged.is_due.clear()
             await self.attempt(damaged)
             if damaged.is_damaged:
                 await wait_for_event(damaged.is_due, backoff.take_s())
-            if was_upgraded != self._is_upgraded:
-                was_upgraded = True
-                self._reconciler.reconcile_soon([replica.key])  # it may follow again
         del self.damaged[log]
         self._reports.forget(replica.key)
         self._wake_readers(damaged)
@@ -288,8 +278,6 @@ class Repairs:
         paths = tuple(self.history.failures())
         if not keys and not paths:
             return None
-        if not self._is_upgraded:
-            return None
         return DamageReport(broker_id=self._node.broker_id, partitions=keys[:NAMED_MAX], failing_paths=paths)
 
     def findings(self) -> Iterator[Finding]:
@@ -300,8 +288,7 @@ class Repairs:
         for log in self._damaged_logs():
             if self._directories.existing_log(log.key) is not log:
                 continue
-            path = self._directories.recovery_points_path(log.key)
-            yield Finding(Condition.LOG_DAMAGED, damage_text(log, path, node_id=node_id, image=self._node.image))
+            yield Finding(Condition.LOG_DAMAGED, damage_text(log, node_id=node_id))
             if (damaged := self.damaged.get(log)) is not None:
                 yield from self._gap_findings(damaged)
         yield from self.history.findings()

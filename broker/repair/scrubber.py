@@ -1,8 +1,7 @@
 """The scrub: reads all replicas once a week, so that damage shows while other replicas can still repair it (S18).
 
 Each log directory has its own pass and rate, and stores its position, so that a restart continues the pass. Each node
-begins its pass at another place, so that replicas seldom meet damage in the same batch at the same time. The scrub
-waits for metadata version 12, because until then a replica that finds damage leaves its partition.
+begins its pass at another place, so that replicas seldom meet damage in the same batch at the same time.
 """
 
 import asyncio
@@ -26,7 +25,6 @@ from logstore.damage_repair import note_lost_files, plan_scan
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.storage import TRANSIENT_ERRORS, read_whole_file, replace_file
-from metadata import features
 
 FILE_NAME: Final = "scrub-position"
 PASS_INTERVAL_MS: Final = 7 * 24 * 3_600_000
@@ -222,8 +220,7 @@ class Scrubber:
             rate = self._config.current.log_scrub_max_bytes_per_second
             if rate is None:
                 rate = self._own_rate(directory)
-            is_upgraded = self._node.image.cluster_metadata_version >= features.SCRUB
-            if rate and is_upgraded and not self._directories.is_slow(directory):
+            if rate and not self._directories.is_slow(directory):
                 return rate
             await asyncio.sleep(POLL_INTERVAL_S)
 

@@ -28,19 +28,12 @@ class FetchSettings:
     throttle: ReplicationThrottle
     tls: Callable[[], ssl.SSLContext | None]
     secret: Callable[[], bytes]
-    """Returns the cluster's secret, with which a fetcher logs in. It is empty before metadata version 2."""
+    """Returns the cluster's secret, with which a fetcher logs in."""
     bounds: FetchingSettings
     has_producers: Callable[[Replica, int], bool] = lambda _replica, _leader_id: True
     """Returns whether an empty replica of a tiered topic knows the producers of the records before its start.
 
     If it does not, the callback asks the given leader for them, and the replica is not fetched yet (S13).
     """
-    may_idle: Callable[[], bool] = lambda: False
-    """Returns whether a fetch may wait for `IDLE_WAIT_MS`.
-
-    That needs metadata version 5, because older leaders do not end such a long wait when they should.
-    """
-    may_end_polls: Callable[[], bool] = lambda: False
-    """Returns whether all leaders understand `LeaderConnection.end_poll`, as they do from metadata version 10 on."""
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
     """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

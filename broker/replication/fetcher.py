@@ -74,7 +74,7 @@ PRODUCERS_POLL_S: Final = 0.05
 SHORT_POLL_MS: Final = 10
 """How long a fetch may wait at the leader if further partitions are likely to join the next fetch.
 
-A longer poll would have to be ended, which costs a request or, before metadata version 10, a new connection.
+A longer poll would have to be ended, which costs a request.
 """
 STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
@@ -650,10 +650,9 @@ class LeaderFetcher:
           wait.
         - A disk is full, because its free space is checked only once in each round.
         - `replica.fetch.min.bytes` is above 1, because fewer bytes than that would not end the wait.
-        - The cluster may have leaders that do not support the long wait.
         """
         bounds = self._settings.bounds
-        if self._was_answer_empty and not self._partitions.full and bounds.min_bytes == 1 and self._settings.may_idle():
+        if self._was_answer_empty and not self._partitions.full and bounds.min_bytes == 1:
             return max(bounds.max_wait_ms, IDLE_WAIT_MS)
         return bounds.max_wait_ms
 
@@ -668,7 +667,7 @@ class LeaderFetcher:
         connection = self._connection
         if connection is None or not self._is_poll_long or not self._partitions.due or self._poll_check.is_set:
             return
-        if self._settings.may_end_polls() and connection.end_poll():
+        if connection.end_poll():
             self._is_poll_long = False
             return
         young_s = STALE_POLL_S - connection.waiting_s

@@ -1,6 +1,6 @@
 """The calls to the coordinators of schedules, and their calls to the leaders of the partitions that they write to.
 
-Brokers know these calls from metadata version 6 on. The names of the calls and of their fields are part of the protocol
+The names of the calls and of their fields are part of the protocol
 between brokers. The field `shard` names a coordinator by its partition of the internal topic.
 """
 
@@ -30,7 +30,7 @@ class Stored(Struct, frozen=True, array_like=True):
     due_ms: int
     is_replacement: bool
     missed_count: int
-    """Or `DUPLICATE`. An array omits no field, so a new field would be sent before metadata version 9 too."""
+    """Or `DUPLICATE`."""
 
     @property
     def is_duplicate(self) -> bool:
@@ -47,7 +47,7 @@ class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
     request: bytes
     """The digest of the client's request. A call with a known digest changes nothing, and gets the first answer."""
     deduplicated_ids: list[str] = field(default_factory=list)
-    """The ids that are derived from a deduplication id. Only these may occur twice (metadata version 9)."""
+    """The ids that are derived from a deduplication id. Only these may occur twice."""
     kept_ids: list[str] = field(default_factory=list)
     """The ids whose pending schedules stay, so that the new ones count as duplicates (metadata version 15)."""
 
@@ -70,7 +70,7 @@ class RestoreSchedules(BrokerCall[int], frozen=True):
 
 
 class TransferSchedules(BrokerCall[int], frozen=True):
-    """Gives those of the schedules that `owner` still has to `new_owner`, and answers how many (metadata version 7)."""
+    """Gives those of the schedules that `owner` still has to `new_owner`, and answers how many."""
 
     shard: int
     topic_id: UUID
@@ -106,7 +106,7 @@ class ListSchedules(BrokerCall[list[Pending]], frozen=True):
 
 
 class ListTaskSchedules(ListSchedules, frozen=True):
-    """Asks only for the schedules whose ids begin with `task:` (metadata version 10)."""
+    """Asks only for the schedules whose ids begin with `task:`."""
 
 
 class ListSchedulesWithKey(ListSchedules, frozen=True):
@@ -140,7 +140,7 @@ class ExportSchedules(BrokerCall[ScheduleExport], frozen=True):
 
 
 class ExportStretch(ExportSchedules, frozen=True):
-    """Asks as `ExportSchedules` does, but as if the log ended at `end_offset` (metadata version 8)."""
+    """Asks as `ExportSchedules` does, but as if the log ended at `end_offset`."""
 
     end_offset: int
 
@@ -164,7 +164,7 @@ class Stretches(Struct, frozen=True):
 
 
 class ListStretches(BrokerCall[Stretches], frozen=True):
-    """Asks a coordinator for its stretches (metadata version 8)."""
+    """Asks a coordinator for its stretches."""
 
     shard: int
 
@@ -210,7 +210,7 @@ class AppendDueRecords(BrokerCall[list[InvalidRecord]], frozen=True):
     ticket: Ticket
     batch: bytearray
     is_draining: bool = False
-    """Whether no schedule of the batch repeats, so that all leave the disk (L12). Release 0.13.0 ignores this."""
+    """Whether no schedule of the batch repeats, so that all leave the disk (L12)."""
 
 
 class TicketUse(Struct, frozen=True):

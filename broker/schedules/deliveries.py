@@ -36,7 +36,7 @@ from broker.coordination.effects import LogRecord
 from broker.errors import OutcomeUnknownError
 from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, RevokeTicket, Send
 from broker.schedules.due_records import Due, DueRecords
-from broker.schedules.local_times import by_own_rules, local_time, stores_local_times
+from broker.schedules.local_times import by_own_rules, local_time
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.record_checks import batch_bytes_max, batch_bytes_of, check_size
 from broker.schedules.records import (
@@ -318,9 +318,8 @@ class Deliveries:
             ticket = await self._ask_leader(topic_id, partition, IssueTicket(topic_id, partition, self._producer_id))
             now_ms = max(self._shard.present().earliest_ms, *(due.when.due_ms for due in some.due))
             intent = Intent(topic_id, partition, ticket, [(due.digest, due.when) for due in some.due])
-            if stores_local_times(self._node.image):
-                times = ((due.digest, local_time(timings[due.digest], due.when.next_ms)) for due in some.due)
-                intent = replace(intent, next_local_times={digest: local for digest, local in times if local})
+            times = ((due.digest, local_time(timings[due.digest], due.when.next_ms)) for due in some.due)
+            intent = replace(intent, next_local_times={digest: local for digest, local in times if local})
             await self._shard.write([LogRecord(intent_key(intent), encode_value(now_ms, intent))])
         finally:
             dropping.cancel()
@@ -407,7 +406,6 @@ class Deliveries:
             some.drop()
         self._core.timetable(intent.topic_id).on_written(due.digest for due in written)
         records = []
-        run_ms = batch_ms if self._node.image.cluster_metadata_version >= features.SCHEDULE_RUN_TIMES else None
         for digest, when, _ in written:
             if when.next_ms is None:
                 records.append(LogRecord(entry_key(intent.topic_id, digest), None))
@@ -416,7 +414,7 @@ class Deliveries:
                 local = intent.next_local_times.get(digest)
                 missed_count = schedule.missed_count + when.missed_count
                 moved = replace(
-                    schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count, last_run_ms=run_ms
+                    schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count, last_run_ms=batch_ms
                 )
                 records.append(schedule_record(intent.topic_id, digest, moved))
         await self._write_surely([*records, LogRecord(intent_key(intent), None)])

@@ -18,16 +18,10 @@ from msgspec.structs import replace
 
 from archive.schedules import Schedule, Timing
 from broker.schedules.timing import cron_times, names_only_minutes, zone_named
-from metadata import features
-from metadata.image import Image
 from wire.errors import RefusedError
 
 MOVE_MS_MAX: Final = 26 * 3_600_000
 """The most that new rules can move a local time, which is the distance between the first and the last time zone."""
-
-
-def stores_local_times(image: Image) -> bool:
-    return image.cluster_metadata_version >= features.SCHEDULE_LOCAL_TIMES
 
 
 def local_time(timing: Timing, due_ms: int | None) -> dt.datetime | None:

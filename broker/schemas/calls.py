@@ -40,10 +40,7 @@ class KnownSchema(Struct, frozen=True):
 
 
 class Origin(Struct, frozen=True):
-    """Names the client behind a call that needs the coordinator's worker process.
-
-    Nodes of earlier releases neither send nor read it.
-    """
+    """Names the client behind a call that needs the coordinator's worker process."""
 
     user: str
     """The name under which the client takes turns at the worker process (see `fair_lock.user_of`)."""
@@ -181,7 +178,7 @@ class SetSubjectLevel(BrokerCall[SubjectSettings], frozen=True):
 
 
 class SetSubjectNormalize(BrokerCall[None], frozen=True):
-    """Sets a subject's `normalize`, or unsets it with None. Nodes send this call only from metadata version 5 on."""
+    """Sets a subject's `normalize`, or unsets it with None."""
 
     subject: str
     normalize: bool | None

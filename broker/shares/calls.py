@@ -50,7 +50,7 @@ class SaveShares(BrokerCall[list[bool]], frozen=True):
     shares: list[SavedShare]
     bases: dict[int, int] = field(default_factory=dict)
     """The indexes in `shares` that have only a change (`broker/groups/share/updates.py`), each with the sequence of the
-    write that it changes. If the coordinator lacks that write, it refuses the call. Empty before metadata version 8."""
+    write that it changes. If the coordinator lacks that write, it refuses the call."""
 
 
 class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
@@ -75,7 +75,7 @@ class Grant(NamedTuple):
 class TakePermits(BrokerCall[Grant], frozen=True):
     """A leader asks the coordinator for up to `count` permits, each of which allows one delivery.
 
-    It is sent only for a group with `share.rate.limit`, and so not before metadata version 8.
+    It is sent only for a group with `share.rate.limit`.
     """
 
     group_id: str
@@ -116,23 +116,16 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     copy_failure: str | None
     http_use: HttpUse
     expired_count_min: int = 0
-    """The lower bound of the number of expired jobs, of which `expired_count` is the upper bound.
-
-    A leader of release 0.2.0 sends neither this field nor the following fields.
-    """
+    """The lower bound of the number of expired jobs, of which `expired_count` is the upper bound."""
     cleared_count: int = 0
     http_workers: list[HttpWorker] = []
     longest_run_ms: int | None = None
-    """For how long the job with the oldest lock has been with its worker.
-
-    A leader of release 0.3.0 does not send this field, and a coordinator of that release skips it.
-    """
+    """For how long the job with the oldest lock has been with its worker."""
     blocked_count: int = 0
-    """The number of records that wait for an earlier record with their key. Release 0.6.0 does not send it."""
+    """The number of records that wait for an earlier record with their key."""
     rates: JobRates | None = None
-    """None from a leader of release 0.6.0."""
     reached_limit: str | None = None
-    """`Queue.describe_limit` if the partition is full, or else empty. Release 0.7.0 neither sends nor reads it."""
+    """`Queue.describe_limit` if the partition is full, or else empty."""
 
 
 class InspectedShare(NamedTuple):
@@ -183,7 +176,7 @@ class AwaitJobs(BrokerCall[bool | int], frozen=True, array_like=True):
     counts_urgent: bool = False
     """Whether to respond at once with the number of urgent partitions that have jobs, with or without permits.
 
-    It is True only for a group with `share.urgent.topics`, and so not before metadata version 9.
+    It is True only for a group with `share.urgent.topics`.
     """
 
 
@@ -198,9 +191,9 @@ class AcquiredJobs(Struct, frozen=True, array_like=True):
     lock_ms: int
     deliveries_max: int
     may_have_neighbours: bool = False
-    """Whether the records may run beside other jobs even at their last delivery. Release 0.4.0 does not send this."""
+    """Whether the records may run beside other jobs even at their last delivery."""
     keeps_traceback: bool = False
-    """Whether the dead letter of such a record would get a traceback. It is False before metadata version 9."""
+    """Whether the dead letter of such a record would get a traceback."""
 
     @property
     def must_run_alone(self) -> bool:
@@ -230,7 +223,7 @@ class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
     """Whether the worker runs other jobs, and so takes no record that must run alone."""
     worker: WorkerName | None = None
     renews_first: bool = False
-    """Whether the worker renews each lock before it begins the job. It is False before metadata version 7."""
+    """Whether the worker renews each lock before it begins the job."""
 
 
 class Settlement(NamedTuple):
@@ -267,7 +260,7 @@ class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
     """Why the released and the rejected jobs have failed."""
     worker: WorkerName | None = None
     is_ordinary_failure: bool = False
-    """Whether the released jobs have failed without harm to their worker. It is False before metadata version 7."""
+    """Whether the released jobs have failed without harm to their worker."""
     traceback: str | None = None
     """The traceback for the dead letters of the jobs that this call gives up."""
 
@@ -287,7 +280,7 @@ class AppendDeadLetters(BrokerCall[None], frozen=True, array_like=True):
     batch: bytearray
 
 
-# ---- over the record link, from metadata version 5 on: dead letters
+# ---- over the record link: dead letters
 
 
 class FoundLetter(NamedTuple):
@@ -324,7 +317,7 @@ class LetterAction(IntEnum):
     RETRY = 1
     DISCARD = 2
     COUNT = 3
-    """Like `LOOK`, but without checking that the job's record is still there. It needs metadata version 10."""
+    """Like `LOOK`, but without checking that the job's record is still there."""
 
 
 class LetterFate(IntEnum):
@@ -373,7 +366,10 @@ class ReviewLetters(BrokerCall[list[LetterFate]], frozen=True, array_like=True):
 
 
 class DiscardLettersOnce(BrokerCall[int], frozen=True, array_like=True):
-    """Like `DiscardLetters`, but a second copy discards nothing (P4). It needs metadata version 7."""
+    """Ask a partition's leader to discard all dead letters of that partition's jobs. The answer is their number.
+
+    A second copy of the call discards nothing (P4).
+    """
 
     group_id: str
     partition: SharedPartition
@@ -381,14 +377,7 @@ class DiscardLettersOnce(BrokerCall[int], frozen=True, array_like=True):
     """How many letters the queue had ever had when the operator asked. Nothing happens if it has had more since."""
 
 
-class DiscardLetters(BrokerCall[int], frozen=True, array_like=True):
-    """Ask a partition's leader to discard all dead letters of that partition's jobs. The answer is their number."""
-
-    group_id: str
-    partition: SharedPartition
-
-
-# ---- over the record link, from metadata version 7 on: what operators see of single jobs
+# ---- over the record link: what operators see of single jobs
 
 
 class LetterContent(Struct, frozen=True, array_like=True):
@@ -448,7 +437,7 @@ class FindJob(BrokerCall[tuple[JobReport, int]], frozen=True, array_like=True):
     offset: int
 
 
-# ---- over the record link, from metadata version 9 on: an operator's actions on single jobs
+# ---- over the record link: an operator's actions on single jobs
 
 
 class RunJobsNow(BrokerCall[dict[int, str]], frozen=True, array_like=True):
@@ -471,7 +460,7 @@ class CancelJob(BrokerCall[str | None], frozen=True, array_like=True):
     """The name of the operator's user, and its address."""
 
 
-# ---- over the record link, from metadata version 10 on
+# ---- over the record link: copies of dead letters, and the jobs of a key
 
 
 class KeyCancellation(NamedTuple):

@@ -19,7 +19,7 @@ from broker.coordination.effects import Call, Now
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
-from broker.groups.mirrored_offsets import PresentOffset, marks_own_offsets, takes_copy
+from broker.groups.mirrored_offsets import PresentOffset, is_mirror, takes_copy
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.shard import GroupShard
 from broker.groups.share.coordinator import (
@@ -235,7 +235,7 @@ class ShareCoordinatorDriver:
         for partition, offset in offsets.items():
             await pace.pause_if_due()
             topic = image.topics.get(partition.topic_id)
-            is_own = topic is not None and marks_own_offsets(image, topic.name)
+            is_own = topic is not None and is_mirror(image, topic.name)
             states[partition] = ShareState(next_offset=offset, copied_offset=SET_HERE if is_own else NOT_COPIED)
         await self.restore(group_id, states, requester, None, keeps_letters=True, skipping=skipping, check=check)
 

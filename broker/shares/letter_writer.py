@@ -36,7 +36,6 @@ from broker.shares.letter_book import LetterBook
 from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED, Span
 from broker.shares.tracebacks import Delivery
 from logstore.log_config import LogConfig
-from metadata import features
 from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
@@ -142,8 +141,7 @@ class LetterWriter:
 
     async def _copy_some(self, queue: LetterSource) -> None:
         """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
-        may_seal = self._context.allows(features.DEAD_LETTER_RETRIES)
-        if may_seal and self._book.begin_sealing(self._random_number(), self._random_number()):
+        if self._book.begin_sealing(self._random_number(), self._random_number()):
             queue.changed()  # the key is stored before a letter has its seal
         # Take the list before the wait, so that only records are copied whose failure is in the stored state.
         sequence = queue.sequence
@@ -170,8 +168,7 @@ class LetterWriter:
                 claim.release()
             for offset, letter in letters.items():
                 if letter.number is not None and self._core.is_unfinished(offset):
-                    has_copy = letter.has_copy and self._context.allows(features.QUEUE_RETENTION)
-                    self._book.add(letter.number, offset, has_copy=has_copy)
+                    self._book.add(letter.number, offset, has_copy=letter.has_copy)
                 self._context.tracebacks.forget(self._last_delivery(queue, offset))
                 self._core.finish_dead_letters(offset, offset + 1)
             queue.changed()

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from metadata.group_configs import SHARE_UNFINISHED_MAX
 
 LOOK_AHEAD_MAX: Final = 100_000
-"""How many blocked jobs of a partition do not count towards its group's limit, from metadata version 10 on."""
+"""How many blocked jobs of a partition do not count towards its group's limit."""
 NODE_BLOCKED_MAX: Final = 500_000
 """From this many blocked jobs on a node, none of its queues looks ahead. A blocked job takes about 130 bytes."""
 RETRY_SLOTS: Final = 100

@@ -18,54 +18,49 @@ CLOCK_JUMP_MS: Final = 100
 class NextWrite:
     """Remembers what the coordinator is known to have of one queue."""
 
-    __slots__ = ("_base", "_clock_offset_ms", "_form", "sequence")
+    __slots__ = ("_base", "_clock_offset_ms", "sequence")
 
     def __init__(self, opened: ShareState, now_ms: float, wall_ms: int) -> None:
         self.sequence = opened.sequence
         """The sequence of the last write that was built."""
         self._base: int | None = opened.sequence
         """The sequence of the write on which a change can be based, or None if the whole state must be written."""
-        self._form = Form.WHOLE
         self._clock_offset_ms = wall_ms - now_ms
 
     def build(
         self,
         core: SharePartition,
         letters: LetterBook,
-        times_ms: tuple[float, int | None],
+        times_ms: tuple[float, int],
         *,
         sequence: int,
         log_epoch: int,
-        may_update: bool,
     ) -> tuple[ShareState, int | None]:
         """Return the whole state and None, or a change and the sequence of its base.
 
-        `times_ms` has the monotonic time, and the wall time or None before metadata version 5. The write gets a higher
-        sequence than `sequence` if an earlier write has had that one.
+        `times_ms` has the monotonic time, and the wall time. The write gets a higher sequence than `sequence` if an
+        earlier write has had that one.
         """
         now_ms, wall_ms = times_ms
         base, self._base = self._base, None
-        if not may_update or wall_ms is None:
-            self._form = Form.MERGED
-        elif (
+        if (
             base is None
             or letters.has_changed_unsealed
             or abs(wall_ms - now_ms - self._clock_offset_ms) > CLOCK_JUMP_MS
         ):
-            self._form = Form.WHOLE
+            form = Form.WHOLE
             self._clock_offset_ms = wall_ms - now_ms
         else:
-            self._form = Form.CHANGE
-        is_change = self._form is Form.CHANGE
+            form = Form.CHANGE
+        is_change = form is Form.CHANGE
         self.sequence = max(sequence, self.sequence + 1)
-        state = core.stored(now_ms, sequence=self.sequence, log_epoch=log_epoch, wall_ms=wall_ms, form=self._form)
+        state = core.stored(now_ms, sequence=self.sequence, log_epoch=log_epoch, wall_ms=wall_ms, form=form)
         letters.forget_reasons(core.finished, core.is_unfinished)
-        if wall_ms is not None:
-            state = letters.stored_in(state, is_change=is_change)
+        state = letters.stored_in(state, is_change=is_change)
         core.forget_changes()
         letters.forget_changes()
         return state, base if is_change else None
 
     def on_saved(self, sequence: int) -> None:
-        if sequence == self.sequence and self._form is not Form.MERGED:
+        if sequence == self.sequence:
             self._base = sequence

@@ -96,8 +96,6 @@ class JobCount(NamedTuple):
 class Form(Enum):
     """The forms in which a state is stored."""
 
-    MERGED = auto()
-    """The whole state before metadata version 8, in which adjacent runs that are alike become one range."""
     WHOLE = auto()
     """The whole state with one range for each run, so that a later change can name the ranges."""
     CHANGE = auto()
@@ -123,7 +121,7 @@ class OffsetRun:
         """Whether the lock is stored, and so survives a change of leader. Only renewed HTTP locks are stored."""
         self.past = NO_PAST
 
-    def stored(self, now_ms: float, wall_ms: int | None) -> StoredRange:
+    def stored(self, now_ms: float, wall_ms: int) -> StoredRange:
         """Return the stored form. A run whose lock ends with this leader is available, without that delivery."""
         first = self.first
         count = self.end - self.first
@@ -136,7 +134,7 @@ class OffsetRun:
         if self.state is BLOCKED:
             return StoredRange(first, count, delivery_count, int(AVAILABLE))
         wait_ms = max(0, math.ceil(self.due_ms - now_ms)) if self.state is DELAYED else 0
-        due_at_ms = wall_ms + wait_ms if wait_ms and wall_ms is not None else 0
+        due_at_ms = wall_ms + wait_ms if wait_ms else 0
         return StoredRange(first, count, delivery_count, int(self.state), wait_ms, due_at_ms=due_at_ms)
 
 
@@ -635,12 +633,9 @@ class SharePartition:
     # ---- the stored form
 
     def stored(
-        self, now_ms: float, *, sequence: int, log_epoch: int, wall_ms: int | None = None, form: Form = Form.MERGED
+        self, now_ms: float, *, sequence: int, log_epoch: int, wall_ms: int, form: Form = Form.WHOLE
     ) -> ShareState:
-        """Return the state to store at the coordinator, from which the next leader would go on.
-
-        `wall_ms` is None before metadata version 5. The state then has none of the fields of that version.
-        """
+        """Return the state to store at the coordinator, from which the next leader would go on."""
         if form is Form.CHANGE:
             changed = self._changed.items()
             ranges = [StoredRange(at) if run is None else run.stored(now_ms, wall_ms) for at, run in changed]
@@ -651,14 +646,14 @@ class SharePartition:
             sequence=sequence,
             log_epoch=log_epoch,
             next_offset=self.next_offset,
-            ranges=_merged(ranges) if form is Form.MERGED else ranges,
+            ranges=ranges,
             dead_count=self.dead_count,
             dropped_count=self.dropped_count,
             expired_count=self.expired_count,
             expired_at_ms=self.expired_at_ms,
-            expired_count_min=0 if wall_ms is None else self.expired_count_min,
-            whole_from_offset=-1 if wall_ms is None else self.whole_from_offset,
-            written_at_ms=wall_ms if wall_ms and self.counts[DELAYED] and form is not Form.MERGED else 0,
+            expired_count_min=self.expired_count_min,
+            whole_from_offset=self.whole_from_offset,
+            written_at_ms=wall_ms if self.counts[DELAYED] else 0,
         )
 
     def forget_changes(self) -> None:
@@ -759,21 +754,3 @@ class SharePartition:
             for run in reversed(runs):  # a long line is cheapest to shorten at its end
                 self._unblock(self.order.remove(run.first, run.end))
         return count
-
-
-def _merged(ranges: list[StoredRange]) -> list[StoredRange]:
-    """Join the adjacent ranges that have the same state and no lock."""
-    merged = ranges[:1]
-    for following in ranges[1:]:
-        last = merged[-1]
-        is_next = last.first_offset + last.count == following.first_offset and following.state != ACQUIRED
-        if (
-            is_next
-            and last.delivery_count == following.delivery_count
-            and last.state == following.state
-            and last.wait_ms == following.wait_ms
-        ):
-            merged[-1] = structs.replace(last, count=last.count + following.count)
-        else:
-            merged.append(following)
-    return merged

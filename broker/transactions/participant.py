@@ -27,7 +27,6 @@ from broker.transactions.calls import REPLICAS_WAIT_MS, AddPartitions, MarkedPar
 from broker.transactions.host import RETRIABLE, TransactionHost
 from broker.transactions.transaction import TransactionPartition
 from broker.transactions.verification import Guard, Verification, check_verified
-from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 
@@ -158,7 +157,6 @@ class Participant:
         if not named:
             return found
         try:
-            check_transactions(self._node.image)
             membership = await self._transactions.call_coordinator(
                 transactional_id, AddPartitions(transactional_id, producer, tuple(named), verify_only=not adds)
             )
@@ -215,7 +213,6 @@ class Participant:
 
         A partition whose leader epoch is given as -1 gets the marker in any leader epoch.
         """
-        check_transactions(self._node.image)
         outcomes: list[ErrorCode | asyncio.Future[ErrorCode]] = []
         for partitions in runs(asked.partitions, MARKERS_AT_ONCE):
             if outcomes:

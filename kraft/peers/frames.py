@@ -73,7 +73,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     """The sender's address, process and quorum. Older releases send no introduction, and ignore this field."""
     claimed_ids: tuple[int, ...] | None = None
     """The id of the node that the sender dials, if the sender's quorum lists that node as a voter or a broker (V14).
-    Otherwise it is empty. Releases before 0.3.0 do not send this field, and ignore it."""
+    Otherwise it is empty."""
 
     @property
     def lineage(self) -> Lineage | None:
@@ -98,7 +98,7 @@ class Channel(IntEnum):
     """The part of a node that handles a request."""
 
     NODE = 0  # the handler on the node's loop (admin forwarding, heartbeats, registration)
-    METADATA_LOG = 1  # a voter's quorum thread, which serves the log to observers until the voters are in the log
+    METADATA_LOG = 1  # not served; an observer of 0.14.0 asks here until a leader sends it entries
     FORMATION = 2  # a voter that is not formatted yet
 
 

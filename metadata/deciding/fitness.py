@@ -64,7 +64,7 @@ class Fitness:
         full_disks = full_disks_of(troubles)
         self.full_ids = frozenset(disk.broker_id for disk in full_disks)
         self._nearly_full_ids = frozenset(troubles.nearly_full or ())
-        # A controller of an older release does not say whose reports it has.
+        # The controller says whose reports it has only while a disk is full.
         reporting = frozenset(troubles.reporting or in_service)
         self._ids_with_space = reporting - self.full_ids - self._nearly_full_ids
         self._ids_with_reserve = reporting - {disk.broker_id for disk in full_disks if disk.refuses_coordinators}

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 
-from metadata import features
 from metadata.deciding.decision_context import DecisionContext
 from metadata.image import Topic
 from metadata.remote.topic_rules import (
@@ -13,17 +12,12 @@ from metadata.remote.topic_rules import (
     is_compacted,
 )
 from metadata.topic_names import INTERNAL_TOPICS, has_internal_id
-from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
-
-
-def is_tiered_by_default(context: DecisionContext) -> bool:
-    return context.policy.stores_new_topics and context.image.cluster_metadata_version >= features.TIERED_STORAGE
 
 
 def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionContext) -> Mapping[str, str]:
     """Check and return the settings of a new topic, adding `remote.storage.enable=true` if that is the default."""
-    if name not in INTERNAL_TOPICS and is_tiered_by_default(context) and STORAGE_ENABLE not in configs:
+    if name not in INTERNAL_TOPICS and context.policy.stores_new_topics and STORAGE_ENABLE not in configs:
         configs = {**configs, STORAGE_ENABLE: "true"}
     _check(name, {}, configs, context)
     return configs
@@ -59,7 +53,6 @@ def _check(name: str, before: Mapping[str, str], after: Mapping[str, str], conte
             raise _refusal(f"{name} is internal, and checkpoints have what a restore needs of it")
         if not context.policy.has_store:
             raise _refusal("the cluster has no remote storage: set remote.storage.url on all nodes")
-        check_setting(context.image, STORAGE_ENABLE, features.TIERED_STORAGE)
     check_settings(before, after, context.topic_defaults)
 
 

@@ -32,8 +32,6 @@ class RenewedContext(ssl.SSLContext):
         self.versions: Mapping[str, Version] = _versions(files)
         """The version that each file had when `current` was built, by the file's name."""
         self.current = self._refusals.watch(build())
-        self.on_connection: Callable[[ssl.SSLContext], None] | None = None
-        """An optional callback that gets `current` before each new connection, and may change that context."""
         self.failure: str | None = None
         """Why the last rebuild failed, for example because the files were being replaced; None if it succeeded."""
 
@@ -52,8 +50,6 @@ class RenewedContext(ssl.SSLContext):
 
     def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
         self.renew()
-        if self.on_connection is not None:
-            self.on_connection(self.current)
         return self.current.wrap_bio(*arguments, **options)
 
 

@@ -19,13 +19,11 @@ from api.kafka.settings import KafkaSettings
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.health.conditions import Condition
 from broker.replication.replica import ACKS_ALL
-from metadata.deciding import controller
 from tests.api.kafka.harness.messages import fetch, produce
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.replication.brokers import batch
 from tests.clusters import LOOPBACK, RealCluster
 from tests.waiting import until
-from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
 
@@ -110,11 +108,8 @@ def test_the_probes_are_routes_that_only_read():
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("has_secret", [True, False])
 @pytest.mark.parametrize("mechanisms", [(), (SaslMechanism.PLAIN,)])
-async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, monkeypatch, mechanisms, has_secret):
-    if not has_secret:
-        monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 1)
+async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, mechanisms):
     security = {"PLAINTEXT": ListenerSecurity(mechanisms=mechanisms)}
     async with RealCluster(tmp_path, size=3, kafka=KafkaSettings(connections_max=0), security=security) as cluster:
         topic = await cluster.create("t", replicas=2, min_insync_replicas="2")
@@ -130,10 +125,7 @@ async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, monk
         ):
             client = await RawClient.connect(leader.listener.port)
             client.send(key, request)
-            if key is ApiKey.FETCH and not has_secret:
-                assert (await client.answer()).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-            else:
-                assert await client.closed() == b""
+            assert await client.closed() == b""
             client.close()
         silent = [await RawClient.connect(leader.listener.port) for _ in range(UNIDENTIFIED_MAX + 1)]
         assert await silent[0].closed() == b""

@@ -68,8 +68,8 @@ class Clock:
         return self.passed_ms
 
 
-def check_of(clock, *, brokers=3, version=5, is_registered=True):
-    image = SimpleNamespace(cluster_metadata_version=version, brokers=range(brokers))
+def check_of(clock, *, brokers=3, is_registered=True):
+    image = SimpleNamespace(brokers=range(brokers))
     return ClockCheck(1, clock, image=lambda: image, is_registered=lambda: is_registered)
 
 
@@ -89,11 +89,10 @@ def test_the_last_comparison_serves_without_a_controller_and_shows_a_jump_at_onc
     assert (check.deletion_ms(), check.wrong_clock()) == (NOTHING_IS_OLD_MS, WrongClock(1, 180_000))
 
 
-@pytest.mark.parametrize("cluster", [{"brokers": 2}, {"version": 4}])
-def test_small_and_old_clusters_compare_nothing_but_an_image_from_before_the_start_proves_neither(cluster):
-    check = check_of(Clock(), **cluster)
+def test_a_small_cluster_compares_nothing_but_an_image_from_before_the_start_does_not_prove_it_small():
+    check = check_of(Clock(), brokers=2)
     assert (check.reading(), check.deletion_ms()) == (UNSET, NOW_MS)
-    assert check_of(Clock(), is_registered=False, **cluster).deletion_ms() == NOTHING_IS_OLD_MS
+    assert check_of(Clock(), is_registered=False, brokers=2).deletion_ms() == NOTHING_IS_OLD_MS
 
 
 def test_with_a_wrong_clock_compaction_keeps_tombstones_and_dates_horizons_by_the_majority():

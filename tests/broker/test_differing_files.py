@@ -17,7 +17,7 @@ from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
 from logstore.segments.gaps import LogGap
 from metadata.deciding import controller
-from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
+from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from tests.api.http.harness.queues import run_command
 from tests.broker.nodes import leader_on, ready
 from tests.broker.other_files import nodes_with, state_also
@@ -40,19 +40,19 @@ async def written(node, name: str, *, time_ms: int | None = None, **configs: str
 
 
 async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_path, monkeypatch):
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 12)
+    unstored_defaults = controller.Controller._unstored_defaults
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 14)  # the default retention goes by timestamps
+    monkeypatch.setattr(controller.Controller, "_unstored_defaults", lambda *_: {})
     async with RealCluster(tmp_path).running() as node:
         await ready(node)
         logs = [await written(node, "plain", time_ms=1), await written(node, "own", time_ms=1, retention_ms="5")]
-        with monkeypatch.context() as unheard:
-            unheard.setattr(controller.Controller, "_unstored_defaults", lambda *_: {})
-            await node.admin(SetMetadataVersionRequest(version=13), timeout_s=10)
-            node.apply_retention()
-            assert [log.log_start_offset for log in logs] == [0, 101]
-            for value, retention_ms in (("7", 7), (None, -1)):
-                change = ConfigChange(name="log.retention.ms", value=value)
-                await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
-                assert logs[0].config.retention_ms == retention_ms
+        node.apply_retention()
+        assert [log.log_start_offset for log in logs] == [0, 101]
+        for value, retention_ms in (("7", 7), (None, -1)):
+            change = ConfigChange(name="log.retention.ms", value=value)
+            await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
+            assert logs[0].config.retention_ms == retention_ms
+        monkeypatch.setattr(controller.Controller, "_unstored_defaults", unstored_defaults)
         await until(lambda: node.image.file_defaults)
         node.apply_retention()
         assert logs[0].log_start_offset == 101
@@ -156,16 +156,9 @@ async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_fo
     async def kraft(*arguments):
         return await run_command(SimpleNamespace(cluster=cluster), capfd, *arguments)
 
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 12)
     monkeypatch.chdir(tmp_path)
     async with nodes_with(tmp_path, ("log.retention.hours=1",), ("log.retention.ms=3600000",), (FOREVER,)) as cluster:
         await cluster.create("t")
-        assert "3600000" in (await kraft("topic", "config", "t"))[1]
-        code, output = await kraft("cluster", "upgrade")
-        change = "log.retention.ms=-1 (no limit) will be in force on all nodes, also on nodes 1 and 2."
-        assert (code != 0, f"{change} Raise the metadata version" in output) == (True, True), output
-        assert change in (await kraft("cluster", "upgrade", "-y"))[1]
-
         await until(lambda: all(len(node.image.file_defaults) == 3 for node in cluster.running_nodes))
         assert "retention.ms -1" in (await kraft("topic", "config", "t"))[1]
         difference = "log.retention.ms (3600000 on nodes 1 and 2; -1 on node 3), and log.retention.ms=-1"

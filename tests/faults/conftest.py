@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.harness.cluster import Cluster
-from tests.faults.harness.upgrades import LAST_RELEASE, METADATA_VERSIONS, SNAPSHOT_ENTRIES, Release, unpack
+from tests.faults.harness.upgrades import LAST_METADATA_VERSION, LAST_RELEASE, SNAPSHOT_ENTRIES, Release, unpack
 
 Form = Callable[..., Cluster]
 CLUSTERS = pytest.StashKey[list[Cluster]]()
@@ -29,20 +29,16 @@ def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
         cluster.close()
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(commit, marks=[pytest.mark.ci] if commit == LAST_RELEASE else []) for commit in METADATA_VERSIONS
-    ]
-)
-def older(tmp_path: Path, request: pytest.FixtureRequest) -> Release:
-    """Each released commit in turn, and in CI only the last one. Its nodes take snapshots often."""
+@pytest.fixture
+def older(tmp_path: Path) -> Release:
+    """The last release. Its nodes take snapshots often."""
     folder = tmp_path / "older"
-    path = unpack(request.param, folder)
+    path = unpack(LAST_RELEASE, folder)
     config = folder / "kraft/quorum_config.py"
     text = config.read_text()
     assert "snapshot_entries: int = 5_000" in text
     config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
-    return Release(path, METADATA_VERSIONS[request.param])
+    return Release(path, LAST_METADATA_VERSION)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -439,16 +439,6 @@ def test_links_that_reject_again_and_again_depose_each_leader_once_at_most(is_mu
         assert 1 <= cluster.core(cluster.leader()).term - term <= 3
 
 
-def test_a_leader_deposed_by_a_false_sign_does_not_take_a_newer_observer_for_one_of_another_history():
-    with simulated(3) as cluster:
-        old = with_logged_voters(cluster)
-        for node_id in others(cluster, old):
-            cluster.reject(node_id, old, for_s=5.0, is_mutual=False)
-        cluster.run_until(lambda: any(cluster.core(n).applied > cluster.core(old).applied for n in cluster.nodes))
-        assert cluster.core(old).is_followed
-        assert not cluster.core(old).contradicts_observer(cluster.core(old).applied + 1, 0, 0)
-
-
 def test_a_sign_of_death_counts_only_once_the_voters_are_in_the_log():
     with simulated(3) as cluster:
         leader = cluster.leader()

@@ -310,23 +310,3 @@ def test_a_second_leader_in_one_term_ends_the_term():
         leader.append(1, FORMED)
         assert other.append(1, FORMED, entry(3, 1))["term"] == 2
         assert (terms(core), core.leader_id) == ({}, None)
-
-
-def test_an_observer_reads_committed_entries_in_pages_and_learns_when_they_are_gone():
-    with simulated(1, snapshot_entries=50, retained_entries=10) as cluster:
-        cluster.commit(*[b"%d" % number for number in range(40)])
-        core = cluster.core(1)
-        seen, at = [], 2
-        while True:
-            entries, next_index = core.committed_entries(at, 20)
-            if next_index == at:
-                break
-            seen += [command for _, command in entries]
-            at = next_index
-        assert seen == [b"%d" % number for number in range(40)]
-        assert at == core.last_applied + 1
-        cluster.commit(*[b"more%d" % number for number in range(60)])
-        assert core.committed_entries(2, 20) is None
-        index, state = core.snapshot_for_observer()
-        assert index == core.last_applied
-        assert len(msgspec.msgpack.decode(state)[1]) == 100

@@ -58,16 +58,6 @@ def test_a_leader_of_the_same_history_passes_the_comparison():
         assert (answer["next_node_idx"], core.foreign_leader_id) == (6, None)
 
 
-def test_s22_an_observer_of_another_history_is_recognised():
-    with simulated(1) as cluster:
-        cluster.commit(b"first")
-        core = cluster.core(1)
-        index = core.last_applied
-        assert not core.contradicts_observer(index, index, crc32c(b"first"))
-        assert core.contradicts_observer(index, index, crc32c(b"other"))
-        assert core.contradicts_observer(index + 1, 0, 0)
-
-
 def test_s22_a_starting_voter_yields_to_one_that_has_committed_more():
     with simulated(3, start=False) as cluster:
         core = cluster.start(1)

@@ -162,17 +162,6 @@ def the_old_majority_returns(cluster: SimulatedCluster) -> None:
     assert all(cluster.machine(node_id).applied == [b"before", b"old"] for node_id in (1, 2, 4, 5))
 
 
-def an_observer_is_ahead_of_its_journal(cluster: SimulatedCluster) -> None:
-    """It has fetched the state, as before the upgrade, and then gets all entries from the start."""
-    cluster.wipe(4)
-    cluster.commit(b"one", b"two")
-    core = cluster.start(4)
-    core.fetched_index = cluster.core(1).applied
-    core.state_machine.restore(core.fetched_index, cluster.machine(1).snapshot())
-    cluster.commit(b"three")
-    loses_nothing(cluster)
-
-
 def keeps_cut_sets(sets: VoterSets, _journal, entries, **_) -> None:
     sets._later |= {at: (term, decode_voter_set(one[1:])) for one, at, term in entries if one[0] == EntryKind.VOTERS}
 
@@ -199,7 +188,6 @@ SCHEDULES = {
     "V7": (the_leader_reaches_observers_only, Core, "has_leader_contact", counts_observers),
     "V8": (the_leader_is_removed, Core, "resign", removes_itself),
     "V9": (the_old_majority_returns, Lineage, "conflicts_with", lambda *_: False),
-    "V12": (an_observer_is_ahead_of_its_journal, Core, "fetched_index", property(lambda _: 0, lambda *_: None)),
 }
 
 

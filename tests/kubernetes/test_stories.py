@@ -6,14 +6,14 @@ import sys
 
 import pytest
 
-from tests.faults.harness.upgrades import RELEASE_OF_VERSION_5, unpack
+from tests.faults.harness.upgrades import LAST_RELEASE, RELEASE_OF_VERSION_5, unpack
 from tests.kubernetes.control_plane import CHART, PROGRAMS
 from tests.kubernetes.second_day import OLD_RELEASE
 from tests.machines.namespaces import OWN, why_not
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-FROM_OLD_RELEASE = ("upgrade_from_an_old_release", "subcharts")
+FROM_OLD_RELEASE = {"upgrade_from_an_old_release": LAST_RELEASE, "subcharts": RELEASE_OF_VERSION_5}
 
 
 @pytest.mark.parametrize(
@@ -39,6 +39,6 @@ def test_story(story, tmp_path):
     if reason := why_not():
         pytest.skip(reason)
     if story in FROM_OLD_RELEASE:
-        unpack(RELEASE_OF_VERSION_5, tmp_path / OLD_RELEASE)
+        unpack(FROM_OLD_RELEASE[story], tmp_path / OLD_RELEASE)
     command = [*OWN, sys.executable, "-m", "tests.kubernetes.stories", story, str(tmp_path)]
     assert subprocess.run(command, cwd=CHART.parents[1], check=False).returncode == 0, f"the logs are in {tmp_path}"

@@ -1,6 +1,6 @@
 """The manual for machines, line by line: each host is a network namespace with its own /etc, /opt and /var/lib.
 
-`ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the first release;
+`ssh`, `scp` and `systemctl` are stand-ins, and so is `pip` except in the upgrade from the last release;
 see hosts.sh. Needs root.
 """
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness.upgrades import RELEASE_OF_VERSION_1, unpack
+from tests.faults.harness.upgrades import LAST_RELEASE, unpack
 from tests.machines.namespaces import OWN, why_not
 from tests.packaging.wheels import build_wheel
 
@@ -170,29 +170,23 @@ def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(fol
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_an_upgrade_from_the_first_release_fails_no_request(follow, tmp_path):
-    unpack(RELEASE_OF_VERSION_1, tmp_path / "sources")
-    old, new = build_wheel(tmp_path / "sources", tmp_path / "first-release"), build_wheel(PROJECT, tmp_path / "new")
+def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
+    unpack(LAST_RELEASE, tmp_path / "sources")
+    old, new = build_wheel(tmp_path / "sources", tmp_path / "last"), build_wheel(PROJECT, tmp_path / "new")
     printed = follow(
-        f"cp -r {old.parent} . && cp {new} .",
-        f". {HERE / 'first_release.sh'}",
-        "export KRAFT_BOOTSTRAP_SERVER=kafka1:8082,kafka2:8082,kafka3:8082",
-        "until kraft status; do sleep 0.2; done",
+        commands("Install").replace("pip wheel --no-deps .", f"cp {old} ."),
+        f"cp {new} .",
         under_load(
-            "pip install --force-reinstall first-release/*.whl && hash -r  # the operator has it too",
             commands("Rolling upgrade"),
             "kraft doctor || [ $? = 5 ]",
             "kraft cluster upgrade --yes",
             topic="numbers",
-            settings="bootstrap.servers=kafka1:9092,kafka2:9092,kafka3:9092",
+            settings=LOGIN,
         ),
         "kraft doctor",
         timeout_s=560,
     )
-    for host in HOSTS:
-        starts = re.findall(r'.*"event": "ready".*', (tmp_path / "hosts" / host / "journal").read_text())
-        assert ['"code"' in line for line in starts] == [False, True], "only this release logs which code it runs"
-    assert re.search(r"^versions .* metadata version 1 of", printed, re.MULTILINE), "the first release had formed it"
+    assert re.search(r"^versions .* metadata version 14 of", printed, re.MULTILINE), "the last release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
 

@@ -19,6 +19,12 @@ def world() -> World:
     return World(brokers=3)
 
 
+def summary(world: World) -> ClusterTroubles:
+    """The troubles, without the note of whose reports they have."""
+    found = world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER)
+    return msgspec.structs.replace(found, unreported=msgspec.UNSET, newest_broker_epoch=msgspec.UNSET)
+
+
 def troubles(world: World, **reports: BrokerReport) -> ClusterTroubles:
     """`of_1`, `of_2`, ...: those that send heartbeats; the others have been silent for a session."""
     reports_by_id = {int(name.removeprefix("of_")): report for name, report in reports.items()}
@@ -26,7 +32,7 @@ def troubles(world: World, **reports: BrokerReport) -> ClusterTroubles:
     world.settle()
     for broker_id, report in reports_by_id.items():
         world.beat(broker_id, report=report)
-    return world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER)
+    return summary(world)
 
 
 def without(*unreached: int) -> BrokerReport:
@@ -57,7 +63,7 @@ def test_a_broker_that_has_just_stopped_is_not_isolated(world):
     for of_1, of_2 in ((just_lost, missed), (missed, just_lost), (missed, missed)):
         for broker_id, report in ((3, without()), (1, of_1), (2, of_2)):
             world.beat(broker_id, report=report)
-        assert world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER) == ClusterTroubles()
+        assert summary(world) == ClusterTroubles()
 
 
 def test_a_silent_broker_that_the_controller_reaches_hangs(world):
@@ -66,15 +72,13 @@ def test_a_silent_broker_that_the_controller_reaches_hangs(world):
 
 def test_brokers_of_a_version_without_reports_are_in_no_trouble(world):
     world.beat(3)
-    assert world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER) == ClusterTroubles()
+    assert summary(world) == ClusterTroubles()
 
 
 def test_a_broker_without_a_disk_is_named(world):
     world.beat(3, wants_fence=True, report=without())
     world.settle()
-    assert world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER) == ClusterTroubles(
-        without_disk=(3,)
-    )
+    assert summary(world) == ClusterTroubles(without_disk=(3,))
 
 
 # -- a broker whose clients wait -------------------------------------------------------------------------------------
@@ -98,7 +102,7 @@ def test_one_broker_hands_over_and_the_next_only_after_a_pause(world):
 
 def _after(world: World) -> ClusterTroubles:
     waits(world, 2)
-    return world.controller.troubles(world.image, world.now_ms, controller_id=CONTROLLER)
+    return summary(world)
 
 
 def test_the_next_controller_keeps_the_pace(world):

@@ -7,7 +7,6 @@ from msgspec import structs
 
 from metadata.dead_letter_topics import would_be_created
 from metadata.requests import (
-    AlterBrokerConfigsRequest,
     AlterGroupConfigsRequest,
     ConfigChange,
     SetMetadataVersionRequest,
@@ -20,9 +19,9 @@ PREFIX = "errors.deadletterqueue.topic.name.prefix"
 CREATES = "errors.deadletterqueue.auto.create.topics.enable"
 
 
-def cluster(prefix, *, version=14):
+def cluster(prefix):
     world = World(brokers=1, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, dead_letter_prefix=prefix))
-    world.ask(SetMetadataVersionRequest(version=version))
+    world.ask(SetMetadataVersionRequest(version=14))
     return world
 
 
@@ -57,30 +56,19 @@ def test_other_names_are_refused_with_their_reason(prefix, name, reason):
     assert refused.value.code == ErrorCode.INVALID_CONFIG
 
 
-def test_a_cluster_that_can_still_roll_back_stores_nothing_new():
-    world = cluster("", version=13)
-    with pytest.raises(RefusedError, match="needs metadata version 14"):
-        name_topic(world, "payments-dlt")
-    for name, value in ((PREFIX, "x."), (CREATES, "true"), ("max.decompressed.message.bytes", "9")):
-        with pytest.raises(RefusedError, match="needs metadata version 14"):
-            world.ask(AlterBrokerConfigsRequest(broker_id=-1, changes=(ConfigChange(name=name, value=value),)))
-    assert name_topic(world, "dlq.other") == "dlq.other"
-
-
 @pytest.mark.parametrize(
-    ("version", "files", "dynamic", "expected"),
+    ("files", "dynamic", "expected"),
     [
-        (14, [], None, False),
-        (14, ["true", "true"], None, True),
-        (14, ["true", "false"], None, False),
-        (14, ["true", "false"], "true", True),
-        (14, ["true", "true"], "false", False),
-        (13, ["true", "true"], None, False),
+        ([], None, False),
+        (["true", "true"], None, True),
+        (["true", "false"], None, False),
+        (["true", "false"], "true", True),
+        (["true", "true"], "false", False),
     ],
 )
-def test_s32_a_missing_topic_is_created_only_if_all_nodes_ask_for_the_permission(version, files, dynamic, expected):
+def test_s32_a_missing_topic_is_created_only_if_all_nodes_ask_for_the_permission(files, dynamic, expected):
     image = structs.replace(
-        cluster("dlq.", version=version).image,
+        cluster("dlq.").image,
         file_defaults={node_id: {CREATES: value} for node_id, value in enumerate(files)},
         broker_configs={} if dynamic is None else {-1: {CREATES: dynamic}},
     )

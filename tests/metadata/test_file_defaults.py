@@ -95,10 +95,9 @@ def test_a_lowered_value_acts_at_the_last_restart_and_a_node_that_is_down_counts
     assert topic_defaults(short, world.image) == short
 
 
-def test_an_older_cluster_stores_nothing_and_each_node_uses_its_own_file():
+def test_an_older_cluster_stores_nothing_and_deletes_nothing_by_a_default():
     world = cluster({"retention.ms": "-1"}, {"retention.ms": "5"}, version=12)
-    assert topic_defaults({"retention.ms": "5"}, world.image) == {"retention.ms": "5"}
-    assert not awaits_statements(world.image)
+    assert awaits_statements(world.image)
     assert b"file_defaults" not in encode_snapshot(world.image)
     stated = StatedDefaults(broker_id=1, broker_epoch=world.epoch(1), values=())
     assert world.propose(StoreFileDefaults(files=(stated,))).code == ErrorCode.UNSUPPORTED_VERSION

@@ -58,7 +58,7 @@ def test_every_topic_setting_of_kafka_is_taken():
         message.timestamp.type min.cleanable.dirty.ratio min.compaction.lag.ms min.insync.replicas preallocate
         remote.log.copy.disable remote.log.delete.on.disable remote.storage.enable retention.bytes retention.ms
         segment.bytes segment.index.bytes segment.jitter.ms segment.ms unclean.leader.election.enable"""
-    assert {name for name, config in TOPIC_CONFIGS.items() if config.metadata_version == 1} == set(kafkas.split())
+    assert TOPIC_CONFIGS.keys() >= set(kafkas.split())
 
 
 def test_a_setting_is_refused_until_the_cluster_has_the_version_that_it_declares(monkeypatch):

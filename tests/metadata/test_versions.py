@@ -13,15 +13,15 @@ from metadata.answers import Done, Refused, RegistrationAnswer, TopicCreated
 from metadata.commands import Command, CreateTopic, PartitionAssignment, SetMetadataVersion
 from metadata.image import LATEST_METADATA_VERSION, Image
 from metadata.requests import (
-    AdminRequest,
     AlterAclsRequest,
     AlterClientQuotasRequest,
     AlterUserRequest,
     SetAccessControlRequest,
     SetMetadataVersionRequest,
     SetTransactionVersionRequest,
+    UnregisterBrokerRequest,
 )
-from metadata.versions import FIRST_ERROR_CODES, check_transactions, readable_answer
+from metadata.versions import FIRST_ERROR_CODES, check_served, readable_answer
 from tests.metadata.harness.world import CLUSTER_ID, World, an_id
 from wire.errors import ErrorCode, RefusedError
 
@@ -29,12 +29,6 @@ SECRET = b"sixteen bytes ok"
 FIRST_COMMANDS = """RegisterBroker UnregisterBroker FenceBroker UnfenceBroker BeginControlledShutdown CreateTopic
 DeleteTopic AlterTopicConfigs CreatePartitions ChangePartitions AllocateProducerIds SetReplicationThrottle
 AlterBrokerConfigs SetMetadataVersion"""
-FIRST_REQUESTS = """
-    AllocateProducerIdsRequest AlterBrokerConfigsRequest AlterConfigsRequest AlterPartitionRequest
-    CreatePartitionsRequest CreateTopicRequest DeleteTopicRequest ElectLeadersRequest Heartbeat LostReplicasRequest
-    ReassignPartitionsRequest RegistrationRequest SetMetadataVersionRequest SetReplicationThrottleRequest
-    UnregisterBrokerRequest
-"""
 """What the first release can read."""
 FIRST_SNAPSHOT = """
     cluster_id cluster_metadata_version applied_index topics brokers answers next_producer_id
@@ -62,10 +56,6 @@ def test_every_kind_of_command_that_the_first_release_cannot_read_says_so():
     """`Recover` is needed at every version; a snapshot replaces it before an older node reads it."""
     first = {kind.__name__ for kind in get_args(Command) if kind.METADATA_VERSION <= 1}
     assert first == {*FIRST_COMMANDS.split(), "Recover"}
-
-
-def test_every_kind_of_request_that_the_first_release_cannot_read_says_so():
-    assert {kind.__name__ for kind in get_args(AdminRequest) if kind.METADATA_VERSION == 1} == {*FIRST_REQUESTS.split()}
 
 
 def test_a_kind_above_the_clusters_version_is_refused_until_the_version_is_raised():
@@ -160,8 +150,6 @@ def test_transactions_begin_when_no_older_node_is_left_or_can_join(older):
     world.ask(SetMetadataVersionRequest(version=older))
     advice = f"needs metadata version 3, and the cluster is at {older}: upgrade broker 2, then run `kraft cluster"
     with pytest.raises(RefusedError, match=advice):
-        check_transactions(world.image)
-    with pytest.raises(RefusedError, match=advice):
         world.ask(SetTransactionVersionRequest(version=1))
     with pytest.raises(RefusedError, match="broker 2 cannot read metadata version 3"):
         world.ask(SetMetadataVersionRequest(version=3))
@@ -170,7 +158,6 @@ def test_transactions_begin_when_no_older_node_is_left_or_can_join(older):
     world.start(2, incarnation=2)
     secret = world.image.access.secret
     world.ask(SetMetadataVersionRequest(version=3))
-    check_transactions(world.image)
     assert (world.image.transaction_version, secret == world.image.access.secret) == (2, older == 2)
     world.releases = {2: older}
     assert "run a newer version" in world.register(2, incarnation=3).message
@@ -273,3 +260,24 @@ def test_only_a_cluster_that_this_release_forms_gets_the_shorter_session(formed_
     assert not world.image.brokers[3].fenced
     world.pass_time(500, alive=(1, 2))
     assert world.image.brokers[3].fenced
+
+
+def test_a_new_cluster_with_a_node_of_the_last_release_gets_the_version_of_that_node():
+    world = World(brokers=2, releases={2: 14})
+    world.upgrade()
+    assert (world.image.cluster_metadata_version, world.image.first_voters_count) == (14, 1)
+
+
+def test_below_version_14_only_the_raise_and_the_removal_of_a_broker_are_allowed():
+    world = World(brokers=2, releases={2: 13})
+    with pytest.raises(RefusedError, match="broker 2 last ran a release that can't read it"):
+        check_served(world.image, SetTransactionVersionRequest(version=1))
+    check_served(world.image, UnregisterBrokerRequest(broker_id=2))
+    world.releases = {}
+    world.start(2, incarnation=2)
+    for version in (13, 14):
+        with pytest.raises(RefusedError, match="raising its metadata version: try again"):
+            check_served(world.image, SetTransactionVersionRequest(version=1))
+        check_served(world.image, SetMetadataVersionRequest(version=version))
+        world.ask(SetMetadataVersionRequest(version=version))
+    check_served(world.image, SetTransactionVersionRequest(version=1))

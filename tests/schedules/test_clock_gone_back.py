@@ -8,7 +8,6 @@ import pytest
 from broker.coordination import host
 from broker.health.conditions import Condition
 from broker.schedules.deliveries import Deliveries
-from metadata.image import LATEST_METADATA_VERSION
 from tests.schedules.sites import HOUR_S, SchedulingSite, eventually, ms
 from tests.waiting import until
 
@@ -81,25 +80,11 @@ async def test_last_run_is_the_time_of_the_batch_even_if_a_later_coordinator_set
 
 
 @pytest.mark.long
-async def test_last_run_is_neither_stored_nor_inferred_before_metadata_version_9(site, monkeypatch):
-    await declare(site)
-    with monkeypatch.context() as earlier:
-        earlier.setattr("metadata.features.SCHEDULE_RUN_TIMES", LATEST_METADATA_VERSION + 1)
-        ahead = await run_ahead(site, 5 * HOUR_S)
-    site.move_time(-5 * HOUR_S)
-    assert (ahead["last_run"], (await declare(site))["due"], named(site)) == (None, ahead["due"], [])
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("is_upgraded", [True, False])
-async def test_last_run_is_restored_only_with_metadata_version_9(
-    source, target, kraft, folder, monkeypatch, is_upgraded
-):
+async def test_last_run_is_restored(source, target, kraft, folder):
     original, restored = SchedulingSite(source.cluster), SchedulingSite(target.cluster)
     await original.create("t")
     await declare(original)
     ahead = await run_ahead(original, HOUR_S + 1)
     await kraft(original, "backup", folder)
-    monkeypatch.setattr("metadata.features.SCHEDULE_RUN_TIMES", LATEST_METADATA_VERSION + (not is_upgraded))
     await kraft(restored, "restore", folder)
-    assert [row["last_run"] for row in await restored.pending()] == [ahead["last_run"] if is_upgraded else None]
+    assert [row["last_run"] for row in await restored.pending()] == [ahead["last_run"]]

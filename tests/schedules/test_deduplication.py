@@ -15,7 +15,6 @@ from broker.schedules.records import RECEIPTS, deduplicated_id
 from broker.schedules.target import Target
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
-from metadata.image import LATEST_METADATA_VERSION
 from metadata.requests import AlterUserRequest
 from tests.api.http.harness.logins import basic
 from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
@@ -170,9 +169,6 @@ async def test_deduplication_id_is_refused_where_it_cannot_work(site, monkeypatc
         assert "does not go with" in (await site.schedule(deduplication_id="a", status=400, **fields))["message"]
     for useless in ("", "x" * 201):
         assert "1 to 200" in (await site.schedule(deduplication_id=useless, delay_s=0, status=400))["message"]
-    with monkeypatch.context() as earlier:
-        earlier.setattr("metadata.features.DEDUPLICATION_IDS", LATEST_METADATA_VERSION + 1)
-        assert "cluster upgrade" in (await site.schedule(deduplication_id="a", delay_s=0, status=400))["message"]
     monkeypatch.setattr(core, "SCHEDULES_MAX", 1)
     monkeypatch.setattr(client, "_shard_of", lambda *_: 0)
     await is_duplicate(site)

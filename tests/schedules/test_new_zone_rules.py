@@ -15,7 +15,6 @@ from broker.schedules import local_times, timing
 from broker.schedules.deliveries import Deliveries
 from broker.schedules.local_times import by_own_rules, local_time
 from broker.schedules.records import due_time_in, encode_value
-from metadata.image import LATEST_METADATA_VERSION
 from tests.schedules.sites import HOUR_S, SchedulingSite, eventually, ms
 from tests.waiting import until
 
@@ -171,9 +170,10 @@ async def stored_local_times(site):
 
 
 @pytest.mark.ci
-async def test_the_local_time_is_stored_only_with_metadata_version_8(story, install, monkeypatch):
+async def test_a_schedule_that_was_stored_without_its_local_time_gets_one(story, install, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr("metadata.features.SCHEDULE_LOCAL_TIMES", LATEST_METADATA_VERSION + 1)
+        for module in ("changes", "deliveries"):
+            earlier.setattr(f"broker.schedules.{module}.local_time", lambda *_: None)
         await story.declare()
         install(-0.25)
         await story.fail_over()
@@ -185,14 +185,12 @@ async def test_the_local_time_is_stored_only_with_metadata_version_8(story, inst
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize(("version", "hours"), [(LATEST_METADATA_VERSION, -1), (LATEST_METADATA_VERSION + 1, 0)])
-async def test_the_local_time_survives_a_backup(source, target, kraft, folder, install, monkeypatch, version, hours):
+async def test_the_local_time_survives_a_backup(source, target, kraft, folder, install):
     install(0)
     story, restored = Story(SchedulingSite(source.cluster)), SchedulingSite(target.cluster)
     await story.site.create("t")
     await story.declare()
     await kraft(story.site, "backup", folder)
     install(1)
-    monkeypatch.setattr("metadata.features.SCHEDULE_LOCAL_TIMES", version)
     await kraft(restored, "restore", folder)
-    assert story.hours(ms((await restored.pending())[0]["due"])) == hours
+    assert story.hours(ms((await restored.pending())[0]["due"])) == -1

@@ -13,7 +13,6 @@ from archive.store import NewerFormatError
 from broker.remote import uploaded_schedules
 from broker.schedules import stretches
 from broker.schedules.client import ScheduleClient
-from metadata.image import LATEST_METADATA_VERSION
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.schedules.sites import HOUR_S, SchedulingSite, text
 
@@ -124,17 +123,10 @@ async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored
 
 
 @pytest.mark.ci
-async def test_schedules_move_into_files_only_with_metadata_version_8(stored, folder, monkeypatch):
-    with monkeypatch.context() as earlier:
-        earlier.setattr("metadata.features.SCHEDULE_FILES", LATEST_METADATA_VERSION + 1)
-        earlier.delattr(ScheduleClient, "stretches")
-        inline = (await stored.checkpoint())["number"]
-    assert len(await values_in(folder)) == 120
-    assert not (folder / "schedules").exists()
+async def test_a_reader_without_files_of_schedules_refuses_their_checkpoint(stored, folder, monkeypatch):
     in_files = (await stored.checkpoint())["number"]
     assert len(await values_in(folder)) == 120
     monkeypatch.setattr(frames, "READ_VERSION_MAX", 1)  # as in release 0.5.0
-    await read_checkpoint(FolderStore(str(folder)), inline)
     with pytest.raises(NewerFormatError):
         await read_checkpoint(FolderStore(str(folder)), in_files)
 

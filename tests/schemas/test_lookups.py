@@ -14,7 +14,6 @@ from google.type import date_pb2
 from broker.schemas.jobs import Normalise
 from broker.schemas.worker import ParsedSchemas
 from broker.schemas.worker_process import WorkerProcess
-from metadata.image import LATEST_METADATA_VERSION
 from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
 from tests.clients.installation import MissingError, java_printers
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, proto, record, text_of
@@ -170,13 +169,6 @@ async def test_normalize_is_stored_beside_the_level_and_other_settings_are_named
     assert "does not apply compatibilityPolicy, colour" in refused.body["message"]
     assert await api.ok("DELETE", path) == {"compatibilityLevel": "FULL", "normalize": True}
     assert await api.code("GET", path) == 40408
-
-
-@on_shared_nodes
-async def test_normalize_is_not_stored_while_a_node_may_be_of_an_older_release(api, name, monkeypatch):
-    monkeypatch.setattr("metadata.features.SCHEMA_NORMALIZATION", LATEST_METADATA_VERSION + 1)
-    await api.ok("PUT", f"/config/{name}", json={"compatibility": "FULL", "normalize": True})
-    assert await api.ok("GET", f"/config/{name}") == {"compatibilityLevel": "FULL"}
 
 
 def installed_protos():

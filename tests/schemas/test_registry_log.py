@@ -12,8 +12,6 @@ from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
 from broker.schemas.client import SchemaClient
 from broker.schemas.shard import RegistryShard
-from metadata.deciding.config_changes import check_topic_settings
-from metadata.image import Image
 from runtime.background.backoff import Alarm
 from schemas import decisions
 from schemas.errors import RegistryError
@@ -163,12 +161,6 @@ def test_the_compacted_log_gives_the_same_registry_in_any_order(seed):
         loaded.apply(decode_entry(key, value))
     assert vars(loaded) == vars(registry)
     assert loaded.next_id > max(named) > len(registry.schemas)
-
-
-def test_before_an_upgrade_no_topic_gets_a_setting_that_older_nodes_lack():
-    image = Image.empty("c", cluster_metadata_version=3)
-    with pytest.raises(RefusedError, match="kraft cluster upgrade"):
-        check_topic_settings(image, ["confluent.value.schema.validation"])
 
 
 PROGRAM = """

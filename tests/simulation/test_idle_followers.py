@@ -89,15 +89,11 @@ def play(cluster: SimulatedCluster, story: Story) -> None:
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize(("may_idle", "wait_s"), [(True, 5), (False, POLL_S)])
-def test_an_idle_follower_asks_every_five_seconds_once_no_older_node_can_lead(cluster, monkeypatch, may_idle, wait_s):
+def test_an_idle_follower_asks_every_five_seconds(cluster):
     async def story(idle: Idle) -> None:
-        if not may_idle:
-            monkeypatch.setattr("metadata.features.IDLE_FETCHES", idle.node.image.cluster_metadata_version + 1)
-            await idle.until_next_wait()
         before = idle.fetches()
         await cluster.run_for(10 + PROMPT_S)
-        assert idle.fetches() - before == 2 * 10 / wait_s
+        assert idle.fetches() - before == 2 * 10 / 5
 
     play(cluster, story)
 

@@ -4,8 +4,7 @@ The signature is an HMAC with the cluster's secret over the client, the request 
 It also covers the broker epochs of both nodes and a sequence number, and is accepted only once. So a replayed request
 is refused, also after a restart, without any use of clocks. The body is not signed, because HTTPS protects it.
 
-Below metadata version 2 the cluster has no secret, and nodes accept these headers from every client. From version 2 on,
-they accept unsigned headers only while access control is off. A sender whose signature is refused tries again, because
+Nodes accept unsigned headers only while access control is off. A sender whose signature is refused tries again, because
 the cause is that one of the two nodes has older metadata.
 """
 
@@ -131,8 +130,8 @@ class NodeSignature:
     async def client_of(self, request: web.Request) -> Identity | None:
         """Return the client for which another node has sent this request. Call it for requests with node headers.
 
-        Return None if the request has no valid signature and the cluster accepts unsigned headers, as nodes of old
-        releases send them. Otherwise raise 400 for a request that no node of this cluster has signed.
+        Return None if the request has no valid signature and the cluster accepts unsigned headers, as a node
+        sends them before it has registered. Otherwise raise 400 for a request that no node of this cluster has signed.
         """
         headers = request.headers
         node = self._node

@@ -33,8 +33,6 @@ from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS, Placement
 from broker.errors import OutcomeUnknownError
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions, EndTransaction
-from metadata import features
-from metadata.versions import check_transactions
 from runtime.background.slots import Claim
 from wire.errors import ErrorCode, RefusedError
 
@@ -83,7 +81,6 @@ class AtomicWrite:
         If the batch repeats a committed batch, return the stored receipt of that batch and leave `outcome` unchanged.
         `claim` must have its slot. Raise ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
         """
-        check_transactions(self._node.image)
         transactions = self._node.transactions
         if (receipt := await self._find_repeat()) is not None:
             return receipt
@@ -184,9 +181,6 @@ class AtomicWrite:
     async def _append(self, own: TransactionalId, producer: Producer, plan: Plan) -> list[Placement]:
         """Add the partitions to the transaction, and append their records."""
         add = AddPartitions(own.name, producer, tuple(plan.batches))
-        if self._node.image.cluster_metadata_version < features.FEWER_ROUND_TRIPS:
-            await own.ask(add, self._retries)
-            return await append_all(self._node, own.name, producer, plan.batches, self._retries)
         # The leaders add their partitions too, and report any refusal. This call only lets one write have them all.
         with _running(own.ask(add, self._retries)) as adding:
             return await append_all(self._node, own.name, producer, plan.batches, self._retries, adding=adding)

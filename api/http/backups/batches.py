@@ -39,11 +39,9 @@ from api.http.routing.route import SecondCopy
 from broker.backups.copied_batches import OFFSET_MAX, WAIT_MS, append_batches, end_log_at
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
-from metadata import features
 from metadata.image import Broker
 from metadata.integers import MAX_INT32
 from metadata.topic_names import check_not_internal
-from metadata.versions import check_version
 from wire.identifiers import uuid_to_text
 
 WAIT_S: Final = WAIT_MS / 1000
@@ -112,7 +110,6 @@ async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)
     check_not_internal(topic.name, "copy", topic.topic_id)
-    check_version(context.node.image, features.PARTITION_COPIES, "a copy of a partition")
     check_topic_id(topic, query.topic_id)
     return Target(context, topic, partition, may_forward=not is_forwarded(request))
 
@@ -142,8 +139,7 @@ async def get_batches(request: web.Request, query: ObjectQuery) -> web.Response:
         answer = await forwarder_of(context).get(
             leader, path, query=asked, topic_id=topic.topic_id, accept=STORE_FILE, timeout_s=WAIT_S
         )
-        # A leader of release 0.2.0 does not send all of these headers.
-        headers = {name: answer.headers[name] for name in _ABOUT_OBJECT if name in answer.headers}
+        headers = {name: answer.headers[name] for name in _ABOUT_OBJECT}
         return answer.body, headers | leader_headers(context, leader)
 
     data, headers = await at_leader(target, locally=locally, remotely=remotely, wait_s=WAIT_S)

@@ -27,8 +27,6 @@ from broker.access.audit import REQUESTER
 from broker.groups.mirrored_offsets import PresentOffset, takes_copy
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.share.state import SharedPartition
-from metadata import features
-from metadata.versions import check_version
 
 
 class OffsetCopy(Struct, forbid_unknown_fields=True):
@@ -80,7 +78,6 @@ async def post_copy(request: web.Request, context: Context) -> web.StreamRespons
         raise bad_request("a share group needs a name: group_id is empty")
 
     async def copy(received: GroupRequest) -> web.StreamResponse:
-        check_version(received.context.node.image, features.OWN_MIRROR_OFFSETS, "a copy that keeps own offsets")
         offsets = await check_offsets(
             received,
             (

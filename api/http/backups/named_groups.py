@@ -29,9 +29,7 @@ from api.http.routing.declared_input import parse_json_body
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import SecondCopy
 from api.http.shares.restore import ShareGroupRestore, restore_wanted
-from metadata import features
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
-from metadata.versions import check_version
 from wire.decoding import TEXT_BYTES_MAX
 
 
@@ -116,7 +114,6 @@ async def post_configs(context: Context, body: NamedConfigChanges) -> None:
     wanted = group_configs.of_group.admin_request(context.node, body.group_id, alteration_of(body))
     if body.allow_any_prefix:
         client_rights().require(on_cluster(Operation.ALTER_CONFIGS), CLUSTER_NAME)  # who may also change the prefix
-        check_version(context.node.image, features.DEAD_LETTER_SETTINGS, "allow_any_prefix")
         wanted = structs.replace(wanted, allows_any_prefix=True)
     await context.admin(wanted)
 

@@ -23,10 +23,8 @@ from api.http.routing.path_templates import CLUSTER
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
 from broker.steps import collect, keep
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.requests import BARRIER
-from metadata.versions import check_version
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -88,7 +86,6 @@ async def _read_state(request: web.Request) -> Checkpoint:
 
     context = context_of(request)
     node = context.node
-    check_version(node.image, features.BACKUPS, "a backup")
     try:
         await context.admin(BARRIER)
         before = node.image

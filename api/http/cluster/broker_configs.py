@@ -74,7 +74,7 @@ class NodeDefaultsData(Answer):
     values: dict[str, str]
     """By the key in a node's file. A key that the file lacks has its built-in default."""
     access: dict[str, str]
-    """The settings that let clients in, most of them as digests. It is empty for a node of release 0.11.0."""
+    """The settings that let clients in, most of them as digests."""
 
 
 class FileDefaultsData(Resource, tag="KraftFileDefaults"):

@@ -25,7 +25,7 @@ PATH: Final = "/brokers/-/versions"
 class BrokerVersion(Answer):
     broker_id: int
     version: str | None
-    """The release of Kraft that the broker runs. Null if the broker did not respond, or runs a release before 0.2.0."""
+    """The release of Kraft that the broker runs. Null if the broker did not respond."""
     metadata_version_max: int
     """The highest metadata version that the broker supported when it last started."""
 

@@ -13,11 +13,9 @@ from api.http.routing.path_templates import PARTITION
 from api.http.routing.route import SecondCopy
 from broker.access.changes import audited
 from broker.repair.loss_calls import AcceptedLoss, LossKind, RepairPartition, Survey
-from metadata import features
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
-from metadata.versions import check_version
-from wire.errors import NEEDS_OPERATOR, ErrorCode, RefusedError
+from wire.errors import NEEDS_OPERATOR, RefusedError
 
 _Number = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 
@@ -107,12 +105,7 @@ async def post_repair(context: Context, topic: Topic, partition: int, body: Part
     node = context.node
     name = f"{topic.name}-{partition}"
     wanted = body.accept_loss
-    check_version(node.image, features.DAMAGE_REPAIR, "the repair of a partition")
-    if body.lost_node_ids:
-        check_version(node.image, features.LOST_END_REPAIR, "lost_node_ids")
     leader = node.image.leader_of(topic, partition)
-    if leader is None and node.image.cluster_metadata_version < features.LOST_END_REPAIR:
-        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader: see `kraft status`")
     accepted = None if wanted is None else AcceptedLoss(wanted.partition_epoch, wanted.offset, wanted.next_offset)
     kind: LossKind = "batches" if wanted is None else wanted.kind
     call = RepairPartition(topic.topic_id, partition, accepted, kind, tuple(body.lost_node_ids))

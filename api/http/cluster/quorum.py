@@ -83,7 +83,7 @@ class QuorumData(Answer, tag_field="kind", tag="KraftQuorum"):
     snapshot_index: int
     voters: list[VoterData]
     observers: list[ObserverData]
-    """The nodes that keep the log without a vote. Only the leader lists them, and only from metadata version 4 on."""
+    """The nodes that keep the log without a vote. Only the leader lists them."""
     wanted_voters: int
     """How many voters the cluster maintains automatically. 0 if the voters change only on an operator's request."""
     generation: int
@@ -229,7 +229,6 @@ async def get_keeping(context: Context) -> KeepingData:
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
     example={"replica_moves": "repair"},
-    errors={409: "the cluster's metadata version is below 4"},
 )
 async def put_keeping(context: Context, body: NewKeeping) -> KeepingData:
     """Configure the automatic repair of voters and replicas."""

@@ -21,10 +21,9 @@ from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import SecondCopy
 from broker.access.changes import audited
 from broker.errors import StoreConflictError
-from metadata import bounds, features
+from metadata import bounds
 from metadata.image import Configs  # noqa: TC001 - msgspec reads the annotation at run time
 from metadata.remote.remote_state import CheckpointToken, NumberField
-from metadata.versions import check_version
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -215,7 +214,6 @@ def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeO
 
     context = context_of(request)
     node = context.node
-    check_version(node.image, features.TIERED_STORAGE, "a take-over")
     if not node.config.remote.url:
         message = (
             f"node {node.broker_id} has no remote storage: start all nodes with the URL of the restore as "

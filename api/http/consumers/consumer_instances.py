@@ -16,7 +16,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field, json, structs
 from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instance import ConsumerInstance
-from api.http.consumers.instance_settings import InstanceSettings, NewInstance, check_settings, parse_settings
+from api.http.consumers.instance_settings import NewInstance, check_settings, parse_settings
 from api.http.consumers.instances import INSTANCES
 from api.http.consumers.request_order import IncarnationQuery, NumberedQuery, numbers_in, origin_of
 from api.http.dialects.table import Dialect, Extension, dialect_for
@@ -40,7 +40,6 @@ from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.stored_members import Claim
 from broker.now_or_later import result_of
 from broker.steps import collect
-from metadata import features
 from metadata.access.acls import ResourceType
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
@@ -177,19 +176,6 @@ async def at_instance(
     return await at_coordinator(request, with_instance, not_found=partial(_no_instance, request), **how)
 
 
-def _checked_settings(context: Context, wanted: NewInstance, dialect: Dialect | None = None) -> InstanceSettings:
-    settings = check_settings(wanted, dialect)
-    # A client may send its requests to any node, and a node of an earlier release would not forward those it does not
-    # know.
-    for name, is_set, version in (
-        ("rebalance.timeout.ms", settings.rebalance_timeout_ms is not None, features.HTTP_REBALANCE_TIMEOUT),
-        ("numbered.requests", settings.is_numbered, features.NUMBERED_REQUESTS),
-    ):
-        if is_set and context.node.image.cluster_metadata_version < version:
-            raise consumer_config_error(f"{name} needs metadata version {version}: see kraft cluster upgrade")
-    return settings
-
-
 @route(
     "POST",
     "/consumers/{group}",
@@ -215,7 +201,7 @@ async def post_instance(received: GroupRequest) -> Reply[CreatedInstance]:
     """
     request = received.request
     dialect = dialect_for(content_type(request), received.context.settings.proxy_dialect)
-    settings = _checked_settings(received.context, await parse_settings(received.body), dialect)
+    settings = check_settings(await parse_settings(received.body), dialect)
     made = received.request.app[INSTANCES].make(received.group_id, settings, client_host())
     path = f"{request.rel_url.raw_path.rstrip('/')}/instances/{quote(made.instance_id, safe='')}"
     incarnation = UNSET if made.order is None else made.order.incarnation
@@ -261,7 +247,7 @@ async def _resume(received: GroupRequest) -> web.Response:
     incarnation, sequence, last_received = numbers_in(query_of(request, NumberedQuery))
     claim = _claim_of(request, incarnation)
     instances = request.app[INSTANCES]
-    settings = _checked_settings(context, structs.replace(wanted.settings, name=claim.name))
+    settings = check_settings(structs.replace(wanted.settings, name=claim.name), None)
     if not settings.is_numbered:
         raise consumer_config_error("only an instance with numbered.requests can be resumed: create a new instance")
     positions = {TopicPartition(position.topic, position.partition): position.offset for position in wanted.offsets}

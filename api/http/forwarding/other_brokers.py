@@ -53,7 +53,9 @@ async def ask(
     try:
         return decoder.decode(answer.body)
     except DecodeError:
-        raise ApiError(503, RETRIABLE, f"broker {broker.broker_id} is of another release: ask it directly") from None
+        raise ApiError(
+            503, RETRIABLE, f"broker {broker.broker_id} has sent a response that cannot be read: ask it directly"
+        ) from None
 
 
 async def ask_others(

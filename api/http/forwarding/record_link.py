@@ -1,8 +1,7 @@
 """Decides whether records go to another node over the record link, or in an HTTP request (`forwarder.py`).
 
-HTTP is used for nodes of earlier releases, if the link can't be opened, and if the leader's ACLs refuse a client that
-this node's ACLs allow. In that last case, the leader's HTTP API waits for newer metadata, or refuses the request and
-writes the audit log.
+HTTP is used if the link can't be opened, and if the leader's ACLs refuse a client that this node's ACLs allow. In that
+last case, the leader's HTTP API waits for newer metadata, or refuses the request and writes the audit log.
 """
 
 from __future__ import annotations

@@ -95,11 +95,10 @@ class GroupFacts(Struct, omit_defaults=True):
     type: GroupType = GroupType.CLASSIC
     is_mixed: bool = False
     workers_count: int | None = None
-    """This field and the next are for share groups. A node of release 0.4.0 does not send them, and skips them."""
+    """This field and the next are for share groups."""
     dead_count: int | None = None
     is_paused: bool = False
     held_up_count: int = 0
-    """A node of release 0.7.0 does not send this field, and skips it."""
 
 
 def facts_of(group: Group, broker_id: int) -> GroupFacts:

@@ -52,11 +52,9 @@ from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.share.resets import ResetEffect, effect_of
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.steps import collect, gather, sort
-from metadata import features
 from metadata.access.acls import ResourceType
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
-from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
 
 AT_ONCE: Final = 16
@@ -169,8 +167,6 @@ async def reset_offsets(
     Set `is_share` if the group is a share group, or is to be created as a share group.
     """
     _check_one_way(wanted)
-    if wanted.offsets is not None:
-        check_version(received.context.node.image, features.RESET_TO_OFFSETS, "a reset with `offsets`")
     group = received.context.node.groups.group(received.group_id)
     is_share = is_share or (group is not None and group.type is GroupType.SHARE)
     present, skipped_to = await _present_offsets(received, is_share=is_share)
@@ -267,7 +263,6 @@ async def _reset_share_group(
     context = received.context
     group_id = received.group_id
     coordinator = context.node.shares.coordinator
-    check_groups(context.node.image, "a share group")
     topic_ids = {name: topic_by_name(context, name).topic_id for name in {partition.topic for partition in moves}}
     shared = dict(await collect((SharedPartition(topic_ids[named.topic], named.partition), named) for named in moves))
     offsets = dict(await collect((partition, moves[named].offset) for partition, named in shared.items()))

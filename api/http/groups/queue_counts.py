@@ -42,7 +42,7 @@ class QueueCounts(Answer):
     The time starts again when the job's partition gets a new leader.
     """
     finished_per_s: float | None
-    """How many jobs a second were accepted, in about the last half minute. Null if a leader is older than 0.7.0."""
+    """How many jobs a second were accepted, in about the last half minute."""
     failed_per_s: float | None
     """How many deliveries a second were released or rejected, or lost their lock, in the same time."""
     dead_count: int

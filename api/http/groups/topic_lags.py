@@ -32,7 +32,6 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.shares.deliveries import JobRates
 from broker.steps import collect, sort
 from broker.traffic_history import HOUR_MS
-from metadata import features
 from metadata.access.acls import ResourceType
 from metadata.image import Broker
 from wire.errors import RefusedError
@@ -58,7 +57,7 @@ class LagSample(Answer, gc=False):
     """When the sample was taken, in milliseconds since 1970."""
     lag: int | None
     finished_per_s: float | UnsetType = UNSET
-    """This and `failed_per_s` are a queue's rates, if its leaders have responded. They need metadata version 9."""
+    """This and `failed_per_s` are a queue's rates, if its leaders have responded."""
     failed_per_s: float | UnsetType = UNSET
 
 
@@ -86,7 +85,7 @@ class TopicLagList(PartialListing, tag="KraftTopicLagList"):
     total_count: int
     """How many entries there would be without `limit`."""
     is_complete: bool
-    """False if groups may be missing, because a coordinator is down, loading, or of an older release."""
+    """False if groups may be missing, because a coordinator is down or loading."""
 
 
 class _Found(Struct):
@@ -159,10 +158,8 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     lags = await read_lags(context, progress) if is_quick else await _sampled_lags(context, history.last_lags)
     largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
-    # A node of release 0.6.0 can't decode samples that have rates.
-    has_rates = context.node.shares.context.allows(features.DETAILED_RATES)
     data = await collect(
-        _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms), has_rates=has_rates)
+        _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
         for key in largest[: query.limit]
     )
     # A group without a commit has no lag either. A queue has no commits, but always has a lag if its leaders respond.
@@ -187,12 +184,7 @@ async def _sampled_lags(context: Context, lags: Mapping[GroupTopic, int | None])
 
 
 def _topic_lag(
-    key: GroupTopic,
-    progress: GroupProgress,
-    lag: int | None,
-    samples: list[tuple[int, int | None, JobRates | None]],
-    *,
-    has_rates: bool,
+    key: GroupTopic, progress: GroupProgress, lag: int | None, samples: list[tuple[int, int | None, JobRates | None]]
 ) -> TopicLag:
     return TopicLag(
         consumer_group_id=key.group_id,
@@ -201,7 +193,6 @@ def _topic_lag(
         members_count=len(progress.member_ids),
         lag=lag,
         samples=[
-            LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates and has_rates else {}))
-            for at_ms, then, rates in samples
+            LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates else {})) for at_ms, then, rates in samples
         ],
     )

@@ -19,7 +19,6 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.resources import Links
 from broker.traffic_history import Span
-from metadata import features
 from metadata.image import Broker
 
 HOUR_S: Final = 3_600
@@ -45,7 +44,7 @@ class BrokerRates(Answer):
     requests_per_s: float
     """Requests per second from clients, over Kafka's protocol and HTTP together."""
     internal_records_in_per_s: float | UnsetType = UNSET
-    """The part of `records_in_per_s` that goes to internal topics. It needs metadata version 9, as do their bytes."""
+    """The part of `records_in_per_s` that goes to internal topics."""
     internal_bytes_in_per_s: float | UnsetType = UNSET
 
 
@@ -111,9 +110,7 @@ def _resource(links: Links, broker: Broker, rates: _Answered | None) -> BrokerRa
 
 async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered:
     if broker.broker_id == context.node.broker_id:
-        # Older nodes refuse the fields for internal topics.
-        has_internal = context.node.image.cluster_metadata_version >= features.DETAILED_RATES
-        samples = [_rates(span, has_internal=has_internal) for span in context.node.traffic.recent_spans(seconds)]
+        samples = [_rates(span) for span in context.node.traffic.recent_spans(seconds)]
         busy_percent = round(100 * context.node.load.busy_share(), 1)
         memory = context.node.memory
         return _Answered(samples, busy_percent, memory.used_bytes(), memory.limit_bytes)
@@ -121,13 +118,13 @@ async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered
     return await ask(context, broker, path, _decoder, {"seconds": str(seconds)})
 
 
-def _rates(span: Span, *, has_internal: bool) -> BrokerRates:
+def _rates(span: Span) -> BrokerRates:
     return BrokerRates(
         timestamp=span.ended_ms,
         records_in_per_s=per_second(span.records_in, span.duration_ms),
         bytes_in_per_s=per_second(span.bytes_in, span.duration_ms),
         bytes_out_per_s=per_second(span.bytes_out, span.duration_ms),
         requests_per_s=per_second(span.requests, span.duration_ms),
-        internal_records_in_per_s=per_second(span.internal_records_in, span.duration_ms) if has_internal else UNSET,
-        internal_bytes_in_per_s=per_second(span.internal_bytes_in, span.duration_ms) if has_internal else UNSET,
+        internal_records_in_per_s=per_second(span.internal_records_in, span.duration_ms),
+        internal_bytes_in_per_s=per_second(span.internal_bytes_in, span.duration_ms),
     )

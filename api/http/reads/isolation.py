@@ -9,7 +9,6 @@ from api.http.protocol.query import Query
 from broker.replication.fetched import Fetched, visible_batches
 from broker.transactions.batch_stamps import without_transaction
 from logstore.log_answers import LogSlice
-from metadata.image import Image
 
 Isolation: TypeAlias = Literal["read_committed", "read_uncommitted"]
 READ_COMMITTED: Final = "read_committed"
@@ -21,12 +20,9 @@ class IsolationQuery(Query):
     """Which records to return. `read_uncommitted` also returns the records of open and of aborted transactions."""
 
 
-def forwarded_isolation(image: Image, isolation: Isolation) -> dict[str, str]:
-    """Return the `isolation` query parameter for a request that is forwarded to a partition's leader.
-
-    The result is empty for the default level, and while the cluster may have older nodes, which refuse the parameter.
-    """
-    return {"isolation": isolation} if image.has_transactions and isolation != READ_COMMITTED else {}
+def forwarded_isolation(isolation: Isolation) -> dict[str, str]:
+    """Return the `isolation` query parameter for a request that is forwarded to a leader, unless it is the default."""
+    return {"isolation": isolation} if isolation != READ_COMMITTED else {}
 
 
 def visible_slice(fetched: Fetched, *, start_offset: int, max_bytes: int, max_records: int) -> tuple[LogSlice, bool]:

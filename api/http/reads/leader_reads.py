@@ -38,7 +38,6 @@ from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import STORE_WAIT_MS
 from broker.steps import PARTITION_BYTES_MAX
 from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
-from metadata import features
 from metadata.integers import MAX_INT32
 from runtime.background.client_tasks import pause
 from wire.errors import RefusedError
@@ -463,15 +462,15 @@ def _offsets_only(replica: Replica, start: int) -> Fetched:
     return Fetched(LogSlice(b"", start, start), high_watermark, earliest, end, None, replica.last_stable_offset)
 
 
-def forwarded_query(image: Image, wanted: FetchQuery) -> dict[str, str]:
-    """Return the query parameters that forward this fetch over HTTP, leaving out any that the leader may not know."""
+def forwarded_query(wanted: FetchQuery) -> dict[str, str]:
+    """Return the query parameters that forward this fetch over HTTP."""
     query = {
         "max_bytes": str(wanted.max_bytes),
         "min_bytes": str(wanted.min_bytes),
         "timeout": str(wanted.timeout_ms),
-        **forwarded_isolation(image, wanted.isolation),
+        **forwarded_isolation(wanted.isolation),
     }
-    if wanted.max_records != MAX_INT32 and image.cluster_metadata_version >= features.RECORD_FORWARDING:
+    if wanted.max_records != MAX_INT32:
         query["max_records"] = str(wanted.max_records)
     if wanted.timestamp_ms is not None:
         query["timestamp"] = str(wanted.timestamp_ms)
@@ -515,7 +514,7 @@ async def _fetch_over_http(target: Target, leader: Broker, wanted: FetchQuery, t
     request = forwarder_of(context).get(
         leader,
         f"/topics/{topic.name}/partitions/{partition}/records",
-        query=forwarded_query(context.node.image, wanted),
+        query=forwarded_query(wanted),
         topic_id=topic.topic_id,
         accept=RECORD_BATCH,
         timeout_s=timeout_s,
@@ -523,8 +522,7 @@ async def _fetch_over_http(target: Target, leader: Broker, wanted: FetchQuery, t
     answer = await request
     try:
         start, following, high_watermark, earliest, end = [int(answer.headers[name]) for name in _NUMBERS]
-        # A leader of a release without transactions does not send this header.
-        stable = int(answer.headers.get(LAST_STABLE_OFFSET, high_watermark))
+        stable = int(answer.headers[LAST_STABLE_OFFSET])
     except (KeyError, ValueError):
         raise ApiError(503, RETRIABLE, f"the fetch response of broker {leader.broker_id} cannot be read") from None
     return Batches(answer.body, start, following, high_watermark, earliest, end, leader, stable, wanted.committed_only)

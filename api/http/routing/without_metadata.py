@@ -4,6 +4,8 @@ Until the quorum has a leader, a node with an empty disk has the image of a clus
 An answer from that image, such as "this topic does not exist", would be wrong, and clients do not retry such an answer.
 So clients get 503 instead, until the node has caught up and knows whether it must enforce ACLs (S35). The Kafka
 listeners need no such rule, because they answer no request until the broker is in service.
+
+The same holds while the cluster's metadata version is below the lowest that this release serves.
 """
 
 from __future__ import annotations
@@ -32,12 +34,20 @@ ALWAYS_SERVED: Final = frozenset(
 
 An operator needs them to find out what is wrong, and to recover the cluster.
 """
+_ABOUT_NODES: Final = tuple(
+    f"{_CLUSTER}/{name}" for name in ("brokers", "broker-", "file-defaults", "metadata-version")
+)
+"""The beginnings of the routes with which an operator finds and removes the brokers that keep the version too low."""
 
 
 def check_metadata(node: Node, route: Route | None) -> None:
-    """Raise 503 if the route needs metadata and the node has none."""
-    if not node.has_metadata and route is not None and _needs_metadata(route):
+    """Raise 503 if the route needs metadata, and the node has none or does not serve its version."""
+    if (node.has_metadata and node.image.is_served) or route is None or not _needs_metadata(route):
+        return
+    if not node.has_metadata:
         raise _try_again(node, route, "has no metadata yet")
+    if not route.path.startswith(_ABOUT_NODES):
+        raise _try_again(node, route, "serves nothing until the cluster's metadata version is raised")
 
 
 def doubt_absence(node: Node, route: Route | None, error: ApiError) -> ApiError:

@@ -32,11 +32,9 @@ from broker.access.changes import audited
 from broker.access.identity import Identity
 from broker.errors import OutcomeUnknownError
 from broker.steps import Pace, collect, in_thread_if
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.topic_names import SCHEDULE_SHARDS
-from metadata.versions import check_version
 from wire.errors import RefusedError
 
 PARTS_MAX: Final = 2 * SCHEDULE_SHARDS
@@ -122,13 +120,12 @@ async def list_owners(request: web.Request, context: Context, query: OwnerQuery)
     second_copy=SecondCopy.HARMLESS,
     example={"owner": "User:ANONYMOUS", "new_owner": "User:shop"},
 )
-async def transfer_schedules(request: web.Request, context: Context, body: ScheduleTransfer) -> TransferredSchedules:
+async def transfer_schedules(request: web.Request, body: ScheduleTransfer) -> TransferredSchedules:
     """Transfer the pending schedules of one user to another user.
 
     The schedules keep their times and records, and the address by which ACLs for one host judge them.
     """
     counts = list[int]()
-    check_version(context.node.image, features.SCHEDULE_TRANSFERS, "a new owner for schedules")
     for principal in (body.owner, body.new_owner):
         if not principal.startswith("User:") or principal in ("User:", "User:*") or not principal.isprintable():
             raise bad_request(f"{principal[:100]!r} can't own schedules: name one user, such as 'User:shop'")

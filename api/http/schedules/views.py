@@ -89,7 +89,7 @@ class ScheduleQuery(Query):
     after: AnyText = ""
     """Where the page begins, from the link `metadata.next` of the previous page."""
     only_tasks: bool = False
-    """Only the periodic tasks, whose ids begin with `task:`. It needs metadata version 10."""
+    """Only the periodic tasks, whose ids begin with `task:`."""
     match: Annotated[str, Meta(min_length=1, max_length=MATCH_LENGTH_MAX)] | None = None
     """Only the schedules with this id, deduplication id, key, or id of a Celery task. It needs `READ` on the topic.
 

@@ -13,13 +13,12 @@ from api.http.access.needs import ALTER_CONFIGS, ALTER_SUBJECT, DESCRIBE_SUBJECT
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import LenientQuery
-from api.http.routing.context import Context, context_of
+from api.http.routing.context import Context
 from api.http.routing.declared_input import query_of
 from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, ModeUpdate, UpdatedLevel
 from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, registry_route, subject_in
 from broker.access.changes import old_fields
 from broker.schemas import calls
-from metadata import features
 from metadata.access.acls import CLUSTER_NAME
 from schemas.errors import Code, RegistryError, shorten
 from schemas.model import GLOBAL, Level, Mode, SubjectSettings
@@ -171,13 +170,8 @@ async def _set_mode(request: web.Request, subject: str, mode: Mode | None, *, fo
 
 
 async def _set_normalize(request: web.Request, subject: str, *, normalize: bool | None) -> None:
-    """Store the setting `normalize`, or do nothing while the cluster may have nodes of an older release.
-
-    An older coordinator can't store the setting. The request need not fail for that, because the setting has no effect.
-    """
-    if context_of(request).node.image.cluster_metadata_version >= features.SCHEMA_NORMALIZATION:
-        with audited_change("set schema normalization", subject=subject, normalize=normalize):
-            await ask(request, calls.SetSubjectNormalize(subject, normalize))
+    with audited_change("set schema normalization", subject=subject, normalize=normalize):
+        await ask(request, calls.SetSubjectNormalize(subject, normalize))
 
 
 @registry_route("PUT", "/mode", "updateGlobalMode", needs=ALTER_CONFIGS, body=ModeUpdate, example={"mode": "READWRITE"})

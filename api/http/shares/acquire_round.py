@@ -94,7 +94,6 @@ class Round:
         self._leaderless: list[SharedPartition] = []
         self._urgent: dict[int, list[SharedPartition]] = {}
         self._wait_s_max = WAIT_S
-        # A leader of release 0.2.0 takes the partitions in the order in which it gets them.
         first = int(rotation * len(partitions))
         for partition, broker_id in partitions[first:] + partitions[:first]:
             if broker_id is None:

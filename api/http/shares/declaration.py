@@ -22,13 +22,11 @@ from api.http.routing.route import SecondCopy
 from api.http.shares.acquire import ENLISTING_S, TOPICS_MAX
 from api.http.shares.enlistment import check_group_type, enlist, make_dead_letter_topic
 from broker.errors import OutcomeUnknownError
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.bounds import MAX_CONFIGS
 from metadata.group_configs import SHARE_DECLARED, follow_declaration, validate
 from metadata.image import Topic
 from metadata.requests import ConfigChange
-from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
 
 _CHANGE_SETTINGS: Final = on_group(Operation.ALTER_CONFIGS)
@@ -44,7 +42,7 @@ class QueueDeclaration(Struct, forbid_unknown_fields=True, omit_defaults=True):
     overwrite: bool | Literal["declared"] = False
     """Whether `configs` also replaces the group's own values.
 
-    With `declared`, which needs metadata version 10, it replaces or deletes only the values that are still as the last
+    With `declared`, it replaces or deletes only the values that are still as the last
     such request has named them.
     """
 
@@ -73,9 +71,6 @@ async def put_queue(request: web.Request, context: Context, body: QueueDeclarati
     on the group only if it changes a setting. After a failure the settings may be changed already, and a retry is safe.
     """
     client_rights().check(ResourceType.TOPIC, body.topics)
-    check_groups(context.node.image, "a share group")
-    if body.overwrite == "declared":
-        check_version(context.node.image, features.QUEUE_DECLARATIONS, "overwrite='declared'")
     wanted = {name: validate(name, text) for name, text in body.configs.items()}
     topics = [await topic_by_name_soon(context, name) for name in dict.fromkeys(body.topics)]
     budget = context.retry_budget()

@@ -5,7 +5,6 @@ with the delivery count that the operator saw, so a second copy of the request c
 letter counts from 0 again, so a copy that arrives even after that retry can act again.
 """
 
-from functools import partial
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -21,13 +20,12 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import find_job_and_letter
-from api.http.shares.partition_calls import at_coordinator_since, call_leader, find_partitions
+from api.http.shares.partition_calls import at_queue_coordinator, call_leader, find_partitions
 from broker.access.changes import LISTED_MAX, Fields, log_change
 from broker.groups.share.state import SharedPartition
 from broker.shares.admin import job_actions
 from broker.shares.calls import CancelJob, CancelKey, FindJob, RunJobsNow
 from broker.shares.dead_letters import CANCELLED_BY
-from metadata import features
 from metadata.group_configs import SHARE_DELIVERIES_MAX
 
 JOBS_MAX: Final = 1_000
@@ -82,14 +80,14 @@ class CancelKeyResponse(Answer):
     "runKraftShareGroupJobsNow",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
-    via=partial(at_coordinator_since, features.JOB_ACTIONS, "an action on a job"),
+    via=at_queue_coordinator,
     example={"jobs": []},
     path_values=A_SHARE_GROUP,
 )
 async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowResponse:
     """Make delayed jobs available now.
 
-    Their next delivery counts as usual. The route needs metadata version 9.
+    Their next delivery counts as usual.
     """
     response = RunNowResponse(available_count=0, skipped=[])
     outcome = "unknown"
@@ -115,7 +113,7 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
     "cancelKraftShareGroupJob",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    via=partial(at_coordinator_since, features.JOB_ACTIONS, "an action on a job"),
+    via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "delivery_count": 1},
     path_values=A_SHARE_GROUP,
     errors={409: "the job is running, has ended or has not been reached, or the group has no dead-letter queue"},
@@ -123,7 +121,7 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
 async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     """Cancel a delayed or waiting job, which becomes a dead letter.
 
-    The dead letter names the client, and can be retried. The route needs metadata version 9.
+    The dead letter names the client, and can be retried.
     """
     (partition,) = _by_partition(received, [body])
     call = CancelJob(received.group_id, partition, body.offset, body.delivery_count, _operator())
@@ -147,7 +145,7 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     "cancelKraftShareGroupKey",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
-    via=partial(at_coordinator_since, features.JOB_TRIAGE, "cancelling a key"),
+    via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "key": "alice", "end_offset": 7},
     path_values=A_SHARE_GROUP,
     errors={409: "the queue is not ordered, or has no dead-letter queue"},
@@ -155,7 +153,7 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
 async def post_cancel_key(received: GroupRequest, body: CancelKeyRequest) -> CancelKeyResponse:
     """Cancel the delayed and waiting jobs of one key that an ordered queue has reached.
 
-    They become dead letters that name the client. The route needs metadata version 10.
+    They become dead letters that name the client.
     """
     (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
     call = CancelKey(received.group_id, partition, body.key.encode(), body.end_offset, _operator())

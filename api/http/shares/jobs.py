@@ -6,7 +6,6 @@ can't say how or when a finished job has ended, unless the job has a dead letter
 
 import asyncio
 from contextlib import suppress
-from functools import partial
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta, structs
@@ -23,13 +22,12 @@ from api.http.protocol.query import SHOWN_MAX, Query
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.shares.dead_letters import DeadLetter, find_job_and_letter
-from api.http.shares.partition_calls import at_coordinator_since
+from api.http.shares.partition_calls import at_queue_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.admin.job_reports import position_in_list
 from broker.shares.calls import OPEN_WAIT_S, FindJob, JobListing, JobReport, ListJobs
 from broker.steps import sort
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import SHARE_UNFINISHED_MAX
 from wire.errors import RefusedError
@@ -98,13 +96,13 @@ class JobList(Answer):
     SHARE_GROUP + "/jobs",
     "listKraftShareGroupJobs",
     needs=SEE_OFFSETS,
-    via=partial(at_coordinator_since, features.JOB_INSPECTION, "a list of jobs"),
+    via=at_queue_coordinator,
     path_values=A_SHARE_GROUP,
 )
 async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList]:
     """List the running and delayed jobs, or show the state of one record.
 
-    The list leaves out the jobs that the queue has not reached. The route needs metadata version 7.
+    The list leaves out the jobs that the queue has not reached.
     """
     node = received.context.node
     rights = client_rights()

@@ -5,7 +5,6 @@ Clients can write to a dead-letter queue, so an operator who resent a copy unche
 permissions, quotas and schemas apply to it.
 """
 
-from functools import partial
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -19,9 +18,8 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import PROBLEMS
-from api.http.shares.partition_calls import at_coordinator_since, call_leader, find_partitions
+from api.http.shares.partition_calls import at_queue_coordinator, call_leader, find_partitions
 from broker.shares.calls import CheckLetterCopy, LetterClaim, LetterFate
-from metadata import features
 from wire.records import encode_headers, varint
 
 
@@ -55,14 +53,14 @@ class CopyCheck(Answer):
     "checkKraftShareGroupLetterCopy",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    via=partial(at_coordinator_since, features.JOB_TRIAGE, "resending a dead letter"),
+    via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "seal": "1.2.3"},
     path_values=A_SHARE_GROUP,
 )
 async def post_check_copy(received: GroupRequest, body: LetterCopy) -> CopyCheck:
     """Check that a record is a true copy of a dead letter's expired job, before you write it again.
 
-    The route changes nothing, and needs metadata version 10.
+    The route changes nothing.
     """
     (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
     parts = [varint(-1) if part is None else varint(len(part)) + part for part in (body.key, body.value)]

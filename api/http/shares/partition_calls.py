@@ -8,7 +8,7 @@ from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.protocol.errors import NOT_FOUND, RETRIABLE, ApiError, Outcome
 from api.http.protocol.group_errors import SHOWN_MAX, share_errors, share_group_not_found
-from api.http.routing.context import Context, context_of
+from api.http.routing.context import Context
 from api.http.routing.declaration import Responder
 from broker.calls.messages import Answer, BrokerCall
 from broker.errors import OutcomeUnknownError
@@ -17,15 +17,13 @@ from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S
 from metadata.access.acls import ResourceType
 from metadata.image import Image
-from metadata.versions import check_version
 from wire.errors import RefusedError
 
 CALL_S: Final = OPEN_WAIT_S + SAVE_WAIT_S + 1.0
 
 
-async def at_coordinator_since(version: int, what: str, request: web.Request, respond: Responder) -> web.StreamResponse:
-    """Check the metadata version before the request is forwarded, because an older coordinator lacks the route."""
-    check_version(context_of(request).node.image, version, what)
+async def at_queue_coordinator(request: web.Request, respond: Responder) -> web.StreamResponse:
+    """Handle the request at the queue's coordinator, which may take as long as a call to a leader."""
     return await at_coordinator(request, respond, wait_s=CALL_S, not_found=share_group_not_found)
 
 
@@ -55,12 +53,7 @@ def started_partitions(group: ShareGroup, image: Image) -> dict[tuple[str, int],
 
 
 async def call_leader(
-    context: Context,
-    partition: SharedPartition,
-    call: BrokerCall[Answer],
-    *,
-    is_write: bool,
-    is_repeatable: bool = True,
+    context: Context, partition: SharedPartition, call: BrokerCall[Answer], *, is_write: bool
 ) -> Answer:
     """Send a call to the partition's leader and return its response.
 
@@ -79,8 +72,6 @@ async def call_leader(
                     return await node.shares.context.ask_leader(leader.broker_id, call, CALL_S)
                 except (RefusedError, OutcomeUnknownError) as error:
                     message = error.message
-                if not is_repeatable:  # a leader that refuses may have stored the change all the same
-                    raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN)
         if topic is None or budget.is_spent:
             failure = ApiError(503, RETRIABLE, message)
             if is_write:

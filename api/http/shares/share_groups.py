@@ -68,7 +68,7 @@ class SharePartitionData(QueueCounts):
     is_full: bool | None
     """Whether the partition is at a limit of unfinished jobs, so that it delivers no new job.
 
-    Null if its leader does not respond, or is older than release 0.8.0.
+    Null if its leader does not respond.
     """
     full_reason: str | None
     """Which limit a full partition has reached, in words."""

@@ -79,9 +79,8 @@ class PartitionState(Struct):
     bytes_out: int | None = None
 
     def __post_init__(self) -> None:
-        if self.last_stable_offset is None or self.high_watermark is None:
-            # A leader of a release without transactions sends no last stable offset.
-            self.last_stable_offset = self.high_watermark
+        if self.high_watermark is None:
+            self.last_stable_offset = None
 
 
 class _Answer(Struct):

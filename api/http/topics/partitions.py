@@ -228,7 +228,7 @@ async def offsets_at_leader(
 
     async def remotely(leader: Broker) -> tuple[dict[str, Any], Broker]:
         query = {} if timestamp_ms is None else {"timestamp": str(timestamp_ms)}
-        query |= forwarded_isolation(context.node.image, isolation)
+        query |= forwarded_isolation(isolation)
         path = f"/topics/{topic.name}/partitions/{partition}/offset"
         store_s = store_wait_s(context.node.image, topic, partition, None, timestamp_ms)
         timeout_s = context.settings.fetch_timeout_s + store_s

@@ -132,7 +132,7 @@ async def _ask_for_end(target: Target, leader: Broker) -> int:
     answer = await forwarder_of(context).get(
         leader,
         f"/topics/{topic.name}/partitions/{partition}/offset",
-        query=forwarded_isolation(context.node.image, READ_UNCOMMITTED),
+        query=forwarded_isolation(READ_UNCOMMITTED),
         topic_id=topic.topic_id,
         timeout_s=context.settings.fetch_timeout_s,
         as_node=True,

@@ -1,7 +1,7 @@
 """UpdateFeatures (versions 0-2) changes the levels of the cluster's features (KIP-584).
 
 `kraft.metadata.version` is the cluster's metadata version, and can only rise. `transaction.version` can rise and fall.
-`kraft.version` and the features of groups can't be changed, and get their levels with metadata version 4. Kafka's
+`kraft.version` and the features of groups can't be changed. Kafka's
 `metadata.version` is refused. As in Kafka, one refused update makes the whole request fail.
 
 Version 1 can validate without changing anything. Version 2 has only one result for the whole request.
@@ -17,11 +17,10 @@ from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.lists.list_rule import FEW_MAX, AtMost
 from api.kafka.rights.needs import for_cluster
-from metadata import features
 from metadata.access.acls import Operation
 from metadata.image import Image
 from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
-from metadata.versions import check_transactions, decide_version
+from metadata.versions import decide_version
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.update_features import (
@@ -70,20 +69,14 @@ def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[Adm
     The later updates are checked here and raise RefusedError. The caller collects all requests before it sends the
     first, so that an invalid update does not leave the work half done.
     """
-    metadata_version = image.cluster_metadata_version
     if METADATA_FEATURE in updates:
-        metadata_version = updates[METADATA_FEATURE].max_version_level
-        yield SetMetadataVersionRequest(version=metadata_version)
+        yield SetMetadataVersionRequest(version=updates[METADATA_FEATURE].max_version_level)
     for name in FIXED_FEATURES.keys() & updates.keys():
-        level = FIXED_FEATURES[name] if metadata_version >= features.KAFKA_FEATURE_LEVELS else 0
-        if updates[name].max_version_level != level:
-            raise _invalid(f"{name} has level {level}: it comes with `kraft cluster upgrade`, and never falls")
+        if updates[name].max_version_level != FIXED_FEATURES[name]:
+            raise _invalid(f"{name} has level {FIXED_FEATURES[name]}, which can't be changed")
     if (update := updates.get(TRANSACTION_FEATURE)) is not None:
         _check_direction(update, image.transaction_version)
-        if metadata_version >= features.TRANSACTIONS:
-            yield SetTransactionVersionRequest(version=update.max_version_level)
-        elif update.max_version_level:
-            check_transactions(image)
+        yield SetTransactionVersionRequest(version=update.max_version_level)
 
 
 def _check_level(update: FeatureUpdateKey) -> None:

@@ -2,9 +2,6 @@
 
 In such a group the coordinator assigns the partitions. Version 1 adds subscriptions by pattern, and lets members choose
 their own ids (KIP-1082).
-
-The API is listed even before metadata version 4, which these groups need, because librdkafka would wait silently for a
-missing API. The answer then says what the operator has to do.
 """
 
 import asyncio
@@ -23,7 +20,6 @@ from api.kafka.rights.rights import Rights
 from broker.groups.consumer.heartbeats import Heartbeat, Matches, is_leave, refusal_of
 from broker.now_or_later import NowOrLater, result_of
 from metadata.access.acls import Operation, ResourceType
-from metadata.versions import check_groups
 from wire.errors import RefusedError
 from wire.messages.consumer_group_heartbeat import (
     JOIN_EPOCH,
@@ -58,7 +54,6 @@ def handle(
         request = structs.replace(request, member_id=str(uuid.uuid4()))
     beat = Heartbeat(request, header.client_id or "", f"/{caller.address}")
     try:
-        check_groups(context.node.image, "group.protocol=consumer")
         if request.member_epoch < JOIN_EPOCH and is_leave(request):
             first = context.node.groups.consumer_heartbeat(beat)
             member = (request.member_id, request.instance_id)

@@ -1,8 +1,7 @@
 """FindCoordinator (versions 0-6) returns the broker that coordinates a group or a transactional id.
 
 The first request for a group, or for a transactional id, creates the internal topic of those coordinators. While that
-topic needs more brokers than the cluster has, the answer is COORDINATOR_NOT_AVAILABLE and clients retry. Before
-metadata version 3, a request for a transactional id gets an error that is fatal to clients.
+topic needs more brokers than the cluster has, the answer is COORDINATOR_NOT_AVAILABLE and clients retry.
 
 Later versions add the key type and the throttle time (1), the flexible encoding (3), many keys at once (4, KIP-699) and
 a new error for transactions (5). Version 6 adds a key type for the state of share groups (KIP-932), which is refused.
@@ -12,7 +11,7 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from api.kafka.context import Caller, is_librdkafka
+from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.leaders import after_failover
 from api.kafka.lists.in_parts import InParts
@@ -23,7 +22,6 @@ from broker.now_or_later import NowOrLater
 from broker.transactions.host import TransactionHost
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Endpoint
-from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.find_coordinator import (
     GROUP,
@@ -119,12 +117,6 @@ def _host(caller: Caller, key_type: int) -> Host:
         return node.groups
     if key_type != TRANSACTION:
         raise RefusedError(ErrorCode.INVALID_REQUEST, f"coordinators of kind {key_type} are not served")
-    try:
-        check_transactions(node.image)
-    except RefusedError as refused:
-        if is_librdkafka(caller):  # it would retry any error but an authorization error until its timeout
-            raise RefusedError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, refused.message) from None
-        raise
     return node.transactions
 
 

@@ -13,7 +13,7 @@ from api.connection_count import Slot
 from api.kafka.context import ListenerContext
 from api.kafka.login.proof import FAILED, CheckedCredential, Exchange, LoginError, Proof
 from broker.access.audit import FailedLogin
-from broker.access.identity import ANONYMOUS, UNPROVEN_FOLLOWER, Identity, node_principal, user_principal
+from broker.access.identity import ANONYMOUS, Identity, node_principal, user_principal
 from broker.access.listener_security import SaslMechanism
 from broker.access.node_login import NODE_MECHANISM, leader_proof, node_that_answered
 from broker.access.principal_mapping import UnmappedCertificateError
@@ -326,26 +326,12 @@ class Login:
         """Return whether the login has become invalid, because the user was deleted or has another password.
 
         A token's login is revoked when a user of that name gets a password.
-        A follower that was accepted without a login is revoked as soon as the cluster has a secret to log in with.
         """
         if (proof := self.proof) is None:
             return False
-        if proof.principal == UNPROVEN_FOLLOWER:
-            return bool(self._node.image.access.secret)
         if proof.lifetime_ms is not None:
             return proof.principal.removeprefix("User:") in self._node.image.access.users
         return proof.credential is not None and not proof.credential.is_valid(self._node.image.access)
-
-    def accept_follower(self) -> bool:
-        """Accept the client as a follower without a login if the cluster has no secret yet. Return True if accepted.
-
-        That is allowed only on a replication listener that trusts brokers. Where other machines can reach the listener,
-        followers normally have to wait for the secret, because any client could claim to be a broker.
-        """
-        is_trusted = self._listener.is_replication and self._listener.security.trusts_brokers
-        if is_trusted and not self._node.image.access.secret:
-            self.proof = Proof(UNPROVEN_FOLLOWER)
-        return self.proof is not None
 
 
 def _principal_of_certificate(listener: ListenerContext, transport: asyncio.Transport, address: str) -> str:

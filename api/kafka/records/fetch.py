@@ -31,7 +31,7 @@ from api.kafka.lists.list_rule import ListRule
 from api.kafka.order.request_scope import Scope, State
 from api.kafka.records.plain_fetch_answer import PLAIN_SINCE, encode_plain, is_plain
 from api.kafka.rights.rights import Rights
-from broker.access.identity import UNPROVEN_FOLLOWER, Identity, node_principal
+from broker.access.identity import Identity, node_principal
 from broker.fetches.fetch_sessions import (
     FINAL_EPOCH,
     FULL_EPOCH,
@@ -81,12 +81,8 @@ NO_DIVERGENCE: Final = EpochEndOffset()
 
 
 def _needs(rights: Rights, _: int, request: FetchRequest) -> FetchResponse | None:
-    """Require CLUSTER_ACTION of a follower. A consumer's READ on each topic is checked later, by `ReadRights`.
-
-    `ReadRights` checks at each read. Before metadata version 2 followers need no right, because the cluster has no
-    secret with which they could prove who they are.
-    """
-    if max(request.replica_id, request.replica_state.replica_id) < 0 or not rights.image.access.secret:
+    """Require CLUSTER_ACTION of a follower. A consumer's READ on a topic is checked at each read (`ReadRights`)."""
+    if max(request.replica_id, request.replica_state.replica_id) < 0:
         return None
     refused = rights.refusal(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
     if refused is None:
@@ -518,10 +514,6 @@ def _follower(caller: Caller, version: int, request: FetchRequest) -> Follower |
     state = request.replica_state
     broker_id = state.replica_id if version >= REPLICA_EPOCH_SINCE else request.replica_id
     if broker_id < 0:
-        if caller.identity.principal == UNPROVEN_FOLLOWER:
-            raise _refusal_error(
-                caller, request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "a consumer must log in on this listener"
-            )
         return None
     if not caller.listener.is_replication:
         raise _refusal_error(

@@ -12,7 +12,6 @@ from api.kafka.leaders import NO_LEADER, NOT_LEADING, current_leader
 from broker.groups.share.state import SharedPartition, Verdict
 from broker.shares.sessions import OPEN_EPOCH, ShareSession
 from metadata.group_configs import SHARE_LOCK_DURATION, SHARE_RENEW
-from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.leaders import LeaderIdAndEpoch
 from wire.messages.share_acknowledge import AcknowledgementBatch, ShareAcknowledgeRequest
@@ -51,7 +50,6 @@ def session_of(caller: Caller, request: ShareFetchRequest | ShareAcknowledgeRequ
     context = caller.listener.context
     group_id = request.group_id
     member_id = request.member_id
-    check_groups(context.node.image, "a share group")
     if not group_id or not member_id or len(member_id) > MEMBER_ID_LENGTH_MAX:
         reason = f"the request needs a GroupId, and a MemberId of 1 to {MEMBER_ID_LENGTH_MAX} characters"
         raise RefusedError(ErrorCode.INVALID_REQUEST, reason)

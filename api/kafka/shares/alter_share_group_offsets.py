@@ -13,7 +13,6 @@ from api.kafka.rights.needs import for_topics
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
 from metadata.access.acls import Operation
-from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
@@ -63,7 +62,6 @@ async def _alter(caller: Caller, request: AlterShareGroupOffsetsRequest) -> Alte
                 partitions.append(ResponsePartition(index))
         responses.append(ResponseTopic(topic.topic_name, topic_id, partitions))
     try:
-        check_groups(image, "a share group")
         if not request.group_id:
             return AlterShareGroupOffsetsResponse(error_code=ErrorCode.INVALID_GROUP_ID)
         if offsets:

@@ -12,7 +12,6 @@ from api.kafka.order.request_scope import one_group
 from api.kafka.rights.needs import for_topics
 from broker.errors import OutcomeUnknownError
 from metadata.access.acls import Operation
-from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
@@ -43,7 +42,6 @@ async def _delete(caller: Caller, request: DeleteShareGroupOffsetsRequest) -> De
     node = caller.listener.context.node
     topic_ids = {topic.topic_name: node.image.topic_ids.get(topic.topic_name, NO_UUID) for topic in request.topics}
     try:
-        check_groups(node.image, "a share group")
         await node.groups.shard(request.group_id).confirm()  # S23: a successor may have the group, or more topics
         known = node.shares.coordinator.group(request.group_id).states.keys() & topic_ids.values()
         await node.shares.coordinator.delete_topics(request.group_id, known, caller.identity)

@@ -17,7 +17,6 @@ from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.rights import Rights
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
-from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,
@@ -89,7 +88,6 @@ async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
     node = caller.listener.context.node
     views = []
     try:
-        check_groups(node.image, "a share group")
         views = await node.shares.coordinator.inspect(asked.group_id)
     except RefusedError as refused:
         if refused.code is not ErrorCode.GROUP_ID_NOT_FOUND:

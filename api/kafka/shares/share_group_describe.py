@@ -15,7 +15,6 @@ from api.kafka.rights.rights import Rights
 from broker.groups.share.group import ShareMember
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
-from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
@@ -66,7 +65,6 @@ def handle(caller: Caller, _: RequestHeader, request: ShareGroupDescribeRequest)
 def _describe(caller: Caller, group_id: str, operations: int) -> DescribedGroup:
     node = caller.listener.context.node
     try:
-        check_groups(node.image, "a share group")
         group = node.groups.shard(group_id).core.shares.require(group_id)
     except RefusedError as refused:
         return DescribedGroup(refused.code, refused.message, group_id)

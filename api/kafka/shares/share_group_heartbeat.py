@@ -11,8 +11,6 @@ from api.kafka.rights.rights import Rights
 from broker.groups.share.coordinator import LEAVE_EPOCH, Heartbeat
 from broker.now_or_later import NowOrLater
 from metadata.access.acls import Operation, ResourceType
-from metadata.versions import check_groups
-from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 
@@ -29,10 +27,6 @@ def handle(
     caller: Caller, header: RequestHeader, request: ShareGroupHeartbeatRequest
 ) -> NowOrLater[ShareGroupHeartbeatResponse]:
     node = caller.listener.context.node
-    try:
-        check_groups(node.image, "a share group")
-    except RefusedError as refused:
-        return ShareGroupHeartbeatResponse(error_code=refused.code, error_message=refused.message)
     answer = node.shares.coordinator.heartbeat(Heartbeat(request, header.client_id or "", f"/{caller.address}"))
     if request.member_epoch != LEAVE_EPOCH:
         return answer

@@ -5,18 +5,16 @@ from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from metadata.image import Image
 from metadata.topic_configs import MIRROR_SOURCE
-from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
 
 
 def check_usable(caller: Caller, transactional_id: str) -> None:
-    """Raise RefusedError if the cluster must be upgraded for transactions, or if the id is reserved for the nodes.
+    """Raise RefusedError if the id is reserved for the nodes.
 
-    Both errors are fatal to clients. The node logs the reason, because the answers of these APIs have no message.
+    The error is fatal to clients. The node logs the reason, because the answers of these APIs have no message.
     """
     context = caller.listener.context
     try:
-        check_transactions(context.node.image)
         _check_not_reserved(transactional_id)
     except RefusedError as refused:
         context.refusals.log_once("transaction refused", reason=refused.message)

@@ -13,7 +13,6 @@ from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.rights import Rights
 from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
-from metadata.versions import check_transactions
 from wire.errors import RefusedError
 from wire.messages.describe_transactions import (
     DescribedTransaction,
@@ -55,7 +54,6 @@ def handle(caller: Caller, _: RequestHeader, request: DescribeTransactionsReques
 
 def _describe(node: Node, transactional_id: str) -> DescribedTransaction:
     try:
-        check_transactions(node.image)
         transaction = node.transactions.describe(transactional_id)
     except RefusedError as refused:
         return DescribedTransaction(refused.code, transactional_id)

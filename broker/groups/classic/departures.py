@@ -14,7 +14,6 @@ from broker.groups.classic.member import ClassicMember
 from broker.groups.context import GroupContext
 from broker.groups.kind import kind_record
 from broker.groups.records import DepartureKey, DepartureValue
-from metadata import features
 
 
 def departure_tombstones(group_id: str, member_ids: Iterable[str]) -> list[LogRecord]:
@@ -36,7 +35,7 @@ class Departures:
 
     def store(self, member: ClassicMember) -> None:
         """Write that the member is gone, if the group's record has it."""
-        if member.stored_id is None or self._context.image().cluster_metadata_version < features.RELIABLE_LEAVES:
+        if member.stored_id is None:
             return
         self.stored_ids.add(member.stored_id)
         record = kind_record(DepartureKey(self._group_id, member.stored_id), DepartureValue())

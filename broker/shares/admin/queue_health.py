@@ -32,7 +32,7 @@ def troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
             queue.group_id[:NAME_SHOWN_MAX],
             queue.name,
             expired_count=queue.core.expired_count,
-            expired_count_min=queue.expired_count_min,
+            expired_count_min=queue.core.expired_count_min,
         )
         for queue in queues
         if queue.core.expired_count and abs(wall_ms - queue.core.expired_at_ms) < EXPIRY_SHOWN_MS

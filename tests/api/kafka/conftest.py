@@ -10,7 +10,6 @@ import pytest
 from api.kafka.listener import KafkaListener
 from api.kafka.settings import KafkaSettings
 from broker.configuration.config_values import Listener
-from metadata.deciding.controller import Controller
 from tests.api.kafka.harness.raw_client import OPENED, RawClient
 from tests.api.slow_reader import client_tls, server_tls
 from tests.clusters import RealCluster
@@ -29,9 +28,9 @@ async def cluster(tmp_path: Path, settings: KafkaSettings) -> AsyncIterator[Real
 
 
 @pytest.fixture
-async def first_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[RealCluster]:
-    """One node whose cluster has the first metadata version, as after an upgrade from the first release."""
-    monkeypatch.setattr(Controller, "upgrade_new_cluster", lambda *_: None)
+async def last_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[RealCluster]:
+    """One node whose cluster has metadata version 14, as before the upgrade from the last release is complete."""
+    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 14)
     async with RealCluster(tmp_path) as made:
         yield made
 

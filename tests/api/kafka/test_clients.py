@@ -156,28 +156,6 @@ async def test_kafka_python(cluster: RealCluster, codec):
     assert await in_thread(produce_and_consume) == RECORDS
 
 
-async def test_before_the_upgrade_a_transactional_producer_ends_at_once_with_advice(first_version: RealCluster):
-    """librdkafka tries again after every error that it does not take for fatal."""
-
-    def begin() -> confluent_kafka.KafkaError | None:
-        producer = confluent_kafka.Producer({"bootstrap.servers": first_version.bootstrap, "transactional.id": "t"})
-        try:
-            producer.init_transactions(60)
-        except confluent_kafka.KafkaException as error:
-            return error.args[0]  # `pytest.raises` would keep the producer for a while, and that its connections
-        return None
-
-    error = await in_thread(begin)
-    assert error is not None
-    assert error.fatal()
-    assert "run `kraft cluster upgrade`" in error.str()
-    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=first_version.bootstrap, transactional_id="t")
-    with pytest.raises(aiokafka.errors.KafkaError):
-        async with asyncio.timeout(30):
-            await producer.start()
-    await producer.stop()
-
-
 @pytest.mark.ci
 async def test_offsets_for_times_and_both_ends(cluster: RealCluster):
     await cluster.create("t", 2)

@@ -16,7 +16,6 @@ from cli.membership.join import prepare
 from cli.terminal.invocation import Invocation
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.file_access import access_files
-from metadata.deciding import controller
 from tests.api.http.harness.logins import basic
 from tests.api.http.harness.queues import run_command
 from tests.api.kafka.harness.raw_client import RawClient
@@ -194,15 +193,3 @@ async def test_the_commands_name_the_only_file_with_the_authorizer_and_what_its_
             code, output = await kraft(cluster, "restore", tmp_path / backup, "-y")
             assert (code, "but NOT enforced" in output) == (0, backup == "open"), output
             assert await status(cluster, 1, "GET", "/acls") == anonymous_status
-
-
-@pytest.mark.regression
-async def test_each_file_decides_below_version_13_and_the_commands_ask_every_node(tmp_path, monkeypatch, kraft):
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 12)
-    async with nodes_with(tmp_path, STRICT, (*STRICT, EVERYONE), ()) as cluster:
-        await create_admin(cluster, through=3)
-        assert [await status(cluster, node_id, "GET", "/acls") for node_id in (1, 2, 3)] == [401, 200, 200]
-        for command in (["doctor"], ["acl", "enforce"]):
-            _, output = await kraft(cluster, *command)
-            assert "access control is on at nodes 1 and 2, but off at node 3" in output
-            assert "allow.everyone.if.no.acl.found (false on nodes 1 and 3; true on node 2)" in output

@@ -182,14 +182,6 @@ def test_unenforced_acls_are_reported_unless_that_was_chosen_or_is_unknown():
     assert notices(None, None) == []
 
 
-@pytest.mark.parametrize("state", [WITH_ACL, AccessState(users={"alice": ()})])
-def test_the_nodes_that_a_rollback_of_the_only_authorizer_opens_are_reported(state):
-    (notice,) = notices((), (), None, state=state)
-    assert "everything at nodes 1 and 2, even if authorizer.class.name is set on node 3" in notice
-    assert notices((), (), None, state=structs.replace(state, control=AccessControl.OFF)) == []
-    assert notices((), (), None, state=AccessState()) == []
-
-
 def test_a_new_node_that_has_stated_nothing_yet_is_not_taken_for_an_older_release():
     image = cluster_of((), (), ())
     image = structs.replace(image, file_defaults={node_id: image.file_defaults[node_id] for node_id in (1, 2)})

@@ -12,7 +12,6 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from structlog.testing import capture_logs
 
 from broker.access.token_keys import KEY_SET_BYTES_MAX, parse_key_set, read_key_set
 from broker.access.token_settings import TokenSettings
@@ -42,7 +41,7 @@ def issuer():
 async def make_tokens(clock, issuer):
     made = []
 
-    def make(version=4, users=(), **settings):
+    def make(users=(), **settings):
         settings = TokenSettings(keys_url="https://idp/keys", **{"audiences": ("x", "kafka"), "issuer": "*"} | settings)
         threads = lambda count, _: ThreadPoolExecutor(count)  # noqa: E731 - an argument
         made.append(
@@ -51,7 +50,6 @@ async def make_tokens(clock, issuer):
                 Tasks(raise_bug),
                 clock=clock,
                 threads=threads,
-                metadata_version=lambda: version,
                 password_users=lambda: users,
                 read=issuer,
             )
@@ -114,17 +112,10 @@ async def test_a_token_with_wrong_claims_is_refused(tokens, claims, reason):
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("audience", ["other", ["kafka"], [], "", "*"])
-async def test_without_an_expected_audience_a_token_may_name_one_only_until_the_upgrade(make_tokens, audience):
+async def test_without_an_expected_audience_a_token_must_not_name_one(make_tokens, audience):
     text = signed(aud=audience)
     assert "set sasl.oauthbearer.expected.audience" in await refusal(make_tokens(audiences=()), text)
     await make_tokens(audiences=()).verify(signed(aud=None))
-    with pytest.raises(UndecidedTokenError):
-        await make_tokens(None, audiences=()).verify(text)
-    older = make_tokens(3, audiences=())
-    with capture_logs() as log:
-        await older.verify(text)
-        await older.verify(text)
-    assert [(one["event"], one["audience"]) for one in log] == [("token accepted until the upgrade", str(audience))]
 
 
 async def test_a_star_stands_for_any_audience_in_the_setting_but_not_in_a_token(make_tokens):

@@ -9,7 +9,6 @@ from broker.calls import record_links
 from broker.calls.messages import BrokerCall
 from broker.calls.record_links import NoLinkError, RecordLinks
 from broker.errors import OutcomeUnknownError
-from metadata import features
 from runtime.background.tasks import Tasks
 from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
@@ -28,7 +27,7 @@ class Pair:
     """The links of broker 1, and broker 2 behind a listener that needs no login."""
 
     def __init__(self):
-        self.broker = SimpleNamespace(broker_id=2, epoch=5, metadata_version_max=features.RECORD_FORWARDING)
+        self.broker = SimpleNamespace(broker_id=2, epoch=5)
         self.broker.in_service = False  # so that no detour is tried
         self.bugs, self.opened, self.accepted, self.begun, self.cancelled = [], [], [], [], []
         self.is_reachable, self.backlog_bytes = True, 0
@@ -140,11 +139,7 @@ async def test_replies_that_are_not_read_count_as_held_bytes_until_they_are_gone
     assert (len(await large), pair.backlog_bytes) == (len(LARGE), 0)
 
 
-async def test_a_broker_that_is_away_or_of_an_earlier_release_gets_nothing(pair, monkeypatch):
-    pair.broker.metadata_version_max -= 1
-    with pytest.raises(NoLinkError, match="its release"):
-        await pair.call(b"a")
-    pair.broker.metadata_version_max += 1
+async def test_a_broker_that_is_away_gets_nothing(pair, monkeypatch):
     pair.is_reachable = False
     monkeypatch.setattr(record_links, "RECONNECT_S", 0.0)
     with pytest.raises(NoLinkError, match="it is away"):
@@ -170,7 +165,7 @@ async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_
     monkeypatch.setattr(record_links, "DETOUR_AFTER_S", 0.0)
     pair.broker.in_service = True
     third = SimpleNamespace(**vars(pair.broker) | {"broker_id": 1})
-    image = SimpleNamespace(cluster_metadata_version=features.PROBES_AND_DETOURS, brokers={1: third, 2: pair.broker})
+    image = SimpleNamespace(brokers={1: third, 2: pair.broker})
     pair.links._node.image, loop = image, asyncio.get_running_loop()
 
     async def connect(broker_id):
@@ -194,9 +189,6 @@ async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_
             await waiting
         with pytest.raises(NoLinkError, match="its link is blocked"):
             await links.call(pair.broker, Echo(b"late"), timeout_s=60)
-        image.cluster_metadata_version, pair.is_reachable = features.PROBES_AND_DETOURS - 1, True
-        with pytest.raises(NoLinkError):
-            await links.call(pair.broker, Echo(b"early"), timeout_s=60)
         assert pair.begun == [b"hello", b"refuse", b"wait"]
     finally:
         await links.close()

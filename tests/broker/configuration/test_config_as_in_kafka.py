@@ -255,14 +255,6 @@ def test_a_setting_that_needs_a_restart_takes_only_the_value_in_force():
             alter(world, config, 1, name, value)
 
 
-def test_a_setting_that_older_nodes_do_not_know_waits_for_the_upgrade():
-    config, name = load_config(None, {}, [])[0], "sasl.kerberos.min.time.before.relogin"
-    with pytest.raises(RefusedError, match="needs metadata version 4"):
-        alter(World(brokers=2, releases={2: 3}), config, 1, name, "58000")
-    alter(world := upgraded_world(), config, 1, name, "58000")
-    assert world.image.broker_configs == {1: {name: "58000"}}
-
-
 @pytest.mark.parametrize(
     ("selector", "other", "is_on", "warnings_count"),
     [

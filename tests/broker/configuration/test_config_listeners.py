@@ -224,14 +224,6 @@ def test_a_listener_that_lets_in_only_whom_it_knows_needs_no_insecure_listeners(
         assert load_config(None, {}, [*apart, names, *others])[1] == []
 
 
-@pytest.mark.parametrize(("host", "more", "trusts"), [
-    ("127.0.0.1", [], True), ("10.0.0.1", [], False), ("10.0.0.1", ["insecure.listeners=true"], True),
-])  # fmt: skip
-def test_brokers_without_proof_are_trusted_only_where_no_other_machine_reaches(host, more, trusts):
-    settings = [f"listeners=SASL_PLAINTEXT://{host}:9092", "sasl.enabled.mechanisms=SCRAM-SHA-256", *more]
-    assert trusts is read(*settings).listener_security["SASL_PLAINTEXT"].trusts_brokers
-
-
 def test_passwords_in_plain_text_give_a_warning():
     beyond = "listeners=SASL_PLAINTEXT://10.0.0.1:9092"
     (warning,) = load_config(None, {}, [beyond])[1]

@@ -2,12 +2,10 @@
 
 import ssl
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
 from api.connection_count import ConnectionCount
-from api.process.node_tls import admit_older_brokers
 from broker.configuration.config import ConfigError, load_config
 from cli.diagnosis.node_file import file_findings
 from runtime.tls.contexts import CIPHERS, client_context, server_context
@@ -172,14 +170,3 @@ def test_every_suite_of_a_node_can_be_named(files):
     names = [f"TLS_ECDHE_{key}_WITH_{kind}" for key in ("RSA", "ECDSA") for kind in (*kinds, "AES_256_CBC_SHA384")]
     listener = node_tls(files, f"ssl.cipher.suites={','.join(names)}")[0].listener.current
     assert {one["name"] for one in listener.get_ciphers()} == {one["name"] for one in server_context().get_ciphers()}
-
-
-@pytest.mark.ci
-def test_older_brokers_can_replicate_until_the_upgrade(files):
-    tls, _ = node_tls(files, "listener.name.ssl.ssl.enabled.protocols=TLSv1.2")
-    image = SimpleNamespace(cluster_metadata_version=3, topics={})
-    admit_older_brokers(SimpleNamespace(replication_listener="SSL"), tls, lambda: image)
-    assert "1.3" in offered(tls.kafka["SSL"], files)
-    image.cluster_metadata_version = 4
-    assert offered(tls.kafka["SSL"], files) == {"256", "128"}
-    assert "1.3" in offered(tls.listener, files), "the setting is of one listener"

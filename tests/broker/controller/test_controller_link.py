@@ -183,7 +183,8 @@ async def test_a_request_is_repeated_while_the_controller_has_no_broker_in_servi
     assert await link(Leaders([unknown, refused, DONE])).ask(REQUEST, timeout_s=5, command_id=COMMAND_ID) == DONE
 
 
-async def test_a_controller_of_an_older_release_gets_no_request_that_it_cannot_read() -> None:
+async def test_a_controller_of_an_older_release_gets_no_request_that_it_cannot_read(monkeypatch) -> None:
+    monkeypatch.setattr(AlterUserRequest, "METADATA_VERSION", 2)
     world = World(brokers=2, releases={1: 1})
     asking = link(Leaders([DONE, DONE]), image=world.image)
     with pytest.raises(RefusedError, match=r"is at 1: upgrade broker 1, then run `kraft cluster upgrade`"):

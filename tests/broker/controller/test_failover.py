@@ -116,7 +116,7 @@ async def test_the_early_fences_in_the_old_log_of_a_starting_node_are_no_news(ow
 
     def show(*, is_fenced_early):
         brokers = {2: SimpleNamespace(epoch=5, is_fenced_early=is_fenced_early)}
-        image = SimpleNamespace(cluster_metadata_version=1, brokers=brokers)
+        image = SimpleNamespace(is_served=False, brokers=brokers)
         watch.on_image_change(image, Delta(changed_brokers=frozenset({2})))
 
     show(is_fenced_early=True)

@@ -22,6 +22,9 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignmen
 START_MS = 1_000_000
 SUBSCRIBED_TO_T = b"\0\0\0\0\0\1\0\1t"
 
+FILES = {1: {"offsets.retention.minutes": "0"}}
+"""The stated defaults. No file has a longer retention than the coordinator's own."""
+
 
 def image_with(applied_index: int = 1, **counts: int) -> Image:
     """An image with these topics; the id of one is the code of its name's last letter, in either case."""
@@ -30,7 +33,7 @@ def image_with(applied_index: int = 1, **counts: int) -> Image:
         Topic(topic_id=UUID(int=ord(name[-1])), name=name.lower(), partitions=(partition,) * count)
         for name, count in counts.items()
     ]
-    return Image.of("c", 7, applied_index=applied_index, topics=topics, brokers=(), answers={})
+    return Image.of("c", 14, applied_index=applied_index, topics=topics, brokers=(), answers={}, file_defaults=FILES)
 
 
 class Conversation:

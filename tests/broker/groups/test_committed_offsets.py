@@ -119,7 +119,6 @@ def test_offsets_expire_by_the_longest_retention_of_all_files_once_those_are_kno
     a = group.stable("a")["a"]
     group.commit(3, a.member_id, 1)
     group.leave(a.member_id)
-    group.image = structs.replace(group.image, cluster_metadata_version=13)
     group.now_ms += 2 * DAY_MS
     for files, expected in (
         ({}, 1),

@@ -3,7 +3,6 @@
 import pytest
 
 from broker.groups.records import read_departure
-from metadata.image import Image
 from tests.broker.groups.consumer_conversation import Consumer, conversation, protocols
 from tests.broker.groups.conversation import Conversation
 from wire.errors import ErrorCode
@@ -89,13 +88,6 @@ def test_a_conversion_leaves_no_departure_behind(is_interrupted):
         group.log = [one for one in group.log if one.value is not None or not read_departure(one.key)]
         assert departures_count(group) == 1
         group = group.successor()
-    assert departures_count(group) == 0
-
-
-def test_no_departure_is_written_while_an_older_node_could_be_the_next_coordinator():
-    group = Conversation()
-    group.image = Image.of("c", 6, applied_index=1, topics=(), brokers=(), answers={})
-    group.leave(group.stable("a", "b")["b"].member_id)
     assert departures_count(group) == 0
 
 

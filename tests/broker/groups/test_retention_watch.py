@@ -7,7 +7,6 @@ import pytest
 
 from broker.groups import retention_watch
 from broker.groups.retention_watch import LogStart, NoteLogStarts
-from metadata.image import LATEST_METADATA_VERSION
 from tests.api.http.harness.real_groups import group_cluster
 from tests.api.http.harness.scrapes import Scraped
 from tests.waiting import until
@@ -30,7 +29,7 @@ def counts(node):
 
 
 @pytest.mark.ci
-async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp_path, monkeypatch):
+async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp_path):
     async with group_cluster(tmp_path) as api:
         await api.ready("t", 1)
         await api.produce("t", 0, *"abcdefghij")
@@ -52,9 +51,6 @@ async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp
         await coordinator.leave()
         others = [node for node in nodes if node.broker_id != coordinator.node.broker_id]
         await until(lambda: {group: 2} in map(counts, others))  # the successor finds what the group still lacks
-
-        monkeypatch.setattr("metadata.features.LOG_START_ANNOUNCEMENTS", LATEST_METADATA_VERSION + 1)
-        assert leader.coordinators.start_announcer._coordinator_ids() == [leader.broker_id], "older nodes get no call"
 
 
 async def test_retention_counts_once_and_its_notice_ends(tmp_path, monkeypatch):

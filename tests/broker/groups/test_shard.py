@@ -7,11 +7,11 @@ from unittest.mock import patch
 from uuid import UUID
 
 import pytest
-from msgspec import structs
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call
+from broker.groups import prepared_offsets
 from broker.groups.classic.member import Joining
 from broker.groups.host import GroupHost
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
@@ -19,7 +19,6 @@ from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
 from logstore.log_config import LogConfig
-from metadata import features
 from tests.broker.groups.conversation import image_with
 from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
@@ -323,26 +322,23 @@ async def test_shards_read_their_logs_in_turns(driven):
     assert readers == [*"aaabbb"]
 
 
-def with_topic_ids(image):
-    return structs.replace(image, cluster_metadata_version=features.OFFSET_TOPIC_IDS)
-
-
 @pytest.mark.parametrize("is_committed_before_upgrade", [False, True])
 async def test_s17_the_next_coordinator_drops_the_offsets_of_a_topic_that_was_created_again(
     driven, is_committed_before_upgrade
 ):
-    if not is_committed_before_upgrade:
-        driven.context.image = with_topic_ids(driven.context.image)
-    driven.commit(5)
+    stamp_of = prepared_offsets.Stamp
+    with pytest.MonkeyPatch.context() as earlier:
+        if is_committed_before_upgrade:  # offsets were stored without their topics' ids
+            earlier.setattr(prepared_offsets, "Stamp", lambda *fields: stamp_of(*fields[:-1], None))
+        driven.commit(5)
     driven.log.commit()
     if is_committed_before_upgrade:
-        driven.context.image = with_topic_ids(driven.context.image)
         driven.shard.execute(lambda core, now: core.offsets.expire(["g"], now))
         driven.log.commit()
     driven.shard = driven.new_shard()
     assert (await driven.load()).offset == 5
 
-    old_image, driven.context.image = driven.context.image, with_topic_ids(image_with(T=1))
+    old_image, driven.context.image = driven.context.image, image_with(T=1)
     driven.shard = driven.new_shard()
     assert (await driven.load()).offset is None
     forgetting = asyncio.ensure_future(driven.shard.forget_deleted())

@@ -32,9 +32,9 @@ class Follower:
         self.probes = PortProbes(self.node, self, self, lambda: None)
         self.see()
 
-    def see(self, version: int = 7, **state: object) -> None:
+    def see(self, **state: object) -> None:
         brokers = {2: structs.replace(LEADER, **state)}
-        self.node.image = structs.replace(self.node.image, brokers=brokers, cluster_metadata_version=version)
+        self.node.image = structs.replace(self.node.image, brokers=brokers)
 
     async def errors_after(self, seconds: float = 5.0, troubles: ClusterTroubles = NO_TROUBLES) -> list[str]:
         """Get the answer to a heartbeat, and return the errors that the report has some time later."""
@@ -135,14 +135,6 @@ def test_a_broken_record_link_is_probed_although_no_fetch_is_stuck():
         assert await one.errors_after() == []
         one.broken_ids.add(2)
         assert await one.errors_after()
-
-    play(story, "large packets vanish")
-
-
-def test_large_answers_are_asked_for_only_when_all_nodes_know_that_request():
-    async def story(one: Follower) -> None:
-        one.see(6)
-        assert (await one.errors_after(), one.probes_count) == ([], 1)
 
     play(story, "large packets vanish")
 

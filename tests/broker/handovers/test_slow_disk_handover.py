@@ -137,18 +137,17 @@ def test_the_successor_of_a_dead_leader_is_a_fast_replica():
 
 
 @pytest.mark.parametrize(
-    ("disks", "version", "ending"),
+    ("disks", "ending"),
     [
-        (disks_of(2, 2, 1500), 5, "wherever enough faster replicas remain"),
-        (disks_of(2, 2, 1500, may_yield=False), 5, f"{SLOW_DISK_HANDOVER}=false"),
-        (disks_of(200, 200, 1500), 5, "so this node keeps its leaderships"),
-        (disks_of(None, None, 1500), 4, "from metadata version 5 on"),
-        (disks_of(900, 900, 1500), 5, "node 3 needs 1.5 s for an fsync in /data): write less, or use faster disks"),
+        (disks_of(2, 2, 1500), "wherever enough faster replicas remain"),
+        (disks_of(2, 2, 1500, may_yield=False), f"{SLOW_DISK_HANDOVER}=false"),
+        (disks_of(200, 200, 1500), "so this node keeps its leaderships"),
+        (disks_of(900, 900, 1500), "node 3 needs 1.5 s for an fsync in /data): write less, or use faster disks"),
     ],
 )
-def test_health_names_the_disk_and_says_what_follows(disks, version, ending):
+def test_health_names_the_disk_and_says_what_follows(disks, ending):
     brokers = {broker_id: SimpleNamespace(broker_id=broker_id, fenced=False) for broker_id in ALL}
-    (reason,) = slow_disk_reasons(DiskSpeeds(disks), SimpleNamespace(brokers=brokers, cluster_metadata_version=version))
+    (reason,) = slow_disk_reasons(DiskSpeeds(disks), SimpleNamespace(brokers=brokers))
     assert reason.text.endswith(ending)
     assert not list(recovering_disk_notices(DiskSpeeds(disks)))
 

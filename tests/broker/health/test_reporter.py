@@ -3,7 +3,6 @@
 from types import SimpleNamespace
 
 import pytest
-from msgspec import UNSET, structs
 
 from broker.health.conditions import Condition, Finding
 from broker.health.peer_links import LASTING_MS, PeerLinks
@@ -30,20 +29,17 @@ def test_a_link_is_reported_once_its_state_has_lasted():
     assert after(1, 3) == ((3,), (2,))
 
 
-async def test_a_report_has_only_what_the_metadata_version_allows_and_the_own_view_has_all(tmp_path):
+async def test_the_report_and_the_own_view_have_full_disks_and_findings(tmp_path):
     disks, finding = (FullDisk(broker_id=1, path="/data", free_bytes=0),), Finding(Condition.DISK_SLOW, "slow")
     sent = (ReportedFinding(1, "disk_slow", "slow"),)
     async with group_cluster(tmp_path, size=1) as api:
         (node,) = api.cluster.running_nodes
         node.reporter.add_source(lambda: [finding])
-        for version, expected in {3: (UNSET, UNSET), 4: (disks, UNSET), 6: (disks, UNSET), 7: (disks, sent)}.items():
-            with pytest.MonkeyPatch.context() as patch:
-                image = structs.replace(node.image, cluster_metadata_version=version)
-                patch.setattr(type(node), "image", property(lambda _, image=image: image), raising=False)
-                patch.setattr(type(node._directories.space), "full_disks", lambda _: disks)
-                report, view = node.reporter.report(), node.reporter.view()
-            assert (report.full_disks, report.findings) == expected
-            assert (view.full_disks, view.findings) == (disks, [finding])
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(type(node._directories.space), "full_disks", lambda _: disks)
+            report, view = node.reporter.report(), node.reporter.view()
+        assert (report.full_disks, report.findings) == (disks, sent)
+        assert (view.full_disks, view.findings) == (disks, [finding])
 
 
 @pytest.mark.ci

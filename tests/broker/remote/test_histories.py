@@ -19,21 +19,19 @@ from tests.waiting import until
 from wire.errors import ErrorCode
 
 
-@pytest.fixture(params=["today", "checkpoint without CRCs", "metadata without CRCs"])
+@pytest.fixture(params=["today", "checkpoint without CRCs"])
 def age(request, monkeypatch):
-    """Release 0.2.0 wrote checkpoints without CRCs, and its metadata version has no field for them."""
+    """Release 0.2.0 wrote checkpoints without CRCs."""
     if request.param == "checkpoint without CRCs":
         copy = checkpoints.PartitionCopy
         monkeypatch.setattr(checkpoints, "PartitionCopy", lambda **fields: replace(copy(**fields), last_crc=-1))
-    if request.param == "metadata without CRCs":
-        monkeypatch.setattr("metadata.features.REMOTE_CRCS", 1_000)
     return request.param
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("age", "later_count"),
-    [("today", 5), ("today", 8), ("checkpoint without CRCs", 8), ("metadata without CRCs", 8)],
+    [("today", 5), ("today", 8), ("checkpoint without CRCs", 8)],
     indirect=["age"],
 )
 async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site, tmp_path, kraft, age, later_count):
@@ -54,7 +52,6 @@ async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site,
     await site.configure(local_retention_bytes="0")
     await site.free()
     assert await site.read() == served
-    assert (site.node.image.remote.last_crcs is UNSET) == (age == "metadata without CRCs")
 
 
 @pytest.mark.long
@@ -138,7 +135,6 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("age", ["today", "metadata without CRCs"], indirect=True)
 @pytest.mark.usefixtures("age")
 async def test_r2_of_a_compacted_topic_the_store_gets_the_history_of_the_disks(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "lost", folder) as site:

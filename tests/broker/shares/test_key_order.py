@@ -14,7 +14,7 @@ from broker.shares.budget import AcquireBudget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_finder import NO_JOBS, JobFinder
 from broker.shares.key_order import KeyOrder
-from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, Form, Limits, SharePartition
+from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, Limits, SharePartition
 from wire.errors import RefusedError
 from wire.record_batch import build_batch, iterate_batches
 
@@ -129,7 +129,7 @@ class Walk:
         self.log.earliest_offset = max(self.log.earliest_offset, end)
 
     def change_leader(self):
-        stored = self.core.stored(self.now_ms, sequence=1, log_epoch=0, form=Form.WHOLE)
+        stored = self.core.stored(self.now_ms, sequence=1, log_epoch=0, wall_ms=0)
         self.load(structs.replace(stored, epoch=stored.epoch + 1))
 
     def check(self):
@@ -196,7 +196,7 @@ def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
     for _ in range(500):
         walk.log.append([b"busy"])
     walk.finder.acquire(None, LOCK_MS, AcquireBudget(10, 1 << 20), 0)
-    stored = walk.core.stored(0, sequence=1, log_epoch=0, form=Form.WHOLE)
+    stored = walk.core.stored(0, sequence=1, log_epoch=0, wall_ms=0)
     assert [(one.first_offset, one.count, one.state) for one in stored.ranges] == [
         (0, 1, AVAILABLE),
         (1, 499, AVAILABLE),

@@ -39,7 +39,6 @@ class Walk:
         self.ends = {"dead": 0, "dropped": 0, "expired": 0}
         self.expired_min = 0
         self.ordinary, self.lost = Counter(), Counter()
-        self.has_version_5 = draw.random() < 0.7
 
     def span(self):
         first = self.draw.choice([*self.jobs, self.next_offset]) - self.draw.choice([0, 0, 0, 2])
@@ -163,11 +162,10 @@ class Walk:
             self.ends["dead"] += 1
 
     def change_leader(self):
-        stored = self.core.stored(self.now_ms, sequence=1, log_epoch=0, wall_ms=WALL_MS if self.has_version_5 else None)
+        stored = self.core.stored(self.now_ms, sequence=1, log_epoch=0, wall_ms=WALL_MS)
         stored = decode_versioned(ShareState, encode_versioned(stored, 0))
         passed_ms = self.draw.choice([0, 10, 1000, -3_600_000])  # by the wall clock of the next leader
-        skipped_ms = max(0, passed_ms) if self.has_version_5 else 0
-        self.expired_min *= self.has_version_5
+        skipped_ms = max(0, passed_ms)
         assert len(stored.ranges) <= len(self.jobs)
         shift_ms = self.draw.randint(-500, 500)  # another clock
         self.now_ms += shift_ms
@@ -242,7 +240,7 @@ def test_a_million_finished_records_leave_a_hundred_bytes():
         first = core.next_offset
         core.acquire(first, first + 1000, core.new_lock("a", 1))
         core.settle("a", [(first, first + 1000)], Verdict.ACCEPT, 0)
-    assert len(encode_versioned(core.stored(0, sequence=1, log_epoch=0), 0)) < 120
+    assert len(encode_versioned(core.stored(0, sequence=1, log_epoch=0, wall_ms=0), 0)) < 120
 
 
 def test_scattered_retries_are_found_without_passing_the_same_runs_again():

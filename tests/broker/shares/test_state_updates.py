@@ -29,7 +29,7 @@ from broker.groups.share.updates import size_bytes
 from broker.shares import letter_book
 from broker.shares.letter_book import LetterBook
 from broker.shares.next_write import NextWrite
-from broker.shares.partition import AVAILABLE, DELAYED, Form, JobCount, Limits, SharePartition
+from broker.shares.partition import AVAILABLE, DELAYED, JobCount, Limits, SharePartition
 from wire.errors import ErrorCode, RefusedError
 
 TOPIC_ID = UUID(int=1)
@@ -43,9 +43,9 @@ WIDTH = 4
 class Coordinator:
     """A real coordinator, loaded from a list of records to which it then appends."""
 
-    def __init__(self, log, version=8):
+    def __init__(self, log):
         self.log = log
-        self.image = SimpleNamespace(topics={}, cluster_metadata_version=version)
+        self.image = SimpleNamespace(topics={})
         self.context = GroupContext(GroupSettings(), lambda: self.image)
         records = [read_kind_record(key, value)[1] for key, value in dict(log).items() if value is not None]
         self.group = self.context.groups["g"] = ShareGroup.load("g", records, self.context, NOW)
@@ -89,19 +89,15 @@ def content(state):
 class Walk:
     """A leader and its coordinator, with one method for each event."""
 
-    def __init__(self, seed, version):
+    def __init__(self, seed):
         self.draw, self.now_ms, self.wall_ms, self.position = random.Random(seed), 0, 1_800_000_000_000, 0
-        self.coordinator = Coordinator([], version)
+        self.coordinator = Coordinator([])
         self.coordinator.group.put_state(PARTITION, ShareState("jobs", next_offset=0))
         self.coordinator.append()
         self.written = {(0, 0): content(self.coordinator.state)}
         """The content of every state that a leader has had when it wrote, by epoch and sequence."""
         self.sent, self.seen = [], Counter()
         self.change_leader()
-
-    @property
-    def version(self):
-        return self.coordinator.image.cluster_metadata_version
 
     def change_leader(self):
         self.position += 1
@@ -164,12 +160,9 @@ class Walk:
 
     def write(self, fate=None):
         fate = fate or self.draw.choices(["saved", "lost", "unconfirmed", "refused"], [40, 1, 1, 1])[0]
-        times_ms, has_version_8 = (self.now_ms, self.wall_ms), self.version == 8
-        state, base = self.next_write.build(
-            self.core, self.letters, times_ms, sequence=0, log_epoch=0, may_update=has_version_8
-        )
-        form = Form.WHOLE if has_version_8 else Form.MERGED
-        whole = self.core.stored(self.now_ms, sequence=state.sequence, log_epoch=0, wall_ms=self.wall_ms, form=form)
+        times_ms = self.now_ms, self.wall_ms
+        state, base = self.next_write.build(self.core, self.letters, times_ms, sequence=0, log_epoch=0)
+        whole = self.core.stored(self.now_ms, sequence=state.sequence, log_epoch=0, wall_ms=self.wall_ms)
         whole = self.letters.stored_in(whole)
         assert all(self.core.is_unfinished(offset) for one in whole.reasons for offset in one.offsets)
         self.written[state.epoch, state.sequence] = content(whole)
@@ -196,21 +189,15 @@ class Walk:
         log[:] = kept
 
     def change_coordinator(self):
-        former, self.coordinator = self.coordinator, Coordinator(self.coordinator.log, self.version)
+        former, self.coordinator = self.coordinator, Coordinator(self.coordinator.log)
         assert content(self.coordinator.state) == content(former.state)
 
     def crash_in_write(self):
         """The next coordinator finds only the first records of a write, which the leader may have had confirmed."""
-        log, version = self.coordinator.log, self.version
+        log = self.coordinator.log
         length = len(log)
         self.write(self.draw.choice(["saved", "unconfirmed"]))
-        self.coordinator = Coordinator(log[: self.draw.randint(length, len(log))], version)
-
-    def upgrade(self):
-        if self.version == 7:
-            assert {version_of(key) for key, _ in self.coordinator.log} == {SNAPSHOT}
-            assert not any(base is not None or state.written_at_ms for state, base in self.sent)
-            self.coordinator.image.cluster_metadata_version = 8
+        self.coordinator = Coordinator(log[: self.draw.randint(length, len(log))])
 
     def read_damaged_copy(self):
         """A log that has lost any record gives an earlier state, and never a mixture that could lack a job."""
@@ -250,7 +237,6 @@ EVENTS = {
     Walk.read_damaged_copy: 1,
     Walk.lose_records: 1,
     Walk.change_leader: 1,
-    Walk.upgrade: 0.7,
     Walk.delete_in_copy: 0.3,
     Walk.set_clock: 0.3,
 }
@@ -260,8 +246,8 @@ EVENTS = {
 def test_the_coordinator_has_and_loads_exactly_what_the_leader_had(count, monkeypatch):
     monkeypatch.setattr(letter_book, "STORED_REASONS_BYTES_MAX", 500)
     seen = Counter()
-    for index in range(count):
-        walk = Walk(random.getrandbits(32), version=7 + index % 2)
+    for _ in range(count):
+        walk = Walk(random.getrandbits(32))
         for event in walk.draw.choices([*EVENTS], [*EVENTS.values()], k=600):
             event(walk)
             walk.check()
@@ -270,7 +256,7 @@ def test_the_coordinator_has_and_loads_exactly_what_the_leader_had(count, monkey
 
 
 def with_delayed_jobs(count):
-    walk = Walk(1, version=8)
+    walk = Walk(1)
     walk.core.limits = walk.core.limits._replace(unfinished_max=10_000)
     for _ in range(count):
         fail_a_job(walk)
@@ -287,7 +273,7 @@ def fail_a_job(walk):
 
 def write_quickly(walk):
     times_ms = walk.now_ms, walk.wall_ms
-    state, base = walk.next_write.build(walk.core, walk.letters, times_ms, sequence=0, log_epoch=0, may_update=True)
+    state, base = walk.next_write.build(walk.core, walk.letters, times_ms, sequence=0, log_epoch=0)
     assert walk.coordinator.save(state, base)
     walk.next_write.on_saved(state.sequence)
 
@@ -328,7 +314,7 @@ def test_a_backup_and_a_leader_with_a_late_clock_get_only_the_rest_of_an_unchang
 
 
 def test_a_restored_delay_does_not_begin_again_at_each_leader():
-    walk = Walk(1, version=8)
+    walk = Walk(1)
     restored = ShareState("jobs", next_offset=1, ranges=[StoredRange(0, 1, 1, DELAYED, 5_000)])
     walk.coordinator.group.put_state(PARTITION, restored)
     walk.change_leader()

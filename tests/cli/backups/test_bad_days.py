@@ -6,13 +6,11 @@ import uuid
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from archive import frames
 from archive.checkpoints import Checkpoint, create_checkpoint
 from archive.folder_store import FolderStore
 from archive.store import StoreError
-from broker.node import Node
 from cli.client.http_client import HttpClient
 from kraft_log.core.requests.session import CALLS
 from tests.cli.backups.failures import fail_after, files_in, interrupt_after
@@ -225,15 +223,6 @@ async def test_a_quota_slows_a_backup_down_beyond_the_timeout_and_does_not_end_i
     await source.http("POST", "/quotas:alter", json={"data": [quotas[0] | {"limits": {"consumer_byte_rate": None}}]})
     await kraft(source, "restore", folder, "--prefix", "x")
     assert await source.read("xt") == await source.read("t")
-
-
-async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeypatch):
-    await source.create("t")
-    older = property(lambda node: replace(node._cluster_image.image, cluster_metadata_version=3))
-    monkeypatch.setattr(Node, "image", older)
-    assert "run `kraft cluster upgrade`" in (await kraft(source, "backup", folder, code=1)).err
-    creation = {"topic_name": "copy", "configs": [{"name": "mirror.source", "value": "x"}]}
-    assert "needs metadata version 4" in (await source.http("POST", "/topics", json=creation, status=400))["message"]
 
 
 @pytest.mark.ci

@@ -144,10 +144,10 @@ async def test_a_group_that_cannot_be_copied_is_named_with_the_option_that_leave
     assert (target.node.groups.group("unwanted") is None) == bool(option)
 
 
-def set_mirror(group, *, is_mirror, metadata_version=5):
+def set_mirror(group, *, is_mirror):
     topic = structs.replace(group.image.topic("t"), configs={"mirror.source": "there"} if is_mirror else {})
     topics = {**group.image.topics, topic.topic_id: topic}
-    group.image = structs.replace(group.image, topics=topics, cluster_metadata_version=metadata_version)
+    group.image = structs.replace(group.image, topics=topics)
 
 
 def test_m5_offsets_last_while_their_topic_is_a_mirror_and_for_their_retention_after_the_promotion():
@@ -166,13 +166,13 @@ def test_m5_offsets_last_while_their_topic_is_a_mirror_and_for_their_retention_a
     assert [wait(0.85), wait(0.2)] == [6, None]
 
 
-@pytest.mark.parametrize(("is_mirror", "metadata_version"), [(True, 5), (True, 4), (False, 5)])
-def test_m4_only_a_commit_in_a_mirror_is_marked_and_only_when_all_nodes_keep_the_mark(is_mirror, metadata_version):
+@pytest.mark.parametrize("is_mirror", [True, False])
+def test_m4_only_a_commit_in_a_mirror_is_marked(is_mirror):
     group = Conversation()
-    set_mirror(group, is_mirror=is_mirror, metadata_version=metadata_version)
+    set_mirror(group, is_mirror=is_mirror)
     group.commit(6)
     committed = group.successor().core.offsets.stable_offsets("g", [T0])[T0]
-    assert committed.is_own == (is_mirror and metadata_version == 5)
+    assert committed.is_own == is_mirror
     assert offset_record("g", T0, committed).value.startswith(b"\0\4") == committed.is_own
 
 

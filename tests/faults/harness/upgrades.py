@@ -18,41 +18,12 @@ from tests.programs import skip_without
 from tests.tar_files import extract_all
 from tests.waiting import wait_until
 
-RELEASE_OF_VERSION_1 = "12978a2"
 RELEASE_OF_VERSION_3 = "36f1a8e"
-RELEASE_OF_VERSION_4 = "dac14f40"
 RELEASE_OF_VERSION_5 = "5b8633d5"
-RELEASE_OF_VERSION_6 = "0d7b48e3"
-RELEASE_OF_VERSION_7 = "ef2c725c"
-RELEASE_OF_VERSION_8 = "d4471646"
-RELEASE_OF_VERSION_9 = "8f8db083"
-RELEASE_OF_VERSION_10 = "34e5a997"
-RELEASE_OF_VERSION_11 = "e6d42b01"
 RELEASE_OF_VERSION_12 = "178bd1e0"
-RELEASE_OF_VERSION_13 = "530fae85"
-LAST_RELEASE_OF_VERSION_13 = "53e51d04"
-"""0.12.0, which has the same metadata version as 0.11.0."""
-RELEASE_OF_VERSION_14 = "1ac2775d"
 LAST_RELEASE = "e1497606"
-"""0.14.0, which has the same metadata version as 0.13.0."""
-METADATA_VERSIONS = {
-    RELEASE_OF_VERSION_1: 1,
-    RELEASE_OF_VERSION_3: 3,
-    RELEASE_OF_VERSION_4: 4,
-    RELEASE_OF_VERSION_5: 5,
-    RELEASE_OF_VERSION_6: 6,
-    RELEASE_OF_VERSION_7: 7,
-    RELEASE_OF_VERSION_8: 8,
-    RELEASE_OF_VERSION_9: 9,
-    RELEASE_OF_VERSION_10: 10,
-    RELEASE_OF_VERSION_11: 11,
-    RELEASE_OF_VERSION_12: 12,
-    RELEASE_OF_VERSION_13: 13,
-    LAST_RELEASE_OF_VERSION_13: 13,
-    RELEASE_OF_VERSION_14: 14,
-    LAST_RELEASE: 14,
-}
-"""That of a cluster which the release has formed."""
+"""0.14.0, the only release whose nodes may run beside nodes of this one."""
+LAST_METADATA_VERSION = 14
 PROJECT = Path(__file__).resolve().parents[3]
 SNAPSHOT_ENTRIES = 100
 ENTRIES_KEPT = 1000

@@ -36,19 +36,12 @@ def begin(form, request, monkeypatch):
         story.create("old", replicas=nodes)
         story.write()
         if version == 3 and upgrades:
-            install(story, None)
+            backups.stop(*story.nodes)
+            story.start()  # with this release
         assert version <= story.nodes[0].ask("/v3/clusters/-/metadata-version")["version"]
         return story
 
     return begin
-
-
-def install(story: Story, release: str | None) -> None:
-    """Restart all nodes with that release, or with this one."""
-    backups.stop(*story.nodes)
-    for node in story.nodes:
-        node.environment = {} if release is None else {"PYTHONPATH": release}
-    story.start()
 
 
 def back_up_and_go_on(story: Story) -> dict[int, Path]:
@@ -104,7 +97,7 @@ def test_two_restored_machines_leave_the_survivor_its_records(begin, version, or
 
 
 @VERSIONS
-def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version, request):
+def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version):
     story = begin(1, version)
     copies, (node,) = back_up_and_go_on(story), story.nodes
     backups.stop(node)
@@ -114,10 +107,6 @@ def test_older_metadata_serves_nothing_until_it_is_recovered(begin, version, req
         story.start()
     assert story.judge() == []
     assert (story.operator.steps, unserved_topics(story)) == ({"kraft quorum recover": 1}, {"new"})
-    if version == 3:
-        install(story, request.getfixturevalue("release"))
-        story.write()
-        assert story.evidence.served < checker.served_records(story.cluster), "release 0.1.0 still opens it"
 
 
 def format_the_only_voter_again(story: Story, folder: Path) -> set[str]:
@@ -150,50 +139,18 @@ def test_the_only_voter_that_is_formatted_again_waits_for_a_recovery_from_its_br
     assert (checker.listed_records(broker), list(checker.crashes(story.nodes))) == (records, [])
 
 
-def test_before_version_4_a_broker_keeps_its_records_when_the_only_voter_is_formatted_again(begin, tmp_path):
-    story = begin(1, 3)
-    records = format_the_only_voter_again(story, tmp_path / "node-2")
-    voter, broker = story.nodes
-
-    def has_noticed() -> bool:
-        return not broker.is_running() or (voter.is_running() and bool(advice.reasons_of(broker)) and voter.is_ready())
-
-    wait_until(has_noticed, "the broker finds another history", timeout_s=60)
-    backups.stop(broker)
-    broker.start()
-    wait_until(
-        lambda: not broker.is_running() or re.search("does not know it|histor", " ".join(advice.reasons_of(broker))),
-        "why",
-    )
-    assert not broker.is_ready()
-    assert records
-    assert (checker.listed_records(broker), list(checker.crashes(story.nodes))) == (records, [])
-
-
-@VERSIONS
 @pytest.mark.parametrize("line", ["", r"controller.quorum.voters=\1"], ids=["removed", "only itself"])
-def test_other_voters_in_a_voters_file_change_nothing(begin, version, line):
-    story = begin(3, version)
+def test_other_voters_in_a_voters_file_change_nothing(begin, line):
+    story = begin(3)
     node = story.cluster[3]
     backups.stop(node)
     story.note_step()
     good = node.config_file.read_text()
     node.config_file.write_text(re.sub(r"(?m)^controller.quorum.voters=.*,(3@.*)$", line, good))
-
-    def files() -> dict[Path, bytes]:
-        paths = [*node.directory.glob("metadata/*"), *node.directory.glob("data/**/*")]
-        return {path: path.read_bytes() for path in paths if path.is_file() and "lock" not in path.name}
-
-    before = files()
     node.start()
-    if version == 3:
-        assert node.exit_code() == 2
-        assert "controller.quorum.voters" in node.log_tail()
-        assert files() == before
-    else:  # its log has the voters
-        node.wait_ready()
-        assert len(node.ask("/v3/clusters/-/quorum")["voters"]) == 3
-        backups.stop(node)
+    node.wait_ready()  # its log has the voters
+    assert len(node.ask("/v3/clusters/-/quorum")["voters"]) == 3
+    backups.stop(node)
     node.config_file.write_text(good)
     story.start()
     assert story.judge(must_serve_all=True) == []
@@ -212,16 +169,19 @@ def test_a_damaged_replica_keeps_what_an_unclean_leader_lacks(begin):
     assert story.judge() == []
 
 
-@pytest.mark.parametrize("nodes", [1, 3])
-def test_an_upgrade_a_roll_back_and_another_upgrade_need_no_operator(begin, release, nodes):
-    story = begin(nodes, 3, upgrades=False)
-    story.create("single", replicas=1)
-    for installed in (None, release, None):
-        story.write()
-        install(story, installed)
+def test_metadata_from_before_the_upgrade_serves_nothing_until_it_is_recovered(begin):
+    story = begin(1, 3, upgrades=False)
+    (node,) = story.nodes
+    backups.stop(node)
+    copies = story.copy(story.nodes)
+    story.start()
+    story.write()
+    backups.stop(node)
+    backups.put_back(node, copies[1], "metadata")
     story.note_step()
+    story.start()
     assert story.judge(must_serve_all=True) == []
-    assert (story.operator.steps, has_set_aside(story.cluster)) == ({}, False)
+    assert story.operator.steps == {"kraft quorum recover": 1}
 
 
 def test_a_round_of_the_campaign_finds_nothing(tmp_path):

@@ -1,4 +1,4 @@
-"""The administrator keeps access while a container's variables turn ACLs on and off, also beside 0.11.0 (S35)."""
+"""The administrator keeps access while a container's variables turn ACLs on and off (S35)."""
 
 import asyncio
 import signal
@@ -13,7 +13,7 @@ from tests.faults.conftest import Form
 from tests.faults.harness.clients.client import Client
 from tests.faults.harness.cluster import KRAFT, Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import LAST_RELEASE, RELEASE_OF_VERSION_13, Release
+from tests.faults.harness.upgrades import Release
 from tests.waiting import wait_until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -41,14 +41,8 @@ async def is_open_to_kafka_clients(node: Node) -> bool:
 
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
-@pytest.mark.parametrize("older", [RELEASE_OF_VERSION_13], indirect=True)
-def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(
-    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
-):
-    old = {"PYTHONPATH": older.path}
-    with monkeypatch.context() as of_older:
-        of_older.setenv("PYTHONPATH", older.path)
-        cluster = form(3)
+def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(form: Form, monkeypatch: pytest.MonkeyPatch):
+    cluster = form(3)
     nodes = list(cluster.nodes.values())
     for user in ("admin", "guest"):
         ask(cluster[1], "POST", "/users", {"user_name": user, "password": user}, status=(201,))
@@ -70,15 +64,8 @@ def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(
         wait_until(has_settled, f"only the nodes {open_ids} are open")
         assert [node.node_id for node in nodes if asyncio.run(is_open_to_kafka_clients(node))] == open_ids
 
-    restart(1, old | STRICT, open_ids=[2, 3])
+    restart(1, STRICT, open_ids=[])
     assert "authorizer.class.name (set on node 1; not set on nodes 2 and 3)" in cluster.kraft("acl", "enforce")
-    restart(2, {}, open_ids=[2, 3])  # a node of 0.11.0 does not count
-    restart(1, STRICT, open_ids=[3])
-    assert "access control is on at nodes 1 and 2, but off at node 3" in cluster.kraft("acl", "enforce")
-    restart(1, old | STRICT, open_ids=[2, 3])  # after a rollback, each file decides
-    notice = "everything at node 2, even if authorizer.class.name is set on nodes 1 and 3"
-    assert notice in str(ask(cluster[2], "GET", "/health"))
-    restart(1, STRICT, open_ids=[3])
     restart(3, STRICT, open_ids=[])
     restart(2, STRICT | EVERYONE, open_ids=[])
     restart(2, {}, open_ids=[])
@@ -88,7 +75,6 @@ def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(
 
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
-@pytest.mark.parametrize("older", [LAST_RELEASE], indirect=True)
 def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
     form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
 ):

@@ -1,4 +1,4 @@
-"""Nodes of this release and of an older one forward HTTP requests to each other, in every direction."""
+"""Nodes of this release and of the last one forward HTTP requests to each other, in every direction."""
 
 import json
 
@@ -38,12 +38,12 @@ def use_every_node(cluster: Cluster) -> None:
                 wait_until(lambda node=node, request=request: serves(node, *request), f"{node.node_id}: {request}")
 
 
-@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.suite("upgrades")
 def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, monkeypatch: pytest.MonkeyPatch):
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", older.path)
-        cluster = form(3, *(["authorizer.class.name=ignored"] if older.metadata_version == 1 else []))
+        cluster = form(3)
     for node in cluster.nodes.values():
         node.environment = {"PYTHONPATH": older.path}
     replicas = [{"partition_id": n, "broker_ids": [n + 1, (n + 1) % 3 + 1]} for n in range(PARTITIONS)]

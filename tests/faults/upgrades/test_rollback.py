@@ -7,7 +7,7 @@ import pytest
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import RELEASE_OF_VERSION_13, Release
+from tests.faults.harness.upgrades import Release
 from tests.waiting import wait_until
 
 SETTINGS = ("log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=100", "log.segment.bytes=1024")
@@ -16,7 +16,6 @@ TOPICS = {"limited": {"retention.bytes": "2000"}, "compacted": {"cleanup.policy"
 
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
-@pytest.mark.parametrize("older", [RELEASE_OF_VERSION_13], indirect=True)
 @pytest.mark.parametrize("stop", [pytest.param(signal.SIGTERM, marks=pytest.mark.ci), signal.SIGKILL])
 def test_s18_a_rollback_and_another_upgrade_show_no_false_gap(
     form: Form, older: Release, stop: signal.Signals, monkeypatch: pytest.MonkeyPatch
@@ -55,7 +54,6 @@ def test_s18_a_rollback_and_another_upgrade_show_no_false_gap(
 
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
-@pytest.mark.parametrize("older", [RELEASE_OF_VERSION_13], indirect=True)
 def test_s34_a_mixed_cluster_frees_all_disks_and_shows_no_false_gap_whichever_release_leads(
     form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
 ):

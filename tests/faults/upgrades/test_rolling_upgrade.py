@@ -1,4 +1,4 @@
-"""A rolling upgrade from each release under load: nodes of both work together, and no record is lost or doubled.
+"""A rolling upgrade from the last release under load: nodes of both work together, and no record is lost or doubled.
 
 Both releases lead partitions and the quorum in turn, and send each other snapshots, until `kraft cluster upgrade`.
 """
@@ -9,15 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from metadata import features
 from metadata.image import LATEST_METADATA_VERSION
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Node
 from tests.faults.harness.replicated_topic import TOPIC, end, made_topic
 from tests.faults.harness.rolling_restarts import ask
 from tests.faults.harness.upgrades import (
-    LAST_RELEASE,
-    RELEASE_OF_VERSION_7,
     SNAPSHOT_ENTRIES,
     Release,
     Upgrade,
@@ -34,7 +31,7 @@ def assert_upgrade_is_refused(node: Node, version: int) -> None:
     assert f"brokers 2, 3 cannot read metadata version {version}" in refusal["message"]
 
 
-@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.suite("upgrades")
 def test_both_releases_share_a_cluster_until_it_is_upgraded(
     form: Form, chance: random.Random, older: Release, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
@@ -60,9 +57,6 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
 
         upgrade.lead_with(two)
         assert_upgrade_is_refused(one, older.metadata_version + 1)
-        if older.metadata_version < features.ACCESS_CONTROL:
-            early = ask(one, "POST", "/users", {"user_name": "admin", "password": "secret"}, status=(400,))
-            assert "upgrade brokers 2, 3, then run `kraft cluster upgrade`" in early["message"]
         upgrade.send_snapshot(one)
 
         upgrade.install(two)
@@ -93,15 +87,12 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
         workload.stop()
 
 
-@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.suite("upgrades")
-@pytest.mark.parametrize(
-    "older", [RELEASE_OF_VERSION_7, pytest.param(LAST_RELEASE, marks=pytest.mark.ci)], indirect=True
-)
 def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
     form: Form, chance: random.Random, older: Release, monkeypatch: pytest.MonkeyPatch
 ):
-    """Leaders of both releases store their states at coordinators of both releases, and later only their changes."""
+    """Leaders of both releases store their states at coordinators of both releases."""
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", older.path)
         cluster = form(3, "log.retention.ms=-1")

@@ -8,14 +8,13 @@ import pytest
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import KRAFT, Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import LAST_RELEASE, Release
+from tests.faults.harness.upgrades import Release
 from tests.waiting import wait_until
 
 TOPICS = ("jobs", "limited", "plain")
 
 
 @pytest.mark.regression
-@pytest.mark.parametrize("older", [LAST_RELEASE], indirect=True)
 def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_queues(
     form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
 ):

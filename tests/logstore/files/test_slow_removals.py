@@ -49,7 +49,6 @@ def test_l1_a_write_does_not_wait_for_the_removal_of_another_topic(tmp_path, has
         run_until(lambda: log.durable_end_offset == log.log_end_offset)
 
     (tmp_path / IDENTITY_FILE).write_text("version=1\n")
-    directory.redo.is_allowed = True
     directory.open()
     try:
         kept = directory.create_log(UUID(int=1), "kept", 0)

@@ -23,9 +23,7 @@ def owner_with_ring(storage, path="data", *, size_bytes=SMALL_RING_BYTES, write_
         replace_file(storage, f"{path}/{IDENTITY_FILE}", IDENTITY)
     salts = random or Random()
     settings = RedoSettings(size_bytes, lambda: salts.randbytes(8), write_queue)
-    owner = options.pop("owner_class", Owner)(storage, path, redo=settings, **options)
-    owner.directory.redo.is_allowed = True
-    return owner
+    return options.pop("owner_class", Owner)(storage, path, redo=settings, **options)
 
 
 def give_rings(monkeypatch, module_name):
@@ -48,7 +46,7 @@ def give_rings(monkeypatch, module_name):
 
         def close(self):
             # A node ends its ticks before it closes a directory. A later tick would take the ring into use again.
-            self.directory.redo.is_allowed = False
+            self.directory.redo.tick = lambda: None
             super().close()
 
         def settle(self):

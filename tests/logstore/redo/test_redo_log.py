@@ -244,15 +244,12 @@ def test_a_ring_without_space_takes_no_directory_offline_and_is_used_again():
 # ---- when it is used
 
 
-def test_nothing_is_written_for_the_ring_without_appends_or_before_the_metadata_version_allows_it():
+def test_nothing_is_written_for_the_ring_without_appends():
     storage = SimulatedStorage()
     owner = owner_with_ring(storage).open()
     tick(owner, 3)
-    owner.directory.redo.is_allowed = False
-    write_round(owner, [owner.log()])
-    tick(owner, 3)
     assert (storage.status(RING), read_whole_file(storage, "data/meta.properties")) == (None, IDENTITY)
-    owner.directory.redo.is_allowed = True
+    write_round(owner, [owner.log()])
     tick(owner)
     assert storage.file("data/meta.properties").durable == IDENTITY.replace(b"version=1", b"version=2")
 

@@ -112,9 +112,6 @@ def test_setting_the_same_value_again_is_no_change(world):
     ("broker_id", "name", "value", "code"),
     [
         (CLUSTER_WIDE, "log.retention.ms", "soon", ErrorCode.INVALID_CONFIG),
-        (CLUSTER_WIDE, "min.insync.replicas", "2", ErrorCode.UNSUPPORTED_VERSION),
-        (CLUSTER_WIDE, "unclean.leader.election.enable", "true", ErrorCode.UNSUPPORTED_VERSION),
-        (CLUSTER_WIDE, "log.flush.interval.messages", "10", ErrorCode.UNSUPPORTED_VERSION),
         (1, "min.insync.replicas", "2", ErrorCode.INVALID_CONFIG),
         (CLUSTER_WIDE, "retention.ms", "10", ErrorCode.INVALID_REQUEST),
         (1, "log.retention.ms", "10", ErrorCode.INVALID_CONFIG),
@@ -203,16 +200,6 @@ def test_settings_of_groups_wait_for_the_upgrade_and_are_kept_in_snapshots(world
     )
     alter_group(world, "g", replaces=True)
     assert world.image.group_configs == {}
-
-
-@pytest.mark.parametrize(("name", "value"), [("share.paused", "true"), ("share.rate.limit", "20/s")])
-def test_a_pause_and_a_rate_limit_wait_for_version_8(world, name, value):
-    world.ask(SetMetadataVersionRequest(version=7))
-    with pytest.raises(RefusedError, match="kraft cluster upgrade"):
-        alter_group(world, "g", (name, value, "SET"))
-    world.ask(SetMetadataVersionRequest(version=8))
-    alter_group(world, "g", (name, value, "SET"))
-    assert codec.decode_snapshot(codec.encode_snapshot(world.image)).group_configs == {"g": {name: value}}
 
 
 def test_only_so_many_groups_have_settings(world, monkeypatch):

@@ -8,7 +8,6 @@ from metadata.requests import (
     ConfigChange,
     CreateTopicRequest,
     DeleteTopicRequest,
-    SetMetadataVersionRequest,
 )
 from tests.metadata.harness.world import World, outcome
 from wire.errors import ErrorCode, RefusedError
@@ -77,14 +76,3 @@ def test_a_protected_topic_is_deleted_only_after_a_request_has_named_the_protect
     assert outcome(world.ask(DeleteTopicRequest(name="t"))) == ErrorCode.TOPIC_DELETION_DISABLED
     alter(world, "t", key, "false", replaces=True)
     assert outcome(world.ask(DeleteTopicRequest(name="t"))) == ErrorCode.NONE
-
-
-def test_the_protection_waits_for_metadata_version_13_but_a_tool_may_copy_its_default():
-    world = World(brokers=1)
-    world.ask(SetMetadataVersionRequest(version=12))
-    world.create("t", (1,), deletion_protection="false")
-    assert alter(world, "t", "deletion.protection", "false") == {}
-    with pytest.raises(RefusedError, match="needs metadata version 13"):
-        alter(world, "t", "deletion.protection", "true")
-    with pytest.raises(RefusedError, match="needs metadata version 13"):
-        world.create("u", (1,), deletion_protection="true")

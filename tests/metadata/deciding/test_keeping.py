@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from broker.health.cluster_health import PartitionSurvey, voter_rack_notices
 from kraft.generations import INDEX_JUMP
 from metadata.broker_settings import CLUSTER_WIDE, throttle_bytes_per_s
-from metadata.codec import encode_snapshot
 from metadata.commands import BeginTimeline
 from metadata.deciding import recovery_plan, voter_choice
 from metadata.deciding.decision_context import TopicPolicy
@@ -481,15 +480,6 @@ def test_the_spread_waits_for_space_and_begins_again_after_the_zone_is_lost_duri
     world.start(6, incarnation=4, rack="c")
     world.finish()
     assert world.replicas("t") == [{1, 2, 6}]
-
-
-def test_before_metadata_version_7_a_lost_zone_stores_nothing_new_and_health_warns():
-    world = in_zones()
-    world.image = replace(world.image, cluster_metadata_version=6)
-    world.create("t", (1, 2, 3))
-    lose_zone_c(world, lambda: world.ask(CreateTopicRequest(name="new", replication_factor=3)))
-    assert b"wanted_racks" not in encode_snapshot(world.image)
-    assert (world.keep(), len(rack_notices(world))) == (False, 1)
 
 
 @pytest.mark.parametrize(("crowded", "spared"), [({4}, {4}), ({3, 4, 6}, {4}), (set(ZONES), set())])

@@ -390,12 +390,6 @@ def test_l10_the_move_of_one_partition_does_not_count_for_all_partitions_of_its_
     assert world.ask(CreateTopicRequest(name="b", partitions_count=3, replication_factor=1)).partitions_count == 3
 
 
-def test_l10_partitions_have_no_limit_of_memory_before_metadata_version_13():
-    world = World(brokers=1, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
-    world.ask(SetMetadataVersionRequest(version=12))
-    assert world.ask(CreateTopicRequest(name="a", partitions_count=5)).partitions_count == 5
-
-
 @pytest.mark.parametrize(
     ("name", "on", "off"), [("retention.queue", "q", ""), ("deletion.protection", "true", "false")]
 )
@@ -409,14 +403,9 @@ def test_a_declarative_tool_switches_a_kept_setting_off_and_then_drops_it(name, 
         assert world.image.topic("a").configs == declared
 
 
-def test_retention_queue_needs_version_13_and_is_deleted_only_by_name():
+def test_retention_queue_is_deleted_only_by_name():
     world, queue = World(brokers=1), ConfigChange(name="retention.queue", value="mails")
-    empty = ConfigChange(name="retention.queue", value="")
-    world.ask(SetMetadataVersionRequest(version=12))
-    world.ask(CreateTopicRequest(name="a", configs=(empty,)))
-    for request in (CreateTopicRequest(name="b", configs=(queue,)), AlterConfigsRequest(name="a", changes=(queue,))):
-        assert "retention.queue" in refusal(world, request).message
-    world.ask(SetMetadataVersionRequest(version=13))
+    world.ask(CreateTopicRequest(name="a"))
     world.ask(AlterConfigsRequest(name="a", changes=(queue,)))
     world.ask(AlterConfigsRequest(name="a", changes=(), replaces=True))
     assert world.image.topic("a").configs == {"retention.queue": "mails"}

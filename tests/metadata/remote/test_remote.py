@@ -99,12 +99,9 @@ def test_a_topic_becomes_compacted_only_when_all_its_brokers_have_seen_the_store
     world.configure(cleanup_policy="compact")
 
 
-@pytest.mark.parametrize(
-    ("has_store", "message"), [(False, "set remote.storage.url on all nodes"), (True, "kraft cluster upgrade")]
-)
-def test_a_tiered_topic_needs_a_store_and_metadata_version_4(has_store, message):
-    world = World(brokers=1, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=has_store))
-    with pytest.raises(RefusedError, match=message):
+def test_a_tiered_topic_needs_a_store():
+    world = World(brokers=1, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=False))
+    with pytest.raises(RefusedError, match=r"set remote\.storage\.url on all nodes"):
         world.create("t", (1,), remote_storage_enable="true")
 
 

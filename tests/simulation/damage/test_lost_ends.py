@@ -133,17 +133,6 @@ async def test_one_command_accepts_the_missing_ends_of_all_partitions_without_a_
     await orders.is_healthy_soon()
 
 
-@patch("metadata.features.LOST_END_REPAIR", 99)
-@scenario(1)
-async def test_before_the_upgrade_the_messages_keep_the_old_steps(orders):
-    await orders.checkpoint()
-    orders.cluster.fail_power(1)
-    truncate(orders.files(1)[-1], 0)
-    await orders.restart(1)
-    assert f"stop this node, delete data/{RECOVERY_POINT_FILE}" in await orders.shows("log_damaged")
-    assert "kraft cluster upgrade" in (await orders.run(ACCEPT, fails=True)).stderr
-
-
 async def lose_ends(orders: Orders, longest_id: int) -> list[str]:
     """Let one replica lose its last segment, and the others all their records. Return what is left."""
     await orders.run("consume orders -g billing --from-beginning -n 30")

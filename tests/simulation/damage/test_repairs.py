@@ -1,6 +1,5 @@
 """Whole nodes repair damaged batches from each other, and say what they wait for (S3, S18)."""
 
-from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -197,34 +196,6 @@ async def test_the_scrub_pauses_while_the_disk_is_slow(orders):
         await orders.cluster.run_for(10)
         assert not orders.findings(1)
     await orders.shows("batch_lost")
-
-
-@pytest.mark.ci
-@patch("metadata.features.DAMAGE_REPAIR", 99)
-@scenario()
-async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
-    orders.damage(1, 3)
-    with patch("broker.repair.donors.Donors.next_run", side_effect=AssertionError("0.9.0 does not know the call")):
-        assert await orders.read() == VALUES
-        await orders.until(lambda: orders.replica(1).log.generation, "emptied")
-    await orders.is_healthy_soon()
-
-
-@pytest.mark.ci
-@scenario()
-async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their_source(orders):
-    intact = orders.content(1)
-    with patch("metadata.features.DAMAGE_REPAIR", 99):
-        for node_id, offset in ((1, 20), (2, 15), (3, 20)):
-            orders.damage(node_id, offset)
-        for node_id in (2, 3):
-            orders.cluster.act_as(node_id, partial(orders.replica(node_id).log.mark_damaged, 0))
-        await orders.until(lambda: orders.replica(1).log.gaps, "the copies have reached the gap")
-        await orders.checkpoint()
-        assert [orders.replica(one).log.log_end_offset for one in (2, 3)] == [20, 20]
-    await orders.restart(1, 2, 3)
-    await orders.is_healthy_soon()
-    assert [orders.content(one) for one in (1, 2, 3)] == [intact] * 3
 
 
 @pytest.mark.ci

@@ -69,11 +69,9 @@ async def test_move_that_can_never_catch_up_does_not_stop_other_writes(far):
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize(("case", "within_s"), [("usual", 0.6), ("fetch begins in steps", 0.3), ("version 9", 1.2)])
+@pytest.mark.parametrize(("case", "within_s"), [("usual", 0.6), ("fetch begins in steps", 0.3)])
 @story
-async def test_new_partition_ends_a_poll_without_a_new_connection_from_version_10(far, monkeypatch, case, within_s):
-    if case == "version 9":
-        monkeypatch.setattr("metadata.features.FEWER_ROUND_TRIPS", 99)
+async def test_new_partition_ends_a_poll_without_a_new_connection(far, monkeypatch, case, within_s):
     if case == "fetch begins in steps":
         monkeypatch.setattr("api.kafka.records.fetch.AT_ONCE", 1)
         monkeypatch.setattr("api.kafka.records.fetch.Pace", _SlowPace)
@@ -86,7 +84,7 @@ async def test_new_partition_ends_a_poll_without_a_new_connection_from_version_1
         await far.cluster.run_for(0.03)
     await far.create("new", (LEADER, NEAR, FAR))
     assert await far.write("new") < within_s
-    assert (fetcher._connection is connection) == (case != "version 9")
+    assert fetcher._connection is connection
 
 
 class _SlowPace:
@@ -106,7 +104,6 @@ def slow_followers(far):
         ("link", "the link between them is too slow"),
         ("core", "the core of node 3 is full"),
         ("disk", "whose disk is slow"),
-        ("core in version 9", "check its log"),
         ("stuck partition", "check its log"),
     ],
 )
@@ -120,10 +117,8 @@ async def test_health_names_the_follower_that_writes_wait_for_and_the_cause(far,
         monkeypatch.setattr(LeaderFetcher, "_append", Mock(side_effect=OSError("no descriptors")))
     else:
         far.thin_link(0.03, 20_000)
-    if cause.startswith("core"):
+    if cause == "core":
         far.node(FAR).load.busy_share = lambda: 1.0
-    if cause.endswith("9"):
-        monkeypatch.setattr("metadata.features.SLOW_LINK_REPORTS", 99)
     said = []
     for _ in range(22):
         await far.write("pair", size_bytes=30_000, acks=ACKS_LEADER)

@@ -114,26 +114,23 @@ async def test_far_leader_gives_out_jobs_while_a_near_one_has_some(far):
     assert {job["partition_id"] for _ in range(4) for job in await acquire(far, "jobs")} == {0, 1}
 
 
-@pytest.mark.parametrize("has_version_10", [True, False])
 @story
-async def test_leaders_add_their_partitions_to_an_atomic_batch_from_version_10(far, monkeypatch, has_version_10):
+async def test_leaders_add_their_partitions_to_an_atomic_batch(far, monkeypatch):
     sent, call = [], BrokerCalls.call
 
     async def note(calls, broker_id, asked, **options):
         sent.append(asked)
         return await call(calls, broker_id, asked, **options)
 
-    if not has_version_10:
-        monkeypatch.setattr("metadata.features.FEWER_ROUND_TRIPS", 99)
     await commit(far, node_id=NEAR)
     far.separate(PROMISED_S)
     monkeypatch.setattr(BrokerCalls, "call", note)
     began_s = far.now_s()
     assert (await commit(far, node_id=NEAR))["is_readable"]
-    assert far.now_s() - began_s < (8.5 if has_version_10 else 10) * PROMISED_S
+    assert far.now_s() - began_s < 8.5 * PROMISED_S
     (append,) = (asked for asked in sent if isinstance(asked, AppendInTransaction))
-    assert ("adds" in msgpack.decode(msgpack.encode(append))) == has_version_10
-    assert any(asked.verify_only for asked in sent if isinstance(asked, AddPartitions)) != has_version_10
+    assert "adds" in msgpack.decode(msgpack.encode(append))
+    assert not any(asked.verify_only for asked in sent if isinstance(asked, AddPartitions))
 
 
 @story

@@ -9,10 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from broker.replication.replica import ACKS_LEADER
-from metadata import features
 from metadata.broker_settings import CLUSTER_WIDE, FOLLOWER_READS
-from metadata.deciding import controller
-from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
+from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from tests.simulation.harness.machines.process import port_of
 from tests.simulation.racks.zones import (
     FAR,
@@ -28,7 +26,6 @@ from tests.simulation.racks.zones import (
     election_of,
     scenario,
 )
-from wire.errors import RefusedError
 
 END = len(WRITTEN)
 NOT_LEADER = "NOT_LEADER_OR_FOLLOWER"
@@ -251,22 +248,3 @@ async def test_disabling_follower_reads_brings_consumers_back_to_the_leader_with
     assert consumer.served_by == [NEAR, NEAR, NEAR, LEADER]
     await zones.admin(set_follower_reads(None))
     assert (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0)) == ([*WRITTEN, b"off"], NEAR)
-
-
-@pytest.fixture
-def _older_cluster(monkeypatch):
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", features.FOLLOWER_READS - 1)
-
-
-@pytest.mark.ci
-@pytest.mark.usefixtures("_older_cluster")
-@scenario()
-async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones):
-    assert (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0)) == (WRITTEN, NOT_LEADER)
-    await zones.write(b"next")
-    assert zones.node(NEAR)._fetchers._fetchers[LEADER]._version == 17, "the first release serves no later Fetch"
-    with pytest.raises(RefusedError, match="metadata version 8"):
-        await zones.admin(set_follower_reads("false"))
-    await zones.admin(SetMetadataVersionRequest(version=features.FOLLOWER_READS))
-    await zones.run_for(1)
-    assert (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0)) == (NEAR, [*WRITTEN, b"next"])

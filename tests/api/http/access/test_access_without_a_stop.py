@@ -1,4 +1,4 @@
-"""A cluster of the first release's metadata version gets access control while clients use every node."""
+"""An open cluster gets access control while clients use every node."""
 
 import asyncio
 from collections import Counter
@@ -9,8 +9,7 @@ import pytest
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
-from metadata.deciding.controller import Controller
-from metadata.requests import AlterUserRequest, SetAccessControlRequest, SetMetadataVersionRequest
+from metadata.requests import AlterUserRequest, SetAccessControlRequest
 from tests.api.http.harness.logins import basic
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
@@ -18,10 +17,10 @@ from tests.waiting import until
 
 
 @pytest.fixture
-async def api(tmp_path, monkeypatch):
-    """Three nodes at metadata version 1, each leading one partition, with a setting that the first release ignored."""
-    monkeypatch.setattr(Controller, "upgrade_new_cluster", lambda *_: None)
+async def api(tmp_path):
+    """Three nodes, each leading one partition, whose authorizer is off, as after an upgrade from the first release."""
     async with group_cluster(tmp_path, replicas=1, settings=CLOSED) as made:
+        await made.cluster.running_nodes[0].admin(SetAccessControlRequest(control=AccessControl.OFF), timeout_s=30)
         await made.cluster.create("t", 3)
         yield made
 
@@ -73,9 +72,6 @@ async def load(api, headers=None):
 
 async def test_no_request_fails_on_the_way_to_access_control(api):
     node = api.cluster.running_nodes[0]
-    async with load(api):
-        assert not node.image.access.secret
-        await node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
     await node.admin(AlterUserRequest(name="alice", credentials=credentials_of("alice", salt=b"a")), timeout_s=30)
     groups = [allow("alice", Operation.READ, ResourceType.GROUP, f"g{partition}") for partition in range(3)]
     topic = [allow("alice", right, ResourceType.TOPIC, "t") for right in (Operation.READ, Operation.WRITE)]

@@ -18,7 +18,7 @@ from broker.access.token_settings import TokenSettings
 from broker.access.tokens import Tokens
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
-from metadata.requests import AlterAclsRequest, AlterUserRequest, SetMetadataVersionRequest
+from metadata.requests import AlterAclsRequest, AlterUserRequest
 from runtime.background.tasks import Tasks, raise_bug
 from tests.api.http.harness.logins import basic
 from tests.api.http.harness.raw_connection import RawConnection
@@ -50,7 +50,6 @@ def tokens(closed):
         settings,
         Tasks(raise_bug),
         clock=Clock(),
-        metadata_version=lambda: 4,
         threads=lambda count, _: ThreadPoolExecutor(count),
         read=Issuer(key_set(("a", RSA))),
     )
@@ -78,7 +77,6 @@ async def test_credentials_that_are_none_are_refused_even_where_nothing_is_neede
 
 async def test_wrong_credentials_are_refused_while_access_control_is_off_but_not_before_there_are_users(two_nodes):
     """A proxy with logins of its own may forward them."""
-    two_nodes.cluster.ask(SetMetadataVersionRequest(version=2))
     assert (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status == 200
     two_nodes.cluster.ask(AlterUserRequest(name="bob", credentials=credentials_of("bob", salt=b"salt" * 4)))
     assert (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status == 401

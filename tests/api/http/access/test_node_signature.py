@@ -8,7 +8,7 @@ from api.http.protocol.errors import NODE_ONLY
 from api.http.protocol.node_headers import FORWARDED, IDENTITY, NODE_HEADERS
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
-from metadata.requests import AlterAclsRequest, SetAccessControlRequest, SetMetadataVersionRequest
+from metadata.requests import AlterAclsRequest, SetAccessControlRequest
 from tests.api.http.harness.fake_node import FakeNode
 from tests.api.kafka.harness.rights import allow, deny
 
@@ -142,15 +142,12 @@ async def test_a_wrong_signature_is_refused_while_access_control_is_off_too(clos
     assert (await closed("GET", "/v3/clusters", headers={IDENTITY: "1"})).body["error_code"] == NODE_ONLY
 
 
-async def test_a_cluster_without_a_secret_believes_every_client(two_nodes, sent):
-    """As the first release, whose nodes may take part; and so it is until access control is on."""
+async def test_an_open_cluster_signs_its_requests_and_believes_every_client(two_nodes, sent):
     await two_nodes.topic("t", partitions=2)
     here = RECORDS.format(two_nodes.cluster.led_by("t", 1))
-    for is_signed in (False, True):
-        assert (await write_elsewhere(two_nodes, None)).status == 200
-        assert (IDENTITY in sent.pop()[3]) == is_signed
-        assert (await two_nodes("POST", here, json={"value": None}, headers={FORWARDED: "2"})).status == 200
-        two_nodes.cluster.ask(SetMetadataVersionRequest(version=2))
+    assert (await write_elsewhere(two_nodes, None)).status == 200
+    assert IDENTITY in sent.pop()[3]
+    assert (await two_nodes("POST", here, json={"value": None}, headers={FORWARDED: "2"})).status == 200
 
 
 def test_numbers_are_new_once_in_any_order():

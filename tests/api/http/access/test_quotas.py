@@ -22,11 +22,6 @@ class Clock:
         return self.now_ms
 
 
-@pytest.fixture(autouse=True)
-async def latest_version(api):
-    assert (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status == 200
-
-
 @pytest.fixture
 def clock(cluster) -> Clock:
     clock = Clock()

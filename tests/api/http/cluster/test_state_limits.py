@@ -15,7 +15,6 @@ from broker.health import node_memory
 from broker.health.conditions import Condition
 from broker.node_context import NoListeners
 from broker.state_limits import limit_bytes
-from metadata.deciding import controller
 from metadata.image import Partition, Topic
 from tests.api.http.harness.queues import HttpQueue, run_command
 from tests.api.http.harness.real_groups import C, group_cluster
@@ -217,30 +216,6 @@ async def test_l10_new_transactional_ids_and_writers_are_refused_until_old_ones_
 
         node = await restart(api, "transactional.id.expiration.ms=1")
         await until(lambda: len(node.transactions.loaded_shards()) == 3 and node.transactions.state_use().ratio == 0)
-
-
-@pytest.mark.ci
-async def test_limits_begin_with_the_upgrade_which_warns_first(tmp_path, monkeypatch, capfd):
-    async def schedule(count):
-        entries = [{"value": {"type": "STRING", "data": "a"}, "delay_s": 3600}] * count
-        return await api("POST", f"{C}/topics/t/schedules:batch", json={"entries": entries})
-
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 10)
-    async with group_cluster(tmp_path, size=1) as api:
-        node = api.cluster.running_nodes[0]
-        await api.ready("t", 1)
-        node.config = replace(node.config, memory_bytes=2**31 // 500_000)
-        monkeypatch.setattr("broker.schedules.client._shard_of", lambda *_: 0)
-        assert [(await api.commit(name, OFFSETS)).status for name in "ab"] == [200, 200]
-        assert (await schedule(3)).status == 200
-
-        code, output = await run_command(api, capfd, "cluster", "upgrade")
-        assert (code != 0, node.image.cluster_metadata_version) == (True, 10)
-        for words in ("warning: 2 groups and queues", "warning: 3 pending schedules", "node.memory.bytes"):
-            assert words in output
-        assert (await run_command(api, capfd, "cluster", "upgrade", "-y"))[0] == 0
-        assert [(await api.commit(name, OFFSETS)).status for name in "ac"] == [200, 400]
-        assert "node.memory.bytes" in (await schedule(1)).body["message"]
 
 
 @pytest.mark.ci

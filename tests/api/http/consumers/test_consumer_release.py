@@ -73,11 +73,3 @@ async def test_a_timeout_that_cannot_work_is_refused(api, settings):
     answer = await api("POST", "/consumers/g", node=1, json=settings)
     assert failure(answer) == (422, 42204)
     assert "rebalance.timeout.ms" in answer.body["message"]
-
-
-async def test_the_timeout_is_refused_while_some_node_may_not_know_the_release(api, monkeypatch):
-    version = api.cluster.running_nodes[0].image.cluster_metadata_version
-    monkeypatch.setattr("metadata.features.HTTP_REBALANCE_TIMEOUT", version + 1)
-    answer = await api("POST", "/consumers/g", node=1, json={"rebalance.timeout.ms": 1000})
-    assert failure(answer) == (422, 42204)
-    assert "kraft cluster upgrade" in answer.body["message"]

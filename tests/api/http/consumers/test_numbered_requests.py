@@ -91,14 +91,11 @@ async def test_a_poll_that_the_client_has_given_up_does_not_delay_the_next_reque
 
 
 @pytest.mark.ci
-async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
+async def test_wrong_numbers_and_settings_are_refused(api, member):
     for query in ("", "sequence=5", f"incarnation={member.incarnation}&sequence=5&received=5"):
         assert (await api("GET", f"{member.path}/records?{query}")).status == 400
     assert (await api("GET", f"{member.path}/assignments")).status == 200
     assert failure(await api("POST", "/consumers/g", json={"numbered.requests": True})) == (422, 42204)
-    version = api.cluster.running_nodes[0].image.cluster_metadata_version
-    monkeypatch.setattr("metadata.features.NUMBERED_REQUESTS", version + 1)
-    assert "kraft cluster upgrade" in (await api("POST", "/consumers/h", json=member.settings)).body["message"]
 
 
 # ---- a new coordinator

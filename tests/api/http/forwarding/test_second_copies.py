@@ -9,7 +9,6 @@ from msgspec import structs
 
 from api.http.forwarding.forwarder import Forwarder
 from api.http.routes import routes
-from api.http.shares import dead_letters
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.cli.backups.conftest import kraft
@@ -144,19 +143,6 @@ async def test_p4_a_deletion_spares_a_new_topic_of_the_same_name(nodes, kraft, f
     async with proxy_to(nodes, 1, once(fault, THE_CHANGE), lambda: nodes.ready(name, 2)) as proxy:
         await kraft(proxy, "-y", "topic", "delete", name)
     assert (await nodes("GET", f"{C}/topics/{name}")).body["partitions_count"] == 2
-
-
-@pytest.mark.ci
-async def test_before_the_upgrade_a_discard_is_sent_once_and_in_the_old_form(nodes, kraft, monkeypatch):
-    queue = await HttpQueue(nodes).create("job")
-    await queue.acknowledge("reject", await queue.acquire(1, timeout=30_000))
-    await queue.described(dead_count=1)
-    monkeypatch.setattr("metadata.features.JOB_INSPECTION", 99)
-    monkeypatch.delattr(dead_letters, "DiscardLettersOnce")
-    async with proxy_to(nodes, 1, once(Fault.CLOSED, THE_CHANGE)) as proxy:
-        ended = await kraft(proxy, "-y", "group", "retry", queue.name, "--discard", code=5)
-    assert "may have carried out" in ended.err
-    await queue.described(dead_count=0)
 
 
 async def test_contradictory_resets_and_cursors_are_refused(nodes):

@@ -3,12 +3,10 @@
 import asyncio
 import itertools
 
-from msgspec import structs
 from structlog.testing import capture_logs
 
 from broker.replication.replica import ACKS_ALL
 from cli.main import run
-from metadata.versions import check_version
 from tests.api.http.harness.real_groups import C
 from tests.waiting import until
 from wire.markers import Marker
@@ -97,14 +95,6 @@ async def run_command(api, capfd, *arguments):
         capfd.readouterr()
         code = await asyncio.to_thread(run, [*map(str, arguments), "-b", server])
         return code, " ".join("".join(capfd.readouterr()).split())
-
-
-def refuse_routes_after(monkeypatch, *, version):
-    """Let the routes for jobs take the cluster for one with this metadata version."""
-    monkeypatch.setattr(
-        "api.http.shares.partition_calls.check_version",
-        lambda image, *more: check_version(structs.replace(image, cluster_metadata_version=version), *more),
-    )
 
 
 def values(records):

@@ -234,10 +234,6 @@ async def test_deliveries_are_counted_by_their_leader_also_after_the_queue_has_r
     await coordinator.http._app[LAG_HISTORY].take_samples(coordinator.node.clock.wall_ms())
     (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
     assert 0 < lag["samples"][-1]["failed_per_s"] < lag["samples"][-1]["finished_per_s"]
-    with monkeypatch.context() as before_upgrade:  # a node of release 0.6.0 refuses samples with unknown fields
-        before_upgrade.setattr("metadata.features.DETAILED_RATES", 99)
-        (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
-    assert lag["samples"][-1].keys() == {"timestamp", "lag"}
 
     queue.at_leader().close_as_follower()
     await api.cluster.leader(queue.topic).node.shares.leader.sweep()

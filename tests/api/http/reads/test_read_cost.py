@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-from types import SimpleNamespace
 
 import pytest
 import pytest_asyncio
@@ -112,12 +111,6 @@ async def test_records_that_do_not_fit_the_format_do_not_keep_out_those_of_other
     await write(api, "halves", [[(None, b"1")]] * 5, 1)
     for _ in range(2):  # each partition is the first once
         assert len(await consume(api, "halves", "?format=json", from_beginning=True, max_poll_records=2)) == 2
-
-
-async def test_a_leader_of_an_earlier_release_is_not_sent_the_limit():
-    wanted = leader_reads.FetchQuery(0, None, 1000, 1, 0, "read_committed", max_records=5)
-    images = [SimpleNamespace(cluster_metadata_version=version, has_transactions=True) for version in (3, 4)]
-    assert [leader_reads.forwarded_query(image, wanted).get("max_records") for image in images] == [None, "5"]
 
 
 async def test_a_long_poll_waits_for_min_bytes_although_it_has_its_records(api, batches_read):

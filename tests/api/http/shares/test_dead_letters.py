@@ -13,6 +13,7 @@ from archive.checkpoints import decode_checkpoint
 from broker.replication.replica import ACKS_ALL
 from broker.shares import dead_letters, letter_writer
 from broker.shares.calls import OpenShare
+from broker.shares.letter_book import LetterBook
 from cli.backups.state_restore import _queue_restores
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
@@ -209,13 +210,12 @@ async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before
 
 
 @pytest.mark.ci
-async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_must_be_chosen(nodes, monkeypatch):
+async def test_letters_that_were_stored_without_a_seal_must_be_chosen(nodes, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("metadata.features.DEAD_LETTER_RETRIES", 99)
-        patch.setattr("metadata.features.QUEUE_DETAILS", 99)
+        patch.setattr(LetterBook, "begin_sealing", lambda *_: False)
         queue = await failed_queue(nodes, *"ab")
         state = stored_state(queue)
-        assert (state.seal_key, state.waiting_letters, state.reasons) == (0, [], [])
+        assert (state.seal_key, state.waiting_letters) == (0, [])
     assert outcome(await retry(queue)) == (0, dict.fromkeys((0, 1), "it has no seal"), 2)
     assert outcome(await retry(queue, 1)) == (1, {}, 1)
     again = await queue.acquire()

@@ -10,6 +10,7 @@ import pytest_asyncio
 from broker.controller.controller_session import ControllerSession
 from broker.replication.replica import ACKS_ALL
 from broker.shares.admin.letter_review import JobReader
+from broker.shares.letter_book import LetterBook
 from broker.shares.retention import finished_jobs
 from broker.shares.retention.missing_queues import MissingQueues
 from broker.shares.state_writer import StateWriter
@@ -145,14 +146,14 @@ async def test_q6_a_dead_letter_with_a_copy_frees_its_job_and_is_resent(nodes, c
     assert values(await queue.acquire(timeout=30_000)) == ["a"]
 
 
-@pytest.mark.parametrize("cause", ["no copy", "compacted", "before version 13", "no seal"])
+@pytest.mark.parametrize("cause", ["no copy", "compacted", "no seal"])
 async def test_q10_a_dead_letter_that_could_not_be_resent_keeps_its_job_until_it_is_cleared(nodes, monkeypatch, cause):
     queue = await trimmed_queue(nodes, topic={"cleanup_policy": "compact,delete"} if cause == "compacted" else None)
     await queue.produce_keyed(*"abcd")
     await queue.configure(errors_deadletterqueue_copy_record_enable=cause != "no copy")
     with monkeypatch.context() as patch:
-        patch.setattr("metadata.features.QUEUE_RETENTION", 13 if cause != "before version 13" else 99)
-        patch.setattr("metadata.features.DEAD_LETTER_RETRIES", 5 if cause != "no seal" else 99)
+        if cause == "no seal":
+            patch.setattr(LetterBook, "begin_sealing", lambda *_: False)
         await finish(queue, "accept", "reject")
     await queue.configure(errors_deadletterqueue_copy_record_enable=True)
     await finish(queue, "reject", "accept")
@@ -314,7 +315,8 @@ async def test_health_names_dead_letters_that_hold_back_finished_jobs_and_its_re
     monkeypatch.setattr(finished_jobs, "NOTICES_MAX", 100)  # the other tests leave such queues
     queue = await trimmed_queue(nodes, *"abc", errors_deadletterqueue_copy_record_enable=False)
     with monkeypatch.context() as patch:
-        patch.setattr("metadata.features.DEAD_LETTER_RETRIES", 5 if has_seal else 99)
+        if not has_seal:
+            patch.setattr(LetterBook, "begin_sealing", lambda *_: False)
         await finish(queue, "reject")
     await nodes("POST", f"{C}/topics/{queue.name}/partitions/0/records:trim", json={"before_offset": 1})
     assert await notices_of(queue) == []

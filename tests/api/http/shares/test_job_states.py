@@ -10,7 +10,7 @@ from api.http.shares import dead_letters
 from broker.shares.leader import ShareLeader
 from broker.transactions.calls import AwaitEnd, EndTransaction
 from tests.api.http.harness.open_transactions import Transactions
-from tests.api.http.harness.queues import HttpQueue, refuse_routes_after
+from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.cli.jobs.workers import KRAFT
 from wire.errors import ErrorCode, RefusedError
@@ -118,14 +118,6 @@ async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
     await queue.configure(errors_deadletterqueue_topic_name=f"dlq.{queue.name}")
     await queue.described(dead_count=1)
     assert (await found(queue, 0))["worker"].endswith(" at 127.0.0.1")
-
-
-async def test_no_new_call_is_sent_before_version_7(queue, monkeypatch):
-    refuse_routes_after(monkeypatch, version=6)
-    monkeypatch.setattr("metadata.features.JOB_INSPECTION", 99)
-    assert "upgrade" in (await listed(queue, 400))["message"]
-    (letter,) = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
-    assert (letter["reason"], letter["value"]) == ("no address", None)
 
 
 @pytest.mark.parametrize("kind", ["consumer", "share"])

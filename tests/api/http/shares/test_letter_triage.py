@@ -15,7 +15,7 @@ from broker.shares.admin.letter_review import JobReader
 from broker.shares.letter_writer import LetterWriter
 from cli.terminal.invocation import Invocation
 from logstore.log_answers import DamagedRangeError
-from tests.api.http.harness.queues import HttpQueue, refuse_routes_after, run_command, values
+from tests.api.http.harness.queues import HttpQueue, run_command, values
 from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
 from wire.record_batch import build_batch
@@ -73,9 +73,7 @@ def expire_all(queue):
     log.delete_records_before(log.high_watermark)
 
 
-@pytest.mark.parametrize("has_version_10", [True, False])
-async def test_a_summary_counts_all_letters_and_lists_the_newest(nodes, group, monkeypatch, has_version_10):
-    monkeypatch.setattr("metadata.features.JOB_TRIAGE", 10 if has_version_10 else 99)
+async def test_a_summary_counts_all_letters_and_lists_the_newest(nodes, group, monkeypatch):
     monkeypatch.setattr(routes, "NEWEST_MAX", 2)
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 2)
     queue = await failed_queue(nodes)
@@ -248,12 +246,3 @@ async def test_q6_only_the_whole_copy_of_an_expired_record_is_resent(nodes, grou
         monkeypatch.setattr(JobReader, "_fetch", damaged)
     assert problem in (await group("retry", queue.name, "--resend", "-y"))[1]
     await queue.described(dead_count=1, lag=0)
-
-
-async def test_a_resend_and_the_cancel_of_a_key_wait_for_metadata_version_10(nodes, group, monkeypatch):
-    queue = await failed_queue(nodes, {"a0": "x"}, share_order="key")
-    expire_all(queue)
-    await queue.produce_keyed("a1")
-    refuse_routes_after(monkeypatch, version=9)
-    assert "upgrade" in (await group("retry", queue.name, "--resend", "-y"))[1]
-    assert "upgrade" in (await group("cancel", queue.name, "--key", "a", "-y"))[1]

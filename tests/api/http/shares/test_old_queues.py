@@ -13,8 +13,9 @@ from broker.groups import coordinator as records_loader
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.share import group as group_module
 from broker.groups.share.group import ShareGroup
-from broker.shares import dead_letters, letter_book, state_writer
+from broker.shares import dead_letters, state_writer
 from broker.shares import queue as queue_module
+from broker.shares.next_write import NextWrite
 from cli.backups.state_restore import _queue_restores
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
@@ -84,13 +85,10 @@ async def delayed_jobs(queue):
 
 
 @pytest.mark.ci
-async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, monkeypatch):
+async def test_delayed_jobs_survive_a_restart_and_a_checkpoint(api, monkeypatch):
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
     queue = await HttpQueue(api).create()
-    with monkeypatch.context() as patch:
-        patch.setattr("metadata.features.QUEUE_STATE_UPDATES", 99)
-        await fail_every_other_job(queue, 200)
-        assert not node_of(queue).shares.coordinator.group(queue.name)._chains
+    await fail_every_other_job(queue, 200)
     for _ in range(4):
         await fail_every_other_job(queue, 10)
     await restart(queue)
@@ -122,7 +120,7 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
 async def test_large_states_are_written_and_loaded_in_iterations_of_their_own(api, watch_calls, monkeypatch):
     monkeypatch.setattr(state_writer, "SAVED_BYTES_AT_ONCE", 500)
     monkeypatch.setattr(queue_module, "RANGES_WITHOUT_PAUSE_MAX", 10)
-    monkeypatch.setattr("metadata.features.QUEUE_STATE_UPDATES", 99)
+    monkeypatch.setattr(NextWrite, "on_saved", lambda *_: None)  # so that each write has the whole state
     queue = await HttpQueue(api).create(partitions=4)
     await fail_every_other_job(queue, 40)
     written, saved = watch_calls(queue_module.Queue, "to_save"), watch_calls(ShareGroup, "put_state")
@@ -175,10 +173,8 @@ async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch)
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("limit", ["RANGES_MAX", "SMALL_STATE_RANGES_MAX"])
-async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch, limit):
-    monkeypatch.setattr(letter_book, limit, 2)
-    monkeypatch.setattr("metadata.features.LARGE_QUEUE_STATES", 10 if limit == "RANGES_MAX" else 99)
+async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch):
+    monkeypatch.setattr("broker.shares.admin.letter_review.RANGES_MAX", 2)
     queue = await rejected_jobs(api, 5)
 
     async def discard(*offsets):

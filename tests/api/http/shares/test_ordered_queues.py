@@ -11,8 +11,8 @@ from broker.shares import limits
 from broker.shares.admin import queue_health
 from broker.shares.context import ShareContext
 from cli.jobs import job_actions as commands
-from tests.api.http.harness.queues import HttpQueue, deliveries, refuse_routes_after, run_command, values
-from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.http.harness.queues import HttpQueue, deliveries, run_command, values
+from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -144,7 +144,6 @@ async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_sti
         ("broker.shares.limits.LOOK_AHEAD_MAX", 2, "its limit of 2 jobs that wait for their key"),
         ("broker.shares.limits.STRETCHES_MAX", 5, "stretches"),
         ("broker.shares.limits.NODE_BLOCKED_MAX", 1, "while their node has"),
-        ("metadata.features.LARGE_QUEUE_STATES", 99, "until `kraft cluster upgrade`"),
     ],
 )
 async def test_a_full_partition_names_its_limit_and_continues_when_that_is_lifted(nodes, name, value, limit):
@@ -167,7 +166,7 @@ async def test_a_full_partition_names_its_limit_and_continues_when_that_is_lifte
 
 
 @pytest.mark.ci
-async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(nodes, monkeypatch):
+async def test_the_largest_state_is_restored(nodes):
     queue = await HttpQueue(nodes).create()
     ranges = [{"first_offset": 10 * index, "count": 5 + index % 2} for index in range(20_000)]
     letters = {"seal_key": 1, "dead_count": 10_000, "waiting_letters": [(2 * index, 1, 0) for index in range(10_000)]}
@@ -175,8 +174,6 @@ async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(
     send = partial(nodes, "POST", f"{queue.path}/offsets:restore", json={"partitions": [partition]})
     assert (await send()).status == 204
     await queue.described(dead_count=10_000)
-    monkeypatch.setattr("metadata.features.LARGE_QUEUE_STATES", 99)
-    assert "upgrade" in (await send()).body["message"]
 
 
 @pytest.mark.ci
@@ -357,11 +354,6 @@ async def test_a_cancel_divides_no_stretch_at_the_limit_of_stretches(nodes, monk
     assert (await cancel(queue, 2, 0)).status == 204
     assert "too scattered" in (await cancel(queue, 4, 0)).body["message"]
     assert (await cancel(queue, 6, 0)).status == 204
-
-
-async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):
-    refuse_routes_after(monkeypatch, version=8)
-    assert "upgrade" in (await nodes("POST", f"{C}/share-groups/any/jobs:run-now", json={"jobs": []})).body["message"]
 
 
 @pytest.mark.ci

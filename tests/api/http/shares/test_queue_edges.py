@@ -94,12 +94,8 @@ async def test_q2_a_busy_topic_does_not_keep_a_group_from_a_new_topic_at_another
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize(
-    ("has_version_5", "ahead_ms", "is_due"),
-    [(True, HOUR_MS, True), (True, -HOUR_MS, False), (False, HOUR_MS, False)],
-)
-async def test_q5_a_delay_goes_on_when_the_state_is_opened_again(nodes, monkeypatch, has_version_5, ahead_ms, is_due):
-    monkeypatch.setattr("metadata.features.QUEUE_DETAILS", 5 if has_version_5 else 99)
+@pytest.mark.parametrize(("ahead_ms", "is_due"), [(HOUR_MS, True), (-HOUR_MS, False)])
+async def test_q5_a_delay_goes_on_when_the_state_is_opened_again(nodes, monkeypatch, ahead_ms, is_due):
     queue = await HttpQueue(nodes).create("a")
     await queue.acknowledge("release", await queue.acquire(timeout=30_000), delay_ms=HOUR_MS // 2)
     clock = leader_of(queue).clock
@@ -190,16 +186,6 @@ async def test_a_job_that_is_given_back_keeps_even_its_last_delivery(nodes):
     await queue.described(acquired_count=2, dead_count=0)
 
 
-async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nodes, monkeypatch):
-    queue = await HttpQueue(nodes).create("a")
-    (job,) = await queue.acquire()
-    monkeypatch.setattr("metadata.features.GIVING_JOBS_BACK", 99)
-    answer = await nodes("POST", f"{queue.path}/records:acknowledge", json={"give_back": [job["receipt"]]})
-    assert answer.status == 400
-    assert "metadata version" in answer.body["message"]
-    await queue.described(acquired_count=1)
-
-
 @pytest.mark.ci
 async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not_hide_it(nodes):
     queue = await HttpQueue(nodes).create("hangs", "next", share_record_lock_duration_ms=60_000)
@@ -217,16 +203,14 @@ async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("has_version_7", [True, False])
-async def test_what_a_worker_says_of_its_renewals_and_failures_counts_from_version_7(nodes, monkeypatch, has_version_7):
-    monkeypatch.setattr("metadata.features.WORKER_HINTS", 7 if has_version_7 else 99)
+async def test_what_a_worker_says_of_its_renewals_and_failures_counts(nodes):
     lost = await HttpQueue(nodes).create("a")
     await lost.acquire(lock_ms=100, renews_first=True)
-    assert deliveries(await lost.acquire(timeout=60_000)) == [("a", 1 if has_version_7 else 2)]
+    assert deliveries(await lost.acquire(timeout=60_000)) == [("a", 1)]
     failed = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=2)
     await failed.acknowledge("release", await failed.acquire(), delay_ms=0, is_ordinary_failure=True)
     last = (await failed.ask()).body
-    assert (len(last["records"]), last["must_run_alone"]) == ((2, False) if has_version_7 else (1, True))
+    assert (len(last["records"]), last["must_run_alone"]) == (2, False)
 
 
 async def test_an_answer_that_is_lost_between_nodes_costs_no_delivery(nodes, monkeypatch):

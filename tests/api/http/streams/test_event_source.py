@@ -45,7 +45,6 @@ async def test_a_browser_tries_again_while_no_partition_can_be_read(api, monkeyp
 
 
 async def test_a_browser_above_its_quota_learns_how_long_to_wait(api):
-    await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})
     await api.topic()
     await write(api, 100_000)
     await limit(api, {"client_id": None}, consumer_byte_rate=1000)

@@ -10,7 +10,6 @@ import pytest
 from api.http.protocol.in_flight import HttpBytesInFlight
 from api.http.protocol.pinned_aiohttp import buffered_bytes
 from api.http.writes import line_bodies, lines
-from metadata.requests import SetMetadataVersionRequest
 from tests.api.http.conftest import quick
 from tests.api.http.harness.quota_requests import limit
 from tests.api.http.harness.raw_connection import RawConnection
@@ -77,7 +76,6 @@ async def response_of(connection):
 
 
 async def set_quota(api, cluster, bytes_per_s):
-    cluster.ask(SetMetadataVersionRequest(version=2))
     await limit(api, {"client_id": None}, producer_byte_rate=bytes_per_s)
 
 

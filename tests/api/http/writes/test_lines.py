@@ -18,7 +18,7 @@ from api.http.writes import line_bodies, lines
 from broker.errors import OutcomeUnknownError
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
-from metadata.requests import AlterAclsRequest, AlterUserRequest, SetMetadataVersionRequest
+from metadata.requests import AlterAclsRequest, AlterUserRequest
 from tests.api.http.conftest import quick
 from tests.api.http.harness.logins import basic
 from tests.api.http.harness.quota_requests import limit
@@ -210,7 +210,6 @@ async def test_a_topic_of_tiny_records_leaves_out_exactly_the_lines_that_fit_int
     ids=["batch", "decompressed"],
 )
 async def test_long_lines_are_stored_whole_in_numbered_parts_of_valid_text(api, cluster, key, configs):
-    cluster.ask(SetMetadataVersionRequest(version=14))
     await api.topic(**configs)
     sent = [b"x" * size for size in range(8_100, 8_270, 3)] + [
         ("x" * shift + "ü€😀" * 3_000).encode() for shift in range(4)
@@ -261,7 +260,6 @@ async def test_a_key_keeps_the_requests_of_a_sender_where_other_routes_put_that_
     ],
 )
 async def test_a_topic_that_would_lose_the_lines_refuses_them_and_its_probe(api, cluster, configs, status):
-    cluster.ask(SetMetadataVersionRequest(version=4))
     await api.topic(**configs)
     assert (await api("POST", f"{LINES}?key=a", data=TEXT)).status == status
     assert (await api("GET", LINES)).status == status
@@ -407,7 +405,6 @@ async def test_a_refused_login_or_permission_does_not_reveal_whether_the_topic_e
 
 
 async def test_a_quota_counts_the_stored_bytes_and_refuses_the_next_request(api, cluster):
-    cluster.ask(SetMetadataVersionRequest(version=2))
     await api.topic()
     await limit(api, {"client_id": None}, producer_byte_rate=1_000)
     assert (await api("POST", LINES, data=b"\n" * 100_000 + b"a", chunked=True)).status == 200
@@ -421,7 +418,6 @@ async def test_a_quota_counts_the_stored_bytes_and_refuses_the_next_request(api,
 
 @pytest.mark.parametrize("ending", ["the body arrives", "the quota is raised"])
 async def test_a_quota_slows_a_body_that_is_still_arriving(api, cluster, ending):
-    cluster.ask(SetMetadataVersionRequest(version=2))
     await api.topic()
     await limit(api, {"client_id": None}, producer_byte_rate=1_000)
     async with RawConnection(cluster.listeners[0].port) as connection:

@@ -131,7 +131,6 @@ async def test_a_sender_logs_in_and_needs_the_right_to_write(api, cluster):
 async def test_the_limit_of_a_record_counts_its_headers_and_quotas_apply(api):
     await api.topic(max_message_bytes="20000")
     assert (await api("POST", f"{HOOK}?headers=A", data=b"x", headers={"A": "a" * 20_000})).status == 413
-    assert (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status == 200
     await limit(api, {"client_id": None}, producer_byte_rate=100)
     assert [(await api("POST", HOOK, data=b"x" * 19_000)).status for _ in range(2)] == [200, 429]
 

@@ -158,28 +158,20 @@ async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version
         assert (answer.error_code, len(answer.results)) == (ErrorCode.INVALID_UPDATE_VERSION, 0), refused
 
 
-async def test_the_metadata_version_is_a_feature_that_rises(first_version):
-    client = await RawClient.connect(first_version.nodes[0].listener.port)
+async def test_the_metadata_version_is_a_feature_that_rises(last_version):
+    client = await RawClient.connect(last_version.nodes[0].listener.port)
 
     async def finalized() -> list[int]:
         answer = await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"), 4)
         return [one.max_version_level for one in answer.finalized_features]
 
-    assert (
-        await update_features(client, 2, validate_only=True, kraft_metadata_version=2)
-    ).error_code == ErrorCode.NONE  # fmt: skip
-    assert await finalized() == [1]
-    assert (await update_features(client, 2, kraft_metadata_version=2)).error_code == ErrorCode.NONE
-    assert await finalized() == [2]
-    answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=1)
+    answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=LATEST_METADATA_VERSION)
+    assert (answer.error_code, (await finalized())[0]) == (ErrorCode.NONE, 14)
+    answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=13)
     assert answer.error_code == ErrorCode.INVALID_UPDATE_VERSION
     assert "no way back" in answer.error_message
-    answer = await update_features(client, 2, transaction_version=2)
-    assert answer.error_code == ErrorCode.INVALID_UPDATE_VERSION
-    assert "cluster upgrade" in answer.error_message
-    assert (await update_features(client, 2, transaction_version=0)).error_code == ErrorCode.NONE
-    answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=LATEST_METADATA_VERSION)
-    assert (answer.error_code, (await finalized())[:2]) == (ErrorCode.NONE, [LATEST_METADATA_VERSION, 1])
+    answer = await update_features(client, 2, transaction_version=2, kraft_metadata_version=LATEST_METADATA_VERSION)
+    assert (answer.error_code, (await finalized())[:2]) == (ErrorCode.NONE, [LATEST_METADATA_VERSION, 2])
     codes = [(await update_features(client, 2, group_version=level)).error_code for level in (0, 1)]
     assert codes == [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NONE]
 

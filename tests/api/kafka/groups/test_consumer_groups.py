@@ -5,7 +5,6 @@ from contextlib import closing
 from uuid import UUID
 
 import pytest
-from msgspec import structs
 
 from broker.transactions.calls import InitProducer
 from metadata.access.acls import Operation, ResourceType
@@ -17,7 +16,6 @@ from tests.clusters import RealCluster, create
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
-from wire.messages.api_versions import ApiVersionsRequest
 from wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.delete_groups import DeleteGroupsRequest
@@ -132,21 +130,6 @@ async def test_offsets_of_a_transaction_are_fenced_by_the_epoch_of_their_member(
     assert await send(6, epoch, UUID(int=7)) == [ErrorCode.UNKNOWN_TOPIC_ID]
     assert await send(6, epoch) == []
     assert [*node.groups.shard("g").offsets.unstable_partitions("g")] == [("t", 1)]
-
-
-async def test_before_the_upgrade_a_member_learns_what_to_do(api, monkeypatch):
-    async def level():
-        features = (await api.kafka.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("a", "1"))).finalized_features
-        return {one.name: one.max_version_level for one in features}.get("group.version")
-
-    node = api.cluster.running_nodes[0]
-    assert await level() == 1
-    older = structs.replace(node.image, cluster_metadata_version=3)
-    with monkeypatch.context() as patch:
-        patch.setattr(type(node), "image", property(lambda _: older))
-        answer = await beat(api.kafka, subscribed_topic_names=["t"])
-        assert (answer.error_code, await level()) == (ErrorCode.UNSUPPORTED_VERSION, None)
-    assert "kraft cluster upgrade" in answer.error_message
 
 
 async def test_a_pattern_matches_whole_names_that_the_member_may_describe(tmp_path):

@@ -50,9 +50,6 @@ async def test_a_stopping_coordinator_passes_leaves_on(tmp_path, monkeypatch):
             assert [await beat(client, group, "m", 0) for group in ("new", "share", "static")] == [0, 0, 0]
             classic = await stable(client)
             await old.node.hand_over()
-            with monkeypatch.context() as older_cluster:
-                older_cluster.setattr("metadata.features.RELIABLE_LEAVES", 99)
-                assert await leave(client, classic.member_id) == ErrorCode.NOT_COORDINATOR
             assert await leave(client, classic.member_id) == 0
             assert [await beat(client, group, "m", -1) for group in ("new", "share")] == [0, 0]
             assert await beat(client, "static", "m", -2) == 0

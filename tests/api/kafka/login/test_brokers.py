@@ -1,6 +1,4 @@
-"""Brokers prove to each other who they are, and replication goes on in every order of upgrade and access control."""
-
-from dataclasses import replace
+"""Brokers prove to each other who they are, and replication goes on when access control begins."""
 
 import pytest
 
@@ -9,9 +7,8 @@ from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.calls.messages import CALLS_MECHANISM
 from broker.replication.leader_connection import open_connection
 from metadata.access.access_state import AccessControl
-from metadata.deciding import controller
 from metadata.image import Endpoint
-from metadata.requests import SetAccessControlRequest, SetMetadataVersionRequest
+from metadata.requests import SetAccessControlRequest
 from tests.api.kafka.harness.messages import fetch, produce, produced
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import create_user, handshake
@@ -19,7 +16,6 @@ from tests.clusters import LOOPBACK, RealCluster
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
-from wire.messages.describe_cluster import DescribeClusterRequest
 from wire.messages.describe_quorum import DescribeQuorumRequest, QuorumPartition, QuorumTopic
 
 WITH_SASL = ListenerSecurity(mechanisms=(SaslMechanism.PLAIN,), failure_delay_ms=5)
@@ -62,22 +58,12 @@ async def test_leaders_know_their_followers(tmp_path, listener):
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("listener", ["open", "SASL"])
-@pytest.mark.parametrize("control", ["by configuration from the start", "at last"])
-async def test_replication_survives_an_upgrade_in_any_order(tmp_path, monkeypatch, listener, control):
-    """From a cluster as the first release makes it: metadata version 1, without a secret."""
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 1)
-    settings = ["authorizer.class.name=StandardAuthorizer"] if control != "at last" else []
-    async with cluster_of(tmp_path, *settings, listener=listener) as cluster:
-        node = cluster.nodes[0].node
+async def test_replication_goes_on_when_access_control_begins(tmp_path, listener):
+    async with cluster_of(tmp_path, listener=listener) as cluster:
         topic = await cluster.create("t", replicas=3, min_insync_replicas="3")
         await write(cluster, topic)
-        assert not followers(cluster) & ALL_NODES
-        await node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
+        await cluster.nodes[0].node.admin(SetAccessControlRequest(control=AccessControl.ON), timeout_s=30)
         await write(cluster, topic)
-        if control == "at last":
-            await node.admin(SetAccessControlRequest(control=AccessControl.ON), timeout_s=30)
-            await write(cluster, topic)
-        await until(lambda: len(followers(cluster)) == 2 and followers(cluster) <= ALL_NODES)
 
 
 @pytest.mark.sampled(1)
@@ -95,43 +81,6 @@ async def test_every_node_of_a_secure_cluster_learns_the_progress_of_the_voters_
             (partition,) = (await client.ask(ApiKey.DESCRIBE_QUORUM, asked)).topics[0].partitions
             client.close()
             assert all(voter.log_end_offset > 0 for voter in partition.current_voters)
-
-
-class TestBeforeTheSecret:
-    """On a listener with SASL, before there is a secret, only fetches of registered brokers pass."""
-
-    @pytest.fixture
-    async def old(self, tmp_path, monkeypatch):
-        monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 1)
-        async with RealCluster(tmp_path, security={"PLAINTEXT": WITH_SASL}) as made:
-            yield made
-
-    async def test_a_consumer_cannot_read_without_a_login(self, old):
-        topic = await old.create("t")
-        client = await RawClient.connect(old.nodes[0].listener.port)
-        answer = await client.ask(ApiKey.FETCH, fetch(topic.topic_id))
-        assert answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        client.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
-        assert await client.closed() == b""
-
-    async def test_a_listener_that_other_machines_reach_makes_no_exception(self, old):
-        """Node ids and epochs are small numbers, which any client can guess."""
-        topic = await old.create("t")
-        node, listener = old.nodes[0].node, old.nodes[0].listener
-        listener.listener_context.security = replace(WITH_SASL, trusts_brokers=False)
-        client = await RawClient.connect(listener.port)
-        client.send(ApiKey.FETCH, fetch(topic.topic_id, follower=(1, node.broker_epoch)))
-        assert await client.closed() == b""
-
-    async def test_the_exception_ends_with_the_upgrade(self, old):
-        topic = await old.create("t")
-        client = await RawClient.connect(old.nodes[0].listener.port)
-        await client.ask(ApiKey.FETCH, fetch(topic.topic_id))
-        await old.nodes[0].node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
-        assert await client.closed() == b""
-        another = await RawClient.connect(old.nodes[0].listener.port)
-        another.send(ApiKey.FETCH, fetch(topic.topic_id))
-        assert await another.closed() == b""
 
 
 class TestProof:

@@ -5,7 +5,7 @@ from structlog.testing import capture_logs
 
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from metadata.access.acls import Operation, ResourceType
-from metadata.requests import ElectLeadersRequest, PartitionName, SetMetadataVersionRequest
+from metadata.requests import ElectLeadersRequest, PartitionName
 from tests.api.kafka.harness.messages import batch, produce
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, coordinate, set_acls
@@ -124,19 +124,6 @@ async def test_a_marker_is_audited_and_needs_a_producer_and_a_log_that_can_have_
     (event,) = [one for one in events if one["event"] == "administrative change"]
     assert (event["change"], event["partitions"], event["outcome"]) == ("write abort marker", ["t-0"], "done")
     assert await steps.read() == "stable 1 of 1, aborted nothing"
-
-
-async def test_nothing_of_a_transaction_is_written_before_the_upgrade(first_version):
-    node = first_version.running_nodes[0]
-    await node.admin(SetMetadataVersionRequest(version=2), timeout_s=30)
-    steps = Steps(await RawClient.connect(first_version.nodes[0].listener.port), "t")
-    await steps.create_topic()
-    assert await steps.find() == "UNSUPPORTED_VERSION, broker -1"
-    assert await codes_of_a_transaction(steps) | {await steps.produce(v=12)} == {"UNSUPPORTED_VERSION"}
-    assert (await steps.marker(), await steps.search()) == ("0 UNSUPPORTED_VERSION", "nothing")
-    assert (list(node.image.topic_ids), await steps.read()) == (["t"], "stable 0 of 0, aborted nothing")
-    await node.admin(SetMetadataVersionRequest(version=3), timeout_s=30)
-    assert await steps.marker() == "0 ok"
 
 
 async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
