@@ -4,25 +4,12 @@ from collections.abc import Callable, Collection, Container
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING
 
-from broker.access.token_settings import WITHOUT_AUDIENCE, TokenSettings
+from broker.access.token_settings import TokenSettings
 from broker.clock import Clock
-from broker.configuration.config_values import ConfigError
-from metadata import features
-from metadata.image import Image
 from runtime.background.tasks import Tasks
 
 if TYPE_CHECKING:
     from broker.access.tokens import Tokens
-
-
-def check_tokens_survive(settings: TokenSettings, stored: Image) -> None:
-    """Raise ConfigError if the raise of the metadata version would lock out tokens that the cluster has accepted.
-
-    Call it before the node registers, because any node may raise the version from then on.
-    """
-    has_accepted_all = bool(stored.topics) and stored.cluster_metadata_version < features.TOKEN_AUDIENCE
-    if has_accepted_all and settings.keys_url and not settings.audiences:
-        raise ConfigError(f"this cluster has accepted tokens for every audience so far. {WITHOUT_AUDIENCE}")
 
 
 def tokens_for(

@@ -53,7 +53,6 @@ from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
 from kraft_log.core.partitioner import partition_for_key
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.topic_configs import MIRROR_SOURCE

@@ -142,7 +142,7 @@ class Routes:
     def cancel_share_group_job(self, group: str, body: api_types.ChosenJob) -> Call[None]:
         """Cancel a delayed or waiting job, which becomes a dead letter.
 
-        The dead letter names the client, and can be retried. The route needs metadata version 9.
+        The dead letter names the client, and can be retried.
         """
         return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel", body=body, shapes=())
 
@@ -150,7 +150,7 @@ class Routes:
     def cancel_share_group_key(self, group: str, body: api_types.CancelKeyRequest) -> Call[api_types.CancelKeyResponse]:
         """Cancel the delayed and waiting jobs of one key that an ordered queue has reached.
 
-        They become dead letters that name the client. The route needs metadata version 10.
+        They become dead letters that name the client.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel-key",
@@ -221,7 +221,7 @@ class Routes:
     def check_share_group_letter_copy(self, group: str, body: api_types.LetterCopy) -> Call[api_types.CopyCheck]:
         """Check that a record is a true copy of a dead letter's expired job, before you write it again.
 
-        The route changes nothing, and needs metadata version 10.
+        The route changes nothing.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:check-copy", body=body, shapes=("problem",)
@@ -1561,7 +1561,7 @@ class Routes:
     ) -> Call[api_types.JobList]:
         """List the running and delayed jobs, or show the state of one record.
 
-        The list leaves out the jobs that the queue has not reached. The route needs metadata version 7.
+        The list leaves out the jobs that the queue has not reached.
         """
         return build(
             f"GET /v3/clusters/-/share-groups/{segment(group)}/jobs",
@@ -2184,7 +2184,7 @@ class Routes:
     def run_share_group_jobs_now(self, group: str, body: api_types.RunNowRequest) -> Call[api_types.RunNowResponse]:
         """Make delayed jobs available now.
 
-        Their next delivery counts as usual. The route needs metadata version 9.
+        Their next delivery counts as usual.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:run-now",
