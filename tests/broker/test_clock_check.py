@@ -135,7 +135,7 @@ async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majorit
 
 async def test_offsets_expire_only_by_a_clock_that_is_right(tmp_path, monkeypatch):
     monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, Machine(clock=MovedClock())))
-    async with group_cluster(tmp_path, size=1) as api:
+    async with group_cluster(tmp_path, size=1, settings=["offsets.retention.minutes=10080"]) as api:
         await api.ready("t", 1)
         await api.commit("g", {("t", 0): 0})
         (node,) = api.cluster.running_nodes

@@ -63,7 +63,7 @@ def test_a_kind_above_the_clusters_version_is_refused_until_the_version_is_raise
     stray = (PartitionAssignment(replicas=(1,), leader=-1, leader_broker_epoch=-1),)
     create = CreateTopic(topic_id=an_id(1), name="t", assignments=stray, configs={})
     assert world.propose(create).code == ErrorCode.UNSUPPORTED_VERSION
-    assert isinstance(world.propose(SetMetadataVersion(expected_version=0, version=1)), Done)
+    assert isinstance(world.propose(SetMetadataVersion(expected_version=0, version=1, secret=SECRET)), Done)
     assert world.history[-1][1].metadata_version_changed
     world.start(1)
     assert isinstance(world.propose(create), TopicCreated)

@@ -25,7 +25,7 @@ def test_topics_are_described_side_by_side_and_printed_in_order(kraft, cluster):
     for name in "abcde":
         cluster.add_topic(name, 1)
     await_each_other(cluster, "/configs$", 5)
-    assert re.findall(r"^Topic: (\w)", kraft("topic", "describe").out, re.MULTILINE) == [*"abcde"]
+    assert re.findall(r"^Topic: (\w)", kraft("topic", "describe", *"abcde").out, re.MULTILINE) == [*"abcde"]
     cluster.rules.clear()
     ended = kraft("topic", "describe", "a", "b", "missing", "c")
     assert (ended.code, re.findall(r"^Topic: (\w)", ended.out, re.MULTILINE)) == (3, [*"ab"])

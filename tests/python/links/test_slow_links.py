@@ -289,7 +289,9 @@ def test_a_write_that_was_frozen_has_used_up_its_timeout():
 def test_an_unknown_outcome_does_not_quote_that_a_retry_has_changed_nothing():
     attempts = Attempts(Call("POST", "/", is_write=True), {}, servers_count=1, timeout_s=30, now_s=0)
     attempts.on_silence(timed_out(), 10)
-    refusal = json.dumps({"error_code": 429, "message": MESSAGE, "outcome": "not_written"}).encode()
+    refusal = json.dumps(
+        {"error_code": 429, "message": MESSAGE, "outcome": "not_written", "cause": "overloaded"}
+    ).encode()
     with pytest.raises(OutcomeUnknown, match=r"may have been carried out.*this node is overloaded$") as failure:
         attempts.on_refusal(Answer(429, {}, refusal), 30)
     assert failure.value.details["outcome"] == "unknown"

@@ -314,7 +314,12 @@ class TestSlowLink:
         async def slow(reader, writer):
             await reader.readuntil(b"\r\n\r\n")
             numbers = {"Stream-Start-Offset": 0, "Stream-Next-Offset": 1, "High-Watermark": 1}
-            numbers |= {"Log-Start-Offset": 0, "Log-End-Offset": 1, "Content-Length": len(batch)}
+            numbers |= {
+                "Log-Start-Offset": 0,
+                "Log-End-Offset": 1,
+                "Last-Stable-Offset": 1,
+                "Content-Length": len(batch),
+            }
             head = "".join(f"{name}: {number}\r\n" for name, number in numbers.items())
             writer.write(f"HTTP/1.1 200 OK\r\n{head}\r\n".encode())
             for piece in pieces:
@@ -350,7 +355,7 @@ async def test_a_fetch_that_is_cancelled_in_the_leaders_answer_releases_its_byte
 
     async def stalls(reader, writer):
         names = ("Stream-Start-Offset", "Stream-Next-Offset", "High-Watermark", "Log-Start-Offset", "Log-End-Offset")
-        head = "".join(f"{name}: 0\r\n" for name in names)
+        head = "".join(f"{name}: 0\r\n" for name in (*names, "Last-Stable-Offset"))
         for length in (0, 50_000):  # the first fetch finds nothing, and the second one waits
             await reader.readuntil(b"\r\n\r\n")
             writer.write(f"HTTP/1.1 200 OK\r\n{head}Content-Length: {length}\r\n\r\n".encode())
