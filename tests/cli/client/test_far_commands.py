@@ -24,7 +24,7 @@ def await_each_other(cluster, pattern, count):
 def test_topics_are_described_side_by_side_and_printed_in_order(kraft, cluster):
     for name in "abcde":
         cluster.add_topic(name, 1)
-    await_each_other(cluster, "/configs$", 5)
+    await_each_other(cluster, "/[b-e]/configs$", 4)
     assert re.findall(r"^Topic: (\w)", kraft("topic", "describe", *"abcde").out, re.MULTILINE) == [*"abcde"]
     cluster.rules.clear()
     ended = kraft("topic", "describe", "a", "b", "missing", "c")
