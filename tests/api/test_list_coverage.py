@@ -53,8 +53,10 @@ SHORT_ANSWERS = """
     /broker-configs /broker-configs/{config} /brokers/-/rates /brokers/{broker_id}/rates /brokers/-/log-directories
     /brokers/-/versions /brokers/{broker_id}/log-directories /groups/{group}/configs /groups/{group}/configs/{config}
     /schemas/types /contexts /associations/resources/{namespace}/{resource}
+    /topics/{topic}/partitions/{partition}/replicas/{broker_id}
+    /consumer-groups/{group}/lag-summary /consumer-groups/{group}/lags/{topic}/partitions/{partition}
 """
-"""Lists of brokers, replicas, settings or samples."""
+"""Lists of brokers, replicas, settings or samples, or only the names in `unanswered`."""
 APIS_WITH_LISTS_ONLY_IN_ANSWERS = {"ApiVersions", "SaslHandshake", "DescribeCluster", "DescribeAcls"}
 LIST_RULES = {key: rule for key in VERSIONS if (rule := load_api(key).lists) is not NO_LISTS}
 

@@ -232,8 +232,7 @@ def test_a_consumer_that_gets_no_more_threads_still_commits_and_leaves(kraft_cli
     kraft_client.send_many(topic, ["a", "b"])
     for expected in "ab":
         with monkeypatch.context() as patch, kraft_client.consume(topic, group=topic) as consumer:
-            records = iter(consumer)
-            assert values([next(records)]) == [expected]
+            assert values([next(consumer)]) == [expected]  # in no loop, so the end of the block must commit it
             patch.setattr(BlockingRuntime, "spawn", refuse)
 
 

@@ -134,6 +134,7 @@ KINDS = [
     Kind("00000000000000000900.snapshot", LOG + "*.snapshot"),
     Kind("00000000000000000900.start", LOG + "00000000000000000900.start", is_planted=True),
     Kind("leader-epoch-checkpoint", LOG + "leader-epoch-checkpoint"),
+    Kind("time-stretches", LOG + "time-stretches", is_planted=True),
     Kind("partition.metadata", LOG + "partition.metadata"),
     Kind("damaged-ranges", LOG + "damaged-ranges", is_planted=True),
     Kind("checkpoints/", "store/checkpoints/*", (DELETE, DELETE, TAKE_OVER)),
