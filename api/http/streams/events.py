@@ -51,6 +51,10 @@ class StreamEvent(Answer):
     """Why the stream ends. Only an `end` event has this field."""
     error_code: int | UnsetType = UNSET
     message: str | UnsetType = UNSET
+    missing_topic: str | UnsetType = UNSET
+    """The topic's name, if the stream ends because it was deleted."""
+    cause: str | UnsetType = UNSET
+    """Why a record can't be read: `too_large` or `malformed`."""
     partition_id: int | UnsetType = UNSET
     next_offset: int | UnsetType | None = UNSET
     """The offset at which the partition continues after a gap, or null while the partition can't be read."""

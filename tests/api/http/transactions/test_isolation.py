@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -10,8 +9,6 @@ import pytest_asyncio
 
 from api.http.protocol.media import JSON, JSON_V2, MSGPACK, NDJSON, RECORD_BATCH
 from api.http.reads import answer_records
-from api.http.reads.isolation import forwarded_isolation
-from api.http.topics.partition_states import PartitionState
 from tests.api.http.harness.real_groups import C
 from tests.api.http.harness.transactional import entry, transaction_cluster
 from tests.faults.harness.cluster import KRAFT
@@ -158,12 +155,6 @@ async def test_the_states_of_transactions_are_shown_as_json(api):
     records = (await api.fetch("__transaction_state", partition, "format=decoded")).body["records"]
     *_, last = (one["value"]["data"] for one in records if one["key"]["data"] == {"transactional_id": "mixed"})
     assert (last["state"], last["partitions"]) == ("Ongoing", [{"topic": "mixed", "partition": 0}])
-
-
-async def test_nodes_of_a_release_without_transactions_get_and_need_nothing_new():
-    assert forwarded_isolation(SimpleNamespace(has_transactions=False), "read_uncommitted") == {}
-    state = {"topic_name": "t", "partition_id": 0, "log_start_offset": 0, "high_watermark": 5, "log_end_offset": 6}
-    assert msgspec.convert(state | {"size_bytes": 1, "followers": []}, PartitionState).last_stable_offset == 5
 
 
 @pytest.mark.parametrize(

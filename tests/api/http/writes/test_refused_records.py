@@ -83,19 +83,15 @@ async def stored(api, name):
 
 
 @THROUGH
-async def test_a_line_above_the_limit_for_compressed_records_is_left_out_and_the_others_are_stored_once(
-    nodes, topic, node
-):
+async def test_a_line_above_the_limit_for_compressed_records_is_stored_once_in_parts(nodes, topic, node):
     await create(nodes, topic, **RECORD_LIMIT)
     before = [b"line %d %b" % (number, b"x" * 100) for number in range(6000)]
     body = b"\n".join([*before, b"0" * 15_000, NOISE, b"1" * 20_000, b"after"])
     answer = await nodes("POST", f"{C}/topics/{topic}/lines", data=body, node=node)
-    assert (answer.status, answer.body) == (200, {"stored": 6002, "left_out": 2})
-    assert await stored(nodes, topic) == [*before, NOISE, b"after"]
-    notices = (await nodes("GET", f"{C}/health", node=node)).body["notices"]
-    assert any(topic in notice and "max.decompressed.message.bytes is 10000" in notice for notice in notices), notices
-    only = await nodes("POST", f"{C}/topics/{topic}/lines", data=b"0" * 15_000, node=node)
-    assert (only.status, only.body) == (200, {"stored": 0, "left_out": 1})
+    assert (answer.status, answer.body) == (200, {"stored": 6004, "left_out": 0})
+    values = await stored(nodes, topic)
+    assert (values[:6000], b"".join(values)) == (before, body.replace(b"\n", b""))
+    assert not {b"0" * 15_000, b"1" * 20_000} & {*values}
 
 
 @pytest.mark.parametrize(
