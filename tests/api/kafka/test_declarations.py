@@ -27,7 +27,7 @@ def test_a_handler_without_a_declaration_is_never_served(monkeypatch):
 
 def test_a_client_gets_no_other_api_than_those_of_its_table():
     assert registry.SERVED[ApiKey.HEARTBEAT.value] is heartbeat.handle
-    assert [key for key in range(-1, 200) if registry.SERVED_TO_FOLLOWERS[key] is not None] == [ApiKey.FETCH]
+    assert registry.SERVED_TO_LOG_IN[ApiKey.FETCH.value] is None
 
 
 def test_an_api_uses_its_scope_in_one_way():

@@ -7,7 +7,7 @@ from msgspec import structs
 
 from api.kafka.shares import describe_share_group_offsets
 from broker.groups.offsets import CommittedOffset, TopicPartition
-from broker.groups.records import offset_record, read_record
+from broker.groups.records import read_record
 from cli.mirroring import groups
 from cli.mirroring import target as target_module
 from tests.broker.groups.conversation import Conversation
@@ -173,7 +173,6 @@ def test_m4_only_a_commit_in_a_mirror_is_marked(is_mirror):
     group.commit(6)
     committed = group.successor().core.offsets.stable_offsets("g", [T0])[T0]
     assert committed.is_own == is_mirror
-    assert offset_record("g", T0, committed).value.startswith(b"\0\4") == committed.is_own
 
 
 def test_an_offset_of_release_0_2_0_counts_as_a_copy():

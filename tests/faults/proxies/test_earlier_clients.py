@@ -90,7 +90,7 @@ def test_s1_a_running_client_of_the_last_release_loses_nothing_in_a_rolling_upgr
     written, consumed = tmp_path / "written", tmp_path / "consumed"
     commands = {
         written: [sys.executable, "-P", "-c", WRITER, cluster.servers],
-        consumed: [KRAFT, "-b", cluster.servers, "consume", "numbers", "-g", "readers", "--from-beginning", "-f"],
+        consumed: [KRAFT, "-b", cluster.servers, "consume", "numbers", "-g", "readers", "--from-beginning", "-F"],
     }
 
     def numbers(path):
