@@ -30,6 +30,23 @@ def new_session():
     return aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0))
 
 
+async def write_to_own_partition(session):
+    """Write with acks=all to the partition that the survivor leads, and return the status."""
+    url = f"{SURVIVOR}/v3/clusters/-/topics/{NAMES.topic}/partitions/1/records"
+    async with session.post(url, json={"value": {"type": "STRING", "data": "x"}}) as response:
+        return response.status
+
+
+async def await_followers():
+    """Return when the survivor's followers fetch from it, so that it notices the end of their connections.
+
+    A follower that has never fetched is missed only after `FOLLOWER_SILENT_MS`. Until then its leader rightly accepts
+    writes, even if the controller is unreachable (`write_admission.py`).
+    """
+    async with new_session() as session:
+        assert await write_to_own_partition(session) == 200
+
+
 async def use_every_coordinator():
     async with new_session() as session, session.put(f"{SURVIVOR}/config", json={"compatibility": "NONE"}) as response:
         assert response.status == 200
@@ -46,10 +63,16 @@ async def check_every_route():
         async with session.request(route.method, SURVIVOR + path_of(route, NAMES), **example) as response:
             return name_of(route), response.status, now_s() - began_s
 
+    async def send_to_own_partition():
+        # The examples reach this partition only by chance, when they have no key.
+        status = await write_to_own_partition(session)
+        assert status == 503
+        return "a write to the survivor's own partition", status, now_s() - began_s
+
     async with new_session() as session:
         now_s = asyncio.get_running_loop().time
         began_s = now_s()
-        results = await asyncio.gather(*map(send_example, routes()))
+        results = await asyncio.gather(send_to_own_partition(), *map(send_example, routes()))
     slow = [
         f"{name}: {status} after {took_s:.1f} s"
         for name, status, took_s in results
@@ -65,6 +88,7 @@ async def ask_the_survivor(cluster, lose, *, is_used):
     await cluster.until(cluster.is_ready, "a new cluster ready", 30)
     cluster.ask(1, CreateTopicRequest(name=NAMES.topic, replicas_assignments=((2, 1, 3), (1, 3, 2))))
     await cluster.until(lambda: cluster.watch.image.topic(NAMES.topic), "the topic", 30)
+    await client.run(await_followers(), "first write")
     if is_used:
         await client.run(use_every_coordinator(), "user")
     for node_id in 2, 3:
