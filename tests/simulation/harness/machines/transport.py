@@ -25,6 +25,11 @@ WINDOW_BYTES: Final = 256 * 1024
 NARROW_BYTES: Final = 1400
 BURST_BYTES: Final = 64 * 1024
 """A slow link delivers so much at once. Real packets would only cost more time."""
+BURST_S: Final = 1.0
+"""A thin link's burst is at most what it carries in this time.
+
+A real link that is busy delivers packets all the time. Seconds of silence would look like a blocked port (L7).
+"""
 RETRANSMIT_S: Final = 0.25
 """The time after which a kernel sends unacknowledged data again to a machine without power."""
 
@@ -165,7 +170,8 @@ class Transport(_FlowControlMixin):
             self.schedule()
             return
         now_s = self._loop.time()
-        packets = [None] if data is None else [data[at : at + BURST_BYTES] for at in range(0, len(data), BURST_BYTES)]
+        burst_bytes = BURST_BYTES if link is None else int(min(BURST_BYTES, link.bytes_per_s * BURST_S))
+        packets = [None] if data is None else [data[at : at + burst_bytes] for at in range(0, len(data), burst_bytes)]
         for packet in packets:
             due_s = now_s if link is None else link.send(len(packet or b""), now_s)
             if not self._on_slow_link:
