@@ -69,7 +69,7 @@ class Story:
         return elections_count == self.cluster.watch.elections
 
 
-def play(story, *, minimum: int = 2, settings: tuple[str, ...] = (), seed: int = 1) -> None:
+def play(story, *, minimum: int = 2, settings: tuple[str, ...] = ()) -> None:
     async def live(cluster: SimulatedCluster) -> None:
         cluster.settings += DEFAULTS + settings
         await cluster.begin()
@@ -82,7 +82,7 @@ def play(story, *, minimum: int = 2, settings: tuple[str, ...] = (), seed: int =
         cluster.heal()
         await cluster.until(cluster.is_settled, "all in sync again", 30)
 
-    with simulated_cluster(seed, min_in_sync_replicas=minimum) as cluster:
+    with simulated_cluster(1, min_in_sync_replicas=minimum) as cluster:
         cluster.loop.run_until_complete(live(cluster))
 
 
@@ -289,6 +289,7 @@ def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_pro
 def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_it(is_fenced):
     async def story(one: Story) -> None:
         cluster, stalls = one.cluster, []
+        cluster.metadata.keeps_order = True  # a removal that overtakes its fence would count as no drop-out
         flapping, steady = sorted((one.second, one.third), key=lambda node_id: node_id == cluster.controller_id)
         links = BlockedLinks(flapping, (one.first, steady), rejects=False)
         fault = links if is_fenced else BlockedPort(flapping, "kafka", is_inbound=False, rejects=True)
@@ -307,8 +308,7 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
             cluster.kill(steady)
             await one.write_within(5)
 
-    # With some seeds, the model of the quorum commits a removal before its fence, which then counts as no drop-out.
-    play(story, settings=("broker.session.timeout.ms=3000",), seed=3 if is_fenced else 1)
+    play(story, settings=("broker.session.timeout.ms=3000",))
 
 
 @pytest.mark.sampled(1)

@@ -75,6 +75,10 @@ class MetadataLog:
         self.rejected: set[tuple[int, int]] = set()
         """The links (source, target) on which the target's port refuses although it may live. The two nodes have no
         link then, and the source sees a false sign of death."""
+        self.keeps_order = False
+        """Whether proposals that are made together commit in their order, as in the real quorum. Otherwise one may
+        overtake another, which safety must not depend on."""
+        self._last_commit_s = 0.0
         self._leaderless_s = 0.0
         loop.call_later(POLL_INTERVAL_S, self._poll)
 
@@ -181,6 +185,9 @@ class MetadataLog:
             self.on_propose(pending.command)
         distances_s = sorted(self.network.distance_s(node.node_id, voter) for voter in self.voters)
         delay_s = 2 * (self.network.delay_s() + distances_s[len(distances_s) // 2]) + self.rng.uniform(0.0002, 0.002)
+        if self.keeps_order:
+            delay_s = max(delay_s, self._last_commit_s + 1e-6 - self.loop.time())
+            self._last_commit_s = self.loop.time() + delay_s
         self.loop.call_later(delay_s, self._commit, node, pending, context=no_process())
 
     def _commit(self, node: "SimulatedQuorum", pending: PendingProposal) -> None:
