@@ -3,6 +3,7 @@
 import re
 import shlex
 import shutil
+from unittest.mock import ANY
 
 from tests.cli.backups.sites import records
 from tests.waiting import until
@@ -41,4 +42,6 @@ async def run_advice(kraft, site, part):
     """Run the command that health names, as it stands there."""
     await until(lambda: part in site.reasons())
     command = next(text for text in re.findall(r"`kraft ([^`]+)`", site.reasons()) if part in text)
-    return await kraft(site, *shlex.split(command), "-y")
+    ended = await kraft(site, *shlex.split(command), "-y", code=ANY)
+    assert ended.code == ("all that it has is restored" in ended.err), ended  # 1 for an incomplete checkpoint
+    return ended
