@@ -15,6 +15,7 @@ AWAITED_BY_THEIR_CALLER = {
     "api/http/forwarding/coordinating.py": {"while_connected"},
     "api/http/shares/acquire.py": {"_ask"},
     "api/http/streams/stream.py": {"_send"},
+    "api/http/writes/bundles.py": {"_write_all"},
     "api/kafka/connection.py": {"_add_answer", "_write_ready_answers"},
     "api/kafka/flow/record_checks.py": {"run"},
     "api/kafka/order/request_order.py": {"answer", "answer_long"},

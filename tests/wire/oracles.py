@@ -19,9 +19,10 @@ from kio.schema.errors import ErrorCode
 from kio.serial import entity_reader, entity_writer
 from kio.static.primitive import Records, i32Timedelta, i64Timedelta
 
+from tests.wire.random_messages import kafka_fields_in
 from wire.messages import API
 from wire.messages.txn_offset_commit import TxnOffsetCommitRequest
-from wire.schema import NO_UUID, Array, Fixed, Nested, fields_in
+from wire.schema import NO_UUID, Array, Fixed, Nested
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore", DeprecationWarning)  # it reads its schemas in a way that Python 3.11 deprecates
@@ -73,7 +74,7 @@ def kio_class(cls, version):
 @cache
 def paired(cls, theirs, version):
     """Our fields of `version` beside theirs, in wire order; the names agree but for their leaving out the unit."""
-    pairs = list(zip(fields_in(cls, version), dataclass_fields(theirs), strict=True))
+    pairs = list(zip(kafka_fields_in(cls, version), dataclass_fields(theirs), strict=True))
     for ours, other in pairs:
         assert older_name(cls, ours.name) in (other.name, other.name + "_ms")
     return pairs
@@ -182,7 +183,7 @@ def operations_from_kafka(bits):
 
 def to_kafka(message, struct, data_class, version):
     values = {}
-    for ours in fields_in(type(message), version):
+    for ours in kafka_fields_in(type(message), version):
         value = getattr(message, ours.name)
         field = kafka_field(struct, older_name(type(message), ours.name))
         if field._type_str == "bitfield":
@@ -205,7 +206,7 @@ def value_to_kafka(kind, value, field, version):
 
 def from_kafka(theirs, cls, version):
     values = {}
-    for ours in fields_in(cls, version):
+    for ours in kafka_fields_in(cls, version):
         field = kafka_field(theirs._struct, older_name(cls, ours.name))
         value = getattr(theirs, field.name)
         if field._type_str == "bitfield":

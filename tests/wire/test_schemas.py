@@ -9,6 +9,7 @@ from importlib.resources import files
 import pytest
 
 from tests.wire.oracles import KAFKA_4_4, older_name
+from tests.wire.random_messages import OWN_TAGS_FROM
 from wire.messages import API
 from wire.schema import EVER, NO_UUID, Array, Blob, Fixed, Nested, RecordBatches, Text, fields_of, min_bytes
 
@@ -118,10 +119,6 @@ def check_kind(described, kind, versions, path):
     name = kind.message.__name__
     assert RENAMED.get(name, name) == type_name, path
     check_fields(described["fields"], kind.message, versions, path)
-
-
-OWN_TAGS_FROM = 10_000
-"""The tagged fields that only Kraft's nodes send each other. Any other reader skips an unknown tag."""
 
 
 def check_fields(described, cls, versions, path):

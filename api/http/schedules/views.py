@@ -90,7 +90,7 @@ class ScheduleQuery(Query):
     """Where the page begins, from the link `metadata.next` of the previous page."""
     only_tasks: bool = False
     """Only the periodic tasks, whose ids begin with `task:`."""
-    match: Annotated[str, Meta(min_length=1, max_length=MATCH_LENGTH_MAX)] | None = None
+    match: Annotated[str, Meta(max_length=MATCH_LENGTH_MAX)] | None = None
     """Only the schedules with this id, deduplication id, key, or id of a Celery task. It needs `READ` on the topic.
 
     `limit` then counts the schedules that are searched, so a page may be empty although more follow.
