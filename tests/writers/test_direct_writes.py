@@ -10,7 +10,16 @@ import pytest
 from tests.waiting import wait_until
 from tests.writers.harness.readers import READERS, are_same
 from tests.writers.harness.records import Expected, batch_bytes, by_tag, expected_of, is_copy, make
-from tests.writers.harness.states import BATCH_LIMIT, BEFORE, KEY_SCHEMA, POLICY, READ_ONLY, STATES, VALUE_SCHEMA
+from tests.writers.harness.states import (
+    BATCH_LIMIT,
+    BEFORE,
+    KEY_SCHEMA,
+    POLICY,
+    READ_ONLY,
+    RECORD_LIMIT,
+    STATES,
+    VALUE_SCHEMA,
+)
 from tests.writers.harness.writers import WRITERS
 
 pytestmark = pytest.mark.long
@@ -30,6 +39,7 @@ def expected_for(name, record, settings):
         must -= {READ_ONLY}  # the schedule waits until the topic is writable
     if name == "lines":
         must |= {VALUE_SCHEMA} & settings.keys()
+        must -= {BATCH_LIMIT, RECORD_LIMIT}  # a long line is stored in parts
         # A line must fit into a batch before compression.
         may |= expected_of(record, settings, packs_itself=True).causes & {BATCH_LIMIT}
     if name.startswith("kafka") and record.kind == "at-limit":
@@ -65,6 +75,10 @@ def judge(nodes, topic, name, settings, records, outcomes):
 
 def names_any(message, causes):
     return any(cause in message for cause in causes)
+
+
+def joined_from(stored, first):
+    return b"".join(record.value or b"" for record in stored[stored.index(first) :])
 
 
 def write_all(nodes, topic, state):
@@ -105,11 +119,18 @@ def test_every_writer_stores_what_the_topic_takes_and_reports_the_rest(nodes, st
         allowed_counts = (0, 1) if record.tag in waiting else (int(verdict == "written"),)
         if len(found) not in allowed_counts:
             faults.append(f"{name}, {record.kind}: {verdict}, and stored {len(found)} times")
+        elif found and name == "lines":
+            if not joined_from(stored, found[0]).startswith(record.value):
+                faults.append(f"{name}, {record.kind}: its parts have other bytes")
         elif found and not WRITERS[name].wraps_value and not is_copy(found[0], record):
             faults.append(f"{name}, {record.kind}: stored with other bytes")
     if stored:
+        # Of a long line, only the first part has the tag that the search looks for.
+        wanted = {"search": [one for one in stored if b"@r" in (one.key or b"") or b"@r" in (one.value or b"")]}
         faults += [
-            f"reader {name} differs" for name, read in READERS.items() if not are_same(read(nodes, topic), stored)
+            f"reader {name} differs"
+            for name, read in READERS.items()
+            if not are_same(read(nodes, topic), wanted.get(name, stored))
         ]
     assert faults == []
     assert stored or state_name in ("read-only", "before-0")
