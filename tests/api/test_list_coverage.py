@@ -113,7 +113,8 @@ def test_each_route_that_gives_a_list_is_known():
 def test_the_benchmark_has_each_list():
     assert set(LIST_RULES) <= {case.key for case in kafka_cases()}
     with_body = [case for case in http_cases() if ": 16 MB of " in case.name]
-    assert len(with_body) == sum(len(lists_of(route.body)) for route in routes())
+    generated = [route for route in routes() if route.name != "produceKraftBundle"]  # a bundle has hand-made cases
+    assert len(with_body) == sum(len(lists_of(route.body)) for route in generated)
 
 
 def test_the_benchmark_can_send_each_list():

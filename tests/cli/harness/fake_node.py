@@ -32,17 +32,9 @@ class Handler(BaseHTTPRequestHandler):
         reasons = [] if is_ready else ["the metadata is not caught up"]
         version = {"version": 2, "latest_version": 2, "older_broker_ids": []}
         lists = {"data": [], "nodes": [], "voters": [{"node_id": 1}]}
-        content = json.dumps(
-            {
-                "ready": is_ready,
-                "reasons": reasons,
-                "leader_id": 1,
-                "conditions": [],
-                "fenced_brokers": [],
-                **lists,
-                **version,
-            }
-        ).encode()
+        health = {"conditions": [], "fenced_brokers": [], "one_machine_partitions_count": 0}
+        document = {"ready": is_ready, "reasons": reasons, "leader_id": 1, **lists, **version, **health}
+        content = json.dumps(document).encode()
         self.send_response(200 if is_ready else 503)
         self.send_header("Content-Type", "application/vnd.kraft.partial+json")  # see fake_cluster.py
         self.send_header("Content-Length", str(len(content)))

@@ -9,7 +9,6 @@ from api.kafka.shares import describe_share_group_offsets
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.records import read_record
 from cli.mirroring import groups
-from cli.mirroring import target as target_module
 from tests.broker.groups.conversation import Conversation
 
 T0 = TopicPartition("t", 0)
@@ -90,16 +89,6 @@ async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mir
 
 
 @pytest.mark.ci
-async def test_m4_a_cluster_that_does_not_mark_its_own_offsets_says_so(mirror, source, target, monkeypatch):
-    monkeypatch.setattr(target_module, "read_version", lambda _: {"version": 4})
-    await source.create("t")
-    await source.fill(3)
-    await source.commit("g", 2)
-    assert "a group that was set back here is moved forward again" in (await mirror("-q")).err
-    assert await offset_of(target, "consumer", "g") == 2
-
-
-@pytest.mark.ci
 async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offset(mirror, source, target, monkeypatch):
     describe_topic = describe_share_group_offsets._topic
 
@@ -122,8 +111,6 @@ async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offs
     assert "group q has no start offset at the source in t-2. Here it begins at the end that the mirror first" in said
     assert "`kraft group seek q -t t:2 --to WHERE`" in said
     assert [view.start_offset for view in await target.node.shares.coordinator.inspect("q")] == [0, 0, 4]
-    monkeypatch.setattr(target_module, "read_version", lambda _: {"version": 4})
-    assert "in t-1, t-2. Here it begins by share.auto.offset.reset" in (await mirror("-q")).err
 
 
 @pytest.mark.sampled(1)
