@@ -100,6 +100,7 @@ def test_an_older_cluster_that_has_lost_most_voters_is_recovered_and_then_raised
     wait_until(lambda: subprocess.run(command, check=False).returncode == 0, "the quorum is recovered")
     node.wait_ready()
     assert version_at(node) == 14
+    cluster.kraft("broker", "drain", "2", "3", "-r", "1")  # as the recovery advises
     assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old"]
 
 
