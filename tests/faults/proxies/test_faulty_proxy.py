@@ -1,6 +1,7 @@
 """Both Python clients are exact behind a faulty proxy, and the ledger finds a bug in each of P1 to P3."""
 
 import itertools
+import re
 
 import pytest
 
@@ -104,8 +105,10 @@ def test_a_planted_bug_is_found(violations, monkeypatch, bug, fault, violation):
     bug(monkeypatch)
     plan, polls = at_random(0, [fault]), itertools.count()
 
-    def spare_later_polls(request):
-        """A consumer that loses every answer would stand still, and the ledger would wait long for it."""
-        return None if "/instances/" in request.path and request.method == "GET" and next(polls) > 12 else plan(request)
+    def let_the_consumer_advance(request):
+        """A consumer whose every creation or poll loses its first answer would stand still until its timeout."""
+        is_creation = re.fullmatch("/consumers/[^/]+", request.path)
+        is_later_poll = "/instances/" in request.path and request.method == "GET" and next(polls) > 12
+        return None if is_creation or is_later_poll else plan(request)
 
-    assert violation in violations(spare_later_polls, 4)
+    assert violation in violations(let_the_consumer_advance, 4)
