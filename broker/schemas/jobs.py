@@ -8,6 +8,7 @@ from typing import Final, Generic, Literal, TypeAlias, TypeVar
 from msgspec import Raw, Struct
 
 from schemas.model import Definition, Level
+from schemas.value_types import SchemaTypes
 
 LENGTH_BYTES: Final = 4
 CPU_S_MAX: Final = 3.0
@@ -35,6 +36,10 @@ class Analyse(Job[Analysis], frozen=True):
 class Normalise(Job[bytes], frozen=True):
     """Asks for the SHA-256 digest of the schema's normal form, which other spellings of the schema share."""
 
+    definition: Definition
+
+
+class DeriveTypes(Job[SchemaTypes], frozen=True):
     definition: Definition
 
 
@@ -76,4 +81,4 @@ class JobAnswer(Struct, frozen=True, array_like=True):
     message: str = ""
 
 
-AnyJob: TypeAlias = Analyse | Normalise | Compare | Convert
+AnyJob: TypeAlias = Analyse | Normalise | DeriveTypes | Compare | Convert

@@ -28,6 +28,7 @@ from broker.schemas.jobs import (
     AnyJob,
     Compare,
     Convert,
+    DeriveTypes,
     JobAnswer,
     Mismatch,
     Normalise,
@@ -106,6 +107,8 @@ def work_on(job: AnyJob) -> JobAnswer:
                 result: object = Analysis(hashlib.sha256(parsed.canonical).digest(), parsed.text, parsed.descriptor)
             case Normalise():
                 result = hashlib.sha256(_schemas()[job.definition].normal_form()).digest()
+            case DeriveTypes():
+                result = _schemas()[job.definition].value_types()
             case Compare():
                 result = list(_compare(job))
             case Convert():

@@ -9,6 +9,7 @@ from schemas.formats.avro_dialect import in_order_of_use, without_comments
 from schemas.formats.avro_normal_form import normal_form
 from schemas.formats.avro_payloads import AvroPayloads
 from schemas.formats.avro_types import AvroParser
+from schemas.formats.avro_value_types import avro_value_types
 from schemas.formats.avro_values import JsonConverter, to_json
 from schemas.formats.parsed import (
     ParsedSchema,
@@ -20,6 +21,7 @@ from schemas.formats.parsed import (
     quote,
 )
 from schemas.model import Definition
+from schemas.value_types import SchemaTypes
 
 
 class AvroSchema(ParsedSchema):
@@ -64,6 +66,9 @@ class AvroSchema(ParsedSchema):
     def _converters(self) -> dict[bool, JsonConverter]:
         """The converters for the two JSON forms, with the value of `is_v2` as the key."""
         return {is_v2: JsonConverter(self._payloads.names, is_v2=is_v2) for is_v2 in (False, True)}
+
+    def value_types(self) -> SchemaTypes:
+        return avro_value_types(self._type, self._converters[False])
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
         value = self._converters[is_v2].convert(self._type, parse_value(document, WrittenNumber))

@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from schemas.errors import MismatchError
 from schemas.formats.avro_logical_types import from_logical, to_logical
-from schemas.formats.avro_types import AvroType
+from schemas.formats.avro_types import AvroField, AvroType
 from schemas.formats.avro_unions import UnionRules, best_twins, rank_for_number
 from schemas.formats.parsed import WrittenNumber, compact_json, parse_value, quote
 
@@ -181,11 +181,15 @@ class JsonConverter:
             elif "default" not in field.attributes:
                 raise MismatchError("is missing, and has no default", field.name)
             else:
-                try:  # a schema has its defaults in Avro's own JSON
-                    converted[field.name] = self._defaults.convert(field.type, field.attributes["default"])
+                try:
+                    converted[field.name] = self.default_of(field)
                 except MismatchError:
                     raise MismatchError("is missing, and its default does not fit its type", field.name) from None
         return converted
+
+    def default_of(self, field: AvroField) -> Any:
+        """Convert a field's default, which a schema has in Avro's own JSON."""
+        return self._defaults.convert(field.type, field.attributes["default"])
 
     def means(self, union: AvroType, at: int, value: Any) -> bool:
         """Return whether `value` would select the union's branch `at` if a client read it as JSON and wrote it back."""

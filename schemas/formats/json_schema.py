@@ -16,8 +16,10 @@ from schemas.formats.json_compatibility import problems_between
 from schemas.formats.json_documents import BASE, JsonDocuments, with_patterns
 from schemas.formats.json_patterns import translate
 from schemas.formats.json_shapes import Shapes
+from schemas.formats.json_value_types import JsonTypes
 from schemas.formats.parsed import ParsedSchema, canonical_json, parse_value, quote, with_whole_numbers
 from schemas.model import Definition
+from schemas.value_types import SchemaTypes
 
 _VALIDATORS: Final = {
     4: jsonschema_rs.Draft4Validator,
@@ -54,6 +56,9 @@ class JsonSchema(ParsedSchema):
 
     def problems_reading(self, writer: Self) -> list[str]:
         return problems_between(self._shapes.of(self._documents.root), writer._shapes.of(writer._documents.root))
+
+    def value_types(self) -> SchemaTypes:
+        return JsonTypes().of(self._shapes.of(self._documents.root))
 
     def _new_validator(self) -> Any:
         """Build the library's validator for this schema. Raise RegistryError if the schema is invalid.

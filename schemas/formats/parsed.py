@@ -8,6 +8,7 @@ from typing import Any, NoReturn, Self
 
 from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.model import DEPTH_MAX
+from schemas.value_types import SchemaTypes
 
 
 class ParsedSchema(ABC):
@@ -46,6 +47,10 @@ class ParsedSchema(ABC):
 
         Each reason names its path in the schema. An empty list means that the schemas are compatible.
         """
+
+    @abstractmethod
+    def value_types(self) -> SchemaTypes:
+        """Return the types of the schema's values, with all names and references resolved."""
 
     @abstractmethod
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:

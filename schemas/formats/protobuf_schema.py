@@ -7,6 +7,7 @@ the indexes that select its message type in the file. JSON is always encoded as 
 import base64
 import binascii
 import re
+from collections.abc import Iterator
 from functools import cached_property, partial
 from typing import Any, Final, Self
 
@@ -28,7 +29,9 @@ from schemas.formats.protobuf_files import (
 )
 from schemas.formats.protobuf_normal_form import normal_form
 from schemas.formats.protobuf_printer import print_file
+from schemas.formats.protobuf_value_types import ProtobufTypes
 from schemas.model import BUILT_IN_FILES, DEPTH_MAX, Definition, SchemaFile
+from schemas.value_types import SchemaTypes
 
 OWN_NAME: Final = "registered schema.proto"
 FIRST_MESSAGE: Final = b"\0"
@@ -126,18 +129,27 @@ class ProtobufSchema(ParsedSchema):
     def _pool(self) -> Any:
         return _pool_with({**self._imports, OWN_NAME: self._file})
 
+    @cached_property
+    def _types(self) -> ProtobufTypes:
+        return ProtobufTypes(self._pool)
+
+    @cached_property
+    def _message_names(self) -> dict[tuple[int, ...], str]:
+        """The full name of each message type, by the indexes that select it, with one for each level of nesting."""
+        return dict(_named_messages(self._file.message_type, (), self._file.package))
+
+    def value_types(self) -> SchemaTypes:
+        types = ProtobufTypes(self._pool)
+        messages = {".".join(map(str, at)): types.of_message(name) for at, name in self._message_names.items()}
+        if not messages:
+            raise invalid_schema("it has no message")
+        return SchemaTypes(root=messages["0"], messages=messages, types=types.types)
+
     def _new_message(self, indexes: list[int]) -> Any:
-        """Return an empty message of the type that `indexes` select, with one index for each level of nesting."""
-        name = self._file.package
-        messages = self._file.message_type
-        for index in indexes:
-            if 0 <= index < len(messages) and messages[index].options.map_entry:  # Java does not count these
-                messages = [message for message in messages if not message.options.map_entry]
-            if not 0 <= index < len(messages):
-                raise MismatchError(f"the schema has no message with the indexes {indexes}")
-            name = f"{name}.{messages[index].name}"
-            messages = messages[index].nested_type
-        return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name.removeprefix(".")))()
+        """Return an empty message of the type that `indexes` select."""
+        if (name := self._message_names.get(tuple(indexes))) is None:
+            raise MismatchError(f"the schema has no message with the indexes {indexes}")
+        return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name))()
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
         message = self._new_message([0])
@@ -179,6 +191,18 @@ class ProtobufSchema(ParsedSchema):
         except DecodeError:
             raise MismatchError(f"the payload is not a message {message.DESCRIPTOR.full_name}") from None
         return message
+
+
+def _named_messages(messages: Any, above: tuple[int, ...], scope: str) -> Iterator[tuple[tuple[int, ...], str]]:
+    """Yield the indexes and the full name of each of these messages, and of the messages inside them."""
+    declared = [message for message in messages if not message.options.map_entry]
+    for index, message in enumerate(messages):
+        if message.options.map_entry and index >= len(declared):
+            continue
+        selected = declared[index] if message.options.map_entry else message  # Java does not count the entries of maps
+        name = f"{scope}.{selected.name}".removeprefix(".")
+        yield (*above, index), name
+        yield from _named_messages(selected.nested_type, (*above, index), name)
 
 
 def _mend_print_of_java(text: str) -> str:

@@ -52,6 +52,7 @@ async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_m
     for path in (
         f"/schemas/ids/{SECRET}",
         f"{C}/topics/own/schemas/{SECRET}",
+        f"{C}/topics/own/schemas/{SECRET}/types",
         "/subjects/shared/versions",
         "/subjects/shared/versions/2",
     ):

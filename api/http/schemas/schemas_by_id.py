@@ -6,9 +6,10 @@ from uuid import UUID
 from aiohttp import web
 from msgspec import field
 
-from api.http.access.needs import DESCRIBE_SCHEMA, LOGIN, READ_TOPIC, SEE_TOPICS
+from api.http.access.needs import DESCRIBE_SCHEMA, DESCRIBE_TOPIC, LOGIN, READ_TOPIC, SEE_TOPICS
+from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import BAD_GATEWAY, NOT_FOUND, ApiError, bad_request
+from api.http.protocol.errors import BAD_GATEWAY, NOT_FOUND, SERIALIZATION, ApiError, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.long_lists import ListReply, array_reply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
@@ -30,13 +31,16 @@ from api.http.schemas.schema_rights import check_schema, visible_subjects
 from api.http.schemas.subjects import PLAIN_TEXT, SubjectsQuery, text_reply
 from broker.schemas import calls
 from broker.schemas.calls import KnownSchema
+from broker.schemas.jobs import DeriveTypes
 from broker.steps import runs
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
-from schemas.errors import shorten
+from schemas.errors import RegistryError, shorten
 from schemas.framing import SchemaKey
 from schemas.model import NUMBER_MAX, SCHEMA_TYPES, StoredSchema, StoredVersion
 from schemas.registry import schema_not_found, size_of
 from schemas.subjects import subject_of
+from schemas.value_types import SchemaTypes
 
 LISTED_MAX: Final = 1_000
 SUBJECTS_AT_ONCE: Final = 200
@@ -203,7 +207,44 @@ async def list_types() -> list[str]:
 )
 async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
     """Get the schema that a record names, and all schemas that it refers to."""
-    # Unlike the registry's own routes, this route uses the node's error codes, and asks an external registry too.
+    known = await _find_for_topic(request, topic)
+    source = known.schema.source
+    references = [file.text for file in known.definition.files[:-1]]
+    return RecordSchema(
+        schema_id=known.schema.schema_id, schema_type=source.schema_type, schema=source.text, references=references
+    )
+
+
+@route(
+    "GET",
+    TOPIC + "/schemas/{schema_id}/types",
+    "getKraftRecordSchemaTypes",
+    needs=DESCRIBE_TOPIC,
+    errors={
+        404: "the topic or the schema does not exist",
+        422: "the schema cannot be parsed",
+        502: "the registry of `schema.registry.url` cannot be reached, or refuses the node",
+    },
+)
+async def get_record_schema_types(request: web.Request, topic: Topic) -> SchemaTypes:
+    """Get the types of a schema's values, in one form for Avro, JSON Schema and Protobuf."""
+    client = registry_of(request)
+    rights = client_rights()
+    # The subjects of an external registry are not checked, so its schemas are only for a topic's readers and writers.
+    if client.is_foreign and not rights.may(Operation.WRITE, ResourceType.TOPIC, topic.name):
+        rights.require(READ_TOPIC[0], topic.name)
+    known = await _find_for_topic(request, topic)
+    try:
+        return await client.converter.run(DeriveTypes(known.definition))
+    except RegistryError as error:
+        raise ApiError(422, SERIALIZATION, f"schema {known.schema.schema_id}: {error.message}") from None
+
+
+async def _find_for_topic(request: web.Request, topic: Topic) -> KnownSchema:
+    """Return the schema whose id is in the path, after checking that the client may read it.
+
+    Unlike `_find`, this uses the node's error codes, and asks an external registry too.
+    """
     client = registry_of(request)
     text = request.match_info["schema_id"]
     schema_id = parse_integer(text)
@@ -217,6 +258,4 @@ async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
         raise ApiError(404, NOT_FOUND, f"the schema registry lacks schema {schema_id} or one that it refers to")
     if not client.is_foreign:
         await check_schema(client, known, likely=subject_of(topic.name, is_key=False))
-    source = known.schema.source
-    references = [file.text for file in known.definition.files[:-1]]
-    return RecordSchema(schema_id=schema_id, schema_type=source.schema_type, schema=source.text, references=references)
+    return known

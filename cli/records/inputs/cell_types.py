@@ -12,151 +12,131 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from cli.records.inputs.time_cells import TIME_TYPES, time_count
+from schemas.value_types import SchemaTypes, ValueType
 
 Kinds = frozenset[str]
 """The types that a field may hold, named as in JSON Schema: null, boolean, integer, number, string, array, object.
 
-The extra type `formatted` is text that can't be empty, such as the name of an enum's value. The keys of
-`TIME_TYPES` are extra types too.
+There are extra types: the keys of `TIME_TYPES`, and these three.
+- `formatted` is text that can't be empty or have blanks around it, such as the name of an enum's value.
+- `filled` is text that keeps its blanks, but for which an empty cell is no value.
+- `absent` says that a stored record may lack the field, as an empty cell then means.
 """
 
-_FORMATTED: Final = frozenset({"formatted"})
 _NESTED: Final = frozenset({"array", "object"})
-_AVRO_KINDS: Final = {
-    **{name: name for name in ("null", "boolean", "array")},
-    **dict.fromkeys(("string", "bytes"), "string"),
-    **dict.fromkeys(("int", "long"), "integer"),
-    **dict.fromkeys(("float", "double", "decimal"), "number"),
+_NUMBERS: Final = frozenset({"integer", "number"})
+_TEXTS: Final = frozenset({"string", "formatted", "filled"})
+_KINDS: Final = {
+    **{name: name for name in ("null", "boolean", "integer")},
+    **dict.fromkeys(("float", "decimal"), "number"),
+    **dict.fromkeys(("string", "bytes", "any"), "string"),
+    **dict.fromkeys(("uuid", "enum", "duration", "timestamp"), "formatted"),
     **dict.fromkeys(("record", "map"), "object"),
-    **dict.fromkeys(("uuid", "enum"), "formatted"),
-    **{name: name for name in TIME_TYPES},
+    "list": "array",
 }
-_PROTOBUF_KINDS: Final = {
-    "bool": "boolean",
-    **dict.fromkeys(("string", "bytes"), "string"),
-    **dict.fromkeys(("float", "double"), "number"),
-    **{f"{name}{bits}": "integer" for name in ("int", "uint", "sint", "fixed", "sfixed") for bits in (32, 64)},
-}
-_PROTOBUF_NOISE: Final = re.compile(r"""//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""", re.DOTALL)
-_PROTOBUF_PART: Final = re.compile(
-    r"(?:\b(?P<block>message|oneof)\s+\w+\s*)?\{|\}"
-    r"|(?P<repeated>\brepeated\s+)?(?P<type>[\w.]+\s|>)\s*(?P<name>\w+)\s*=\s*\d"
-)
+_FORMATS_WITHOUT_BLANKS: Final = frozenset({"date", "time", "date-time", "duration", "uuid", "email", "uri"})
 _TRUTHS: Final = {"true": True, "t": True, "yes": True, "1": True, "false": False, "f": False, "no": False, "0": False}
 _NUMBER: Final = re.compile(r"([+-]?)(?=\.?\d)0*(\d*)(?:\.(\d*))?([eE][+-]?\d+)?", re.ASCII)
 _GROUPED: Final = re.compile(r"[+-]?[1-9]\d{0,2}(_\d{3})+(\.\d*)?", re.ASCII)
-_REFERENCES_MAX: Final = 20
 
 
 class CellTypes(NamedTuple):
     whole: Kinds
     """The types of the schema as a whole. They apply to a key, which is a single cell and not a row of fields."""
     fields: dict[str, Kinds]
+    others: Kinds
+    """The types of a column that is not in `fields`. Without any, the schema has no place for such a column."""
 
 
-def cell_types(schema_type: str, text: str) -> CellTypes:
-    """Return the types that a CSV cell may take for each field of a schema. The schema is known to be valid."""
-    if schema_type == "PROTOBUF":
-        return CellTypes(_NESTED, _protobuf_fields(text))
-    schema = msgspec.json.decode(text)
-    if schema_type == "AVRO":
-        fields = schema.get("fields", ()) if isinstance(schema, dict) else ()
-        return CellTypes(_avro_kinds(schema), {field["name"]: _avro_kinds(field["type"]) for field in fields})
-    properties = [pair for part in _json_parts(schema, schema) for pair in part.get("properties", {}).items()]
-    kinds: dict[str, Kinds] = {}
-    for name, field in properties:
-        kinds[name] = kinds.get(name, frozenset()) | _json_kinds(field, schema)
-    return CellTypes(_json_kinds(schema, schema), kinds)
-
-
-def _avro_kinds(schema: Any) -> Kinds:
-    if isinstance(schema, list):
-        return frozenset().union(*map(_avro_kinds, schema))
-    if isinstance(schema, dict):
-        logical = schema.get("logicalType")
-        return _avro_kinds(logical if isinstance(logical, str) and logical in _AVRO_KINDS else schema["type"])
-    return frozenset({_AVRO_KINDS[schema]}) if schema in _AVRO_KINDS else _NESTED | _FORMATTED
-
-
-def _json_parts(schema: Any, root: Any) -> list[dict[str, Any]]:
-    """Return a JSON Schema and its parts: the schemas in allOf, anyOf and oneOf, and the targets of local `$ref`s."""
-    parts = []
-    waiting = [schema]
-    references = 0
-    while waiting:
-        if not isinstance(part := waiting.pop(), dict):
-            continue
-        parts.append(part)
-        waiting += [inner for word in ("allOf", "anyOf", "oneOf") for inner in part.get(word, ())]
-        if part.get("$ref", "").startswith("#/") and (references := references + 1) <= _REFERENCES_MAX:
-            target = root
-            for name in part["$ref"].split("/")[1:]:
-                target = target.get(name) if isinstance(target, dict) else None
-            waiting.append(target)
-    return parts
-
-
-def _json_kinds(schema: Any, root: Any) -> Kinds:
-    names = {bool: "boolean", int: "integer", float: "number", str: "string", type(None): "null"}
-    kinds: set[str] = set()
-    for part in _json_parts(schema, root):
-        declared = part.get("type", [])
-        own = {declared} if isinstance(declared, str) else set(declared)
-        choices = [part["const"]] if "const" in part else part.get("enum", [])
-        own |= {names.get(type(choice), "object") for choice in choices}
-        is_formatted = "format" in part or "enum" in part
-        kinds |= {"formatted" if kind == "string" and is_formatted else kind for kind in own}
-    return frozenset(kinds or {"string"})
-
-
-def _protobuf_fields(text: str) -> dict[str, Kinds]:
-    """Return the types of the fields of the .proto file's first message, as which the node encodes the JSON."""
+def cell_types(types: SchemaTypes) -> CellTypes:
+    """Return the types that a CSV cell may take for each field of a schema."""
     fields: dict[str, Kinds] = {}
-    blocks: list[str | None] = []
-    for part in _PROTOBUF_PART.finditer(_PROTOBUF_NOISE.sub(" ", text)):
-        if part[0].endswith("{"):
-            blocks.append(part["block"])
-        elif part[0] == "}":
-            if blocks == ["message"]:
-                break
-            blocks.pop()
-        elif blocks in (["message"], ["message", "oneof"]):
-            name = part["type"].strip().replace("google.protobuf.BoolValue", "bool")
-            kind = None if part["repeated"] else _PROTOBUF_KINDS.get(name)
-            fields[part["name"]] = _NESTED | _FORMATTED if kind is None else frozenset({kind})
-    return fields
+    others: Kinds = frozenset()
+    for root in types.choices(types.root):
+        if root.kind in ("record", "map") and root.item is not None:
+            others |= _kinds_at(types, root.item)
+        for field in root.fields:
+            kinds = _kinds_at(types, field.type)
+            if field.is_optional and field.number is not None:  # in JSON Schema, nearly every property is optional
+                kinds |= {"absent"}
+            for name in (field.name, field.json_name or field.name):
+                fields[name] = fields.get(name, frozenset()) | kinds
+    return CellTypes(_kinds_at(types, types.root), fields, others)
+
+
+def _kinds_at(types: SchemaTypes, index: int) -> Kinds:
+    return frozenset().union(*map(_kinds_of, types.choices(index)))
+
+
+def _kinds_of(value_type: ValueType) -> set[str]:
+    match value_type:
+        case ValueType(kind="date"):
+            return {"date"}
+        case ValueType(kind="time" | "timestamp", stored="int" | "long"):
+            return {f"{'local-' if value_type.is_local else ''}{value_type.kind}-{value_type.unit}"}
+        case ValueType(kind="any", stored="message"):
+            return {*_NESTED, "filled"}
+        case ValueType(kind="bytes", stored="fixed"):
+            return {"formatted"}
+        case ValueType(kind="string", stored=None, format=str(name)):
+            return {"formatted" if name in _FORMATS_WITHOUT_BLANKS else "filled"}
+        case ValueType(kind="enum") if any(not symbol or symbol != symbol.strip() for symbol in value_type.symbols):
+            return {"string"}
+    return {_KINDS[value_type.kind]}
+
+
+class AmbiguousNumberError(ValueError):
+    """Countries read a number differently, and no decimal mark was named."""
 
 
 def typed_cell(
-    cell: str, kinds: Kinds, *, decimal: str | None, doubts_points: bool, time_numbers: str | None = None
+    cell: str,
+    kinds: Kinds,
+    *,
+    decimal: str | None,
+    doubts_points: bool,
+    time_numbers: str | None = None,
+    is_empty_text: bool = False,
 ) -> Any:
     """Convert a CSV cell to the value that msgspec encodes as its JSON, given the types `kinds` that its field allows.
 
     The result UNSET means that the field is left out, so that it gets its default. `decimal` is the decimal mark, if
     the user has named one. `doubts_points` says that the file may come from a country where 1.234 means 1234.
-    `time_numbers` says what a number means in a field for times. Raise ValueError for a number that is ambiguous.
+    `time_numbers` says what a number means in a field for times. `is_empty_text` says that the file has another way
+    to write null than this empty cell. Raise ValueError for a number that is ambiguous.
     """
     text = cell.strip()
-    if "string" in kinds and (cell or "null" not in kinds):
+    if "string" in kinds and (cell or is_empty_text or not kinds & {"null", "absent"}):
+        return cell
+    if "filled" in kinds and cell and not text:
         return cell
     if not text:
-        return None if "null" in kinds else msgspec.UNSET
+        return None if "null" in kinds and "absent" not in kinds else msgspec.UNSET
     doubts_points = doubts_points or "number" not in kinds  # as a whole number, 1.000 is one or a thousand
-    if kinds & {"integer", "number"} and (number := _number(text, decimal, doubts_points=doubts_points)):
-        # pandas writes whole numbers as 7.0 in a column that has gaps.
-        return msgspec.Raw(number if "number" in kinds else re.sub(r"\.0+$", "", number))
+    if kinds & _NUMBERS:
+        if number := _number(text, decimal, doubts_points=doubts_points):
+            # pandas writes whole numbers as 7.0 in a column that has gaps.
+            return msgspec.Raw(number if "number" in kinds else re.sub(r"\.0+$", "", number))
+        if _NUMBER.fullmatch(text) and not kinds & _TEXTS:  # a node would read this text as a number
+            raise ValueError(f"with --decimal {decimal} a point can only group thousands, unlike in {text[:60]}")
     if (time_types := kinds.intersection(TIME_TYPES)) and (number := _number(text, decimal, doubts_points=False)):
         return time_count(re.sub(r"\.0+$", "", number), max(time_types), time_numbers)
-    return _other_than_number(text, kinds)
+    return _other_than_number(cell, kinds)
 
 
-def _other_than_number(text: str, kinds: Kinds) -> Any:
+def may_be_thousands(cell: str, kinds: Kinds) -> bool:
+    """Return whether `typed_cell` reads a cell as a fraction, although its point may group thousands, as in 1.234."""
+    return "number" in kinds and "string" not in kinds and bool(_GROUPED.fullmatch(cell.strip().replace(".", "_")))
+
+
+def _other_than_number(cell: str, kinds: Kinds) -> Any:
+    text = cell.strip()
     if "boolean" in kinds and text.lower() in _TRUTHS:
         return _TRUTHS[text.lower()]
     if kinds & _NESTED and text[0] in "[{":
         with suppress(msgspec.DecodeError, RecursionError):
             return msgspec.Raw(msgspec.json.format(text, indent=-1))
-    return text
+    return cell if "filled" in kinds else text
 
 
 def _number(text: str, decimal: str | None, *, doubts_points: bool) -> str | None:
@@ -169,8 +149,10 @@ def _number(text: str, decimal: str | None, *, doubts_points: bool) -> str | Non
         return None
     if decimal is None:
         has_comma = "," in text and _NUMBER.fullmatch(text.replace(",", "").replace(".", ""))
-        if has_comma or (doubts_points and _GROUPED.fullmatch(text.replace(".", "_"))):
-            raise ValueError(f"countries read {text[:60]} differently: add --decimal , or --decimal . for its mark")
+        if has_comma or ((doubts_points or text.count(".") > 1) and _GROUPED.fullmatch(text.replace(".", "_"))):
+            raise AmbiguousNumberError(
+                f"countries read {text[:60]} differently: add --decimal , or --decimal . for its mark"
+            )
     else:
         text = text.translate({ord(mark): "_" for mark in ".,' \xa0\u202f"} | {ord(decimal): "."})
         text = text.replace("_", "") if _GROUPED.fullmatch(text) else text

@@ -392,7 +392,10 @@ class CsvReader:
                 key = None if typed is None or typed is msgspec.UNSET else msgspec.json.encode(typed)
         fields: dict[str, Any] = cells
         if (types := options.value_types) is not None:
-            pairs = ((name, self._typed(row, name, cell, types.fields.get(name))) for name, cell in cells.items())
+            pairs = (
+                (name, self._typed(row, name, cell, types.fields.get(name, types.others)))
+                for name, cell in cells.items()
+            )
             fields = {name: content for name, content in pairs if content is not msgspec.UNSET}
         return Line(row.number, key, msgspec.json.encode(fields))
 
@@ -411,8 +414,8 @@ class CsvReader:
             cells = {INDEX_NAME: row.cells[0], **cells}
         return cells
 
-    def _typed(self, row: Row, name: str, cell: str | None, kinds: frozenset[str] | None) -> Any:
-        if cell is None or kinds is None:
+    def _typed(self, row: Row, name: str, cell: str | None, kinds: frozenset[str]) -> Any:
+        if cell is None or not kinds:
             return cell
         options = self._options
         try:

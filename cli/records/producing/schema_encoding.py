@@ -6,19 +6,19 @@ The node's first answer names a schema id, and all later requests use that id, s
 from __future__ import annotations
 
 import base64
-import http
 from typing import TYPE_CHECKING, Any
 
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.inputs.cell_types import CellTypes, cell_types
 from cli.records.inputs.line_runs import InputRun, RunSplitter
+from cli.records.schema_types import fetch_types
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from cli.client.http_client import HttpClient
     from kraft_log.api_types import EncodedDocument, EncodeRequest
+    from schemas.value_types import SchemaTypes
 
 
 class SchemaEncoder:
@@ -34,18 +34,8 @@ class SchemaEncoder:
         # This fixes the schema id, and reports a missing subject before the operator types the first line.
         self._encode([])
 
-    def cell_types(self) -> CellTypes:
-        """Return the types that the schema gives to the cells of a CSV file."""
-        schema_id = self._choice["schema_id"] or 0
-        try:
-            # Only the topic's route knows the schemas of a foreign registry, but it needs the right to read.
-            answer = self._client.api.get_record_schema(self._topic, schema_id)
-        except RequestFailure as failure:
-            if failure.status not in (http.HTTPStatus.UNAUTHORIZED, http.HTTPStatus.FORBIDDEN):
-                raise
-            registered = self._client.api.get_schema_by_id(schema_id)
-            return cell_types(registered["schemaType"], registered["schema"])
-        return cell_types(answer["schema_type"], answer["schema"])
+    def types(self) -> SchemaTypes:
+        return fetch_types(self._client, self._topic, self._choice["schema_id"] or 0)
 
     def encode_all(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the runs with their keys or values encoded.

@@ -989,6 +989,14 @@ class Routes:
         )
 
     @route
+    def get_record_schema_types(self, topic: str, schema_id: int) -> Call[api_types.SchemaTypes]:
+        """Get the types of a schema's values, in one form for Avro, JSON Schema and Protobuf."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}/types",
+            shapes=("root messages types",),
+        )
+
+    @route
     def get_registry_id(self) -> Call[api_types.RegistryId]:
         """Show to which cluster the registry belongs."""
         return build("GET /v1/metadata/id", shapes=("id scope",))

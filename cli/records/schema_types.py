@@ -1,0 +1,11 @@
+"""Asks a node for the types of a schema. The command parses no schema itself."""
+
+import msgspec
+
+from cli.client.http_client import HttpClient
+from schemas.value_types import SchemaTypes
+
+
+def fetch_types(client: HttpClient, topic: str, schema_id: int) -> SchemaTypes:
+    """Return the types of a schema that records of `topic` use. Raise RequestFailure, with 404 for an unknown id."""
+    return msgspec.convert(client.api.get_record_schema_types(topic, schema_id), SchemaTypes)
