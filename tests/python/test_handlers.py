@@ -1,6 +1,7 @@
 """A call from a signal handler or a log handler works, or raises at once if it would wait for what it interrupts."""
 
 import contextlib
+import io
 import itertools
 import logging
 import sys
@@ -9,6 +10,7 @@ import threading
 import pytest
 
 from kraft_log import Client
+from kraft_log.core.runtimes import background_logs
 from tests.python.harness.both_clients import values
 from tests.waiting import wait_until
 
@@ -114,3 +116,20 @@ def test_a_log_handler_can_send_although_the_client_logs_its_requests(kraft_clie
     own.removeHandler(handler)
     assert "skip the logger kraft_log" in refusals[0]
     assert values(kraft_client.read(topic)) == ["first", "app"]
+
+
+def test_a_blocked_log_handler_holds_a_bounded_number_of_threads(monkeypatch, request):
+    monkeypatch.setattr(background_logs, "HANDLER_WAIT_S", 0)
+    handler, own = logging.StreamHandler(io.StringIO()), logging.getLogger("kraft_log")
+    request.addfinalizer(lambda: own.removeHandler(handler))
+    own.addHandler(handler)
+    before = set(threading.enumerate())
+    with handler.lock:
+        background_logs.enter_background()
+        for _ in range(30):
+            own.warning("a line")
+        background_logs.leave_background()
+        helpers = [thread for thread in set(threading.enumerate()) - before if thread.name == "kraft-log"]
+    for helper in helpers:
+        helper.join()
+    assert 0 < len(helpers) <= 8

@@ -137,6 +137,10 @@ class Bundles:
         except KraftError as error:
             self._note_failure(parts, error)
             return
+        except Exception:  # it has come before an attempt, as from the application's token function
+            for part in parts:
+                part.batch.is_in_doubt = False
+            raise
         try:
             results = _decode(answer.body).results
         except msgspec.DecodeError:

@@ -50,6 +50,9 @@ FULL_HOLD_S: Final = 0.25
 CHECK_INTERVAL_S: Final = 0.1
 """How often the queues are searched for writes whose time is over, and the stalled bytes are counted."""
 
+_EXITS: Final = (KeyboardInterrupt, SystemExit)
+"""What a signal handler raises to end the program. With asyncio it can hit any task, which must pass it to the loop."""
+
 _Queue = dict[PartitionWriter, None]
 """Writers in their order. Adding one needs no call, so a signal handler's exception can't come in between."""
 
@@ -60,6 +63,8 @@ class _Request(Struct, eq=False):
     """The topic, if the writers come from its lane."""
     is_turn: bool
     began_s: float
+    task: object
+    """The mark of the task that makes the request."""
 
 
 class _Node:
@@ -176,7 +181,7 @@ class Dispatcher:
                 del queue[writer]
                 self._rest(writer)
 
-    def _begin_request(self, node: _Node, now_s: float) -> _Request | None:
+    def _begin_request(self, node: _Node, task: object, now_s: float) -> _Request | None:
         """Return the next request, with its writers out of their queue, or None if none may begin now."""
         requests = node.requests
         if len(requests) >= REQUESTS_MAX:
@@ -193,7 +198,7 @@ class Dispatcher:
         if not writers:
             return None
         is_turn = sum(not request.is_turn for request in requests) >= PATIENT_MAX
-        requests.append(_Request(writers, topic, is_turn, now_s))
+        requests.append(_Request(writers, topic, is_turn, now_s, task))
         return requests[-1]
 
     def _next_writers(self, queue: _Queue, now_s: float, *, may_share: bool = False) -> list[PartitionWriter]:
@@ -225,28 +230,44 @@ class Dispatcher:
 
     async def _serve(self, node: _Node) -> None:
         """Be the node's collector, make the next request, and begin again unless the node has another collector."""
+        task = object()
         try:
-            while (request := await self._collect(node)) is not None:
+            while (request := await self._collect(node, task)) is not None:
                 if not await self._carry_out(node, request):
                     return
         except GeneratorExit:  # the event loop is gone, and so are the callers
             raise
+        except _EXITS:
+            self._resign(node, task)
+            raise
         except BaseException as error:  # noqa: BLE001 - the callers raise it
             await self._runtime.let_others_run()  # callers that were cancelled too withdraw their writes first
-            with self._mutex:
-                if isinstance(error, Exception):  # the next collector would fail in the same way
+            if isinstance(error, Exception):  # the next collector would fail in the same way
+                with self._mutex:
                     for writer in chain.from_iterable(node.queues()):
                         writer.fail_all(error)
-                self._hand_over(node)
+            self._resign(node, task)
 
-    async def _collect(self, node: _Node) -> _Request | None:
+    def _resign(self, node: _Node, task: object) -> None:
+        """Fail the writers that a task has held when it was interrupted at any point, and leave the rest to another."""
+        with self._mutex:
+            node.requests = [request for request in node.requests if request.task is not task]
+            served: set[PartitionWriter] = set()
+            for other in self._nodes.values():
+                served.update(*other.queues(), *(request.writers for request in other.requests))
+            for writer in self._busy.keys() - served:
+                writer.fail_all(Unavailable("the client's background task was interrupted"))
+                self._rest(writer)
+            self._hand_over(node)
+
+    async def _collect(self, node: _Node, task: object) -> _Request | None:
         """Wait until a request may begin and return it, or return None when the queues are empty."""
         while True:
             with self._mutex:
                 now_s = monotonic()
                 if now_s >= node.check_due_s:
                     self._drop_late_writes(node, now_s)
-                request = self._begin_request(node, now_s)
+                request = self._begin_request(node, task, now_s)
                 if request is not None or not node.has_queued:
                     self._hand_over(node)
                     return request
@@ -263,7 +284,7 @@ class Dispatcher:
                 await request.writers[0].send_alone(is_turn=request.is_turn)
             else:
                 await send_bundle(self._session, request.writers, is_turn=request.is_turn)
-        except GeneratorExit:
+        except (GeneratorExit, *_EXITS):
             raise
         except BaseException as error:
             is_cancelled = isinstance(error, self._runtime.cancellation)

@@ -167,7 +167,7 @@ class PartitionWriter:
 
     def take(self, now_s: float) -> bool:
         """Choose the writes for the next request, unless some are taken already. Return whether there are any."""
-        if self._taken and (self.is_given_up() or now_s >= self._deadline_s):
+        if self._taken and (self.is_given_up() or now_s >= self.deadline_s):
             self.fail_taken(self._postponement or self._unsent_error())
         if self._taken:
             return True
@@ -209,7 +209,7 @@ class PartitionWriter:
             self._fail_first(self._unsent_error())
 
     @property
-    def _deadline_s(self) -> float:
+    def deadline_s(self) -> float:
         return min(write.run.deadline_s for write in self._taken)
 
     def _pop_first(self) -> PendingWrite:
@@ -302,16 +302,19 @@ class PartitionWriter:
         rows = _rows_of(self._taken)
         self._batches = [rows]
         self._posted = self._taken
-        batch = await self._sequencer.number(rows, self._deadline_s)
+        batch = await self._sequencer.number(rows, self.deadline_s)
         return Part(self.partition, self._sequencer, batch, _encode({"records": rows}))
 
-    def note_part(self, part: Part[list[Row]]) -> None:
-        """End the taken writes if the bundle has decided them. Otherwise they stay taken, for `send_alone`."""
+    def note_part(self, part: Part[list[Row]], *, has_more_time: bool) -> None:
+        """End the taken writes if the bundle has decided them. Otherwise they stay taken, for `send_alone`.
+
+        A bundle has the deadline of its oldest write. `has_more_time` says that this writer's own is later.
+        """
         if part.offset is not None:
             self._session.note_leader(self.topic, self.partition, part.leader_id)
             self._note_written(self._taken, len(part.batch.records), part.offset)
             self._end_taken()
-        elif part.throttled is not None:
+        elif part.throttled is not None and not has_more_time:
             self.fail_taken(part.throttled)
         else:
             self._alone_until_s = monotonic() + ALONE_S
@@ -422,6 +425,7 @@ async def send_bundle(session: Session, writers: Sequence[PartitionWriter], *, i
     await apply_schema(session, writers[0].topic, writes)
     parts = {writer: part for writer in writers if (part := await writer.to_part()) is not None}
     deadline_s = min(write.run.deadline_s for write in writes)
+    with_more_time = {writer for writer in parts if writer.deadline_s > deadline_s + STALLED_S}
 
     def postpone_deadlines(overrun_s: float) -> None:
         """Leave time for the repetitions, if the bundle of a grown run was moving for long before it failed."""
@@ -438,7 +442,7 @@ async def send_bundle(session: Session, writers: Sequence[PartitionWriter], *, i
         await writers[0].bundles.send(list(parts.values()), deadline_s, options, run_scale=run_scale, is_turn=is_turn)
     finally:
         for writer, part in parts.items():
-            writer.note_part(part)
+            writer.note_part(part, has_more_time=writer in with_more_time)
 
 
 def _rows_of(writes: Sequence[PendingWrite]) -> list[Row]:

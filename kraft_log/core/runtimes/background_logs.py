@@ -10,24 +10,33 @@ import threading
 from typing import Final
 
 HANDLER_WAIT_S: Final = 0.2
+HELPERS_MAX: Final = 8
+"""While this many helpers wait for a handler, further lines of background threads are dropped."""
+_HELPER_NAME: Final = "kraft-log"
 _log: Final = logging.getLogger("kraft_log")
-_background_threads: Final = set[int]()
-_request_reporters: Final = set[int]()
-"""The helpers that are handling a line about a request."""
+
+
+class _Role(threading.local):
+    is_background = False
+    is_reporting = False
+    """Whether the thread is a helper that handles a line about a request."""
+
+
+_role: Final = _Role()
 
 
 def enter_background() -> None:
     """Mark the calling thread as a background thread, until it calls `leave_background`."""
-    _background_threads.add(threading.get_ident())
+    _role.is_background = True
 
 
 def leave_background() -> None:
-    _background_threads.discard(threading.get_ident())
+    _role.is_background = False
 
 
 def check_not_reporting() -> None:
     """Raise RuntimeError in a handler of a line about a request, whose own request would cause the next such line."""
-    if _request_reporters and threading.get_ident() in _request_reporters:
+    if _role.is_reporting:
         raise RuntimeError(
             "a log handler can't use the client for a line about the client's own requests: "
             "let the handler skip the logger kraft_log"
@@ -35,18 +44,16 @@ def check_not_reporting() -> None:
 
 
 def _handle(record: logging.LogRecord) -> None:
-    if record.module == "requester":
-        _request_reporters.add(threading.get_ident())
-    try:
-        _log.handle(record)
-    finally:
-        _request_reporters.discard(threading.get_ident())
+    _role.is_reporting = record.module == "requester"
+    _log.handle(record)
 
 
 def _is_handled_here(record: logging.LogRecord) -> bool:
-    if threading.get_ident() not in _background_threads:
+    if not _role.is_background:
         return True
-    helper = threading.Thread(target=_handle, args=(record,), name="kraft-log", daemon=True)
+    if sum(thread.name == _HELPER_NAME for thread in threading.enumerate()) >= HELPERS_MAX:
+        return False
+    helper = threading.Thread(target=_handle, args=(record,), name=_HELPER_NAME, daemon=True)
     try:
         helper.start()
     except RuntimeError:  # the process may have no more threads

@@ -1,15 +1,21 @@
 """Batches for several partitions share a request, and are still written once and in order (P2, S15)."""
 
 import asyncio
+import contextlib
+import inspect
 import itertools
 import json
+import sys
 import threading
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Refused, Unavailable
-from kraft_log.core.producing import bulk_send, dispatcher
+from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Receipt, Refused, Unavailable
+from kraft_log.core.producing import bulk_send, dispatcher, producer
+from kraft_log.core.producing.dispatcher import Dispatcher
+from kraft_log.core.producing.pending_writes import Run
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.protocol.retries import ProxyFailureError
 from tests.python.harness.write_tap import WriteTap, lost, refusal
@@ -181,6 +187,32 @@ def test_a_bundle_waits_out_a_429_as_a_whole_and_spends_its_numbers(connect, kra
     assert stored(kraft, wide) == list(range(12))
 
 
+async def test_a_429_does_not_end_a_part_that_has_more_time_than_its_bundle(kraft_cluster, wide, tap, monkeypatch):
+    async def throttle_bundles(write, send, _):
+        return refusal(429) if write.is_bundle else await send()
+
+    monkeypatch.setattr("kraft_log.core.protocol.retries.retry_after_s", lambda _: 3600)
+    tap.handle = throttle_bundles
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        await kraft.send(wide, 0, partition=0)
+        ages_s = iter([10, 0])
+        monkeypatch.setattr(producer, "Run", lambda deadline_s: Run(deadline_s - next(ages_s)))
+        old, young = await asyncio.gather(*(kraft.send(wide, one) for one in spread([1, 2])), return_exceptions=True)
+    assert isinstance(old, Unavailable)
+    assert young.offset == 0
+
+
+async def test_an_error_before_a_bundle_leaves_is_no_doubt(kraft_cluster, wide, tap):
+    async def fail_as_a_token_function(*_):
+        raise LookupError
+
+    tap.handle = fail_as_a_token_function
+    async with AsyncClient(kraft_cluster.http_servers) as kraft:
+        errors = await asyncio.gather(*(kraft.send(wide, one) for one in spread([1, 2])), return_exceptions=True)
+    assert [write.is_bundle for write in tap.writes] == [True]
+    assert list(map(type, errors)) == [LookupError] * 2
+
+
 # ---- cancellation
 
 
@@ -244,6 +276,56 @@ async def test_every_send_ends_whenever_the_background_tasks_are_cancelled(
             await asyncio.wait_for(kraft.close(), 20)
     await kraft.close()
     found = stored(kraft_client, wide)
+    assert len(set(found)) == len(found)
+    assert acknowledged <= set(found) <= acknowledged | possible
+
+
+def exit_in_the_background(calls_count):
+    """Raise SystemExit at the dispatcher's call with this number in a background task, as a signal handler could."""
+    left = itertools.count(calls_count, -1)
+
+    def on_event(frame, event, _):
+        # Python ignores an exception that comes while it closes a generator.
+        if event != "call" or frame.f_code.co_flags & inspect.CO_GENERATOR:
+            return
+        callers = [caller.f_code for caller, _ in traceback.walk_stack(frame.f_back)]
+        if Dispatcher._serve.__code__ in callers and callers[0].co_filename == dispatcher.__file__ and not next(left):
+            raise SystemExit
+
+    sys.setprofile(on_event)
+    return left
+
+
+@pytest.mark.ci
+def test_an_exit_in_a_background_task_reaches_the_loop_and_every_send_ends(kraft_client, kraft_cluster, wide):
+    acknowledged, possible = set(), set()
+    kraft = AsyncClient(kraft_cluster.http_servers)
+
+    async def send_wave(first):
+        numbers = range(first, first + 3)
+        sends = asyncio.gather(*(kraft.send(wide, one) for one in spread(numbers)), return_exceptions=True)
+        for number, outcome in zip(numbers, await asyncio.wait_for(sends, 20), strict=True):
+            assert isinstance(outcome, Receipt | OutcomeUnknown | Unavailable)
+            if not isinstance(outcome, Unavailable):
+                (acknowledged if isinstance(outcome, Receipt) else possible).add(number)
+
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        for calls_count in itertools.count():
+            loop.run_until_complete(send_wave(6 * calls_count))
+            assert 6 * calls_count in acknowledged
+            wave = loop.create_task(send_wave(6 * calls_count + 3))
+            left = exit_in_the_background(calls_count)
+            try:
+                loop.run_until_complete(wave)
+            except SystemExit:
+                loop.run_until_complete(wave)
+            else:
+                sys.setprofile(None)
+                assert next(left) >= 0, "the exit was swallowed"
+                break
+        loop.run_until_complete(asyncio.wait_for(kraft.close(), 20))
+    found = stored(kraft_client, wide)
+    assert calls_count > 10
     assert len(set(found)) == len(found)
     assert acknowledged <= set(found) <= acknowledged | possible
 
