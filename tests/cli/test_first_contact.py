@@ -80,6 +80,15 @@ def test_the_help_imports_no_command():
     assert {location.partition(":")[0] for location, _ in COMMANDS.values()} & {*imported.split()} == set()
 
 
+@pytest.mark.ci
+def test_the_everyday_commands_start_without_the_libraries_of_a_node():
+    names = ["topic", "produce", "consume", "group", "schedule", "schema", "status", "acl"]
+    modules = ", ".join(COMMANDS[name][0].partition(":")[0] for name in names)
+    program = f"import sys, {modules}; print(*sys.modules)"
+    imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
+    assert {"asyncio", "structlog", "aiohttp", "pyarrow"} & {*imported.split()} == set()
+
+
 def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, cluster, capfd):
     cluster.rules.append(lambda _, path: (401, {"message": "log in"}) if path.startswith("/v3") else None)
     doctor = ["doctor", "-b", cluster.address]
