@@ -7,8 +7,9 @@ import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import accumulate, groupby, repeat
-from operator import add
+from operator import add, itemgetter
 from typing import Any, Final, NamedTuple
 
 from kraft_log.core.producing.write_plan import RUN_BYTES
@@ -32,7 +33,7 @@ class Line(NamedTuple):
     """The partition that the input names for the record, or None to choose it from the key."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class InputRun:
     """A sequence of records that are written together, in the order of the input.
 
@@ -90,7 +91,7 @@ class InputRun:
 
     def select(self, indexes: Sequence[int]) -> "InputRun":
         """Return a run with only the records at these indexes."""
-        return self._narrow(lambda column: list(map(column.__getitem__, indexes)))
+        return self._narrow(itemgetter(*indexes) if len(indexes) > 1 else lambda column: [column[at] for at in indexes])
 
     def _narrow(self, pick: Callable[[Sequence[Any]], Sequence[Any]]) -> "InputRun":
         if self.others is not None:
@@ -103,6 +104,13 @@ class InputRun:
             return (len(line.value or b"") + len(line.key or b"") for line in self.others)
         sizes = map(len, self.values)
         return sizes if self.keys is None else map(add, sizes, map(len, self.keys))
+
+    @cached_property
+    def size_bytes(self) -> int:
+        """The sum of `sizes`."""
+        if self.others is not None:
+            return sum(self.sizes())
+        return sum(map(len, self.values)) + sum(map(len, self.keys or ()))
 
 
 @dataclass(slots=True)
@@ -139,7 +147,7 @@ class RunSplitter:
         while added:
             bytes_max, records_max = self.scale.limits()
             part = added[: records_max - self._records]
-            size_bytes = sum(part.sizes())
+            size_bytes = part.size_bytes
             if self._bytes + size_bytes >= bytes_max:
                 part = part[: bisect_left(list(accumulate(part.sizes())), bytes_max - self._bytes) + 1]
             self._parts.append(part)

@@ -107,7 +107,7 @@ class Receipts:
             receipt.last_offset = offsets[1]
         receipt.records += len(lines)
         self.records += len(lines)
-        self.bytes += sum(lines.sizes())
+        self.bytes += lines.size_bytes
 
 
 class SentBatch(NamedTuple):
@@ -272,7 +272,7 @@ class Producer:
             if time.monotonic() >= self._look_up_due_s:
                 self._look_up_leaders()
             if self._options.run_scale.factor > 1:
-                fullness = _fullness(sum(run.sizes()), len(run))
+                fullness = _fullness(run.size_bytes, len(run))
         indexes = self._choice.divide(Layout(self._partitions_count, self._writable), keys, named, fullness)
         if len(indexes) == 1:
             return dict.fromkeys(indexes, run)
@@ -484,7 +484,7 @@ def _writable_partitions(listed: Sequence[PartitionData]) -> Sequence[int]:
 
 
 def _measure(lines: InputRun) -> tuple[int, int]:
-    return sum(lines.sizes()) + RECORD_OVERHEAD_BYTES * len(lines), len(lines)
+    return lines.size_bytes + RECORD_OVERHEAD_BYTES * len(lines), len(lines)
 
 
 def _fullness(size_bytes: int, records_count: int) -> float:
