@@ -207,8 +207,10 @@ def to_headers(headers: Mapping[str, object] | None) -> list[Header]:
         return []
     if not hasattr(headers, "items"):
         raise TypeError(f"headers must be a dict from names to values, not a {type(headers).__name__}")
-    for name in headers:
+    converted = []
+    for name, value in headers.items():
         if not isinstance(name, str):
             raise TypeError(f"the name of a header must be a str, not {name!r}")
         name.encode()  # a lone surrogate must fail this message alone, not the request that it shares with others
-    return [Header(name, to_bytes(value)) for name, value in headers.items()]
+        converted.append(Header(name, value if type(value) is bytes else to_bytes(value)))
+    return converted

@@ -17,7 +17,7 @@ from metadata.image import Topic
 DOCUMENTS_MAX: Final = 10_000
 
 
-class EncodeRequest(Struct, forbid_unknown_fields=True, kw_only=True):
+class EncodeRequest(Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
     documents: Annotated[list[bytes], Meta(max_length=DOCUMENTS_MAX)]
     """The JSON documents to encode, each in base64."""
     subject: str | None = None

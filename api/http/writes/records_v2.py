@@ -7,14 +7,17 @@ headers and a timestamp. Unknown fields are refused. The answer is `{"offsets":[
 import datetime as dt
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from operator import attrgetter
 from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+from msgspec.structs import astuple
 
 from api.http.protocol import json_guard
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
+from api.http.protocol.list_limits import RECORDS_AND_HEADERS_MAX
 from api.http.writes.records_v3 import Headers, SchemaIdField, header_fields
 from api.http.writes.request_writes import RECORDS_AT_ONCE
 from broker.steps import convert_in_runs
@@ -23,6 +26,7 @@ from wire.record_batch import RecordFields
 STORED: Final = frozenset({"key", "value"})
 """The fields of a JSON record whose JSON text is stored unchanged."""
 PLAIN_RECORDS_MAX: Final = 10_000
+PLAIN_HEADERS_MAX: Final = RECORDS_AND_HEADERS_MAX // PLAIN_RECORDS_MAX - 1
 PLAIN_BYTES_MAX: Final = 1024 * 1024
 """The limits within which a plain body is decoded without a pause. They cover the requests of Kraft's client."""
 _NULL: Final = b"null"
@@ -86,9 +90,15 @@ class PackedRecords(Struct, gc=False, forbid_unknown_fields=True):
     records: list[PackedRecord]
 
 
+class _PlainHeader(Struct, gc=False, forbid_unknown_fields=True):
+    name: str
+    value: bytes | None = None
+
+
 class PlainRecord(Struct, gc=False, forbid_unknown_fields=True):
     key: bytes | None = None
     value: bytes | None = None
+    headers: Annotated[tuple[_PlainHeader, ...], Meta(max_length=PLAIN_HEADERS_MAX)] = ()
 
 
 class _PlainRecords(Struct, gc=False, forbid_unknown_fields=True):
@@ -96,11 +106,20 @@ class _PlainRecords(Struct, gc=False, forbid_unknown_fields=True):
 
 
 class PlainBody(Struct, gc=False):
-    """The usual MessagePack body, whose records have only keys and values of bytes."""
+    """The usual MessagePack body, whose records have only keys and values of bytes, and a few headers."""
 
     records: list[PlainRecord]
     size_bytes: int
-    headers_count: int = 0
+    headers_count: int
+
+    async def fields(self, now_ms: int) -> list[RecordFields]:
+        if not self.headers_count:
+            return [(record.key, record.value, (), now_ms) for record in self.records]
+
+        def convert(some: Sequence[PlainRecord]) -> list[RecordFields]:
+            return [(record.key, record.value, list(map(astuple, record.headers)), now_ms) for record in some]
+
+        return await convert_in_runs(convert, self.records, count=RECORDS_AT_ONCE)
 
 
 class DetailedBody(Struct, gc=False):
@@ -154,7 +173,8 @@ async def decode_packed(body: bytes) -> PackedBody:
     """
     if len(body) <= PLAIN_BYTES_MAX:
         with suppress(msgspec.DecodeError, ValueError):
-            return PlainBody(_decode_plain(body).records, len(body))
+            records = _decode_plain(body).records
+            return PlainBody(records, len(body), sum(map(len, map(attrgetter("headers"), records))))
     return DetailedBody((await json_guard.decode_msgpack(packed_decoder, body)).records, len(body))
 
 

@@ -14,7 +14,7 @@ from kraft_log.core.producing.pending_writes import RECORD_OVERHEAD_BYTES, Row
 from kraft_log.core.producing.rows import MAY_WRAP_VALUES, to_row
 from kraft_log.core.producing.write_plan import RunSize, gathering_s, progress_of
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress
-from kraft_log.records import Message, to_bytes, to_document
+from kraft_log.records import Message, to_bytes, to_document, to_headers
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -85,7 +85,6 @@ class BulkSend:
                 elif (
                     type(message) is Message
                     and is_plain
-                    and message.headers is None
                     and message.partition is None
                     and message.timestamp is None
                     and type(key := message.key) in _PLAIN_KEYS
@@ -94,7 +93,11 @@ class BulkSend:
                     value_bytes = value if type(value) is bytes else to_bytes(value)
                     key_bytes = key if type(key) is bytes else to_bytes(key)
                     row = Row(value_bytes, key_bytes)
-                    size = len(value_bytes or b"") + len(key_bytes or b"") + RECORD_OVERHEAD_BYTES
+                    if message.headers is None:
+                        size = len(value_bytes or b"") + len(key_bytes or b"") + RECORD_OVERHEAD_BYTES
+                    else:
+                        row.headers = to_headers(message.headers)
+                        size = row.size
                 else:
                     row = self._to_row(message)
                     size = row.size

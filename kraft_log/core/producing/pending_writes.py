@@ -37,9 +37,9 @@ class Row(Struct, gc=False, omit_defaults=True):
     def size(self) -> int:
         """The approximate size of the record in bytes."""
         size = len(self.value or b"") + len(self.key or b"") + RECORD_OVERHEAD_BYTES
-        return (
-            size + sum(len(header.name) + len(header.value or b"") for header in self.headers) if self.headers else size
-        )
+        for header in self.headers:
+            size += len(header.name) + len(header.value or b"")
+        return size
 
 
 class Run(Struct, gc=False):

@@ -41,7 +41,7 @@ def to_row(message: Message, *, schema: bool) -> tuple[Row, int | None]:
         row = Row(to_bytes(value))
         partition = None
     if message.key is not None:
-        row.key = _to_key(message.key)
+        row.key = message.key if type(message.key) is bytes else _to_key(message.key)
     if message.headers is not None:
         row.headers = to_headers(message.headers)
     if message.timestamp is not None:

@@ -334,6 +334,18 @@ async def test_msgpack_carries_bytes_as_bytes(api):
     assert (third.key, third.value) == (None, None)
 
 
+@pytest.mark.parametrize("count", [0, 1, 19, 20])
+async def test_msgpack_keeps_any_number_of_headers_in_their_order(api, count):
+    await api.topic()
+    headers = [{"name": f"h{number % 3}", "value": b"%d" % number} for number in range(count)]
+    headers[:1] = [{"name": "empty"}] * min(count, 1)
+    body = msgspec.msgpack.encode({"records": [{"value": b"a", "headers": headers}, {"value": b"b"}]})
+    await api("POST", RECORDS, data=body, headers={"Content-Type": "application/msgpack"})
+    first, second = api.cluster.records("t", 0)
+    assert list(first.headers) == [(header["name"], header.get("value")) for header in headers]
+    assert (first.value, second.value, second.headers) == (b"a", b"b", ())
+
+
 async def test_record_batches_pass_through_as_they_are(api):
     await api.topic(partitions=2)
     batch = build_batch([(b"k", b"v1", (), 5), (None, b"v2", [("h", b"x")], 6)])
