@@ -116,9 +116,8 @@ def next_version(registry: Registry, subject: str) -> int:
     return 1 if last is None else last.version + 1
 
 
-def versions_to_check(registry: Registry, subject: str) -> list[StoredVersion]:
-    """Return the versions with which a new version of `subject` must be compatible, newest first."""
-    level = registry.level(subject)
+def versions_to_check(registry: Registry, subject: str, level: Level) -> list[StoredVersion]:
+    """Return the versions with which a new version of `subject` must be compatible at this level, newest first."""
     if level is Level.NONE:
         return []
     versions_max = None if level.is_transitive else 1

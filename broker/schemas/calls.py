@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, Literal, TypeAlias
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from broker.calls.messages import BrokerCall
 from schemas.copies import RegistryPart
@@ -120,6 +120,8 @@ class CheckSchema(BrokerCall[list[str]], frozen=True):
     drafts: dict[str, SchemaSource] | None = None
     """Schemas that are not registered yet, by subject. A reference to such a subject's `LATEST` means its draft."""
     origin: Origin | None = None
+    level: Level | UnsetType = UNSET
+    """The level to check by, in place of the subject's. A coordinator that does not know the field ignores it."""
 
 
 class GetSubjectSettings(BrokerCall[tuple[SubjectSettings, SubjectSettings]], frozen=True):

@@ -173,13 +173,13 @@ class RegistryCoordinator:
                     return []
                 decisions.check_references_are_live(registry, schema.source.references)
             definition = registry.definition_of(schema.source)
+        level = call.level or registry.level(subject)
         if call.version is None:
-            others = decisions.versions_to_check(registry, subject)
+            others = decisions.versions_to_check(registry, subject, level)
         elif call.version == LATEST and not registry.has_subject(subject):
             others = []
         else:
             others = [registry.version(subject, call.version)]
-        level = registry.level(subject)
         return await self._problems(definition, [] if level is Level.NONE else others, level)
 
     async def register(self, call: calls.RegisterSchema) -> Registered:
@@ -209,7 +209,7 @@ class RegistryCoordinator:
             if call.version not in (None, number):
                 raise invalid_schema(f"the next version of the subject is {number}, not {call.version}")
             level = registry.level(subject)
-            others = decisions.versions_to_check(registry, subject)
+            others = decisions.versions_to_check(registry, subject, level)
             if problems := await self._problems(registry.definition_of(schema.source), others, level):
                 raise RegistryError(
                     Code.INCOMPATIBLE,

@@ -31,7 +31,7 @@ from broker.node import Node
 from broker.shares.presets import UndecidedPresets
 from metadata.access.acls import Operation
 from metadata.dead_letter_topics import newly_named, would_be_created
-from metadata.group_configs import LAST_DECLARATION, find_config
+from metadata.group_configs import LAST_DECLARATION, find_config, last_declaration
 from metadata.requests import AlterGroupConfigsRequest
 
 _DESCRIBE: Final = (on_group(Operation.DESCRIBE_CONFIGS),)
@@ -44,6 +44,8 @@ class GroupConfigData(ConfigData, tag="KafkaGroupConfig"):
     group_id: str
     future_preset: str | None
     """The value that replaces `value` when the group becomes a queue. A Kafka client brings no retry delays."""
+    is_declared: bool
+    """Whether the queue's code has declared this value, so that the setting follows the next declaration."""
 
 
 class GroupConfigDataList(Listing, tag="KafkaGroupConfigList"):
@@ -66,9 +68,13 @@ class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
         own = node.image.group_configs.get(owner, {})
         future = safe_presets(owner) if isinstance(presets, UndecidedPresets) else {}
         future = {key: value for key, value in future.items() if key not in own}
+        declared = {key for key, value in last_declaration(own).items() if own.get(key) == value}
         return [
             GroupConfigData(
-                group_id=owner, future_preset=future.get(entry.config.name), **fields_of(links, path, entry)
+                group_id=owner,
+                future_preset=future.get(entry.config.name),
+                is_declared=entry.config.name in declared,
+                **fields_of(links, path, entry),
             )
             for entry in entries
             if entry.config is not LAST_DECLARATION

@@ -110,6 +110,8 @@ class CheckSchemaRequest(RegisterSchemaRequest, rename="camel", kw_only=True):
 
     This field is an extension of Kraft.
     """
+    compatibility: Level | UnsetType = UNSET
+    """The compatibility level to check by, in place of the subject's level. This field is an extension of Kraft."""
 
     def draft_sources(self) -> dict[str, SchemaSource]:
         return {

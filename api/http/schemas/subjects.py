@@ -250,7 +250,8 @@ async def _check(request: web.Request, query: CheckQuery) -> CompatibilityCheck:
     body = await body_of(request, CheckSchemaRequest)
     source = await _check_given(request, body.source())
     drafts = {name: await _check_given(request, draft) for name, draft in body.draft_sources().items()}
-    problems = await ask(request, calls.CheckSchema(subject, source, version, body.has_empty_metadata, drafts))
+    call = calls.CheckSchema(subject, source, version, body.has_empty_metadata, drafts, level=body.compatibility)
+    problems = await ask(request, call)
     return CompatibilityCheck(is_compatible=not problems, messages=problems if query.verbose else [])
 
 
