@@ -100,10 +100,10 @@ def why_unmatched(acl: AclData) -> str | None:
 
     `kraft doctor` must tell that before an upgrade too, when the nodes do not say it themselves.
     """
-    return acl.get("never_applies") or never_applies(acl_flaw(_stored_acl(acl)))
+    return acl.get("never_applies") or never_applies(acl_flaw(stored_acl(acl)))
 
 
-def _stored_acl(acl: AclData) -> Acl:
+def stored_acl(acl: AclData | NewAcl) -> Acl:
     pattern = ResourcePattern(
         ResourceType[acl["resource_type"]], PatternType[acl["pattern_type"]], acl["resource_name"]
     )

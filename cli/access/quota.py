@@ -82,7 +82,7 @@ def _entity(user: str | None, client: str | None, address: str | None, defaults:
     return entity
 
 
-def _rate(text: str) -> int | None:
+def parse_rate(text: str) -> int | None:
     """Parse a rate such as `10MB/s` to bytes per second. Return None for `none`, which removes the limit."""
     try:
         return None if text == NO_LIMIT else parse_bytes_per_s(text)
@@ -90,7 +90,7 @@ def _rate(text: str) -> int | None:
         raise click.BadParameter(f"{text!r} must be {error}, or {NO_LIMIT}.") from None
 
 
-def _number(text: str) -> float | None:
+def parse_number(text: str) -> float | None:
     try:
         return None if text == NO_LIMIT else float(text.removesuffix("%").removesuffix("/s"))
     except ValueError:
@@ -106,28 +106,32 @@ def _number(text: str) -> float | None:
 )
 @click.option(
     *("--write", "producer_byte_rate"),
-    type=_rate,
+    type=parse_rate,
     metavar="RATE",
     help="Limit the bytes written per second, such as 10MB/s.",
 )
 @click.option(
-    "--read", "consumer_byte_rate", type=_rate, metavar="RATE", help="Limit the bytes read per second, such as 20MB/s."
+    "--read",
+    "consumer_byte_rate",
+    type=parse_rate,
+    metavar="RATE",
+    help="Limit the bytes read per second, such as 20MB/s.",
 )
 @click.option(
     *("--request-time", "request_percentage"),
-    type=_number,
+    type=parse_number,
     metavar="PERCENT",
     help="Limit the percentage of a node's time that the requests of Kafka clients may take.",
 )
 @click.option(
     *("--partitions", "controller_mutation_rate"),
-    type=_number,
+    type=parse_number,
     metavar="N",
     help="Limit how many partitions may be created or deleted per second.",
 )
 @click.option(
     *("--connections", "connection_creation_rate"),
-    type=_number,
+    type=parse_number,
     metavar="N",
     help="Limit how many connections Kafka clients may open per second from an address.",
 )
@@ -152,9 +156,9 @@ def set_quota(
     if not limits:
         raise click.UsageError("Give a limit: --write, --read, --request-time, --partitions or --connections.")
     invocation = current()
-    _alter(HttpClient.of(invocation), entity, limits, is_literal=is_literal)
+    alter_quota(HttpClient.of(invocation), entity, limits, is_literal=is_literal)
     if not invocation.is_machine_readable:
-        click.echo(f"Changed the quota of {_entity_text(entity)}.")
+        click.echo(f"Changed the quota of {entity_text(entity)}.")
 
 
 @command()
@@ -166,20 +170,29 @@ def delete(*, name: str | None, client: str | None, address: str | None, default
     http = HttpClient.of(invocation)
     found = next((entry for entry in _read(http) if {**entry["entity"]} == entity), None)
     if found is None:
-        raise Failure(f"there is no quota of {_entity_text(entity)}: kraft quota list", ExitCode.NOT_FOUND)
-    _alter(http, entity, dict.fromkeys(found["limits"]))
+        raise Failure(f"there is no quota of {entity_text(entity)}: kraft quota list", ExitCode.NOT_FOUND)
+    alter_quota(http, entity, dict.fromkeys(found["limits"]))
     if not invocation.is_machine_readable:
-        click.echo(f"Deleted the quota of {_entity_text(entity)}.")
+        click.echo(f"Deleted the quota of {entity_text(entity)}.")
 
 
-def _alter(http: HttpClient, entity: Entity, limits: Mapping[str, float | None], *, is_literal: bool = False) -> None:
+def alter_quota(
+    http: HttpClient,
+    entity: Entity,
+    limits: Mapping[str, float | None],
+    *,
+    is_literal: bool = False,
+    validate_only: bool = False,
+) -> None:
     changes: AlteredQuotas = {"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]}
     if is_literal:
         changes["literal"] = True
+    if validate_only:
+        changes["validate_only"] = True
     http.api.update_quotas(changes)
 
 
-def _entity_text(entity: Entity) -> str:
+def entity_text(entity: Entity) -> str:
     nouns = {"user": "user", "client_id": "client", "ip": "address"}
     return " and ".join(
         f"every other {nouns[field]}" if name is None else f"{nouns[field]} {name}" for field, name in entity.items()

@@ -83,10 +83,11 @@ def name_cluster(client: HttpClient) -> str:
     return printable(f"cluster {cluster_id} at {client.server}")
 
 
-def count_losses(find_losses: FindLosses) -> list[str]:
+def count_losses(find_losses: FindLosses, *, timeout_s: float | None = None) -> list[str]:
     """Return the sentences that `find_losses` yields in time, and one more if it has failed or is still counting."""
+    timeout_s = timeout_s or COUNTING_S_MAX
     found: list[str] = []
-    problem: str | None = f"counting took more than {COUNTING_S_MAX:g} s"
+    problem: str | None = f"counting took more than {timeout_s:g} s"
 
     def collect() -> None:
         nonlocal problem
@@ -99,6 +100,6 @@ def count_losses(find_losses: FindLosses) -> list[str]:
 
     counting = threading.Thread(target=collect, name="kraft-counting", daemon=True)
     counting.start()
-    counting.join(COUNTING_S_MAX)
+    counting.join(timeout_s)
     unknown = [] if problem is None else [f"Could not count what would be lost: {problem.removesuffix('.')}."]
     return [printable(sentence) for sentence in (*found, *unknown)]

@@ -35,7 +35,12 @@ def queue_setting_losses(client: HttpClient, topic: str, group: str) -> Iterator
 
 def warn_of_failed_jobs(client: HttpClient, topic: str, group: str) -> None:
     """Warn if a new topic names a queue that has no dead letters, or may get none."""
-    warn_of_losses(lambda: _failed_job_losses(topic, group, find_queue(client, group)))
+    warn_of_losses(lambda: new_topic_losses(client, topic, group))
+
+
+def new_topic_losses(client: HttpClient, topic: str, group: str) -> Iterator[str]:
+    """Yield what a new topic loses if it names this queue."""
+    yield from _failed_job_losses(topic, group, find_queue(client, group))
 
 
 def warn_if_only_compacted(client: HttpClient, topic: str) -> None:

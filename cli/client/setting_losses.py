@@ -20,17 +20,26 @@ RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", RE
 
 def confirm_topic_changes(client: HttpClient, topic: str, changes: Sequence[AlteredConfig]) -> None:
     """Ask or warn if these changes would delete stored records. Raise Failure if the operator declines."""
-    wanted = {
+    if _retention_values(changes) or _queue_in(changes):
+        ask_or_warn(client, f"Change topic {topic}", lambda: topic_setting_losses(client, topic, changes))
+
+
+def topic_setting_losses(client: HttpClient, topic: str, changes: Sequence[AlteredConfig]) -> Iterator[str]:
+    """Yield sentences about the records and jobs that these changes would delete."""
+    if wanted := _retention_values(changes):
+        yield from _retention_losses(client, topic, wanted)
+    if queue := _queue_in(changes):
+        yield from queue_setting_losses(client, topic, queue)
+
+
+def _retention_values(changes: Sequence[AlteredConfig]) -> dict[str, str]:
+    return {
         change["name"]: str(change.get("value", "default")) for change in changes if change["name"] in RETENTION_KEYS
     }
-    queue = next((change.get("value") for change in changes if change["name"] == RETENTION_QUEUE), None)
 
-    def find_losses() -> Iterator[str]:
-        yield from _retention_losses(client, topic, wanted) if wanted else ()
-        yield from queue_setting_losses(client, topic, str(queue).strip()) if queue else ()
 
-    if wanted or queue:
-        ask_or_warn(client, f"Change topic {topic}", find_losses)
+def _queue_in(changes: Sequence[AlteredConfig]) -> str:
+    return next((str(change.get("value") or "").strip() for change in changes if change["name"] == RETENTION_QUEUE), "")
 
 
 def warn_if_letters_compacted(client: HttpClient, topic: str, *, is_named_by_group: bool = False) -> None:

@@ -4,10 +4,9 @@ import difflib
 import json
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from http import HTTPStatus
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, NoReturn, cast
+from typing import Any, Final, cast
 
 import click
 
@@ -15,6 +14,7 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login, ServerAccess
 from cli.client.other_registry import registry_client
 from cli.client.questions import confirm_loss, confirm_unchanged
+from cli.schemas.registrations import Drafts, refuse, register_schema, set_level
 from cli.schemas.registry_copies import RegistryReader, import_copy
 from cli.schemas.registry_import import importable_copy, left_out_lines, setting_lines
 from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, read_text
@@ -24,12 +24,10 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows, terminal_columns
-from kraft_log.api_types import CheckSchemaRequest, DraftSchema, LevelUpdate, RegisteredSchema, SchemaString
-from kraft_log.core.protocol.calls import Call, T
-from kraft_log.core.requests.session import CALLS
+from kraft_log.api_types import RegisteredSchema, SchemaString
 from schemas.copies import RegistryCopy
 from schemas.errors import Code
-from schemas.model import LATEST, Level, Mode
+from schemas.model import LATEST, Level
 
 COMMANDS: Final = {
     "register": ("cli.schemas.commands:register", "Register a file as the next version of a subject."),
@@ -94,26 +92,6 @@ def _body(options: dict[str, Any], resolve: Resolve) -> Body:
     return body_of(options["file"], options["schema_type"], options["references"], options["folders"], resolve)
 
 
-def _send(client: HttpClient, subject: str, call: Call[T]) -> T:
-    try:
-        return client.ask(call)
-    except RequestFailure as failure:
-        if failure.error_code == Code.INVALID_SCHEMA:
-            raise Failure(printable(f"{subject}: {failure.message}")) from None
-        raise
-
-
-def _problems(client: HttpClient, subject: str, body: Body, drafts: Sequence[DraftSchema] = ()) -> list[str]:
-    request = cast("CheckSchemaRequest", {**body, "drafts": drafts} if drafts else body)
-    return _send(client, subject, CALLS.check_compatibility(subject, request, verbose=True))["messages"]
-
-
-def _refuse(client: HttpClient, subject: str, problems: list[str]) -> NoReturn:
-    level = client.api.get_subject_config(subject, default_to_global=True)["compatibilityLevel"]
-    lines = "".join(f"\n  {printable(problem)}" for problem in problems)
-    raise Failure(f"the schema is not compatible with {printable(subject)}, whose level is {level}:{lines}")
-
-
 @command()
 @_schema_file
 def register(*, subject: str, **options: Any) -> None:
@@ -126,16 +104,9 @@ def register(*, subject: str, **options: Any) -> None:
       kraft schema register orders-value shop/order.proto -I .
     """  # noqa: D301 - click's mark for "keep these lines"
     client = HttpClient.of(current())
-
-    def send(name: str, body: Body) -> RegisteredSchema:
-        try:
-            return _send(client, name, CALLS.register_schema(name, body))
-        except RequestFailure as failure:
-            if failure.status == HTTPStatus.CONFLICT and (problems := _problems(client, name, body)):
-                _refuse(client, name, problems)
-            raise
-
-    found = send(subject, _body(options, lambda name, body: send(name, body)["version"]))
+    found = register_schema(
+        client, subject, _body(options, lambda name, body: register_schema(client, name, body)["version"])
+    )
     text = f"Version {found['version']} of {printable(subject)} has the id {found['id']}."
     print_document(current(), found, [text])
 
@@ -149,42 +120,22 @@ def check(*, subject: str, **options: Any) -> None:
     `register`: the files that a .proto imports are checked too, as they are on disk.
     """
     client = HttpClient.of(current())
-    drafts: list[DraftSchema] = []  # the imports that `register` would register first
-
-    def uses_drafts(body: Body) -> bool:
-        subjects = {draft["subject"] for draft in drafts}
-        return any(used["version"] == LATEST and used["subject"] in subjects for used in body["references"] or ())
-
-    def check_as_new(name: str, body: Body) -> list[str]:
-        problems = _problems(client, name, body, drafts if uses_drafts(body) else ())
-        mode = client.api.get_subject_mode(name, default_to_global=True)["mode"]
-        if not problems and mode != Mode.READWRITE and (uses_drafts(body) or _version_of(client, name, body) is None):
-            raise Failure(f"{printable(name)} is in the mode {mode}, so it takes no new version: set it to READWRITE")
-        return problems
+    drafts = Drafts(client)
 
     def check_import(name: str, body: Body) -> int:
-        if not uses_drafts(body) and (version := _version_of(client, name, body)) is not None:
-            return version
-        if problems := check_as_new(name, body):
-            _refuse(client, name, problems)
+        if (found := drafts.find_version(name, body)) is not None:
+            return found["version"]
+        if problems := drafts.problems_of(name, body):
+            refuse(client, name, problems)
         current().notice(f"The import {printable(name)} would be registered too.")
-        drafts.append({"subject": name, "schema": body["schema"], "references": body["references"] or []})
+        drafts.add(name, body)
         return LATEST
 
-    problems = check_as_new(subject, _body(options, check_import))
+    problems = drafts.problems_of(subject, _body(options, check_import))
     text = [] if problems else [f"{options['file']} is compatible with {printable(subject)}."]
     print_document(current(), {"subject": subject, "is_compatible": not problems, "messages": problems}, text)
     if problems:
-        _refuse(client, subject, problems)
-
-
-def _version_of(client: HttpClient, subject: str, body: Body) -> int | None:
-    try:
-        return _send(client, subject, CALLS.look_up_schema(subject, body))["version"]
-    except RequestFailure as failure:
-        if failure.error_code not in (Code.SUBJECT_NOT_FOUND, Code.SCHEMA_NOT_FOUND):
-            raise
-        return None
+        refuse(client, subject, problems)
 
 
 def _versions(client: HttpClient, subject: str | None, *, deleted: bool) -> Iterator[RegisteredSchema]:
@@ -315,16 +266,10 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
       NONE       any schema is accepted
     BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE, FULL_TRANSITIVE: check all versions.
     """  # noqa: D301 - click's mark for "keep these lines"
-    api = HttpClient.of(current()).api.using(repeatable=True)
-    if level == DEFAULT_LEVEL:
-        try:
-            api.delete_global_config() if subject is None else api.delete_subject_config(subject)
-        except RequestFailure as failure:
-            if failure.error_code != Code.SUBJECT_NOT_FOUND:  # it has none of its own
-                raise
-    elif level is not None:
-        update: LevelUpdate = {"compatibility": level}
-        api.update_global_config(update) if subject is None else api.update_subject_config(subject, update)
+    client = HttpClient.of(current())
+    if level is not None:
+        set_level(client, subject, None if level == DEFAULT_LEVEL else level)
+    api = client.api
     config = api.get_global_config() if subject is None else api.get_subject_config(subject, default_to_global=True)
     found = config["compatibilityLevel"]
     print_document(current(), {"subject": subject, "compatibility": found}, [found])

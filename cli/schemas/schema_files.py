@@ -51,11 +51,14 @@ def body_of(
     references: Sequence[SchemaReference],
     folders: Sequence[Path],
     resolve: Resolve,
+    *,
+    folders_option: str = "-I",
 ) -> Body:
     """Return the request body that registers the schema in `file`.
 
     The imports of a .proto file are looked for in `folders`, then in the file's own folder, then in the working
     directory. Each import is passed to `resolve` and becomes a reference.
+    `folders_option` is how the user gives `folders`, for an error.
     """
     kind = schema_type.upper() if schema_type else TYPES_BY_ENDING.get(file.suffix.lower())
     if kind is None:
@@ -79,7 +82,8 @@ def body_of(
             )
             if found is None:
                 raise Failure(
-                    f"{importer} imports {name}, which is not found: name its folder with -I", ExitCode.NOT_FOUND
+                    f"{importer} imports {name}, which is not found: name its folder with {folders_option}",
+                    ExitCode.NOT_FOUND,
                 )
             known[name] = {"name": name, "subject": name, "version": resolve(name, load(found))}
         if (reference := known[name]) is None:
