@@ -12,6 +12,7 @@ Several commands share these folders:
 
 A command that has modules of its own lies in their folder:
 - `access/`: `kraft user`, `kraft acl` and `kraft quota`.
+- `applying/`: `kraft apply`.
 - `backups/`: `kraft backup` and `kraft restore`.
 - `diagnosis/`: `kraft status` and `kraft doctor`.
 - `ephemeral/`: `kraft up --ephemeral`.

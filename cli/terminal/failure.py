@@ -17,6 +17,7 @@ class ExitCode(IntEnum):
     CONFLICT = 4  # exists already, or another command is running
     UNAVAILABLE = 5  # no answer, no leader, timeout
     DENIED = 6
+    DIFFERS = 7  # a dry run has found that the cluster differs from the files
     INTERRUPTED = 130
 
 

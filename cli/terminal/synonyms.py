@@ -68,6 +68,7 @@ SYNONYMS: Final[dict[str, dict[str, str]]] = {
         "schema": "registry schema-registry subject",
         "status": "ps health info cluster-info ping metadata -L",
         "top": "stat metric monitor watch",
+        "kraft apply FILE --dry-run": "plan drift",
         "--version": "-v -V",
         "kraft broker list": "nodes",
         "kraft up --add 1": "scale add-node",
@@ -156,6 +157,6 @@ A suggestion is a subcommand, an option, a whole command, or a sentence, which b
 DESTRUCTIVE: Final = frozenset({
     "purge", "delete", "trim", "remove", "cancel", "abort", "revoke", "recover", "seek", "down",
     "--fresh", "--remove", "--delete", "--discard", "--permanent", "--accept-loss", "--unclean", "--force",
-    "--take-over", "--allow-expiry",
+    "--take-over", "--allow-expiry", "--remove-denies",
 })  # fmt: skip
 """The commands and options that are suggested only for a synonym or a single typo, and not for a similar word."""

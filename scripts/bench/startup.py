@@ -19,6 +19,7 @@ from scripts.bench.report import bound, parser, show
 IDLE_S: Final = 10
 MANY_PARTITIONS: Final = 2000
 MANY_TOPICS: Final = 1000
+PLANNED_TOPICS: Final = 2000
 BIG_TOPIC_PARTITIONS: Final = 1000
 MIB: Final = 1024 * 1024
 
@@ -180,9 +181,35 @@ def measure_topics(nodes: int, directory: str | None, topics: int) -> list[dict[
     ]
 
 
+def measure_apply(directory: str | None, topics: int, rounds: int) -> list[dict[str, object]]:
+    """Time `kraft apply --dry-run`, from the start of its process to its end, for four states of the cluster."""
+    with cluster(1, directory=directory) as made:
+        file = made.directory / "kraft.toml"
+        words = [KRAFT, "-b", f"127.0.0.1:{made.nodes[0].port}", "apply", str(file)]
+
+        def run(*options: str, exit_code: int) -> None:
+            ended = subprocess.run([*words, *options], capture_output=True, timeout=120, check=False)
+            assert ended.returncode == exit_code, ended.stderr
+
+        def plan(state: str, *, exit_code: int, retention: str = "3d", segment: str = "1d") -> dict[str, object]:
+            table = f'partitions = 1\nretention.ms = "{retention}"\nsegment.ms = "{segment}"\n'
+            file.write_text("".join(f"[topics.topic-{number}]\n{table}" for number in range(topics)))
+            times_s = [seconds_of(lambda: run("--dry-run", exit_code=exit_code)) for _ in range(rounds)]
+            seconds = statistics.median(times_s)
+            return row(f"kraft apply: plan for {topics} topics, {state}", seconds, "s", bound(seconds, at_most=2))
+
+        return [
+            plan("all new", exit_code=7),
+            row(f"kraft apply: create {topics} topics", seconds_of(lambda: run(exit_code=0)), "s"),
+            plan("none changed", exit_code=0),
+            plan("a setting of each changed", exit_code=7, segment="2d"),
+            plan("each with a retention preview", exit_code=7, retention="1d"),
+        ]
+
+
 def main() -> None:
     options = parser(__doc__)
-    parts = ["help", "start", "testing", "partitions", "topics"]
+    parts = ["help", "start", "testing", "partitions", "topics", "apply"]
     options.add_argument("--only", choices=parts, action="append", help="run only this part; may be repeated")
     options.add_argument("--rounds", type=int, default=5, help="starts whose median counts (default: 5)")
     chosen = options.parse_args()
@@ -199,6 +226,8 @@ def main() -> None:
         rows += measure_partitions(chosen.directory, MANY_PARTITIONS)
     if "topics" in wanted:
         rows += measure_topics(1, chosen.directory, MANY_TOPICS) + measure_topics(3, chosen.directory, MANY_TOPICS)
+    if "apply" in wanted:
+        rows += measure_apply(chosen.directory, PLANNED_TOPICS, rounds)
     show("Start, idleness, many topics and partitions", rows, as_json=chosen.json)
 
 

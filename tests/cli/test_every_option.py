@@ -27,6 +27,7 @@ ACTIONS = {
     "acl grant": ["alice describe t"],
     "acl list": [""],
     "acl revoke": ["alice", "alice describe --transactional-id x"],
+    "apply": ["kraft.toml", "--export"],
     "backup": ["", "backups --keep 1 --dry-run", "backups --check-age 1d"],
     "broker drain": ["1"],
     "group cancel": ["q -o 1", "q --key k"],
@@ -87,6 +88,7 @@ UNSEEN = {
     "schema delete s": "--permanent",
     # These matter only in another state of the cluster or the backup.
     "backup backups --check-age 1d": "--topics",
+    "apply kraft.toml": "--remove-denies",
     "group delete g": "--if-exists",
     "restore backups --dry-run": "--with-schedules",
     "restore backups --prefix new-": "--allow-expiry --with-schedules",
@@ -138,6 +140,7 @@ async def servers(tmp_path_factory):
 async def prepare(api, folder):
     await api.replicated("t", [[1], [1]])
     await api.replicated("moving", [[1]])
+    (folder / "kraft.toml").write_text("[topics.t]\nsegment.ms = '1h'")
     await api.cluster.led("t", 2)
     await api.produce("t", 0, "a", "b")
     await api.commit("g", {("t", 0): 0})
