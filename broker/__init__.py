@@ -17,6 +17,7 @@ The node and the cluster:
 Partitions:
 - `replication/`: leaders, followers and their fetchers.
 - `fetches/`: the fetches that a leader serves.
+- `search/`: which records match a search.
 - `appends/`: appends at the leader of any partition, in a transaction or not.
 - `handovers/`: when and how a broker gives its leaderships away.
 - `disks/`: log directories, with their proofs, free space, fsync times, retention and compaction.

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
     from api.http.reads.batch_records import RecordRuns
     from api.http.reads.leader_reads import Batches
-    from api.http.streams.record_filter import RecordFilter
     from broker.metrics import BrokerCounts
+    from broker.search.record_filter import RecordFilter
     from runtime.background.work_queue import WorkQueue
     from wire.records import Record
 

@@ -47,8 +47,9 @@ from api.http.streams import events
 from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last_event_id, position_in
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Piece, StreamGap, StreamReader
-from api.http.streams.record_filter import RecordFilter, SearchQuery
 from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
+from api.http.streams.search_query import SearchQuery, filter_of
+from broker.search.record_filter import RecordFilter
 from metadata import features
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
@@ -177,7 +178,7 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
         form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
-        wanted=RecordFilter(query, decode, is_stored=not decodes, times=times) if query.is_search else None,
+        wanted=filter_of(query, decode, is_stored=not decodes, times=times) if query.is_search else None,
         decoder=RecordDecoder(context.node.schemas) if decodes else None,
         sends_decoded=query.format == "schema",
         is_recreated=is_recreated,

@@ -8,9 +8,10 @@ from unittest.mock import AsyncMock
 import pytest
 
 from api.http.protocol.errors import ApiError
-from api.http.streams import conditions, search
-from api.http.streams.record_filter import RecordFilter, SearchQuery
+from api.http.streams import search
+from api.http.streams.search_query import SearchQuery, filter_of
 from broker.metrics import BrokerCounts
+from broker.search import conditions
 from runtime.background.work_queue import WorkQueue
 from wire.record_batch import build_batch, iterate_batches
 
@@ -28,7 +29,7 @@ ORDER = rb"""{
 
 def is_found(value=b"", stored_key=None, headers=(), **query) -> bool:
     """Whether a search finds the record; its batch must pass the first check then."""
-    wanted = RecordFilter(SearchQuery(**query))
+    wanted = filter_of(SearchQuery(**query))
     batch = bytes(build_batch([(b"\xff\\", b"\xc3", (), 1), (stored_key, value, headers, 1)]))
     matches = wanted.matches(next(iterate_batches(batch)).records()[1])
     assert wanted.may_match(batch) or not matches
@@ -92,7 +93,7 @@ def test_a_value_that_is_no_json_has_no_field(value):
 )  # fmt: skip
 def test_an_expression_that_is_not_understood_is_refused(expression):
     with pytest.raises(ApiError, match=r"json is not understood: .* as in customer\.name:Ann") as refused:
-        RecordFilter(SearchQuery(json=expression))
+        filter_of(SearchQuery(json=expression))
     assert refused.value.status == 400
 
 
@@ -182,7 +183,7 @@ def test_no_path_makes_a_search_visit_a_part_of_a_document_twice(monkeypatch):
 
 
 def test_records_of_internal_topics_are_searched_as_they_are_shown():
-    wanted = RecordFilter(SearchQuery(json="group:g"), lambda record: record._replace(value=b'{"group":"g"}'))
+    wanted = filter_of(SearchQuery(json="group:g"), lambda record: record._replace(value=b'{"group":"g"}'))
     batch = bytes(build_batch([(None, b"\0\1", (), 1)]))
     assert wanted.may_match(batch)
     assert wanted.matches(next(iterate_batches(batch)).records()[0])

@@ -15,7 +15,7 @@ from api.http.reads.leader_reads import Batches
 from api.http.reads.record_rendering import FetchedRecord
 from api.http.streams import search, stream
 from api.http.streams.events import StreamEvent
-from api.http.streams.record_filter import RecordFilter
+from broker.search.record_filter import RecordFilter
 from metadata.requests import CreatePartitionsRequest, SetMetadataVersionRequest
 from tests.api.http.conftest import waits_for_leaders
 from tests.api.http.harness.event_streams import NDJSON, SSE, TOPIC, Events

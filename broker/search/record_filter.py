@@ -9,13 +9,10 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from api.http.protocol.errors import bad_request
-from api.http.protocol.fields import TimestampField  # noqa: TC001 - msgspec reads the annotations
-from api.http.reads.isolation import IsolationQuery
-from api.http.streams.conditions import Condition, parse_document
-from api.http.streams.expressions import parse_expression
+from broker.search.conditions import Condition, parse_document
+from broker.search.expressions import CriterionError, parse_expression
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -88,29 +85,14 @@ def _has_case_beyond_ascii(text: bytes) -> bool:
         return False
 
 
-class SearchQuery(IsolationQuery):
+class Criteria(NamedTuple):
+    """What a search looks for. `SearchQuery` of the HTTP API explains the fields."""
+
     contains: bytes | None = None
-    """Return only records that have this text in their key, value or headers, even if JSON has escaped it."""
     key: bytes | None = None
-    """Return only records with this key. A key that is stored as a JSON string, in quotes, matches too."""
     json: str | None = None
-    """Return only records whose JSON value meets this condition.
-
-    Examples are `customer.name:Ann`, `items[0].sku:A1` and `total>200`.
-    """
     header: str | None = None
-    """Return only records with a header that meets this condition, such as `trace:abc123` or `retries>3`.
-
-    A name alone, such as `trace`, matches every record that has this header.
-    """
-    until: TimestampField | None = None
-    """Return only records whose timestamp is before this time in ms since the epoch, and not before `timestamp`."""
     ignore_case: bool = False
-    """Search without regard to upper and lower case."""
-
-    @property
-    def is_search(self) -> bool:
-        return any(given is not None for given in (self.contains, self.key, self.json, self.header, self.until))
 
 
 class RecordFilter:
@@ -118,13 +100,13 @@ class RecordFilter:
 
     def __init__(
         self,
-        query: SearchQuery,
+        criteria: Criteria,
         decode: Callable[[Record], Record] | None = None,
         *,
         is_stored: bool = True,
         times: TimeRange | None = None,
     ) -> None:
-        """Parse the search's criteria. Raises ApiError (400) if they are not understood.
+        """Parse the search's criteria. Raises CriterionError if they are not understood.
 
         `decode` converts a record to the form in which the client sees it, and a record matches in either form. Pass
         `is_stored=False` if `matches` gets records that a schema has decoded already. In both cases `may_match` can
@@ -133,28 +115,28 @@ class RecordFilter:
         self._decode = decode
         self._times = times
         self._is_stored = is_stored and decode is None
-        if query.contains == b"":
-            raise bad_request("contains is empty: give a text, or leave it out")
+        if criteria.contains == b"":
+            raise CriterionError("contains", "is empty: give a text, or leave it out")
         self._fields: list[Condition] = []
         self._headers: list[Condition] = []
-        if query.json is not None:
-            readings = parse_expression(query.json, parameter="json", example="customer.name:Ann or total>200")
-            self._fields = [Condition(reading, ignores_case=query.ignore_case) for reading in readings]
-        if query.header is not None:
-            readings = parse_expression(query.header, parameter="header", example="trace:abc123", may_be_name=True)
-            self._headers = [Condition(reading, ignores_case=query.ignore_case) for reading in readings]
+        if criteria.json is not None:
+            readings = parse_expression(criteria.json, parameter="json", example="customer.name:Ann or total>200")
+            self._fields = [Condition(reading, ignores_case=criteria.ignore_case) for reading in readings]
+        if criteria.header is not None:
+            readings = parse_expression(criteria.header, parameter="header", example="trace:abc123", may_be_name=True)
+            self._headers = [Condition(reading, ignores_case=criteria.ignore_case) for reading in readings]
         texts = {
             condition: [text.encode(errors="replace") for text in condition.texts]
             for condition in self._fields + self._headers
         }
         self._spellings = Spellings(
-            [query.contains or b"", query.key or b"", *(text for some in texts.values() for text in some)],
-            ignores_case=query.ignore_case,
+            [criteria.contains or b"", criteria.key or b"", *(text for some in texts.values() for text in some)],
+            ignores_case=criteria.ignore_case,
         )
         fold = self._spellings.fold
         self._texts = {condition: list(map(fold, some)) for condition, some in texts.items()}
-        self._contains = None if query.contains is None else fold(query.contains)
-        self._key = None if query.key is None else fold(query.key)
+        self._contains = None if criteria.contains is None else fold(criteria.contains)
+        self._key = None if criteria.key is None else fold(criteria.key)
 
     def may_match(self, stored: bytes | memoryview) -> bool:
         """Return False if it is certain that no record in these uncompressed bytes matches, without parsing them."""

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import Final
 
-from api.http.streams.expressions import EQUAL, NUMBER, PRESENT, UNEQUAL, Reading
+from broker.search.expressions import EQUAL, NUMBER, PRESENT, UNEQUAL, Reading
 
 NO_DOCUMENT: Final = object()
 """Stands for text that is not JSON. None can't do that, because it is the JSON value null."""

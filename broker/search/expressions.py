@@ -2,7 +2,7 @@
 
 People type expressions as they know them from JSON, jq or JSONPath. An expression can be ambiguous, because a colon may
 belong to a name, and quotes or spaces may belong to the value. It then has several readings, and a record matches if
-any reading does. Further syntax of other query languages is refused with 400, because a search for it as plain text
+any reading does. Further syntax of other query languages is refused, because a search for it as plain text
 would silently find nothing.
 """
 
@@ -10,8 +10,6 @@ import json
 import re
 from itertools import islice
 from typing import Final, NamedTuple
-
-from api.http.protocol.errors import ApiError, bad_request
 
 PATH_CHARACTERS_MAX: Final = 500
 STEPS_MAX: Final = 32
@@ -48,12 +46,21 @@ class Reading(NamedTuple):
     value: str
 
 
+class CriterionError(Exception):
+    """A criterion of a search is invalid. `problem` continues a sentence that begins with the criterion's name."""
+
+    def __init__(self, parameter: str, problem: str) -> None:
+        super().__init__(f"{parameter} {problem}")
+        self.parameter = parameter
+        self.problem = problem
+
+
 class _NotUnderstoodError(Exception):
     """An expression can't be parsed. The exception's argument is the reason, which is shown to the client."""
 
 
 def parse_expression(expression: str, *, parameter: str, example: str, may_be_name: bool = False) -> list[Reading]:
-    """Return all readings of an expression. Raises ApiError (400) if it has none.
+    """Return all readings of an expression. Raises CriterionError if it has none.
 
     The error's message names `parameter` and shows `example`. With `may_be_name`, a path without an operator is
     accepted too, and tests whether the field is present.
@@ -79,8 +86,8 @@ def parse_expression(expression: str, *, parameter: str, example: str, may_be_na
     return list(dict.fromkeys(readings))
 
 
-def _refusal(parameter: str, reason: str, example: str) -> ApiError:
-    return bad_request(f"{parameter} is not understood: {reason}. Give one condition, as in {example}")
+def _refusal(parameter: str, reason: str, example: str) -> CriterionError:
+    return CriterionError(parameter, f"is not understood: {reason}. Give one condition, as in {example}")
 
 
 def _reading(path: str, operator: str, value: str) -> Reading:
