@@ -67,6 +67,18 @@ class FolderStore:
 
         return await self._run("write", key, create)
 
+    async def move(self, key: str, new_key: str) -> None:
+        def move() -> None:
+            try:
+                (self._root / key).replace(self._root / new_key)
+            except FileNotFoundError:
+                self._check_root()
+                raise missing_file(self, key) from None
+            for moved in (new_key, key):
+                _DISK.fsync_directory(str((self._root / moved).parent))
+
+        await self._run("move", key, move)
+
     async def read(self, key: str, start: int = 0, end: int | None = None) -> bytes:
         def read() -> bytes:
             try:

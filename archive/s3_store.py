@@ -164,13 +164,21 @@ class S3Store:
         # A retry finds the key taken if an earlier attempt stored the file and its answer was lost.
         return is_created or await self.read(key) == data
 
-    async def honours_conditions(self) -> bool:
+    async def move(self, key: str, new_key: str) -> None:
+        await self._request("copy", key, lambda: self._reader.copy_async(key, new_key, overwrite=True))
+        try:
+            await self.read(new_key, 0, 1)  # S3 may report a failed copy with the status 200
+        except MissingFileError:
+            raise StoreError(f"cannot copy {key} in {self.url}: the server has not stored the copy") from None
+        await self.delete([key])
+
+    async def honours_conditions(self, folder: str = "") -> bool:
         """Return whether the server refuses to create a file that exists. If it does not, `create` overwrites files.
 
-        Raises StoreError if the server refuses conditional writes altogether. The test's file stays in the store, so
+        Raises StoreError if the server refuses conditional writes altogether. The test's file stays in `folder`, so
         that simultaneous tests do not disturb each other, and a later test is one request that stores nothing.
         """
-        key = CONDITION_TEST
+        key = folder + CONDITION_TEST
         text = _CONDITION_TEST_TEXT
 
         async def is_created() -> bool:
@@ -186,8 +194,8 @@ class S3Store:
         except StoreError as error:
             await self.put(key, text)
             raise type(error)(
-                f"the server refuses conditional writes (If-None-Match), which a backup needs: upgrade the server, or "
-                f"back up to another URL ({error})"
+                f"the server refuses conditional writes (If-None-Match), which backups and exports need: upgrade the "
+                f"server, or use another URL ({error})"
             ) from None
 
     async def _write(self, key: str, data: Buffer, mode: str) -> bool:
@@ -334,7 +342,7 @@ class S3Store:
             raise S3RequestError(error, self._settings.secrets) from None
 
     def _error(self, verb: str, key: str, failure: S3RequestError, end: int | None) -> StoreError:
-        if failure.is_missing and verb in {"read", "delete"}:
+        if failure.is_missing and verb in {"read", "copy", "delete"}:
             return missing_file(self, key)
         if failure.code == "InvalidRange" and end is not None:
             return truncated_file(self, key, end)

@@ -64,6 +64,13 @@ class Store(Protocol):
         """
         ...
 
+    async def move(self, key: str, new_key: str) -> None:
+        """Give a file that is not empty a new key, durably. It replaces any file there. Raises MissingFileError.
+
+        After a failure, the whole file has one of the keys, or both. In a folder, the new key's folder must exist.
+        """
+        ...
+
     async def read(self, key: str, start: int = 0, end: int | None = None) -> bytes:
         """The bytes from `start` to `end`, by default all; raises DamagedFileError if the file ends before `end`."""
         ...

@@ -1,48 +1,40 @@
-"""`kraft consume`: the console consumer. It reads a range of offsets, or consumes as a member of a group."""
+"""`kraft consume`: the console consumer. It prints a range of offsets or a group's records, or exports them."""
 
+import io
+import os
 import signal
-import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from cli.client.completion import complete_groups, complete_topics
-from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
-from cli.records.consuming.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
-from cli.records.outputs.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
+from cli.records.consuming.consumer import ISOLATIONS, READ_COMMITTED
+from cli.records.consuming.printed_range import print_range
+from cli.records.consuming.reading import Reading
+from cli.records.outputs.printer import Printer, TableOptions
 from cli.terminal.durations import Duration
-from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
-from cli.terminal.interruption import Interruption
 from cli.terminal.invocation import FORMATS, Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
-from cli.terminal.output import check_reader
-from cli.terminal.strict_parsing import any_text
+from cli.terminal.plain_text import printable
+from cli.terminal.strict_parsing import any_text, name_of
 
 if TYPE_CHECKING:
-    from cli.records.consuming.command_member import CommandMember
     from cli.records.consuming.decoded_records import DecodedRecords
-    from cli.records.outputs.table_output import CsvTable
+    from cli.records.consuming.record_search import RecordSearch
 
-WAIT_MS: Final = 5_000
-WAIT_AMONG_TOPICS_MS: Final = 100
-UNREADABLE_PAUSE_S: Final = 0.2
-UNREADABLE_TIMEOUT_S: Final = 30.0
-WAITING: Final = "Waiting for new records (Ctrl-C stops). For existing ones, add --from-beginning."
-GROUP_WAITING: Final = (
-    "Waiting for records (Ctrl-C stops). The group resumes at its committed offsets.\n"
-    "A new group skips existing records, unless it starts with --from-beginning."
+FILTERS: Final = ("--contains", "--key", "--header", "--field")
+CONTENT_OPTIONS: Final = frozenset(
+    {*FILTERS, "--ignore-case", "--isolation", "--template", "--decode", "--json-values", "--exact-cells", "--bom"}
 )
-GROUP_WAITING_AFTER_S: Final = 2.0
-"""How long after its join a member without records says that it waits. A group with a lag gets records sooner."""
+"""The options that decide, with --format, what the files of an export contain."""
 
 
-@command(only_prints=True, formats=(*FORMATS, "csv"))
+@command(only_prints=True, formats=(*FORMATS, "csv"), needs={"--ignore-case": " ".join(FILTERS)})
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
 @click.option(
     *("-o", "--offset", "span_text"),
@@ -65,6 +57,27 @@ GROUP_WAITING_AFTER_S: Final = 2.0
     shell_complete=complete_groups,
     help='Read as a member of this consumer group. See "Groups" above.',
 )
+@click.option(
+    "--drain",
+    is_flag=True,
+    help="With -g, read up to the partitions' present ends, commit, and exit. A new group starts at the beginning.",
+)
+@click.option(
+    *("--to", "destination"),
+    metavar="FOLDER",
+    help='Export to files in this folder, or at s3://BUCKET/PREFIX. It implies --drain. See "Exports" above.',
+)
+@click.option("--contains", metavar="TEXT", help="Only records with this text in their key, value or headers.")
+@click.option("--key", metavar="KEY", help="Only records with this key.")
+@click.option(
+    "--header", metavar="CONDITION", help="Only records with such a header, as in trace, trace:abc123 or 'retries>3'."
+)
+@click.option(
+    "--field",
+    metavar="CONDITION",
+    help="Only records whose value has such a field, in JSON or a schema, as in customer.name:Ann or 'total>200'.",
+)
+@click.option("--ignore-case", is_flag=True, help="Let the filters match both upper and lower case.")
 @click.option(
     "--rebalance-timeout",
     "rebalance_timeout_s",
@@ -110,6 +123,13 @@ def consume(
     follow: bool,
     partitions_text: str | None,
     group_id: str | None,
+    drain: bool,
+    destination: str | None,
+    contains: str | None,
+    key: str | None,
+    header: str | None,
+    field: str | None,
+    ignore_case: bool,
     rebalance_timeout_s: float | None,
     isolation: str,
     decode: bool,
@@ -143,6 +163,11 @@ def consume(
       to another member only after its printed records are committed.
 
     \b
+    Exports: -g GROUP --drain --to FOLDER
+      Writes the records that FOLDER/TOPIC lacks as files, commits, and exits.
+      Each record is there exactly once, also after kill -9. -g is optional.
+
+    \b
     Files for pandas, DuckDB and spreadsheets
       --format json | ndjson   one array, or one document per line
       --format csv             a row for each record
@@ -152,57 +177,119 @@ def consume(
     On a terminal, control characters of records appear as escapes such as \\x1b.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    decoded = _decoded_records(invocation) if decode else None
-    # A member commits what it has printed, so it can't hold its rows back until the end.
-    will_end = group_id is None and not follow and (limit is not None or from_beginning or span_text is not None)
-    table = TableOptions(exact_cells=exact_cells, bom=bom, is_whole=will_end and (json_values or decode))
-    printer = Printer(invocation, template_text, table, json_values=json_values)
-    is_default_start = span_text is None and not from_beginning
-    if group_id is not None:
-        from cli.records.consuming.command_member import CommandMember  # noqa: PLC0415 - a read without a group starts sooner
-
-        start = _reset(span_text, partitions_text, from_beginning=from_beginning)
-        member = CommandMember(
-            invocation,
-            group_id,
-            topics,
-            start=start,
-            isolation=isolation,
-            rebalance_timeout_s=rebalance_timeout_s,
-            decoded=decoded,
-        )
-        # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
-        signal.signal(signal.SIGTERM, _interrupt)
-        with printer.printing():
-            _print_group(invocation, member, printer, limit, hint=GROUP_WAITING if is_default_start else None)
-        return
-    if rebalance_timeout_s is not None:
-        raise click.UsageError("--rebalance-timeout is for a member of a group: add -g GROUP.")
+    is_drain = drain or destination is not None
+    _check_mode(group_id, destination, drain=drain, follow=follow, limit=limit, rebalance_timeout_s=rebalance_timeout_s)
     span = _span(span_text, from_beginning=from_beginning)
-    ends = span is not None and not follow and limit is None
-    if span is None:
-        span = Span(END)
-    elif ends and span.until is None:
-        span = Span(span.start, END)
+    if group_id is not None:
+        _check_group_start(span, partitions_text)
+    # A member commits what it has printed, so it can't hold its rows back until the end.
+    will_end = is_drain or (group_id is None and not follow and (limit is not None or span is not None))
+    table = TableOptions(exact_cells=exact_cells, bom=bom, is_whole=will_end and (json_values or decode))
+    new_printer = partial(Printer, invocation, template_text, table, json_values=json_values)
     partitions = _partitions(partitions_text) if partitions_text is not None else None
-    client = HttpClient.of(invocation)
-    begin = partial(
-        TopicConsumer, client, span=span, partitions=partitions, waits=not ends, isolation=isolation, decoded=decoded
+    client = HttpClient.of_one_cluster(invocation) if is_drain else HttpClient.of(invocation)
+    reading = Reading(
+        invocation=invocation,
+        client=client,
+        topics=list(dict.fromkeys(topics)),
+        span=span,
+        partitions=partitions,
+        isolation=isolation,
+        decoded=_decoded_records(invocation) if decode else None,
+        search=_search(client, contains=contains, key=key, header=header, field=field, ignore_case=ignore_case),
+        limit=limit,
     )
-    consumers = list(ask_each(client, begin, dict.fromkeys(topics)))
-    if all(consumer.is_outside for consumer in consumers):
-        raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
-    _say_waiting(invocation, WAITING if is_default_start else None)
-    with printer.printing():
-        _print_all(invocation, consumers, printer, limit, ends=ends)
-    if skipped := [clause for consumer in consumers for clause in consumer.skipped.summaries(consumer.topic)]:
-        raise Failure(f"{', '.join(skipped)}; the rest was printed")
+    if group_id is not None or is_drain:
+        # Treat SIGTERM like Ctrl-C, so that the command leaves its group in both cases.
+        _interrupt_at_sigterm()
+    if destination is not None:
+        _export(reading, group_id, destination, new_printer, has_template=template_text is not None)
+    elif group_id is None:
+        print_range(reading, new_printer(), span_text, follow=follow)
+    elif drain:
+        from cli.records.consuming.printed_drain import print_drain  # noqa: PLC0415 - other reads start sooner
+
+        print_drain(reading, group_id, new_printer())
+    else:
+        from cli.records.consuming.printed_group import print_group  # noqa: PLC0415 - as above
+
+        print_group(reading, group_id, new_printer(), rebalance_timeout_s)
 
 
-def _say_waiting(invocation: Invocation, hint: str | None) -> None:
-    """Tell a user at a terminal why the topic's existing records do not appear. Scripts and their logs get nothing."""
-    if hint is not None and sys.stderr.isatty():
-        invocation.notice(hint)
+def _check_mode(
+    group_id: str | None,
+    destination: str | None,
+    *,
+    drain: bool,
+    follow: bool,
+    limit: int | None,
+    rebalance_timeout_s: float | None,
+) -> None:
+    """Refuse the options that do not go with a member, a drain or an export."""
+    if drain and group_id is None and destination is None:
+        raise click.UsageError("--drain needs -g GROUP or --to FOLDER. To print what exists, use --from-beginning.")
+    if drain or destination is not None:
+        mode = "--drain" if drain else "--to"
+        if follow:
+            raise click.UsageError(f"{mode} can't be combined with --follow: run it again and again, as with cron.")
+        if rebalance_timeout_s is not None:
+            raise click.UsageError(f"{mode} can't be combined with --rebalance-timeout, which is for members.")
+    if destination is not None and limit is not None:
+        raise click.UsageError("--to can't be combined with -n. For a part of the topic, give a range with -o.")
+    if rebalance_timeout_s is not None and group_id is None:
+        raise click.UsageError("--rebalance-timeout is for a member of a group: add -g GROUP.")
+
+
+def _search(
+    client: HttpClient,
+    *,
+    contains: str | None,
+    key: str | None,
+    header: str | None,
+    field: str | None,
+    ignore_case: bool,
+) -> "RecordSearch | None":
+    if (contains, key, header, field) == (None, None, None, None):
+        return None
+    from broker.search.record_filter import Criteria  # noqa: PLC0415 - other reads start sooner
+    from cli.records.consuming.record_search import RecordSearch  # noqa: PLC0415 - as above
+
+    criteria = Criteria(
+        contains=None if contains is None else os.fsencode(contains),
+        key=None if key is None else os.fsencode(key),
+        json=field,
+        header=header,
+        ignore_case=ignore_case,
+    )
+    return RecordSearch(criteria, client, current().notice)
+
+
+def _export(
+    reading: Reading, group_id: str | None, url_text: str, new_printer: Callable[..., Printer], *, has_template: bool
+) -> None:
+    from cli.records.exporting import export, export_files  # noqa: PLC0415 - other reads start sooner
+
+    invocation = reading.invocation
+    new_printer(out=io.BytesIO()).close()  # refuses wrong options before a folder is made for them
+    file_format = export_files.FileFormat(
+        extension="txt" if has_template or invocation.format in ("text", "wide") else invocation.format,
+        new_stretch=partial(export_files.PrintedStretch, lambda out: new_printer(out=out)),
+    )
+    destination = export.Destination(url_text, file_format, _export_settings(invocation, reading.span))
+    export.export_topics(reading, group_id, destination)
+
+
+def _export_settings(invocation: Invocation, span: Span | None) -> dict[str, str]:
+    """Return the options that every export to one folder must share, each with its value. A flag's value is empty."""
+    context = click.get_current_context()
+    settings = {"--format": invocation.format}
+    for parameter in context.command.params:
+        if name_of(parameter) in CONTENT_OPTIONS and (value := context.params[str(parameter.name)]):
+            settings[name_of(parameter)] = "" if value is True else printable(value)
+    if span is not None and span.until is not None and span.until.kind == "timestamp":
+        # Unlike other ranges, this one passes over records.
+        settings["-o"] = f"@{span.start.value if span.start.kind == 'timestamp' else 'start'}:@{span.until.value}"
+    return settings
 
 
 def _decoded_records(invocation: Invocation) -> "DecodedRecords":
@@ -211,194 +298,19 @@ def _decoded_records(invocation: Invocation) -> "DecodedRecords":
     return DecodedRecords(invocation.notice)
 
 
-def _print_all(
-    invocation: Invocation,
-    consumers: Sequence[TopicConsumer],
-    printer: "Printer",
-    limit: int | None,
-    *,
-    ends: bool,
-) -> None:
-    """Print the consumers' records until all consumers have finished, or until `limit` records are printed."""
-    printed = 0
-    found_any = True
-    last_record_s = time.monotonic()
-    while waiting := [consumer for consumer in consumers if not consumer.is_finished]:
-        # After a round that found records, poll every topic again without waiting. With several topics each wait is
-        # short, because a long wait for one topic would hold up the others.
-        if found_any:
-            wait_ms = 0
-        elif len(waiting) == 1:
-            wait_ms = WAIT_MS
-        else:
-            wait_ms = WAIT_AMONG_TOPICS_MS
-        if invocation.timeout_s is not None:
-            wait_ms = min(wait_ms, int(invocation.timeout_s * 1000))
-        found_any = False
-        for consumer in waiting:
-            left = None if limit is None else limit - printed
-            for pulled in consumer.pull(wait_ms=wait_ms, max_records=left, notice=invocation.notice):
-                records = pulled if limit is None else pulled[: limit - printed]
-                printer.write(records)
-                printed += len(records)
-                found_any = True
-                last_record_s = time.monotonic()
-                if limit is not None and printed >= limit:
-                    return
-            if consumer.is_searching or consumer.is_finished:
-                last_record_s = time.monotonic()
-        silent_s = time.monotonic() - last_record_s
-        if invocation.timeout_s is not None and silent_s >= invocation.timeout_s:
-            raise NoRecordFailure(f"no record arrived for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
-        _check_unreadable(waiting, silent_s, ends=ends)
-
-
-def _reset(span_text: str | None, partitions_text: str | None, *, from_beginning: bool) -> str:
-    """Return the group's `auto.offset.reset`, `earliest` or `latest`. Refuse the options that do not go with -g."""
+def _check_group_start(span: Span | None, partitions_text: str | None) -> None:
     if partitions_text is not None:
         raise click.UsageError("-g and -p can't be combined: the group assigns partitions to its members.")
-    span = _span(span_text, from_beginning=from_beginning) or Span(END)
-    if span not in (Span(START), Span(END)):
+    if span not in (None, Span(START), Span(END)):
         raise click.UsageError("-g starts at committed offsets: -o can only be start or end. See kraft group seek.")
-    return "earliest" if span == Span(START) else "latest"
 
 
-def _print_group(
-    invocation: Invocation, member: "CommandMember", printer: "Printer", limit: int | None, *, hint: str | None
-) -> None:
-    printed = 0
-    hint_timer = threading.Timer(GROUP_WAITING_AFTER_S, _say_waiting, (invocation, hint))
-    with member:
-        hint_timer.start()
-        while limit is None or printed < limit:
-            try:
-                taken = member.take(None if limit is None else limit - printed, invocation.timeout_s)
-            finally:
-                hint_timer.cancel()
-            if not taken:
-                raise NoRecordFailure(f"no record arrived for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
-            for records in taken:
-                printer.write(records)
-                printed += len(records)
-            member.mark_printed()
-    if skipped := member.skipped.summaries():
-        raise Failure(f"{', '.join(skipped)}; the rest was printed")
+def _interrupt_at_sigterm() -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
 
-
-def _interrupt(*_: object) -> None:
-    raise KeyboardInterrupt
-
-
-def _check_unreadable(consumers: Sequence[TopicConsumer], silent_s: float, *, ends: bool) -> None:
-    """Pause briefly if a partition can't be read at present.
-
-    If the command is meant to end by itself (`ends`), raise Failure once no record has come for UNREADABLE_TIMEOUT_S.
-    """
-    for consumer in consumers:
-        for partition, reason in consumer.unreadable.items():
-            if ends and silent_s >= UNREADABLE_TIMEOUT_S:
-                raise Failure(f"{consumer.topic} partition {partition}: {reason}", ExitCode.UNAVAILABLE)
-    if any(consumer.unreadable for consumer in consumers):
-        time.sleep(UNREADABLE_PAUSE_S)
-
-
-class TableOptions(NamedTuple):
-    """The options for `--format csv`."""
-
-    exact_cells: bool = False
-    bom: bool = False
-    is_whole: bool = False
-    """Whether the rows wait until the last record is read, so that every field gets a column."""
-
-
-class Printer:
-    """Writes records to stdout as bytes, and flushes them at once."""
-
-    def __init__(
-        self,
-        invocation: Invocation,
-        template_text: str | None,
-        table: TableOptions | None = None,
-        *,
-        json_values: bool = False,
-    ) -> None:
-        is_csv = invocation.format == "csv"
-        table = table or TableOptions()
-        if template_text is not None and (is_csv or json_values):
-            raise click.UsageError("-f can't be combined with --format csv or --json-values.")
-        if json_values and not (is_csv or invocation.is_machine_readable):
-            raise click.UsageError("--json-values needs --format json, ndjson or csv.")
-        if (table.exact_cells or table.bom) and not is_csv:
-            raise click.UsageError(f"{'--bom' if table.bom else '--exact-cells'} is for --format csv.")
-        self._notice = invocation.notice
-        self._table: CsvTable | None = None
-        self._is_array = invocation.format == "json" and template_text is None
-        self._written = False
-        self._interruption = Interruption()
-        self._format: Formatter
-        if is_csv:
-            from cli.records.outputs import table_output  # noqa: PLC0415 - other formats are printed sooner without it
-
-            self._table = table_output.CsvTable(
-                exact_cells=table.exact_cells,
-                is_for_terminal=sys.stdout.isatty(),
-                is_whole=table.is_whole,
-                has_byte_order_mark=table.bom,
-            )
-            self._format = self._table.format
-        elif template_text is None and invocation.is_machine_readable:
-            self._format = _array_items if self._is_array else _document_lines
-        else:
-            try:
-                text = template_text or (WIDE if invocation.format == "wide" else PLAIN)
-                self._format = template(text, is_for_terminal=sys.stdout.isatty())
-            except ValueError as error:
-                raise click.UsageError(f"-f: {error}") from None
-        if json_values:
-            from cli.records.outputs.table_output import with_json_values  # noqa: PLC0415 - as above
-
-            format_marked = self._format
-            self._format = lambda records: format_marked(with_json_values(records))
-
-    def write(self, records: ConsumedRecords) -> None:
-        """Print records; raises OutputClosed if the reader of stdout has left."""
-        out = sys.stdout.buffer
-        with self._interruption.deferred():
-            if self._is_array:
-                out.write(b",\n" if self._written else b"[")
-            out.write(self._format(records))
-            out.flush()
-            self._written = True
-        check_reader()
-
-    @contextmanager
-    def printing(self) -> Iterator[None]:
-        """Close the JSON array or the table at the end of the block, also after a failure, Ctrl-C or SIGTERM."""
-        if self._table is None and not self._is_array:
-            yield
-            return
-        with self._interruption:
-            try:
-                yield
-            finally:
-                with self._interruption.deferred():
-                    self._close()
-
-    def _close(self) -> None:
-        out = sys.stdout.buffer
-        if self._table is not None:
-            out.writelines(self._table.finish(self._notice))
-        else:
-            out.write(b"]\n" if self._written else b"[]\n")
-        out.flush()
-
-
-def _array_items(records: ConsumedRecords) -> bytes:
-    return json_documents(records, ",\n")
-
-
-def _document_lines(records: ConsumedRecords) -> bytes:
-    return json_documents(records, "\n") + b"\n"
+    if threading.current_thread() is threading.main_thread():  # no other thread gets signals
+        signal.signal(signal.SIGTERM, interrupt)
 
 
 def _span(text: str | None, *, from_beginning: bool) -> Span | None:

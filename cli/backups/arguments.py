@@ -42,14 +42,14 @@ def topic_pattern(text: str) -> re.Pattern[str]:
         raise click.BadParameter(f"{text} is not a regular expression ({error}); write 'orders|logs-.*'.") from None
 
 
-def open_store(url: FolderUrl | S3Url) -> Store:
+def open_store(url: FolderUrl | S3Url, *, is_private: bool = True) -> Store:
     """Open the store at `url`. While S3 is busy, it retries for minutes and prints a notice. Raises StoreError."""
     notice = current().notice
 
     def on_delay(error: StoreError) -> None:
         notice(f"Retrying for up to {RETRY_MINUTES} minutes: {error}")
 
-    return opening.open_store(url, retry_limits=RetryLimits(RETRY_MINUTES * 60, on_delay), is_private=True)
+    return opening.open_store(url, retry_limits=RetryLimits(RETRY_MINUTES * 60, on_delay), is_private=is_private)
 
 
 class CheckpointChoice(NamedTuple):

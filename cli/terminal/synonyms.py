@@ -113,12 +113,15 @@ SYNONYMS: Final[dict[str, dict[str, str]]] = {
         "To start N records before the end of each partition, use -o -N, as in: -o -10": "--last --tail",
         "To start at a time, use -o, as in: -o @-1h": "--since --from-time --timestamp",
         "To print keys and more, use --format ndjson, or a template such as: -f '%k %v\\n'": (
-            "--property --print-key --print-keys --show-keys --key --keys --headers -K -k"
+            "--property --print-key --print-keys --show-keys --keys --headers -K -k"
         ),
         "--format ndjson": "--json --output -J",
         "--from-beginning": "--earliest --beginning --from-start --all",
         "To exit at the end of the topic, read a range, as in: -o start:end or -o -5:end": "--exit -e",
         "--offset": "--from --start --from-offset --latest",
+        "--contains": "--grep --search --filter",
+        "--field": "--where",
+        "--to": "--out --output-dir --destination",
         "--follow": "--watch -w",
     },
     "kraft work": {

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+from urllib.parse import unquote
 
 import pytest
 from aiohttp import web
@@ -43,6 +44,11 @@ class BucketServer:
 
     async def usual_answer(self, request):
         key, body = request.path.removeprefix("/bucket/"), await request.read()
+        if source := request.headers.get("x-amz-copy-source"):
+            if (data := self.files.get(unquote(source).lstrip("/").removeprefix("bucket/"))) is None:
+                return refusal(404, "NoSuchKey")
+            self.files[key] = data
+            return web.Response(text='<CopyObjectResult><ETag>"1"</ETag></CopyObjectResult>')
         if request.method == "PUT":
             if "If-None-Match" in request.headers and key in self.files and not self.ignores_conditions:
                 return refusal(412, "PreconditionFailed")

@@ -174,3 +174,11 @@ def test_a_wrong_url_is_refused_without_repeating_a_key(text):
 def test_a_url_is_shown_whole(endpoint, region, credentials):
     url = parse_store_url(f"s3://bucket/it's 100%25?{credentials}{region}{endpoint}")
     assert parse_store_url(str(url)) == url
+
+
+async def test_a_moved_file_has_only_its_new_key(store):
+    await store.put("a/staged/one", b"content")
+    await store.move("a/staged/one", "a/one")
+    assert (await keys(store), await store.read("a/one")) == (["a/one"], b"content")
+    with pytest.raises(MissingFileError, match="a/staged/one is missing"):
+        await store.move("a/staged/one", "a/two")

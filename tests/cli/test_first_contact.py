@@ -10,6 +10,7 @@ import click
 import pytest
 
 from cli.main import COMMANDS, SECTIONS, run
+from cli.records.consuming.reading import Reading
 from cli.terminal import installation
 from cli.terminal.installation import Installation
 from kraft_log import Client
@@ -154,11 +155,11 @@ def test_a_member_of_a_group_says_that_it_waits_only_if_no_record_comes(away, kr
         for order in ("tea", "cake"):
             client.send("first-orders", order)
     assert run([*consume, "--from-beginning"]) == 0
-    monkeypatch.setattr("cli.consume._say_waiting", lambda invocation, hint: invocation.notice(hint))  # as on a tty
-    monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 60)
+    monkeypatch.setattr(Reading, "say_waiting", Reading.notice)  # as on a tty
+    monkeypatch.setattr("cli.records.consuming.printed_group.GROUP_WAITING_AFTER_S", 60)
     assert run(consume) == 0
     assert "Waiting" not in capfd.readouterr().err
-    monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 0.01)
+    monkeypatch.setattr("cli.records.consuming.printed_group.GROUP_WAITING_AFTER_S", 0.01)
     assert run([*consume, "--timeout", "1"]) == 5
     assert "Waiting for records" in capfd.readouterr().err
 

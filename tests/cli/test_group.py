@@ -196,7 +196,7 @@ def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
         raise KeyboardInterrupt
 
     monkeypatch.setattr(CommandMember, "mark_printed", interrupt)
-    monkeypatch.setattr("cli.consume.Printer.write", lambda *_: None)
+    monkeypatch.setattr("cli.records.outputs.printer.Printer.write", lambda *_: None)
     assert here(cluster, "consume", "cut", "-g", "cut-off", "--from-beginning")[0] == 130
     assert [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "cut-off")] == [(2, 0)]
 
@@ -221,7 +221,7 @@ def test_a_later_commit_does_not_include_records_that_were_not_printed(cluster, 
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("cli.consume.Printer.write", interrupt)
+    monkeypatch.setattr("cli.records.outputs.printer.Printer.write", interrupt)
     assert here(cluster, "consume", "since", "-g", "unprinted", "--from-beginning")[0] == 130
     assert cluster.run("consume", "since", "-g", "unprinted", "-n", "1", "--timeout", "30") == b"a\n"
 

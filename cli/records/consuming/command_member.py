@@ -88,9 +88,12 @@ class CommandMember:
         if self._piped is not None and (not self._piped.settle() or (is_closed and self._piped.in_hand)):
             self._notices.warn("the pipe's reader left or stalled, so the last records come again: use -n, not head")
 
-    def take(self, max_records: int | None, timeout_s: float | None) -> list[ConsumedRecords]:
-        """Return the next records, by partition. The list is empty only if no record has come within `timeout_s`."""
-        self._member.poll_records = max_records
+    def take(self, max_records: int | None, timeout_s: float | None, *, is_search: bool) -> list[ConsumedRecords]:
+        """Return the next records, by partition. The list is empty only if no record has come within `timeout_s`.
+
+        A search may pass over any number of records, so it polls more than it takes.
+        """
+        self._member.poll_records = None if is_search else max_records
         count = min(max_records or PRINTED_AT_ONCE, PRINTED_AT_ONCE)
         records = run_or_fail(self._member.take(count, timeout_s=timeout_s or math.inf, awaits_answer=True))
         return [_columns(*partition, list(some)) for partition, some in groupby(records, _partition_of)]

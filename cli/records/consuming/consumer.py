@@ -4,23 +4,22 @@ A partition with a backlog is fetched as record batches instead, so that neither
 each record to or from JSON. If such a fetch fails, the error is ignored, because the next poll meets and reports it.
 
 Invariants: only records within the range are returned. A position moves only past records that were returned, or past
-records that the cluster has deleted or lost, which is reported. Positions are not stored, because there is no group.
+records that the cluster has deleted or lost, which is reported. The consumer does not store its positions.
 They belong to the topic's id, and never apply to a recreated topic (S17). A consumer of all partitions whose range has
 no end also reads the partitions that are added later, from their start.
 """
 
 from __future__ import annotations
 
-import contextlib
 import time
 from bisect import bisect_left
-from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from cli.client.concurrent_requests import ConcurrentRequests, ask_each
 from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
+from cli.records.consuming.point_offsets import PointOffsets
 from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
@@ -33,7 +32,6 @@ from kraft_log.core.requests.session import CALLS
 
 if TYPE_CHECKING:
     from cli.records.consuming.decoded_records import DecodedRecords
-    from cli.terminal.offsets import Point
     from kraft_log.api_types import (
         ConsumedPartition,
         ConsumeRequest,
@@ -67,8 +65,21 @@ ISOLATIONS: Final = (READ_COMMITTED, "read_uncommitted")
 Notice = Callable[[str], None]
 
 
-class _RecreatedError(Exception):
+class RecreatedFailure(Failure):
     """The topic has another id than the one to which the consumer's positions belong."""
+
+    def __init__(self, topic: str) -> None:
+        super().__init__(f"topic {topic} was deleted and recreated before all records of the range were read")
+
+
+class Extent(NamedTuple):
+    """Where the consumer began in a partition, where it will stop, and how far the partition reached at that time."""
+
+    start: int
+    end: int
+    log_end_offset: int
+    undecided_count: int
+    """How many offsets the consumer could not read because a transaction was open."""
 
 
 def _time_spans(topic: str, span: Span) -> TimeSpans | None:
@@ -91,11 +102,13 @@ class TopicConsumer:
         waits: bool,
         isolation: str = READ_COMMITTED,
         decoded: DecodedRecords | None = None,
+        resumed: Mapping[int, int] | None = None,
     ) -> None:
         """Look up where `span` begins and ends in each partition. `partitions` None means all partitions.
 
         With `waits`, the consumer waits for future records up to the span's end. Otherwise the span's end is capped at
-        the records that exist.
+        the records that exist. A caller that stores its positions passes them as `resumed`, even if it has none yet.
+        They replace the span's start, and such a consumer never moves back.
         """
         self.topic = topic
         self.skipped = SkippedRecords()
@@ -107,6 +120,7 @@ class TopicConsumer:
             None if isolation == READ_COMMITTED else "read_uncommitted"
         )
         self._decoded = decoded
+        self._resumed = resumed
         self._fetches = ConcurrentRequests(client, first=1, most=FAR_FETCHES_MAX)
         self._fetch_size = TransferSize(least=BACKLOG_BYTES // 4, first=BACKLOG_BYTES, most=FAR_BACKLOG_BYTES)
         self._begin(span)
@@ -121,6 +135,7 @@ class TopicConsumer:
         self._positions = ReadPositions(_time_spans(topic, span))
         self._positions.topic_id = self._api.get_topic(topic).get("topic_id")
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
+        self.extents: dict[int, Extent] = {}  # for each partition whose leader has reported its offsets
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
         self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
@@ -136,6 +151,22 @@ class TopicConsumer:
         # The partitions whose first position is not known yet.
         self._without_position = set(listed if partitions is None else partitions)
         self._set_positions(listed)
+
+    @property
+    def topic_id(self) -> str | None:
+        return self._positions.topic_id
+
+    @property
+    def partitions(self) -> list[int]:
+        """The chosen partitions. Those whose leaders have not reported their offsets come last."""
+        return [*sorted(self.extents), *sorted(self._without_position)]
+
+    def position(self, partition: int) -> int:
+        """Return the offset up to which a partition with an extent is read."""
+        spans = self._positions.spans
+        if spans is not None and partition in spans.due:
+            return spans.due[partition]
+        return self._positions.offsets.get(partition, self.extents[partition].end)
 
     @property
     def unreadable(self) -> dict[int, str]:
@@ -159,36 +190,43 @@ class TopicConsumer:
         """Whether all partitions were read to their end."""
         return self._positions.is_finished and not self._without_position
 
-    def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
-        """Yield the next records of each partition, waiting up to `wait_ms` for the first record.
+    def pull(
+        self, *, wait_ms: int, max_records: int | None, notice: Notice, only: int | None = None
+    ) -> Iterator[ConsumedRecords]:
+        """Yield the next records of all partitions or of `only`, waiting up to `wait_ms` for the first record.
 
         `max_records` is the most records that the caller wants. It is only a hint, so the caller may get more. If
         the topic was recreated, a consumer without an end starts again, and any other raises Failure.
         """
         try:
-            yield from self._pull(wait_ms, max_records, notice)
-        except _RecreatedError:
-            event = f"topic {self.topic} was deleted and recreated"
+            yield from self._pull(wait_ms, max_records, notice, only)
+        except RecreatedFailure:
             if self._span.until is not None:
-                raise Failure(f"{event} before all records of the range were read") from None
-            notice(f"kraft: {event}; reading the new topic from its start")
+                raise
+            notice(f"kraft: topic {self.topic} was deleted and recreated; reading the new topic from its start")
             self._begin(Span(START))
 
     def _check_topic_id(self, topic_id: str | None) -> None:
         if not self._positions.is_of_topic(topic_id):
-            raise _RecreatedError
+            raise RecreatedFailure(self.topic)
 
-    def _pull(self, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
-        if self._without_position:
-            self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
-            self._set_positions(self._list_partitions(), notice)
+    def find_extents(self, notice: Notice) -> None:
+        """Ask again for the offsets of the partitions that have no extent."""
+        self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
+        self._set_positions(self._list_partitions(), notice)
+
+    def _pull(
+        self, wait_ms: int, max_records: int | None, notice: Notice, only: int | None
+    ) -> Iterator[ConsumedRecords]:
+        if _chosen(self._without_position, only):
+            self.find_extents(notice)
         if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
             self._add_new_partitions()
         if self._positions.spans is not None:
-            self._find_spans(self._positions.spans, notice)
+            self._find_spans(self._positions.spans, notice, only)
         offsets = self._positions.offsets
         has_moved = set[int]()
-        behind = self._with_backlog(max_records)
+        behind = _chosen(self._with_backlog(max_records), only)
         for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
             position = offsets[partition]
             yield from filter(None, self._take_batches(partition, answer))
@@ -197,10 +235,10 @@ class TopicConsumer:
                 # leader at once instead of one after another.
                 break
             has_moved.add(partition)
-        if others := [partition for partition in offsets if partition not in has_moved]:
+        if others := [partition for partition in _chosen(offsets, only) if partition not in has_moved]:
             yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
 
-    def _find_spans(self, spans: TimeSpans, notice: Notice) -> None:
+    def _find_spans(self, spans: TimeSpans, notice: Notice, only: int | None) -> None:
         """Move each partition that has finished a span to its next one. A failure is retried at the next pull."""
 
         def find(partition: int) -> TimeSpanData | RequestFailure:
@@ -210,7 +248,7 @@ class TopicConsumer:
                 return failure
             return span
 
-        due = list(spans.due)
+        due = _chosen(spans.due, only)
         for partition, found in zip(due, ask_each(self._client, find, due), strict=True):
             if isinstance(found, RequestFailure):
                 if found.status < SERVER_ERROR:
@@ -221,13 +259,17 @@ class TopicConsumer:
 
     def _add_new_partitions(self) -> None:
         """Start to read the partitions that were added to the topic. If the request fails, the poll reports why."""
-        with contextlib.suppress(Failure):
+        try:
             topic = self._api.using(retry=False, attempt_s=ATTEMPT_S).get_topic(self.topic)
             self._check_topic_id(topic.get("topic_id"))
             if added := range(self._partitions_count, topic["partitions_count"]):
                 self._partitions_count = added.stop
                 self._without_position.update(added)
                 self._set_positions(self._list_partitions())
+        except RecreatedFailure:
+            raise
+        except Failure:
+            pass
         self._count_due_s = time.monotonic() + COUNT_AGE_S
 
     def _with_backlog(self, max_records: int | None) -> list[int]:
@@ -285,14 +327,14 @@ class TopicConsumer:
     def _list_partitions(self) -> dict[int, PartitionData]:
         return {entry["partition_id"]: entry for entry in self._api.list_partitions(self.topic)["data"]}
 
-    def _handle_refusal(self, failure: RequestFailure, notice: Notice, *, retry: bool) -> bool:
+    def _handle_refusal(self, failure: RequestFailure, partitions: list[int], notice: Notice, *, retry: bool) -> bool:
         """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
         if failure.error_code in MAY_BE_RECREATED:
             self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
         if failure.error_code == DAMAGED and "partition_id" in failure.document:
             self._skip_damaged(failure.document, notice)
         elif failure.status == OUT_OF_RANGE:
-            self._skip_deleted(notice)
+            self._skip_deleted(partitions, notice)
         elif not retry and failure.status >= SERVER_ERROR and "partition_id" in failure.document:
             self._mark_unreadable(failure.document["partition_id"], failure.message, notice)
         else:
@@ -326,7 +368,9 @@ class TopicConsumer:
         try:
             answer = self._client.request(call, retry=retry, patient=True, attempt_s=ATTEMPT_S)
         except (RequestFailure, NoAnswer) as failure:
-            is_handled = isinstance(failure, RequestFailure) and self._handle_refusal(failure, notice, retry=retry)
+            is_handled = isinstance(failure, RequestFailure) and self._handle_refusal(
+                failure, partitions, notice, retry=retry
+            )
             if retry and not is_handled:
                 raise
             return []
@@ -381,7 +425,14 @@ class TopicConsumer:
                 self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
             wanted = range(max(bounds[0], start), self._last_end(end, bounds[1]))
             # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
-            self._positions.begin(partition, min(start, bounds[1]), wanted)
+            position = min(start, bounds[1])
+            self._positions.begin(partition, position, wanted)
+            self.extents[partition] = Extent(
+                start=position,
+                end=wanted.stop,
+                log_end_offset=max(entry["log_end_offset"] or 0, bounds[1]),
+                undecided_count=(entry["high_watermark"] or 0) - bounds[1],
+            )
             self._without_position.discard(partition)
 
     def _last_end(self, span_end: int | None, readable_end: int) -> int:
@@ -396,13 +447,16 @@ class TopicConsumer:
         self, listed: Mapping[int, PartitionData], bounds: Mapping[int, tuple[int, int]]
     ) -> Iterator[tuple[int, int | None]]:
         """Yield the offsets at which the span starts and ends in each partition of `bounds`."""
+        points = PointOffsets(self._api, self.topic, self._isolation)
         start = self._span.start
         until = None if self._positions.spans is not None else self._span.until
 
         def find(partition: int) -> tuple[int, int | None]:
             known = listed[partition], bounds[partition]
-            first = self._offset(start if partition < self._first_count else START, *known)
-            return first, None if until is None else self._offset(until, *known)
+            first = (self._resumed or {}).get(partition)
+            if first is None:
+                first = points.offset_of(start if partition < self._first_count else START, *known)
+            return first, None if until is None else points.offset_of(until, *known)
 
         may_ask = any(point.kind == "timestamp" or point.value < 0 for point in (start, until or start))
         return ask_each(self._client, find, bounds) if may_ask else map(find, bounds)
@@ -413,58 +467,6 @@ class TopicConsumer:
         if self._positions.note_outage(partition, reason, time.monotonic()):
             self._client.next_server()
 
-    def _offset(self, point: Point, entry: PartitionData, bounds: tuple[int, int]) -> int:
-        partition = entry["partition_id"]
-        earliest, latest = bounds
-        if point.kind == "offset":
-            return point.value
-        if point.kind == "timestamp":
-            return self._api.list_partition_offsets(
-                self.topic, partition, timestamp=point.value, isolation=self._isolation
-            )["offset"]
-        if point.kind == "end" and point.value < 0 and entry.get("has_transactions"):
-            return self._count_back(partition, bounds, -point.value)
-        return max(earliest, min(latest, (earliest if point.kind == "start" else latest) + point.value))
-
-    def _count_back(self, partition: int, bounds: tuple[int, int], count: int) -> int:
-        """Return where the last `count` records begin, in a log where markers and aborted records use up offsets."""
-        earliest, end = bounds
-        window = count
-        while end - count > earliest:
-            start = max(earliest, end - window)
-            offsets = deque(self._record_offsets(partition, start, end), maxlen=count)
-            if len(offsets) == count:
-                return offsets[0]
-            end = start
-            count = count - len(offsets)
-            window = 2 * window
-        return earliest
-
-    def _record_offsets(self, partition: int, start: int, end: int) -> Iterator[int]:
-        """Yield the offsets of the readable records from `start` up to `end`.
-
-        Damaged or deleted records are skipped silently, because `pull` reports them later.
-        """
-        while start < end:
-            try:
-                page = self._api.fetch_records(
-                    self.topic,
-                    partition,
-                    offset=str(start),
-                    max_records=min(end - start, POLL_RECORDS),
-                    max_value_bytes=1,
-                    isolation=self._isolation,
-                )
-            except RequestFailure as failure:
-                if failure.error_code != DAMAGED and failure.status != OUT_OF_RANGE:
-                    raise
-                error = failure.document
-                following = error["next_offset"] if "next_offset" in error else error["earliest_offset"]
-            else:
-                yield from (record["offset"] for record in page["records"] if record["offset"] < end)
-                following = page["next_offset"]
-            start = following if following > start else end
-
     def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
         partition = part["partition_id"]
         next_offset = part["next_offset"]
@@ -473,7 +475,7 @@ class TopicConsumer:
         notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(position, part)}")
         self._positions.move(partition, next_offset)
 
-    def _skip_deleted(self, notice: Notice) -> None:
+    def _skip_deleted(self, partitions: list[int], notice: Notice) -> None:
         """Handle an "out of range" answer by moving each invalid position to the nearest offset that exists.
 
         A position that retention has deleted moves to the oldest offset. A position beyond the end first gets
@@ -481,14 +483,18 @@ class TopicConsumer:
         from its end would print records twice. After an unclean election the offset never appears.
         """
         moved = False
-        positions = dict(self._positions.offsets)
+        positions = {partition: self._positions.offsets[partition] for partition in partitions}
         ask = partial(self._api.list_partition_offsets, self.topic, isolation=self._isolation)
         for (partition, offset), bounds in zip(positions.items(), ask_each(self._client, ask, positions), strict=True):
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
             if allowed < offset and self._may_still_appear(partition):
                 self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)
                 moved = True
+            elif allowed < offset and self._resumed is not None:
+                raise Failure(f"{self.topic} partition {partition} has lost records while it was read: run this again")
             elif allowed != offset:
+                if self._resumed is not None:
+                    self.skipped.add_deleted(min(allowed, self.extents[partition].end) - offset)
                 notice(
                     f"kraft: {self.topic} partition {partition}: offset {offset} does not exist, continuing at "
                     f"{allowed}"
@@ -501,6 +507,12 @@ class TopicConsumer:
     def _may_still_appear(self, partition: int) -> bool:
         since_s = self._ahead_since_s.setdefault(partition, time.monotonic())
         return partition in self._has_read and time.monotonic() - since_s < AHEAD_TIMEOUT_S
+
+
+def _chosen(partitions: Collection[int], only: int | None) -> list[int]:
+    if only is None:
+        return list(partitions)
+    return [only] if only in partitions else []
 
 
 def _why_without_offsets(entry: PartitionData) -> str:

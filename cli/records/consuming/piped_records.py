@@ -7,13 +7,14 @@ meanwhile, so only the commit waits.
 
 import fcntl
 import io
+import math
 import os
 import stat
 import sys
 import termios
 import time
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
 
@@ -54,6 +55,14 @@ def _wait_until_read(stalled_s: float) -> bool:
         check_reader(timeout_s=pause_s)
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
     return True
+
+
+def wait_for_reader(notice: Callable[[str], None]) -> None:
+    """Return when the pipe's reader has taken all that was printed, and has stayed. Raises OutputClosed."""
+    if not _wait_until_read(LAST_STALLED_S):
+        notice("kraft: waiting for the pipe's reader to take the last records")
+        _wait_until_read(math.inf)
+    check_reader(timeout_s=SETTLING_S)
 
 
 class PipedRecords(HeldRecords):

@@ -29,6 +29,10 @@ class SkippedRecords:
         self._counts[at_end] += error["next_offset"] - first
         return f"offsets {first} to {error['next_offset'] - 1} {at_once}, continuing at {error['next_offset']}"
 
+    def add_deleted(self, count: int) -> None:
+        """Count offsets that retention or a trim has deleted."""
+        self._counts["were deleted before they were read"] += count
+
     def summaries(self, topic: str | None = None) -> list[str]:
         """Return a clause for each cause, such as `3 records are malformed`, for the command's final message."""
         records = "records" if topic is None else f"records of {topic}"

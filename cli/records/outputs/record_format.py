@@ -70,7 +70,10 @@ class ConsumedRecords:
 
     def within(self, times: range) -> ConsumedRecords:
         """Return the records whose timestamps are in `times`."""
-        are_wanted = [time_ms in times for time_ms in self.timestamps_ms]
+        return self.select([time_ms in times for time_ms in self.timestamps_ms])
+
+    def select(self, are_wanted: Sequence[bool]) -> ConsumedRecords:
+        """Return the records for which `are_wanted` is true."""
         if all(are_wanted):
             return self
         return ConsumedRecords(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cli.consume import Printer
 from cli.main import run
+from cli.records.outputs.printer import Printer
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime
 from kraft_log.core.runtimes.runtime import no_answer

@@ -173,7 +173,7 @@ def test_records_deleted_by_retention_are_reported_and_skipped(kraft, cluster):
 
 
 def test_partitions_without_a_leader_delay_no_other_and_are_reported_at_the_end(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("cli.consume.UNREADABLE_TIMEOUT_S", 0.3)
+    monkeypatch.setattr("cli.records.consuming.printed_range.UNREADABLE_TIMEOUT_S", 0.3)
     fill(cluster, partitions=2, records=4)
     cluster.leaderless = {1}
     ended = kraft("consume", "a", "--from-beginning")

@@ -10,9 +10,9 @@ import subprocess
 import click
 import pytest
 
-from cli import consume
 from cli.client.http_client import HttpClient
 from cli.records.inputs.line_runs import InputRun, Line
+from cli.records.outputs import printer
 from cli.records.producing.producer import ProduceOptions, Producer
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.invocation import Invocation
@@ -81,7 +81,7 @@ def test_produce_uses_added_partitions(away, cluster, monkeypatch, has_keys):
     ],
 )
 def test_consume_names_why_a_partition_has_no_end(kraft, cluster, monkeypatch, fields, cause):
-    monkeypatch.setattr(consume, "UNREADABLE_TIMEOUT_S", 0)
+    monkeypatch.setattr("cli.records.consuming.printed_range.UNREADABLE_TIMEOUT_S", 0)
     cluster.add_topic("a", 1)
     entry = cluster._partition("a", 0) | {"high_watermark": None, "min_in_sync_replicas": 2} | fields
     cluster.rules.append(lambda _, target: (200, {"data": [entry]}) if target.endswith("/partitions") else None)
@@ -96,8 +96,8 @@ def test_ctrl_c_in_the_middle_of_a_write_leaves_a_valid_array(kraft, cluster, mo
             signal.raise_signal(signal.SIGINT)
         return format_items(records)
 
-    format_items = consume._array_items
-    monkeypatch.setattr(consume, "_array_items", interrupted)
+    format_items = printer._array_items
+    monkeypatch.setattr(printer, "_array_items", interrupted)
     cluster.add_topic("a", 2)
     for partition in range(2):
         cluster.add_record("a", partition, "v")

@@ -148,7 +148,7 @@ def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
 
 @pytest.mark.ci
 def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, monkeypatch):
-    monkeypatch.setattr("cli.consume.UNREADABLE_PAUSE_S", 0)
+    monkeypatch.setattr("cli.records.consuming.printed_range.UNREADABLE_PAUSE_S", 0)
 
     def lose_the_leader_meanwhile(_, target):
         if "/0/records?offset=0&" in target:

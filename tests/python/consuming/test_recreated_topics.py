@@ -4,8 +4,8 @@ import contextlib
 
 import pytest
 
-from cli.consume import Printer
 from cli.main import run
+from cli.records.outputs.printer import Printer
 from kraft_log import Message, Refused
 from kraft_log.core.consuming.instance import Instance
 from tests.python.harness.both_clients import take, values

@@ -1,0 +1,88 @@
+"""The filters of `kraft consume`. They have the rules of a node's search, but run in the command.
+
+So they cost the node nothing, and a group or an export moves past the records that do not match. A key or value that
+was written with a schema is searched as its JSON, also if it is printed as it is stored. A node decodes it for that.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import click
+
+from broker.search.expressions import CriterionError
+from broker.search.record_filter import Criteria, RecordFilter
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.consuming.decoded_records import DecodedRecords
+from cli.records.consuming.point_offsets import is_unreadable_offset
+from cli.records.outputs.record_format import ConsumedRecords
+from cli.terminal.failure import Failure
+from kraft_log.core.requests.session import CALLS
+from schemas.framing import frame_of
+from wire.records import Record
+
+PAGE_RECORDS: Final = 10_000
+_OPTIONS: Final = {"contains": "--contains", "json": "--field", "header": "--header"}
+
+
+class RecordSearch:
+    """Selects the records that meet all criteria."""
+
+    def __init__(self, criteria: Criteria, client: HttpClient, notice: Callable[[str], None]) -> None:
+        """Raises UsageError if a criterion is invalid."""
+        try:
+            self._filter = RecordFilter(criteria)
+        except CriterionError as error:
+            raise click.UsageError(f"{_OPTIONS[error.parameter]} {error.problem}.") from None
+        self._client = client
+        self._decoded = DecodedRecords(notice)
+        self._searches_keys = (criteria.contains, criteria.key) != (None, None)
+        self._searches_values = (criteria.contains, criteria.json) != (None, None)
+        self._page: dict[tuple[str, int, int, int], Record] = {}
+        """The last page of decoded records, by their topic, partition, offset and timestamp."""
+
+    def select(self, records: ConsumedRecords, *, are_decoded: bool) -> ConsumedRecords:
+        """Return the records that match. Raises Failure if the cluster does not respond."""
+        searched = _rows(records)
+        if not are_decoded:
+            searched = [self._as_json(records, record) if self._has_schema(record) else record for record in searched]
+        return records.select(list(map(self._filter.matches, searched)))
+
+    def _has_schema(self, record: Record) -> bool:
+        _, _, key, value, headers = record
+        if self._searches_values and value is not None and frame_of(value, headers, is_key=False) is not None:
+            return True
+        return self._searches_keys and key is not None and frame_of(key, headers, is_key=True) is not None
+
+    def _as_json(self, records: ConsumedRecords, record: Record) -> Record:
+        """Return one of `records` as a node decodes it, or unchanged if the topic no longer has it."""
+        identity = records.topic, records.partition, record.offset, record.timestamp_ms
+        if identity not in self._page:
+            self._fetch_page(records.topic, records.partition, record.offset)
+        return self._page.get(identity, record)
+
+    def _fetch_page(self, topic: str, partition: int, offset: int) -> None:
+        # The command's own read has applied its isolation level, so this one must not hide any record.
+        call = CALLS.fetch_records(
+            topic,
+            partition,
+            offset=str(offset),
+            max_records=PAGE_RECORDS,
+            format="schema",
+            isolation="read_uncommitted",
+        )
+        try:
+            answer = self._client.request(call, patient=True)
+        except RequestFailure as failure:
+            if not is_unreadable_offset(failure):
+                raise
+            raise Failure(
+                f"{topic} partition {partition}: offset {offset} was deleted or damaged before it could be decoded for "
+                "the search: run this again"
+            ) from None
+        page = self._decoded.parse(topic, partition, self._decoded.document(answer.body)["records"])
+        self._page = {(topic, partition, record.offset, record.timestamp_ms): record for record in _rows(page)}
+
+
+def _rows(records: ConsumedRecords) -> list[Record]:
+    headers = map(tuple, records.headers)
+    return list(map(Record, records.offsets, records.timestamps_ms, records.keys, records.values, headers))

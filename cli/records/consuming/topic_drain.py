@@ -1,0 +1,217 @@
+"""Reads a topic from stored positions up to the ends that it had at the start, one partition after another.
+
+This serves `kraft consume --drain` and `--to`, which store the positions. A partition that can't be read does not hold
+up the others. Invariant (X1): a position moves only past records that `read` has yielded, that the filters have left
+out, or that `lacks` reports. Whenever `read` yields or ends, the positions cover all that it has yielded.
+"""
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct, structs
+
+from cli.client.http_client import RequestFailure
+from cli.records.consuming.consumer import RecreatedFailure, TopicConsumer
+from cli.records.consuming.point_offsets import is_unreadable_offset
+from cli.records.consuming.reading import Reading
+from cli.records.outputs.record_format import ConsumedRecords
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.offsets import END, START, Span
+from cli.terminal.rendering import count
+
+WAIT_MS: Final = 500
+UNREADABLE_PAUSE_S: Final = 0.2
+NAMED_PARTITIONS_MAX: Final = 5
+
+
+class Position(Struct, frozen=True, array_like=True):
+    """Where a partition continues. An export stores this."""
+
+    offset: int
+    last_record: tuple[int, int] | None = None
+    """The offset and timestamp of the last record that was read. Another record there shows a log loss."""
+
+
+class _UnreadableError(Exception):
+    """A partition was given up. The exception's argument is the reason."""
+
+
+class TopicDrain:
+    """One run over one topic."""
+
+    def __init__(
+        self, reading: Reading, topic: str, topic_id: str | None, stored: Mapping[int, Position], *, advice: str
+    ) -> None:
+        """Look up the partitions' ends. `advice` says what to do if a position does not fit its partition's log."""
+        self.topic = topic
+        self.positions = dict(stored)
+        self.reached: dict[int, int] = {}
+        """The offsets of the positions that this run has checked against their partitions, and so may commit."""
+        self._reading = reading
+        self._advice = advice
+        self._unreadable: dict[int, str] = {}
+        self._diverged: dict[int, str] = {}
+        self._patience_s = reading.client.timeout_s
+        """How much longer the run may wait for partitions that can't be read, for all of them together."""
+        span = reading.span or Span(START)
+        # A partition that was added since the first run has only new records.
+        start = START if stored and span.start.kind == "end" else span.start
+        self._consumer = TopicConsumer(
+            reading.client,
+            topic,
+            Span(start, span.until or END),
+            reading.partitions,
+            waits=False,
+            isolation=reading.isolation,
+            decoded=reading.decoded,
+            resumed={partition: position.offset for partition, position in stored.items()},
+        )
+        if self._consumer.topic_id != topic_id:
+            raise RecreatedFailure(topic)
+        self.partitions = self._consumer.partitions
+        for partition, extent in self._consumer.extents.items():
+            self.positions.setdefault(partition, Position(extent.start))
+
+    def read(self, partition: int, max_records: int | None = None) -> Iterator[ConsumedRecords]:
+        """Yield the partition's wanted records up to its end, or as far as it can be read. No result is empty."""
+        if partition in self._unreadable:
+            return
+        try:
+            self._await_extent(partition)
+            if self._is_same_log(partition):
+                yield from self._read_to_end(partition, max_records)
+        except _UnreadableError as error:
+            self._unreadable[partition] = str(error)
+        except Failure as failure:
+            if failure.exit_code is not ExitCode.UNAVAILABLE:
+                raise
+            self._unreadable[partition] = failure.problem
+            self._give_up_offline()
+
+    def _give_up_offline(self) -> None:
+        """After a request has timed out, give up all offline partitions, instead of waiting for each in turn."""
+        self._patience_s = 0
+        try:
+            listed = self._reading.client.api.list_partitions(self.topic)["data"]
+            offline = {entry["partition_id"] for entry in listed if entry["high_watermark"] is None}
+        except Failure:
+            offline = set(self.partitions)
+        for partition in offline.intersection(self.partitions):
+            extent = self._consumer.extents.get(partition)
+            if extent is None or self._consumer.position(partition) < extent.end:
+                self._unreadable.setdefault(partition, "it is offline")
+
+    def _await_extent(self, partition: int) -> None:
+        consumer = self._consumer
+        while partition not in consumer.extents:
+            began_s = time.monotonic()
+            # Once the patience is used up, the last attempt speaks for all partitions.
+            if self._patience_s > 0 or partition not in consumer.unreadable:
+                consumer.find_extents(self._reading.notice)
+            if partition not in consumer.extents:
+                self._pause(partition, began_s)
+
+    def _is_same_log(self, partition: int) -> bool:
+        """Return False if the partition has lost records before its position, so that new records get their offsets."""
+        extent = self._consumer.extents[partition]
+        position = self.positions.setdefault(partition, Position(extent.start))
+        if position.offset == extent.log_end_offset:
+            return True  # there is nothing to read, so an idle partition costs no request
+        if position.offset > extent.log_end_offset:
+            self._diverged[partition] = f"it ends at offset {extent.log_end_offset}, before offset {position.offset}"
+        elif position.last_record is not None and self._is_replaced(partition, *position.last_record):
+            self._diverged[partition] = f"its record at offset {position.last_record[0]} was lost and replaced"
+        return partition not in self._diverged
+
+    def _is_replaced(self, partition: int, offset: int, timestamp_ms: int) -> bool:
+        """Return whether the partition has another record at this offset. A record that is gone shows nothing."""
+        try:
+            page = self._reading.client.api.using(patient=True).fetch_records(
+                self.topic,
+                partition,
+                offset=str(offset),
+                max_records=1,
+                max_value_bytes=1,
+                isolation="read_uncommitted",
+            )
+        except RequestFailure as failure:
+            if not is_unreadable_offset(failure):
+                raise
+            return False
+        return any(record["offset"] == offset and record["timestamp"] != timestamp_ms for record in page["records"])
+
+    def _read_to_end(self, partition: int, max_records: int | None) -> Iterator[ConsumedRecords]:
+        consumer = self._consumer
+        end = consumer.extents[partition].end
+        left = max_records
+        while (before := consumer.position(partition)) < end:
+            began_s = time.monotonic()
+            for pulled in consumer.pull(wait_ms=WAIT_MS, max_records=None, notice=self._reading.notice, only=partition):
+                wanted = self._reading.select(pulled)[:left]
+                is_last = len(wanted) == left
+                covered = wanted if is_last else pulled
+                last_record = covered.offsets[-1], covered.timestamps_ms[-1]
+                self._move(partition, Position(covered.offsets[-1] + 1, last_record))
+                if wanted:
+                    yield wanted
+                if is_last:
+                    return
+                left = None if left is None else left - len(wanted)
+            if consumer.position(partition) == before:
+                self._pause(partition, began_s)
+        position = self.positions[partition]
+        self._move(partition, structs.replace(position, offset=max(position.offset, end)))
+
+    def _move(self, partition: int, position: Position) -> None:
+        self.positions[partition] = position
+        self.reached[partition] = position.offset
+
+    def _pause(self, partition: int, began_s: float) -> None:
+        """Wait after an attempt that began at `began_s` and got nowhere, or give the partition up."""
+        if self._patience_s <= 0:
+            raise _UnreadableError(self._consumer.unreadable.get(partition, "its records do not arrive"))
+        time.sleep(UNREADABLE_PAUSE_S)
+        self._patience_s -= time.monotonic() - began_s
+
+    def lacks(self) -> list[str]:
+        """Return a clause for each thing that this run has left out."""
+        clauses = self._consumer.skipped.summaries(self.topic)
+        if self._diverged:
+            clauses.append(f"left out {self._partitions_text(self._diverged)}: {self._advice}")
+        if self._unreadable:
+            clauses.append(f"the next run must read {self._partitions_text(self._unreadable)}")
+        return clauses
+
+    def _partitions_text(self, reasons: Mapping[int, str]) -> str:
+        """Name each partition with the offset from which it is missing, and give the reason of the first."""
+        names = [
+            f"{partition} from offset {self.positions[partition].offset}"
+            if partition in self.positions
+            else str(partition)
+            for partition in reasons
+        ]
+        if len(names) > NAMED_PARTITIONS_MAX:
+            names[NAMED_PARTITIONS_MAX:] = [f"and {len(names) - NAMED_PARTITIONS_MAX} more"]
+        noun = "partition" if len(reasons) == 1 else "partitions"
+        return f"{self.topic} {noun} {', '.join(names)} ({next(iter(reasons.values()))})"
+
+    @property
+    def has_outage(self) -> bool:
+        return bool(self._unreadable)
+
+    @property
+    def undecided_count(self) -> int:
+        """How many offsets lay behind the start of an open transaction, and so are left for a later run."""
+        return sum(extent.undecided_count for extent in self._consumer.extents.values())
+
+
+def report_lacks(drains: Sequence[TopicDrain], notice: Callable[[str], None], *, rest: str) -> None:
+    """Raise Failure if the drains have left something out. `rest` says what has become of the other records."""
+    for drain in drains:
+        if drain.undecided_count:
+            offsets = count(drain.undecided_count, "offset")
+            notice(f"kraft: an open transaction holds back {offsets} of {drain.topic} until a later run")
+    if lacks := [clause for drain in drains for clause in drain.lacks()]:
+        exit_code = ExitCode.UNAVAILABLE if any(drain.has_outage for drain in drains) else ExitCode.FAILURE
+        raise Failure(f"{'; '.join(lacks)}; the rest was {rest}", exit_code)

@@ -1,0 +1,180 @@
+"""Runs an export: decides where each partition continues, cuts its records into files, and commits behind the folder.
+
+The group decides only where a new folder begins. From then on it follows the folder, so that its lag shows what is not
+exported. Invariant (X1): the group commits a position only after the folder has it.
+"""
+
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec import structs
+
+from archive.store import Store, StoreError
+from cli.backups.arguments import open_store, store_url
+from cli.records.consuming.drained_group import DrainedGroup
+from cli.records.consuming.reading import Reading
+from cli.records.consuming.topic_drain import Position, TopicDrain, report_lacks
+from cli.records.exporting.export_files import FileFormat, Stretch, size_of
+from cli.records.exporting.export_folder import ExportFolder, ExportState, file_name
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.offsets import START, Span
+from cli.terminal.rendering import count
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import TopicData
+
+FILE_BYTES: Final = 32 << 20
+"""A file ends when its records have this size. The command holds one file in memory."""
+STEP_S: Final = 10.0
+"""Small files share one step of the folder, until they have taken this long."""
+
+
+class Destination(NamedTuple):
+    """Where an export writes, and what."""
+
+    url_text: str
+    file_format: FileFormat
+    settings: Mapping[str, str]
+    """The value of each option that decides which records the files have, and in which form. A flag's is empty."""
+
+
+def export_topics(reading: Reading, group_id: str | None, destination: Destination) -> None:
+    """Export the records that the destination lacks, up to the present ends. Raises Failure."""
+    try:
+        store = open_store(store_url(destination.url_text), is_private=False)
+    except StoreError as error:
+        raise Failure(str(error)) from None
+    described = [reading.client.api.get_topic(topic) for topic in reading.topics]
+    with ExitStack() as locks:
+        exports = [_TopicExport(reading, topic, group_id, store, destination, locks=locks) for topic in described]
+        for export in exports:
+            export.run()
+    report_lacks([export.drain for export in exports], reading.notice, rest="exported")
+
+
+class _TopicExport:
+    def __init__(
+        self,
+        reading: Reading,
+        topic: "TopicData",
+        group_id: str | None,
+        store: Store,
+        destination: Destination,
+        *,
+        locks: ExitStack,
+    ) -> None:
+        """Take the locks, and look up where each partition starts and ends."""
+        self._topic = name = topic["topic_name"]
+        topic_id = topic["topic_id"]
+        self._notice = reading.notice
+        self._format = destination.file_format
+        self._folder = ExportFolder(store, name)
+        locks.enter_context(self._folder.locked())
+        self._group: DrainedGroup | None = None
+        if group_id is not None:
+            self._group = locks.enter_context(DrainedGroup(reading.client, group_id, name, topic_id))
+        self._folder.load()
+        # Some file systems have one folder for names that differ only in their case.
+        settings = {"the topic": name, **destination.settings}
+        self._state = ExportState(topic["cluster_id"], str(topic_id), settings, positions={})
+        advice = "the partition has lost records, and reuses their offsets, so continue in another folder"
+        if self._folder.state is None:
+            advice = "move the group with kraft group seek"
+        elif self._folder.state.topic_id != topic_id:
+            reading = reading._replace(span=Span(START, reading.span and reading.span.until))
+        self.drain = TopicDrain(reading, name, topic_id, self._stored_positions(), advice=advice)
+        self._files_count = 0
+        self._step_bytes = 0
+        self._step_began_s = time.monotonic()
+
+    def _stored_positions(self) -> dict[int, Position]:
+        stored = self._folder.state
+        if stored is None:
+            committed = {} if self._group is None else self._group.offsets
+            if self._group is not None and any(committed.values()):
+                self._notice(f"kraft: {self._folder.url} is new, and begins at the offsets of group {self._group.name}")
+            return {partition: Position(offset) for partition, offset in committed.items()}
+        self._check_same_export(stored)
+        if stored.topic_id != self._state.topic_id:
+            self._notice(f"kraft: topic {self._topic} was deleted and recreated; exporting it from its start")
+            return {}
+        if self._group is not None:
+            self._check_group(self._group, stored.positions)
+        return stored.positions
+
+    def _check_same_export(self, stored: ExportState) -> None:
+        url = self._folder.url
+        if stored.cluster_id != self._state.cluster_id:
+            raise Failure(
+                f"{url} has an export of cluster {stored.cluster_id}, and this is cluster {self._state.cluster_id}: "
+                "check the address, or export to another folder",
+                ExitCode.CONFLICT,
+            )
+        for option in sorted(stored.settings.keys() | self._state.settings.keys()):
+            if (value := stored.settings.get(option)) != self._state.settings.get(option):
+                used = f"without {option}" if value is None else f"with {option} {value}".rstrip()
+                raise Failure(f"{url} was exported {used}: do the same, or export to another folder", ExitCode.CONFLICT)
+
+    def _check_group(self, group: DrainedGroup, positions: Mapping[int, Position]) -> None:
+        """Refuse a group that is ahead of the folder. Either the folder would get a gap, or a seek would be undone."""
+        known = {partition: offset for partition, offset in group.offsets.items() if partition in positions}
+        for partition, offset in known.items():
+            if offset > positions[partition].offset:
+                raise Failure(
+                    f"group {group.name} is at offset {offset} of {self._topic} partition {partition}, but "
+                    f"{self._folder.url} ends at {positions[partition].offset}, so something else has moved the group. "
+                    f"To export the records in between, run: kraft group seek {group.name} --to start "
+                    f"-t {self._topic}. To skip them, export to another folder",
+                    ExitCode.CONFLICT,
+                )
+        if any(offset < positions[partition].offset for partition, offset in known.items()):
+            self._notice(
+                f"kraft: group {group.name} is behind {self._folder.url}, so the export continues where the folder ends"
+            )
+
+    def run(self) -> None:
+        if self._group is not None:
+            # This shows before any file whether the group accepts commits.
+            starts = {partition: position.offset for partition, position in self.drain.positions.items()}
+            self._group.commit(starts | self._group.offsets)
+        records_count = sum(map(self._export_partition, self.drain.partitions))
+        self._save()
+        files = f" in {count(self._files_count, 'file')}" if records_count else ""
+        self._notice(f"Exported {count(records_count, 'record')}{files} to {self._folder.url}")
+
+    def _export_partition(self, partition: int) -> int:
+        """Stage or save all records of a partition, and return their number."""
+        stretch: Stretch | None = None
+        stretch_bytes = records_count = 0
+        for records in self.drain.read(partition):
+            stretch = stretch or self._format.new_stretch()
+            stretch.add(records)
+            stretch_bytes += size_of(records)
+            records_count += len(records)
+            if stretch_bytes >= FILE_BYTES:
+                self._stage(partition, stretch)
+                self._save()
+                stretch = None
+                stretch_bytes = 0
+        if stretch is not None:
+            self._stage(partition, stretch)
+            self._step_bytes += stretch_bytes
+        if self._step_bytes >= FILE_BYTES or time.monotonic() - self._step_began_s >= STEP_S:
+            self._save()
+        return records_count
+
+    def _stage(self, partition: int, stretch: Stretch) -> None:
+        for file in stretch.finish():
+            name = file_name(self._state.topic_id, partition, file.first_offset, self._format.extension)
+            self._folder.stage(name, file.content)
+            self._files_count += 1
+
+    def _save(self) -> None:
+        """Save a step of the folder, and then commit it. All records that the drain has yielded must be staged."""
+        self._folder.save(structs.replace(self._state, positions=dict(self.drain.positions)))
+        if self._group is not None:
+            self._group.commit(self.drain.reached)
+        self._step_bytes = 0
+        self._step_began_s = time.monotonic()

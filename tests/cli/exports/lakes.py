@@ -1,0 +1,70 @@
+"""What the tests of exports share: destinations as their readers see them, and writes to the topic `t`."""
+
+import json
+
+from tests.cli.backups.sites import records
+
+
+class Lake:
+    def export(self, group="g", form="ndjson"):
+        """The arguments of the command."""
+        return ("consume", "t", *(("-g", group, "--drain") if group else ()), "--to", self.url, "--format", form)
+
+    def files(self):
+        """The files that a reader of the topic's folder sees."""
+        return {name: data for name, data in self.all_files().items() if not name.startswith("_kraft/")}
+
+    def documents(self):
+        return [json.loads(line) for _, data in sorted(self.files().items()) for line in data.splitlines()]
+
+    def rows(self):
+        return sorted((document["partition_id"], document["offset"]) for document in self.documents())
+
+
+class FolderLake(Lake):
+    def __init__(self, path):
+        self.url = str(path)
+        self.path = path / "t"
+
+    def all_files(self):
+        return {str(one.relative_to(self.path)): one.read_bytes() for one in self.path.rglob("*") if one.is_file()}
+
+    def remove_files(self):
+        for name in self.files():
+            (self.path / name).unlink()
+
+
+class BucketLake(Lake):
+    def __init__(self, bucket, name):
+        self.url = f"s3://bucket/{name}?endpoint={bucket.endpoint}"
+        self._bucket = bucket
+        self._prefix = f"{name}/t/"
+
+    def all_files(self):
+        files = self._bucket.files.items()
+        return {key.removeprefix(self._prefix): data for key, data in files if key.startswith(self._prefix)}
+
+    def remove_files(self):
+        for name in self.files():
+            del self._bucket.files[self._prefix + name]
+
+
+def rows(*ranges):
+    """The partition and offset of each record, from each partition's offsets or their number."""
+    ranges = [range(some) if isinstance(some, int) else some for some in ranges]
+    return [(partition, offset) for partition, some in enumerate(ranges) for offset in some]
+
+
+async def write(site, *counts):
+    """One batch for each partition."""
+    for partition, count in enumerate(counts):
+        if count:
+            await site.write(records(*[b"value"] * count), partition=partition)
+
+
+async def trim(site, offset, partition=0):
+    await site.http("POST", f"/topics/t/partitions/{partition}/records:trim", json={"before_offset": offset})
+
+
+async def committed(site, group="g"):
+    return {partition: offset for (name, _, partition), (offset, *_) in (await site.offsets()).items() if name == group}

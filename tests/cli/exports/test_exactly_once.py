@@ -1,0 +1,177 @@
+"""X1: an export has each record once, wherever a run dies or stalls."""
+
+import asyncio
+import itertools
+import signal
+import sys
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from archive.folder_store import FolderStore
+from archive.s3_store import S3Store
+from cli.main import run
+from cli.records.consuming import drained_group
+from cli.records.consuming.drained_group import DrainedGroup
+from cli.records.exporting import export, export_folder
+from cli.records.exporting.export_folder import ExportFolder
+from tests.cli.exports.lakes import committed, rows, trim, write
+from tests.real_syncs import RealSyncs
+
+PROJECT = Path(__file__).parents[3]
+
+
+class PausedStores:
+    """Runs `action` before the stores' request with the number `at`."""
+
+    def __init__(self, monkeypatch):
+        self.at = self.action = None
+        for store, name in ((FolderStore, "_run"), (S3Store, "_request")):
+            monkeypatch.setattr(store, name, self._paused(getattr(store, name)))
+
+    def _paused(self, method):
+        async def call(*arguments, **keywords):
+            if self.at is not None:
+                self.at -= 1
+                if not self.at:
+                    self.at = None
+                    await asyncio.to_thread(self.action)
+            return await method(*arguments, **keywords)
+
+        return call
+
+
+def counts_of_duckdb(lake, form, folder):
+    """How often each partition and offset is in the files that a glob finds in a copy of the whole folder."""
+    duckdb = pytest.importorskip("duckdb")
+    for name, data in lake.all_files().items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(data)
+    columns = "_partition, _offset" if form == "parquet" else 'partition_id, "offset"'
+    return duckdb.sql(f"SELECT {columns}, count(*) FROM '{folder}/**/*.{form}' GROUP BY ALL ORDER BY ALL").fetchall()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("form", ["ndjson"])
+async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, kraft, new_lake, tmp_path, form):
+    await write(site, 3, 2)
+    lakes = {}
+    for step in itertools.count(1):
+        lake = new_lake(f"lake{step}")
+        command = (sys.executable, "-m", "tests.cli.exports.killed_run", str(step), *lake.export(f"g{step}", form))
+        process = await asyncio.create_subprocess_exec(*command, "-q", "-b", site.servers, cwd=PROJECT)
+        if await process.wait() == 0:
+            break
+        assert process.returncode == -signal.SIGKILL
+        lakes[f"g{step}"] = lake
+    assert len(lakes) >= 12
+    await write(site, 2, 2)
+    for group, lake in reversed(lakes.items()):  # the last run's lock has not expired yet
+        before = lake.files()
+        await kraft(site, *lake.export(group, form))
+        assert counts_of_duckdb(lake, form, tmp_path / group) == [(*row, 1) for row in rows(5, 4)], group
+        assert lake.files().items() >= before.items()
+        assert await committed(site, group) == {0: 5, 1: 4}
+        assert len(lake.all_files()) - len(lake.files()) == 2, "only the state, and the lock or the bucket's test"
+
+
+@pytest.mark.long
+async def test_x1_a_run_that_stalls_at_any_request_adds_nothing_twice(site, kraft, new_lake, monkeypatch):
+    """Two later runs overtake it, so the number of its next state is free again. A reader takes their files away."""
+    monkeypatch.setattr(export_folder, "fcntl", Mock(LOCK_EX=0, LOCK_NB=0))  # as between two machines
+    stores = PausedStores(monkeypatch)
+    loop = asyncio.get_running_loop()
+    await write(site, 1, 1)
+    taken = []
+
+    def overtake():
+        for _ in range(2):
+            asyncio.run_coroutine_threadsafe(write(site, 1, 0), loop).result()
+            assert run([*lake.export(None), "-q", "-b", site.servers]) == 0
+        taken.extend(lake.rows())
+        lake.remove_files()
+
+    stores.action = overtake
+    for step in itertools.count(1):
+        lake = new_lake(f"lake{step}")
+        taken.clear()
+        stores.at = step
+        code = await asyncio.to_thread(run, [*lake.export(None), "-q", "-b", site.servers])
+        if stores.at is not None:
+            break
+        assert code in (0, 4, 5)  # 5 if the reader has taken a file before the run has checked its copy
+        await kraft(site, *lake.export(None))
+        assert sorted(taken + lake.rows()) == rows(1 + 2 * step, 1), step
+    assert step > 10
+
+
+@pytest.mark.ci
+async def test_x1_records_that_a_dead_run_has_saved_survive_their_deletion(site, kraft, new_lake, monkeypatch):
+    lake = new_lake("lake")
+    await write(site, 3, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(ExportFolder, "_publish", interrupt)
+        await kraft(site, *lake.export(), code=130)
+    assert (lake.files(), await committed(site)) == ({}, {0: 0, 1: 0})
+    await write(site, 2, 0)
+    await trim(site, 3)
+    await kraft(site, *lake.export())
+    assert (lake.rows(), await committed(site)) == (rows(5, 2), {0: 5, 1: 2})
+
+
+def interrupt(*_):
+    raise KeyboardInterrupt
+
+
+async def test_x1_files_are_durable_before_their_state_and_their_commit(site, kraft, folder, monkeypatch):
+    await write(site, 3, 2)
+    folder.path.parent.mkdir()
+    syncs = RealSyncs(folder.path.parent, monkeypatch)
+    durable_at_commits = []
+    monkeypatch.setattr(DrainedGroup, "commit", lambda *_: durable_at_commits.append(syncs.durable()))
+    await kraft(site, *folder.export())
+    files = {f"t/{name}": data for name, data in folder.files().items()}
+    assert len(files) == 2
+    assert durable_at_commits[-1].items() >= files.items()
+    assert not any(path.endswith(".staged") for path in durable_at_commits[-1])
+    for durable in syncs.states:
+        if "t/_kraft/000000000001.state" in durable:
+            assert set(durable.values()) >= set(files.values())
+        else:
+            assert files.keys().isdisjoint(durable)
+
+
+@pytest.mark.ci
+async def test_a_second_run_is_refused_while_the_first_writes(site, kraft, new_lake, monkeypatch):
+    monkeypatch.setattr(drained_group, "LOCK_WAIT_S", 0)
+    monkeypatch.setattr(drained_group, "LOCK_TIMEOUT_S", 600)
+    lake = new_lake("lake")
+    await write(site, 3, 2)
+    codes = []
+    others = [lake.export(), new_lake("other").export(), ("consume", "t", "-g", "g", "--drain")]
+    others += [] if lake.url.startswith("s3:") else [lake.export("h"), lake.export(None)]
+    stores = PausedStores(monkeypatch)
+    stores.action = lambda: codes.extend(run([*other, "-b", site.servers]) for other in others)
+    stores.at = 4
+    assert "another command is draining topic t as group g" in (await kraft(site, *lake.export())).err
+    assert (codes, lake.rows()) == ([4] * len(others), rows(3, 2))
+
+
+@pytest.mark.ci
+async def test_a_run_costs_the_same_however_many_files_exist(site, kraft, bucket, monkeypatch):
+    monkeypatch.setattr(export, "FILE_BYTES", 1)
+    monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
+    arguments = ("consume", "t", "--to", bucket.url)
+    costs = []
+    for count in (1, 10):
+        for new_count in (count, 1):
+            await write(site, new_count)
+            bucket.requests.clear()
+            await kraft(site, *arguments)
+        costs.append(len(bucket.requests))
+        assert {request.query["prefix"] for request in bucket.requests if "prefix" in request.query} == {
+            "all/t/_kraft/"
+        }
+    assert costs[0] == costs[1]
+    assert len(bucket.files) == 13 + 2
