@@ -55,13 +55,14 @@ class BatchFilter:
         self._map = offsets
         self._on_progress = on_progress
         self._segment_last_offset = plan.files[0].next_offset - 1
-        self._has_passed_unread_batch = False
+        self._keeps_tombstones = plan.skips_keys
+        """Whether an earlier record may have stayed that a later tombstone deletes."""
 
     def fork(self) -> BatchFilter:
         """Return a filter that decides the same about the next batches, but has no effect on this filter."""
         forked = BatchFilter(self._plan, self._map, self.transactions.fork(), self._on_progress)
         forked.end_offset = self.end_offset
-        forked._has_passed_unread_batch = self._has_passed_unread_batch
+        forked._keeps_tombstones = self._keeps_tombstones
         return forked
 
     def begin_segment(self, file: SegmentFile) -> None:
@@ -80,6 +81,14 @@ class BatchFilter:
         kept = self._filtered_data(batch)
         self.transactions.on_data(batch, is_kept=kept is not None)
         return kept
+
+    def pass_over(self, batch: RecordBatch) -> None:
+        """Note that a batch stays unfiltered. Its transaction's marker and all later tombstones then stay too."""
+        self._keeps_tombstones = True
+        if batch.is_control:
+            self.transactions.on_marker(batch)
+        else:
+            self.transactions.on_data(batch, is_kept=True)
 
     def placeholder(self, last: RecordBatch) -> Bytes:
         """Return a batch for a cleaned segment that would otherwise be empty, so that it still has a timestamp.
@@ -130,7 +139,7 @@ class BatchFilter:
             return self._without_records(batch)
         self.totals.removed_records += batch.record_count - kept.count
         # Tombstones that must stay get no horizon, which would only call the cleaner back again and again.
-        horizon_ms = None if self._has_passed_unread_batch else self._horizon(batch, kept)
+        horizon_ms = None if self._keeps_tombstones else self._horizon(batch, kept)
         if horizon_ms is None and kept.count == batch.record_count:
             return batch.source
         return filtered_batch(batch, kept, horizon_ms=horizon_ms, on_progress=self._on_progress)
@@ -140,12 +149,12 @@ class BatchFilter:
         try:
             return batch.plain_records()
         except TooLargeError:
-            self._has_passed_unread_batch = True
+            self._keeps_tombstones = True
             return None
 
     def _kept_records(self, batch: RecordBatch, record: RecordWalk) -> KeptRecords:
         """Walk through a batch that consumers can read, and return the records that stay."""
-        drops_tombstones = self._drops_tombstones(batch) and not self._has_passed_unread_batch
+        drops_tombstones = self._drops_tombstones(batch) and not self._keeps_tombstones
         kept = KeptRecords(record)
         while record.advance():
             offset = batch.base_offset + record.offset_delta
@@ -177,7 +186,7 @@ class BatchFilter:
         had batches until then, and keeps its marker for another `delete.retention.ms`.
         """
         is_dirty = batch.last_offset >= self._plan.first_dirty_offset
-        if batch.is_control or is_dirty or self._has_passed_unread_batch:
+        if batch.is_control or is_dirty or self._keeps_tombstones:
             return batch.source
         data = self._open(batch)
         if data is None:

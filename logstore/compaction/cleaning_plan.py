@@ -45,6 +45,8 @@ class CleaningPlan(NamedTuple):
     log_start_offset: int
     log_end_offset: int
     first_dirty_offset: int
+    first_mapped_offset: int
+    """The offset from which the map gets the keys. It is `first_dirty_offset`, unless the plan `skips_keys`."""
     config: LogConfig
     now_ms: int
     drops_tombstones: bool
@@ -67,6 +69,11 @@ class CleaningPlan(NamedTuple):
     @property
     def end_offset(self) -> int:
         return self.files[-1].next_offset
+
+    @property
+    def skips_keys(self) -> bool:
+        """Whether the cleaning continues one that has passed over a segment, and so lacks the first dirty keys."""
+        return self.first_mapped_offset > self.first_dirty_offset
 
     def covers(self, offset: int) -> bool:
         """Return whether `offset` lies in one of the segments. A full plan also covers what was deleted before them."""

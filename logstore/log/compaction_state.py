@@ -39,6 +39,8 @@ class CompactionState:
     written_point: RecoveryPoint
     """The recovery point in the checkpoint file. The cleaner leaves its segment alone, as recovery may start there."""
     clean_end_offset: int = 0
+    resume_offset: int = 0
+    """Where the map of an incomplete cleaning was full, so that the next one maps the keys from there on, or 0."""
     basis: Basis = NO_BASIS
     stored_basis: Basis | None = None
     """The basis that the log's folder records, or None if it records none."""

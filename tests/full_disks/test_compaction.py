@@ -48,9 +48,9 @@ def test_l12_a_copy_that_does_not_fit_writes_nothing():
     log = log_with([*range(20), 0])
     leave_free(log, 33 * MIB)
     cleaning = begin(log)
-    with pytest.raises(RefusedError, match=f"must leave {32 * MIB}"):  # noqa: PT012 - any step
-        while cleaning.step():
-            assert log.disk.storage.free_bytes("") == 33 * MIB
+    while cleaning.step():
+        assert log.disk.storage.free_bytes("") == 33 * MIB
+    assert f"must leave {32 * MIB}" in cleaning.shortage.message
 
 
 def test_l12_a_copy_stops_when_others_take_its_space():

@@ -86,8 +86,7 @@ def test_a_full_disk_leaves_the_log_as_it_was():
     assert read_keyed(log) == expected
     assert not storage.paths(".cleaned")
     storage.capacity_bytes = storage.capacity_bytes - storage.free_bytes("")
-    with pytest.raises(RefusedError, match=r"must leave 0 of log\.dir\.reserved\.bytes"):
-        clean(log)
+    assert "must leave 0 of log.dir.reserved.bytes" in clean(log).shortage.message
     assert not owner.failures
 
 

@@ -1,7 +1,8 @@
 """A compacted log compared with a plain list, through random appends, unfinished cleanings, truncations and crashes.
 
-A reader ends with the last value of each key, wherever it starts; no record changes its offset or value (S12); durable
-records are not lost (S1); a crash does not count as damage (S18).
+Some cleanings lack the space for most copies, and pass over those segments. A reader ends with the last value of each
+key, wherever it starts; no record changes its offset or value (S12); durable records are not lost (S1); a crash does
+not count as damage (S18).
 """
 
 from dataclasses import replace
@@ -102,9 +103,14 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
     def begin_cleaning(self, buffer_bytes):
         self.begin_to_clean(buffer_bytes)
 
-    def begin_to_clean(self, buffer_bytes):
+    @rule(buffer_bytes=st.sampled_from([100, 10_000]), room_bytes=st.integers(70, 300), steps=st.sampled_from([2, 999]))
+    def clean_on_a_full_disk(self, buffer_bytes, room_bytes, steps):
+        self.begin_to_clean(buffer_bytes, room_bytes)
+        self.go_on_cleaning(steps)
+
+    def begin_to_clean(self, buffer_bytes, room_bytes=None):
         if self.cleaning is None:
-            self.cleaning = begin(self.log, now_ms=self.clock_ms, buffer_bytes=buffer_bytes)
+            self.cleaning = begin(self.log, now_ms=self.clock_ms, buffer_bytes=buffer_bytes, room_bytes=room_bytes)
             self.settled |= {*self.batches[:-5]}
 
     @rule()

@@ -26,12 +26,15 @@ def commit(owner, log: PartitionLog) -> None:
     owner.settle()
 
 
-def begin(log: PartitionLog, *, now_ms=0, drops_tombstones=True, buffer_bytes=1 << 16, **options):
-    """Start a cleaning of all that can be cleaned; None if there is nothing."""
+def begin(log: PartitionLog, *, now_ms=0, drops_tombstones=True, buffer_bytes=1 << 16, room_bytes=None, **options):
+    """Start a cleaning of all that can be cleaned; None if there is nothing. Its copies may take `room_bytes`."""
     found = find_cleanable(log, now_ms, drops_tombstones=drops_tombstones)
     if found is None:
         return None
     plan = plan_cleaning(found, now_ms, drops_tombstones=drops_tombstones)
+    if room_bytes is not None:
+        free_bytes = log.disk.storage.free_bytes("")
+        plan = plan._replace(reserved_bytes=free_bytes - room_bytes, writers_reserved_bytes=1 << 62)
     return Cleaning(log.disk.storage, plan, buffer_bytes=buffer_bytes, **options)
 
 
