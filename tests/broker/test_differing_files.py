@@ -5,11 +5,12 @@ import errno
 import time
 from contextlib import closing
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from broker.disks.log_cleaning import LogCleaning
+from broker.disks.log_directories import LogDirectories
 from broker.health import uncompacted_logs
 from broker.replication.replica import ACKS_ALL
 from cli.client.bootstrap import Server
@@ -94,6 +95,8 @@ async def test_a_log_that_the_cleaner_must_skip_keeps_its_size_limit_waiting(tmp
     cleaners = set()
     monkeypatch.setattr(uncompacted_logs, "SEARCH_INTERVAL_MS", 0)
     monkeypatch.setattr(LogCleaning, "on_image_change", lambda self, *_: cleaners.add(self))
+    # The node's first retention check, a second after its start, could fall between the gap and the cleaner's round.
+    monkeypatch.setattr(LogDirectories, "_expire_in_steps", AsyncMock())
     async with RealCluster(tmp_path).running(1, "log.cleaner.backoff.ms=86400000") as node:
         log = await written(await ready(node), "table", cleanup_policy="compact,delete", **TABLE)
         (cleaner,) = cleaners
@@ -107,7 +110,10 @@ async def test_a_log_that_the_cleaner_must_skip_keeps_its_size_limit_waiting(tmp
             notices = uncompacted_logs.UncompactedLogs(node, lambda: [log]).findings()
         node.apply_retention()
         assert (log.log_start_offset, "damaged batch" in str(notices)) == (0, obstacle == "gap")
-        await cleaner._clean_all()
+        async with asyncio.timeout(60):
+            while log.lacks_compaction:  # a round skips the log if its checkpoint or a heartbeat is late
+                await cleaner._clean_all()
+                await asyncio.sleep(0)
         assert (log.retention_in_force.size_bytes, log.size_bytes < 3000) == (3000, True)
 
 
