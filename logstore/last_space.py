@@ -19,7 +19,8 @@ class Rank(IntEnum):
     DRAINING = 1
     """Dead letters and the records of single schedules, each of which lets its original leave the disk.
 
-    All that a follower fetches has this rank too, because a follower can't tell such records from new work.
+    All that a follower fetches has this rank too, because a follower can't tell such records from new work. The logs of
+    groups and transactions are excepted, and that of schedules while it must drain (`ShortDisks.schedules_rank`).
     """
     COMPACTION = 2
     """Compaction's copies. They drain too, but must still fit on a follower that has stored all it may."""

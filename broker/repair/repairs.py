@@ -20,6 +20,7 @@ from broker.repair.core import Facts, Phase, Role, Step, following, next_step, v
 from broker.repair.damaged_replica import DamagedReplica
 from broker.repair.donors import Donors, Responses
 from broker.repair.findings import DiskHistory, damage_text, gap_finding, join_lost_files
+from broker.repair.full_followers import FullFollowers
 from broker.repair.gap_repair import GapRepair
 from broker.repair.log_writes import LogWrites
 from broker.repair.scrubber import Scrubber
@@ -61,6 +62,7 @@ class Repairs:
         self.writes = LogWrites(node, directories)
         self.donors = Donors(node, calls, reconciler, self.writes)
         self._copies = WholeCopies(node, calls, reconciler, self.scrubber)
+        self.full_followers = FullFollowers(node, calls, reconciler, self._copies, directories.space)
         self._node = node
         self._directories = directories
         self._reconciler = reconciler

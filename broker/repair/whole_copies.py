@@ -5,6 +5,7 @@ log may have the only intact copy of a batch. The controller must also have stop
 """
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Literal, NamedTuple
 from uuid import UUID
@@ -22,6 +23,7 @@ from broker.repair.scrubber import Scrubber
 from broker.replication.replica import Replica
 from metadata.answers import PartitionsChanged
 from metadata.deciding.lost_replicas import can_spare
+from metadata.image import Partition
 from metadata.requests import LostReplicasRequest
 from metadata.topic_configs import min_in_sync_replicas
 from wire.errors import RefusedError
@@ -39,14 +41,18 @@ class CheckLog(BrokerCall[bool | None], frozen=True):
     follower_id: int
 
 
-class _Source(NamedTuple):
+class Source(NamedTuple):
     """The leader that a follower would copy. A check of its log counts only until that broker registers again."""
 
     broker_id: int
     broker_epoch: int
 
 
-async def report_loss(node: NodeContext, replica: Replica, loss: Literal["DAMAGED", "GAP", "ACCEPTED"]) -> None:
+def _source_in(state: Partition | None) -> Source | None:
+    return None if state is None else Source(broker_id=state.leader, broker_epoch=state.leader_broker_epoch)
+
+
+async def report_loss(node: NodeContext, replica: Replica, loss: Literal["DAMAGED", "GAP", "ACCEPTED", "FULL"]) -> None:
     """Have the controller act on a loss, and wait until this node has applied that. Raises as `Node.admin` does."""
     epoch = node.broker_epoch or 0
     request = LostReplicasRequest(broker_id=node.broker_id, broker_epoch=epoch, loss=loss, replicas=(replica.key,))
@@ -75,13 +81,13 @@ class WholeCopies:
         generation = log.generation
         try:
             async with self._asking:
-                source = await self._intact_source(replica)
+                source = await self.intact_source(replica, self._state_if_due)
             if source is None:
                 return False
             if log.stopped_from is None:
                 with damaged.in_phase(Phase.LEAVING, self._reconciler):  # no later fetch may count for this log
                     await report_loss(self._node, replica, "GAP")
-            if self._source_of(replica) != source:
+            if _source_in(self._state_if_due(replica)) != source:
                 return False
             with damaged.in_phase(Phase.CLEARED, self._reconciler):  # the reconciler empties the log here
                 was_truncated = log.generation != generation
@@ -89,21 +95,26 @@ class WholeCopies:
         except (RefusedError, OutcomeUnknownError):
             return False
 
-    async def _intact_source(self, replica: Replica) -> _Source | None:
-        """Have the leader read its whole log. Return that leader if it has found no damage, and otherwise None."""
-        source = self._source_of(replica)
+    async def intact_source(
+        self, replica: Replica, state_if_due: Callable[[Replica], Partition | None]
+    ) -> Source | None:
+        """Have the leader read its whole log. Return that leader if it has found no damage, and otherwise None.
+
+        `state_if_due` returns the partition's state for as long as the copy is wanted. Raises as `BrokerCalls.call`.
+        """
+        source = _source_in(state_if_due(replica))
         if source is None:
             return None
         call = CheckLog(*replica.key, self._node.broker_id)
-        while self._source_of(replica) == source:
+        while _source_in(state_if_due(replica)) == source:
             is_intact = await self._calls.call(source.broker_id, call)
             if is_intact is None:
                 continue  # the leader is still reading
             return source if is_intact else None
         return None
 
-    def _source_of(self, replica: Replica) -> _Source | None:
-        """Return the leader, or None if the replica need not or must not copy it now."""
+    def _state_if_due(self, replica: Replica) -> Partition | None:
+        """Return the partition's state, or None if the damaged replica need not or must not copy its leader now."""
         node = self._node
         log = replica.log
         state = node.image.partition(*replica.key)
@@ -113,7 +124,7 @@ class WholeCopies:
         is_counted = log.stopped_from is not None and replica.is_electable  # its report is still on the way
         if is_counted or not can_spare(state, node.broker_id, minimum):
             return None
-        return _Source(broker_id=state.leader, broker_epoch=state.leader_broker_epoch)
+        return state
 
     async def _check_log(self, call: CheckLog) -> bool | None:
         log = self._node.replica(call.topic_id, call.partition).log

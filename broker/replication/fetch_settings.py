@@ -8,6 +8,7 @@ from typing import Final
 from broker.clock import Clock
 from broker.configuration.part_settings import FetchingSettings
 from broker.replication.replica import Replica
+from broker.replication.short_disks import ShortDisks
 from broker.replication.throttle import ReplicationThrottle
 from wire.connection import ReceiveBuffers
 
@@ -35,5 +36,6 @@ class FetchSettings:
 
     If it does not, the callback asks the given leader for them, and the replica is not fetched yet (S13).
     """
+    short_disks: ShortDisks = field(default_factory=ShortDisks)
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
     """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

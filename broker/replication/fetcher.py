@@ -21,6 +21,7 @@ here, the fetch asks the leader to send it at once (KIP-1166), which can cost a 
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -98,7 +99,9 @@ class FollowedPartition:
     replica: Replica
     core: PartitionFollower
     is_throttled: bool
-    is_in_sync: bool = False
+    is_in_sync: bool
+    rank: Callable[[], Rank]
+    """Returns how much of a full disk's last space the partition's records may take now."""
     takes_records: bool = True
     """False if the partition's disk was full at the last fetch. The next request then asks for 0 bytes (S19)."""
     storing_start_offset: int = 0
@@ -486,6 +489,7 @@ class LeaderFetcher:
             leader_high_watermark=core.leader_high_watermark,
             leader_epoch=core.leader_epoch,
             is_in_sync=followed.is_in_sync,
+            rank=followed.rank(),
         )
         self._round_size.on_records(records)
         if followed.is_throttled:
@@ -510,7 +514,7 @@ class LeaderFetcher:
             return True
         try:
             size_bytes = self._settings.bounds.partition_max_bytes
-            followed.replica.log.admit_append(size_bytes, self._settings.clock.wall_ms(), Rank.DRAINING)
+            followed.replica.log.admit_append(size_bytes, self._settings.clock.wall_ms(), followed.rank())
         except (RefusedError, OSError):
             return False
         followed.takes_records = True

@@ -6,15 +6,19 @@ fetcher connects to the new address at once.
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from uuid import UUID
 
 from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetcher import FollowedPartition, LeaderFetcher
 from broker.replication.follower import PartitionFollower
 from broker.replication.replica import Replica
+from logstore.last_space import Rank
 from metadata.broker_settings import throttle_bytes_per_s
 from metadata.delta import Delta
 from metadata.image import Broker, Endpoint, Image, Partition
+from metadata.topic_names import INTERNAL_TOPICS, is_schedule_log
 from runtime.background.tasks import Tasks
 
 
@@ -29,16 +33,18 @@ class Fetchers:
         self._fetching: dict[int, asyncio.Task[None]] = {}
         self._removed: set[int] = set()
 
-    def follow(self, replica: Replica, state: Partition, leader: Broker) -> None:
+    def follow(self, replica: Replica, state: Partition, leader: Broker, *, min_in_sync_replicas: int = 1) -> None:
         """Copy this partition from `leader`, in the leader epoch of `state`."""
         # The throttle applies only to a replica that a reassignment adds, and only until that replica is in sync.
         is_in_sync = self._settings.broker_id in state.in_sync_replicas
         is_throttled = self._settings.broker_id in state.adding_replicas and not is_in_sync
+        rank = self._ranking(replica, state, min_in_sync_replicas)
         known = self._followed.get(replica.key)
         if known is not None and known.replica is replica:
             core = known.core
             if (core.leader_epoch, core.leader_id) == (state.leader_epoch, leader.broker_id):
                 known.is_in_sync = is_in_sync
+                known.rank = rank
                 replica.wake_follower_readers()
                 if known.is_throttled != is_throttled:
                     known.is_throttled = is_throttled
@@ -46,8 +52,16 @@ class Fetchers:
                 return
         self.unfollow(replica.key)
         core = PartitionFollower(leader_id=leader.broker_id, leader_epoch=state.leader_epoch)
-        followed = self._followed[replica.key] = FollowedPartition(replica, core, is_throttled, is_in_sync)
+        followed = self._followed[replica.key] = FollowedPartition(replica, core, is_throttled, is_in_sync, rank)
         self._fetcher(leader).follow(followed)
+
+    def _ranking(self, replica: Replica, state: Partition, min_in_sync_replicas: int) -> Callable[[], Rank]:
+        """Return the function that gives the follower's appends their rank (L12)."""
+        if is_schedule_log(replica.log.topic_id):
+            short_disks = self._settings.short_disks
+            return partial(short_disks.schedules_rank, self._settings.broker_id, state, min_in_sync_replicas)
+        rank = Rank.COORDINATION if replica.topic in INTERNAL_TOPICS else Rank.DRAINING
+        return lambda: rank
 
     def unfollow(self, key: tuple[UUID, int]) -> None:
         """Stop copying this partition; no effect if it is not followed."""

@@ -7,8 +7,9 @@ Followers store whatever their leader has accepted, so no topic's share takes a 
 from collections.abc import Collection
 from uuid import UUID
 
+from logstore.last_space import Rank
 from metadata.broker_reports import ClusterTroubles, ShortSpace, full_disks_of
-from metadata.image import Topic
+from metadata.image import Partition, Topic
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -35,6 +36,19 @@ class ShortDisks:
         """Return the in-sync replicas with full disks, unless half of the replicas are in sync and have space."""
         full = sorted(self.full_ids.intersection(in_sync))
         return full if _are_too_many(full, in_sync, replicas_count) else []
+
+    def schedules_rank(self, follower_id: int, state: Partition, min_in_sync_replicas: int) -> Rank:
+        """Return the rank at which a follower stores the log of schedules, whose new work it can't tell apart (L12).
+
+        It takes the space of groups and transactions only if the partition can't do without it, or if the leader
+        refuses new schedules, so that only deliveries and removals arrive.
+        """
+        in_sync = state.in_sync_replicas
+        others_count = len(in_sync) - in_sync.count(follower_id)
+        is_needed = others_count < state.in_sync_replicas_needed(min_in_sync_replicas)
+        refuses_schedules = state.leader in self.full_ids or bool(self.full_majority_ids(in_sync, state.target_count))
+        only_drains = refuses_schedules and follower_id in in_sync
+        return Rank.COORDINATION if is_needed or only_drains else Rank.DRAINING
 
     def refusing_ids(
         self, topic_id: UUID, in_sync: Collection[int], replicas_count: int, *, is_for_workers: bool = False

@@ -1,5 +1,6 @@
 """Turns a broker's reports of lost, shortened and returned replicas into commands (pure, S3, S18, S19, S30)."""
 
+from collections.abc import Collection
 from typing import Final, Literal
 
 from msgspec import UNSET, UnsetType, structs
@@ -15,6 +16,8 @@ from metadata.image import Image, Partition, SyncedEnds
 from metadata.requests import LostReplicasRequest, ReturnedReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
+COPIES_MIN: Final = 2
+"""How many other replicas must have all records before a full follower deletes its own."""
 _CAUSES: Final[dict[str, Literal["hole", "damage"] | UnsetType]] = {
     "SHORTENED": UNSET,
     "HOLE": "hole",
@@ -40,10 +43,13 @@ def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Com
         if request.loss == "DAMAGED" and len(partition.replicas) == 1:
             continue  # S18: the only replica goes on serving its intact records
         rules = context.rules_of(context.image.topics[topic_id])
-        if request.loss == "GAP" and not can_spare(partition, broker.broker_id, rules.min_in_sync_replicas):
+        minimum = rules.min_in_sync_replicas
+        if request.loss == "GAP" and not can_spare(partition, broker.broker_id, minimum):
+            continue
+        gap_ids = context.fitness.gap_ids(topic_id, index)
+        if request.loss == "FULL" and not can_drop_copy(partition, broker.broker_id, minimum, gap_ids):
             continue
         lost = frozenset((broker.broker_id,))
-        gap_ids = context.fitness.gap_ids(topic_id, index)
         change = next_state(
             topic_id,
             index,
@@ -77,6 +83,20 @@ def can_spare(partition: Partition, broker_id: int, min_in_sync_replicas: int) -
         return False
     has_spare = len(in_sync) > partition.in_sync_replicas_needed(min_in_sync_replicas)
     return broker_id not in in_sync or has_spare or len(in_sync) == len(partition.replicas)
+
+
+def can_drop_copy(
+    partition: Partition, broker_id: int, min_in_sync_replicas: int, gap_ids: Collection[int] = ()
+) -> bool:
+    """Return whether a follower may delete its intact log, in order to copy its leader's smaller log (S21).
+
+    Only replicas that are in sync and have no gap count, so followers that ask at once never count on each other.
+    """
+    is_electable = broker_id in (*partition.in_sync_replicas, *partition.eligible_leader_replicas)
+    if is_electable or partition.leader == -1:
+        return False
+    intact_ids = set(partition.in_sync_replicas).difference(gap_ids)
+    return len(intact_ids) >= max(COPIES_MIN, min_in_sync_replicas)
 
 
 def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: list[PartitionChange]) -> SyncedEnds:

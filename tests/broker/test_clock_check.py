@@ -98,7 +98,9 @@ def test_a_small_cluster_compares_nothing_but_an_image_from_before_the_start_doe
 def test_with_a_wrong_clock_compaction_keeps_tombstones_and_dates_horizons_by_the_majority():
     clock = Clock()
     check, clock.error_ms = check_of(clock), -MONTH_MS
-    cleaning = LogCleaning(None, directories=None, image=None, machine=THIS_MACHINE, clock_check=check)
+    cleaning = LogCleaning(
+        None, directories=None, image=None, machine=THIS_MACHINE, clock_check=check, short_disks=None
+    )
     log, lagging = (SimpleNamespace(config=LogConfig(min_compaction_lag_ms=lag_ms)) for lag_ms in (0, 1000))
     assert cleaning._terms(log) is None
     check.on_answer(answer(NOW_MS))

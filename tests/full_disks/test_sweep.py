@@ -1,9 +1,11 @@
 """Whatever has filled small disks leaves them again, or health names a step that works (L12, H3).
 
-Each seed fills the disks with a mix of work (`harness/mixes.py`). Then new work stops, and new workers start.
+Each seed fills the disks with a mix of work (`harness/mixes.py`). Then new work stops, and new workers start. Other
+seeds fill them with a compacted topic and schedules, of which little stays alive (`harness/tables.py`).
 """
 
 import asyncio
+import base64
 import contextlib
 import json
 import re
@@ -14,6 +16,8 @@ import pytest
 from kraft_log import Client, KraftError
 from tests.full_disks.harness.mixes import Mix
 from tests.full_disks.harness.small_disks import MIB, RESERVED_MIB, small_disks, working
+from tests.full_disks.harness.tables import RESERVED_BYTES, ROOM_BYTES, Table
+from tests.waiting import until
 from wire.errors import RefusedError
 
 SEEDS_COUNT = 20
@@ -123,3 +127,36 @@ async def test_l12_full_disks_recover_and_lose_no_job(tmp_path, monkeypatch, rec
         for key, numbers in mix.prices.items():
             assert (int(prices[key].value.split()[0]) if key in prices else None) in numbers
         assert disks.lowest_free_bytes >= 7 * MIB  # a copy looks at the free space only after each step
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=[pytest.mark.regression] if seed < 3 else []) for seed in range(9)]
+)
+async def test_l12_compacted_logs_leave_unequal_disks_and_no_deleted_value_returns(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr("broker.disks.log_cleaning.CLOSING_PAUSE_MS", 500)
+    table = Table(seed)
+    count = table.nodes_count
+    settings = [f"log.dir.reserved.bytes={RESERVED_BYTES}", f"default.replication.factor={count}"]
+    async with small_disks(tmp_path, monkeypatch, [200] * count, settings) as disks:
+        await disks.create("t", 1, count, cleanup_policy="compact", delete_retention_ms="0")
+        followers = disks.replica().follower_states()
+        small_id = followers[0].broker_id if followers else 1
+        disks.resize(small_id, RESERVED_BYTES + ROOM_BYTES - disks.free_bytes(small_id))
+        with monkeypatch.context() as patch:  # as if the writer were faster than the cleaner's rounds
+            patch.setattr("broker.disks.log_cleaning.LogCleaning._may_clean", lambda *_: False)
+            await (table.outgrow_and_shrink(disks) if followers else table.bury_garbage(disks))
+            await until(lambda: small_id in disks.node.short_disks.full_ids)
+
+        def has_recovered():
+            is_in_sync = all(disks.is_in_sync(name, small_id) for name in disks.node.image.topic_ids)
+            return is_in_sync and disks.free_bytes(small_id) > RESERVED_BYTES + MIB
+
+        await until(has_recovered)
+        if followers:
+            await disks.transfer_leadership("t", small_id)
+        values = {}
+        for record in (await disks.read())[2]:
+            values[base64.b64decode(record["key"]["data"])] = record["value"] and record["value"]["data"]
+        assert {key: base64.b64decode(data) for key, data in values.items() if data} == table.values

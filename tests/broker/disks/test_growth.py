@@ -27,7 +27,9 @@ class Disk:
                 topic_id=an_id(number),
                 topic_name=name,
                 size_bytes=size,
-                config=SimpleNamespace(mirror_source=name in self.mirrored),
+                config=SimpleNamespace(
+                    mirror_source=name in self.mirrored, compacts=name.startswith("table"), deletes_old_segments=False
+                ),
             )
             for number, (name, size) in enumerate(self.sizes.items())
         ]
@@ -90,6 +92,13 @@ def test_health_advises_a_lower_retention_only_for_topics_that_are_no_mirrors():
         (finding,) = disk.growth.findings("disk", {}.get, is_full=True)
         assert re.findall(r"lower .*?retention.*?,", finding.text) == advised
         assert f"old records of {', '.join(mirrored)} at the source" in finding.text
+
+
+def test_health_advises_no_lower_retention_for_a_topic_that_is_only_compacted():
+    disk = Disk(0, table=600, own=300)
+    disk.grow()
+    (finding,) = disk.growth.findings("disk", {}.get, is_full=True)
+    assert finding.text.endswith("retention of own, which deletes their oldest records, or delete keys of table")
 
 
 def test_health_names_the_three_largest_topics_only_while_the_disk_is_nearly_full():

@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 
 from logstore.storage import PosixStorage
+from metadata.requests import ElectLeadersRequest, PartitionName
 from tests.schedules.sites import SchedulingSite, scheduling_site, text
 from tests.waiting import until
 
@@ -79,6 +80,17 @@ class SmallDisks(SchedulingSite):
     def log(self, name, node_id=1):
         return self.nodes[node_id].replica(self.node.image.topic(name).topic_id, 0).log
 
+    def is_in_sync(self, name, node_id):
+        """Whether that node is in sync for all partitions of the topic."""
+        return all(node_id in state.in_sync_replicas for state in self.node.image.topic(name).partitions)
+
+    async def transfer_leadership(self, name, node_id):
+        partitions = (PartitionName(topic_id=self.node.image.topic(name).topic_id, partition=0),)
+        request = ElectLeadersRequest(partitions=partitions, election="DESIGNATED", leader=node_id)
+        await until(lambda: node_id not in self.node.short_disks.full_ids)
+        await self.node.admin(request, timeout_s=30)
+        await until(lambda: self.nodes[node_id].replica(partitions[0].topic_id, 0).knows_high_watermark)
+
     def health(self):
         """Return the findings of all nodes, each in a line."""
         findings = (finding for node in self.nodes.values() for finding in node.health().findings)
@@ -102,6 +114,8 @@ async def small_disks(folder, monkeypatch, sizes_mib=(200,), settings=()):
     """Run a node for each size. The nodes look at their disks and queues far more often than once a second."""
     monkeypatch.setattr("broker.disks.log_directories.TICK_S", TICK_S)
     monkeypatch.setattr("broker.shares.retention.finished_jobs.POLL_INTERVAL_S", TICK_S)
+    monkeypatch.setattr("broker.repair.full_followers.POLL_INTERVAL_S", TICK_S)
+    monkeypatch.setattr("broker.repair.full_followers.OWN_CLEANING_MS", 500)
     monkeypatch.setattr("broker.shares.leader.SWEEP_S", TICK_S)
     monkeypatch.setattr("broker.shares.letter_writer.COPY_PAUSE_S", TICK_S)
     monkeypatch.setattr("broker.schedules.client.RETRY_S", 4 * TICK_S)

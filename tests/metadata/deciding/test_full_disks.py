@@ -1,9 +1,11 @@
 """Every choice of a leader prefers a replica with space; a full one leads only if no other can (S19)."""
 
 import pytest
+from msgspec import structs
 
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import BrokerReport, FullDisk
+from metadata.deciding.lost_replicas import can_drop_copy
 from metadata.requests import CreateTopicRequest, ElectLeadersRequest, LostReplicasRequest, PartitionName
 from tests.metadata.harness.world import World, outcome
 from wire.errors import ErrorCode
@@ -86,3 +88,29 @@ def test_a_new_topic_is_put_on_a_full_broker_only_if_the_others_are_too_few(full
     world.ask(CreateTopicRequest(name="new", partitions_count=6, replication_factor=factor))
     assert {replica for state in world.image.topic("new").partitions for replica in state.replicas} == holders
     assert set(world.leaders("new")) == leaders
+
+
+@pytest.mark.parametrize(
+    ("minimum", "in_sync", "is_allowed"),
+    [(1, (1, 2), True), (2, (1, 2), True), (1, (1,), False), (1, (1, 2, 4), False), (3, (1, 2), False)],
+)
+def test_s21_a_full_follower_may_drop_its_copy_only_beside_enough_in_sync_replicas(minimum, in_sync, is_allowed):
+    world = World(brokers=4)
+    world.create("t", (1, 2, 3, 4), min_insync_replicas=str(minimum))
+    world.in_sync("t", 1, 2, 3, *({4} & set(in_sync)))
+    world.in_sync("t", *in_sync)
+    before = world.partition("t")
+    stale_join = world.in_sync_change("t", (*dict.fromkeys((*in_sync, 4)),))
+    replicas = ((world.image.topic("t").topic_id, 0),)
+    world.ask(LostReplicasRequest(broker_id=4, broker_epoch=world.epoch(4), loss="FULL", replicas=replicas))
+    assert world.partition("t").leader_epoch == before.leader_epoch + is_allowed
+    if is_allowed:
+        world.alter(1, stale_join)
+    assert world.partition("t").in_sync_replicas == in_sync
+
+
+def test_s21_neither_an_eligible_replica_drops_its_copy_nor_one_that_counts_on_a_damaged_replica():
+    state = structs.replace(Disks().partition("t"), in_sync_replicas=(1, 2))
+    assert can_drop_copy(state, 3, 2)
+    assert not can_drop_copy(structs.replace(state, eligible_leader_replicas=(3,)), 3, 2)
+    assert not can_drop_copy(state, 3, 2, gap_ids={2})
