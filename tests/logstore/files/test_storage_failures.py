@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from logstore.last_space import Rank
 from logstore.log_config import LogConfig
 from logstore.storage import PosixStorage
 from tests.logstore.harness.owner import TOPIC_ID, Owner, append, batch, copied, read_all
@@ -134,12 +135,12 @@ def test_coordinators_and_their_followers_use_the_reserve_down_to_16_mib(reserve
     other = directory.create_log(TOPIC_ID, "orders", 2)
     leave_free(storage, left_bytes + 200)
     append(led, [b"x"])
-    followed.append_replicated(copied(range(1)), now_ms=0)
+    followed.append_replicated(copied(range(1)), now_ms=0, rank=Rank.COORDINATION)
     for log in (other, led):
         with pytest.raises(RefusedError, match="free space, as `kraft status` advises"):
             append(log, [bytes(200)])
     with pytest.raises(RefusedError, match=f"must leave .*{left_bytes}"):
-        followed.append_replicated(copied(range(1, 4)), now_ms=0)
+        followed.append_replicated(copied(range(1, 4)), now_ms=0, rank=Rank.COORDINATION)
     assert directory.shortage().refuses_coordinators
 
 
