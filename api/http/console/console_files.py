@@ -13,20 +13,24 @@ request. A page also preloads the modules that its scripts import, so that they 
 from __future__ import annotations
 
 import re
+from contextlib import contextmanager
 from functools import lru_cache
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 from yarl import URL
 
 from api.http.access.needs import NOTHING
 from api.http.protocol.answers import Error
-from api.http.protocol.errors import NOT_FOUND, ApiError
+from api.http.protocol.errors import NOT_FOUND, RETRIABLE, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, reply_from
 from api.http.protocol.media import JSON
 from api.http.routing.declaration import route
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 ASSETS: Final = Path(__file__).parent / "assets"
 PAGE: Final = "index.html"
@@ -65,9 +69,10 @@ async def get_page(request: web.Request) -> web.Response:
     # The HTML is the same for all pages: its script shows the page that the path names.
     path = request.match_info.get("path", "")
     name = ALIASES.get(path, path)
-    version = _version(_changed_ns())
-    is_known = name in _page_names(version)
-    page = _page(version, name if is_known else None, _way_to_root(request), has_query=bool(request.query))
+    with reading_installed_files():
+        version = assets_version()
+        is_known = name in _page_names(version)
+        page = _page(version, name if is_known else None, _way_to_root(request), has_query=bool(request.query))
     answer = reply_from(page, request)
     if not is_known and answer.status == 200:
         answer.set_status(404)
@@ -99,10 +104,21 @@ async def get_file(request: web.Request) -> web.Response:
     if asked is None:
         return await get_page(request)
     name = asked["name"]
-    version = _version(_changed_ns())
-    if name == PAGE or name not in _file_names(version):
-        raise ApiError(404, NOT_FOUND, f"the console has no file {name[:64]!r}: open /console")
-    return reply_from(_file(version, name, is_kept=asked["version"] == version), request)
+    with reading_installed_files():
+        version = assets_version()
+        if name == PAGE or name not in _file_names(version):
+            raise ApiError(404, NOT_FOUND, f"the console has no file {name[:64]!r}: open /console")
+        return reply_from(_file(version, name, is_kept=asked["version"] == version), request)
+
+
+@contextmanager
+def reading_installed_files() -> Iterator[None]:
+    """Refuse the request if a file is missing or half written, as it is while an upgrade replaces the installation."""
+    try:
+        yield
+    except (OSError, UnicodeDecodeError):
+        message = "this node can't read its installed files: if Kraft is being upgraded, retry after the node's restart"
+        raise ApiError(503, RETRIABLE, message) from None
 
 
 def redirect_to_manual(request: web.Request, page: str) -> web.Response:
@@ -118,14 +134,14 @@ def _way_to_root(request: web.Request) -> str:
     return "../" * min(path.count("/") - 1, DEPTH_MAX)
 
 
-def _changed_ns() -> int:
-    """Return the latest modification time of the console's files, so that a change is seen without a restart."""
-    return max(path.stat().st_mtime_ns for path in ASSETS.iterdir())
+def assets_version() -> str:
+    """Return a hash of all the console's files. What is cached under it is made again when a file changes."""
+    return _version(frozenset((path.name, path.stat().st_mtime_ns) for path in ASSETS.iterdir()))
 
 
 @lru_cache(maxsize=1)
-def _version(_changed_ns: int) -> str:
-    """Return a hash of all the console's files. The argument only makes the cache expire when a file changes."""
+def _version(_changed_ns: frozenset[tuple[str, int]]) -> str:
+    """Hash the files. The argument only makes the cache expire when a file comes, changes or goes."""
     return sha256(b"\0".join(path.read_bytes() for path in sorted(ASSETS.iterdir()))).hexdigest()[:16]
 
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 
 from api.http.access.needs import NOTHING
-from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS, redirect_to_manual
+from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS, reading_installed_files, redirect_to_manual
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
 from api.http.routing.declaration import route
@@ -77,13 +77,14 @@ _FILES: Final = {media_type.partition(";")[0]: bytes for media_type in SERVED_AS
 async def get_manual_file(request: web.Request) -> web.Response:
     """Get a page or an image of the manual."""
     name = request.match_info["path"]
-    if name == SECTIONS_FILE:
-        return reply_from(await kept_document(request, MANUAL / name, _sections_reply), request)
-    if (index := posixpath.join(name, "README.md")) in _files():
-        return redirect_to_manual(request, index)
-    if name not in _files():
-        raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
-    return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
+    with reading_installed_files():
+        if name == SECTIONS_FILE:
+            return reply_from(await kept_document(request, MANUAL / name, _sections_reply), request)
+        if (index := posixpath.join(name, "README.md")) in _files():
+            return redirect_to_manual(request, index)
+        if name not in _files():
+            raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
+        return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
 
 
 @cache

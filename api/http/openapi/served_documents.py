@@ -14,7 +14,7 @@ import msgspec
 from aiohttp import web
 
 from api.http.access.needs import NOTHING
-from api.http.console.console_files import ASSETS
+from api.http.console.console_files import ASSETS, assets_version, reading_installed_files
 from api.http.openapi.document import Logins, make_document
 from api.http.protocol.kept_reply import keep, kept_document, reply_from
 from api.http.protocol.media import JSON
@@ -49,7 +49,9 @@ async def get_document(request: web.Request, context: Context) -> web.Response:
 async def get_operations(request: web.Request) -> web.Response:
     """Get the console's table of operations."""
     routes = routes_of(request.app)
-    kept = await kept_document(request, get_operations, lambda: keep(operations(routes).encode(), JAVASCRIPT))
+    with reading_installed_files():
+        key = get_operations, assets_version()
+        kept = await kept_document(request, key, lambda: keep(operations(routes).encode(), JAVASCRIPT))
     return reply_from(kept, request)
 
 
