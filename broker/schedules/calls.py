@@ -17,6 +17,7 @@ from wire.errors import InvalidRecord
 ANSWER_S: Final = 4.0
 """The time within which a handler answers one of these calls."""
 DUPLICATE: Final = -1
+OUTDATED: Final = -2
 
 
 class Send(Protocol):
@@ -30,12 +31,17 @@ class Stored(Struct, frozen=True, array_like=True):
     due_ms: int
     is_replacement: bool
     missed_count: int
-    """Or `DUPLICATE`."""
+    """Or `DUPLICATE`, or `OUTDATED`."""
 
     @property
     def is_duplicate(self) -> bool:
         """Whether nothing was stored, and `due_ms` is the time of the earlier schedule."""
         return self.missed_count == DUPLICATE
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether nothing was stored, because no pending schedule has the revision that was to be replaced."""
+        return self.missed_count == OUTDATED
 
 
 class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
@@ -50,6 +56,8 @@ class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
     """The ids that are derived from a deduplication id. Only these may occur twice."""
     kept_ids: list[str] = field(default_factory=list)
     """The ids whose pending schedules stay, so that the new ones count as duplicates (metadata version 15)."""
+    revision: str | None = None
+    """If set, a schedule is stored only in the place of a pending one with this revision (metadata version 15)."""
 
 
 class CancelSchedule(BrokerCall[bool], frozen=True):

@@ -70,6 +70,13 @@ def digest_of(*parts: str) -> bytes:
     return blake2b(msgpack.encode(parts), digest_size=DIGEST_BYTES).digest()
 
 
+def revision_of(schedule: Schedule) -> str:
+    """Return a text that changes when a schedule gets another record or other times, but not when it repeats."""
+    due_ms = None if schedule.timing.repeats else schedule.due_ms
+    parts = schedule.timing, due_ms, schedule.partition, schedule.headers, schedule.key, schedule.value
+    return blake2b(msgpack.encode(parts), digest_size=DIGEST_BYTES).hexdigest()
+
+
 def deduplicated_id(deduplication_id: str) -> str:
     """Return the schedule's id for a deduplication id. Backups keep such ids, so this function must never change."""
     return digest_of("deduplication id", deduplication_id).hex()

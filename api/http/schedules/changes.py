@@ -21,8 +21,9 @@ from api.http.access.rights import client_rights
 from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import BATCH, ApiError, bad_request
+from api.http.protocol.errors import BATCH, EXISTS, ApiError, bad_request
 from api.http.protocol.fields import PartitionField, date_time, timestamp_ms
+from api.http.protocol.query import Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import SCHEDULES
@@ -103,6 +104,11 @@ class _ParsedSchedules(Struct, forbid_unknown_fields=True):
     entries: list[_ParsedSchedule]
 
 
+class ReplacementQuery(Query):
+    if_revision: str | None = None
+    """Only replace the pending schedule with the body's `id`, and only if it still has this `revision`."""
+
+
 class ScheduleReceipt(Answer):
     """Says that a schedule is stored on all in-sync replicas of its coordinator, or is a duplicate."""
 
@@ -149,10 +155,12 @@ _many_decoder: Final = msgspec.json.Decoder(_ParsedSchedules)
     headers=ABOUT_KEY,
     body=NewSchedule,
     example=_EXAMPLE,
-    errors=_ERRORS,
+    errors={409: "the schedule of `if_revision` was delivered, cancelled or replaced", **_ERRORS},
     quota=WRITES,
 )
-async def post_schedule(request: web.Request, context: Context, topic: Topic) -> ScheduleReceipt:
+async def post_schedule(
+    request: web.Request, context: Context, topic: Topic, query: ReplacementQuery
+) -> ScheduleReceipt:
     """Schedule a delayed or recurring record, or replace a schedule.
 
     The response comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule that is
@@ -160,7 +168,9 @@ async def post_schedule(request: web.Request, context: Context, topic: Topic) ->
     """
     body = await read_body(request, context.settings)
     entry = await json_guard.decode_records(_one_decoder, body, stored=STORED)
-    (receipt,) = await _store(request, topic, body, [entry])
+    if query.if_revision is not None and (entry.id is None or entry.if_absent):
+        raise bad_request("if_revision needs an id, and does not go with if_absent")
+    (receipt,) = await _store(request, topic, body, [entry], query.if_revision)
     return receipt
 
 
@@ -206,14 +216,14 @@ async def delete_schedule(request: web.Request, context: Context, topic: Topic) 
 
 
 async def _store(
-    request: web.Request, topic: Topic, body: bytes, entries: Sequence[_ParsedSchedule]
+    request: web.Request, topic: Topic, body: bytes, entries: Sequence[_ParsedSchedule], revision: str | None = None
 ) -> list[ScheduleReceipt]:
     node = context_of(request).node
     identity = client_rights().identity
     if errors := await encode_records(node.schemas, entries, [topic.name] * len(entries)):
         raise errors[min(errors)]
     body_digest = await in_thread_if(len(body) > LONG_BODY_BYTES, lambda: blake2b(body).hexdigest())
-    digest = _request_digest(request, topic, "store", body_digest)
+    digest = _request_digest(request, topic, "store", body_digest + (revision or ""))
     deduplicated_ids: set[str] = set()
 
     def schedule_of(index: int, entry: _ParsedSchedule) -> Schedule:
@@ -245,8 +255,11 @@ async def _store(
             raise ApiError(422, BATCH, f"the id {schedule_id!r} is given to two entries: each needs its own")
     kept_ids = frozenset(entry.id for entry in entries if entry.if_absent and entry.id is not None)
     stored = await node.coordinators.schedules.client.store(
-        topic, schedules, digest, frozenset(deduplicated_ids), kept_ids
+        topic, schedules, digest, frozenset(deduplicated_ids), kept_ids, revision=revision
     )
+    if stored[0].is_outdated:
+        reason = f"the schedule {schedules[0].schedule_id!r} was delivered, cancelled or replaced meanwhile"
+        raise ApiError(409, EXISTS, f"nothing was changed, because {reason}")
     return await collect(_receipt_of(schedule, state) for schedule, state in zip(schedules, stored, strict=True))
 
 

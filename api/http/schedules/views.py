@@ -33,7 +33,7 @@ from archive.schedules import Timing
 from broker.schedules.calls import Pending
 from broker.schedules.client import ScheduleClient
 from broker.schedules.cron_lines import standard_line, warnings_for
-from broker.schedules.records import deduplicated_id
+from broker.schedules.records import deduplicated_id, revision_of
 from broker.schedules.timing import check_timing, first_time, next_times
 from broker.steps import collect, in_thread_if
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
@@ -74,6 +74,8 @@ class ScheduleWithRecord(ScheduleData, tag="KraftScheduleWithRecord"):
 
     next_times: list[str]
     """The next times, beginning with `due`. A repeating schedule has three."""
+    revision: str
+    """A text that changes when the schedule is replaced with another record or other times. `if_revision` takes it."""
     key: FetchedData | None
     value: FetchedData | None
     headers: list[FetchedHeader]
@@ -154,6 +156,7 @@ async def get_schedule(request: web.Request, topic: Topic) -> ScheduleWithRecord
     return ScheduleWithRecord(
         **_fields_of(Links(request), topic, pending),
         next_times=[date_time(time_ms) or "" for time_ms in next_times(schedule.timing, schedule.due_ms)],
+        revision=revision_of(schedule),
         key=None if schedule.key is None else as_auto(schedule.key, 0),
         value=None if schedule.value is None else as_auto(schedule.value, 0),
         headers=[FetchedHeader(*header) for header in schedule.headers],

@@ -4,7 +4,8 @@ import { openForm, Question } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { columns, nameInput, requiredSelect, showField, textInput } from "./form.js";
 import { duration, timeOfInput, timeZone, zonedTime } from "./format.js";
-import { announce, notice } from "./notices.js";
+import { fieldsOf } from "./json_text.js";
+import { notice } from "./notices.js";
 import { loadRecordFields } from "./produce_form.js";
 import { call } from "./request.js";
 import { parseMilliseconds } from "./units.js";
@@ -16,7 +17,6 @@ const KINDS = [
   ["cron", "By a cron line"],
 ];
 const OF_CELERY = /\.eta-[0-9a-f]{12}$/;
-const DUE_SOON_MS = 10_000;
 
 const dueText = (due) => zonedTime(Date.parse(due));
 
@@ -161,25 +161,32 @@ export function cancelSchedule(topic, shown) {
   });
 }
 
-/** Celery's workers wait for the time in the task itself, so an early record would not make it run. */
-export const canRunNow = ({ id, cron, every_s }) => cron === null && every_s === null && !OF_CELERY.test(id);
+export const canRunNow = ({ cron, every_s }) => cron === null && every_s === null;
 
-/** Replaces the schedule by one that is due at once. Unlike a cancellation and a write, that can't lose the record. */
+/** Celery's worker waits for the time in the task itself, so that time is removed. All other bytes stay. */
+function withoutEta(value) {
+  if (value?.type !== "STRING") return value;
+  const eta = [...fieldsOf(value.data)].find(({ steps }) => JSON.stringify(steps) === '["headers","eta"]');
+  return eta ? { ...value, data: `${value.data.slice(0, eta.from)}null${value.data.slice(eta.to)}` } : value;
+}
+
+/**
+ * Replaces the schedule by one that is due at once. Unlike a cancellation and a write, that can't lose the record.
+ * The node refuses if the schedule has been cancelled, delivered or replaced since the preview.
+ */
 export function runScheduleNow(topic, shown) {
-  return openForm({
-    title: `Run ${shown.id} now`,
-    action: "Run now",
-    fields: element("p", {}, `Its record is written to ${topic} now, instead of at ${dueText(shown.due)}.`),
-    async submit() {
-      const found = await call("getKraftSchedule", { topic, schedule_id: shown.id });
-      checkSame(shown, found);
-      // If it were delivered before its replacement arrives, the record would be written twice.
-      if (Date.parse(found.due) < Date.now() + DUE_SOON_MS) throw new Error("Nothing was changed: it is due anyway.");
-      const { id, key, value, headers, partition_id } = found;
-      const body = { id, key, value, headers, partition_id, delay_s: 0 };
-      const { is_replacement } = await call("createKraftSchedule", { topic }, { body });
-      if (!is_replacement) announce(`${id} had just been delivered or cancelled, and is now written anyway.`, "bad");
-      return `${id} is due now.`;
-    },
-  });
+  async function preview(read) {
+    const found = await read("getKraftSchedule", { topic, schedule_id: shown.id });
+    checkSame(shown, found);
+    const content = element("p", {}, `Its record is written to ${topic} now, instead of at ${dueText(found.due)}.`);
+    return { content, plan: found };
+  }
+
+  async function submit({ id, revision, key, value, headers, partition_id }) {
+    const record = { key, value: OF_CELERY.test(id) ? withoutEta(value) : value, headers, partition_id };
+    await call("createKraftSchedule", { topic, if_revision: revision }, { body: { id, delay_s: 0, ...record } });
+    return `${id} is due now.`;
+  }
+
+  return openForm({ title: `Run ${shown.id} now`, action: "Run now", preview, submit });
 }
