@@ -100,6 +100,14 @@ async def test_notices_show_commands_as_code_and_fold_beyond_the_first_two(tab, 
     await tab.unroute_all(behavior="wait")
 
 
+async def test_a_page_that_is_left_offers_no_button_while_the_next_one_loads(tab, cluster):
+    await tab.route("**/access.js", lambda _: None)
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/topics")
+    await expect(tab.get_by_role("button", name="Create topic")).to_be_visible()
+    await tab.get_by_role("link", name="Access").click()
+    await expect(tab.get_by_role("button", name="Create topic")).to_have_count(0)
+
+
 async def test_an_address_without_a_page_says_so_and_leads_on(tab, cluster):
     for path in ("topics/orders", "constructor"):
         await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/{path}")

@@ -75,11 +75,11 @@ async function openPage() {
   if (login.get().refusal) return showLogin();
   if (!link) return showNoPage();
   if (health.get()?.error?.status === 403) watchAsUser(); // the user may have got the permission since
+  show(root); // the page that is left must take no click or key while the next one loads
   try {
     const module = await import(`./${name}.js`);
     if (signal.aborted) return;
     route.setTitle(module.title);
-    show(root);
     root.dataset.page = name;
     const end = await module.open(root, route, signal);
     signal.aborted ? end?.() : signal.addEventListener("abort", () => end?.());
