@@ -7,6 +7,7 @@ from urllib.parse import quote
 import pytest
 from playwright.async_api import expect
 
+from tests.browser import dialogs
 from tests.browser.controls import confirm
 from tests.browser.messages_page import TOPICS, address, cells, create, downloaded, octets, rows, write
 
@@ -140,3 +141,16 @@ async def test_a_record_that_does_not_fit_its_schema_says_why(tab, cluster):
     await tab.goto(address(cluster, "broken", "&record=0:0"))
     await expect(tab.get_by_label("Record", exact=True)).to_contain_text("This is not decoded")
     await expect(tab.get_by_role("group", name="Bytes")).to_contain_text("02 7e")
+
+
+async def test_the_schema_tab_shows_each_figure_whole_on_a_phone(tab, cluster):
+    create(cluster, "narrow")
+    dialogs.subject(cluster, "narrow-value")
+    dialogs.registry(cluster, "PUT", "/config/narrow-value", {"compatibility": "BACKWARD_TRANSITIVE"})
+    await tab.set_viewport_size({"width": 360, "height": 800})
+    await tab.goto(address(cluster, "narrow", "&show=schema"))
+    await expect(tab.get_by_role("button", name="BACKWARD_TRANSITIVE")).to_be_in_viewport(ratio=1)
+    cut = """(values) => values
+      .filter((one) => one.scrollWidth > one.clientWidth || one.getBoundingClientRect().right > innerWidth)
+      .map((one) => one.textContent)"""
+    assert await tab.locator(".tiles dd, main button").evaluate_all(cut) == []
