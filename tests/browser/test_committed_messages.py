@@ -15,6 +15,8 @@ async def test_the_newest_records_are_found_behind_pages_of_aborted_ones_and_an_
         await api.atomic(entry("t", "first"))
         await api.abort("t", *["aborted"] * 700)
         undecided = await api.open("t", "second")
+        await tab.goto(api.cluster.url("/console/messages?topic=t"))
+        await expect(tab.get_by_text("An open transaction hides the newest records of 1 partition")).to_be_visible()
         await tab.goto(api.cluster.url("/console/messages?topic=t&live=1"))
         rows = tab.get_by_role("grid", name="Records").locator("tbody tr[aria-rowindex]")
         await expect(rows).to_contain_text(["first"])

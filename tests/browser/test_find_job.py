@@ -78,3 +78,10 @@ async def test_a_dead_job_is_found_after_its_record_is_gone(tab, node, task):
     await expect(tab.get_by_role("grid", name="Dead letters")).to_be_visible()
     for wanted in dead.id, "zoe":
         await finds(tab, wanted, "dead-0 at 0 dead")
+
+
+async def test_a_search_denies_no_job_before_the_page_knows_the_topics_of_its_queue(tab, node, task):
+    waiting = task.enqueue()
+    await tab.route("**/share-groups/search", lambda _: None)
+    await tab.goto(f"{address(node)}/queues?queue=search")
+    await finds(tab, waiting.id, "incomplete in this queue")

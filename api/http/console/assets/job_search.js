@@ -36,6 +36,7 @@ export async function searchJobs({ group, topics, deadLetterTopic }, id, { signa
     for (const filter of filtersFor(id)) {
       const pages = await openPages({ topic, partition: null, filter, isBack: true, format: "auto" }, signal);
       if (pages.partitions.some((one) => one.end === null)) calls.onLoss("a partition has no leader");
+      if (pages.partitions.some((one) => one.isHeld)) calls.onLoss("an open transaction hides the newest records");
       let foundCount = 0;
       function add(records) {
         for (const record of records) {
@@ -67,6 +68,7 @@ export async function searchJobs({ group, topics, deadLetterTopic }, id, { signa
     return header("group") === group && topics.includes(job.topic) ? job : null;
   }
 
+  if (topics.length === 0) gaps.add("this queue: none of its topics is known yet");
   // This is the order in which a job passes them, so that one which moves on meanwhile is found at its next place.
   for (const topic of topics) await searchPart(`the schedules of ${topic}`, () => searchSchedules(topic));
   for (const topic of topics) {

@@ -316,7 +316,7 @@ function createFinder(group, open) {
   let topics = [];
   let deadLetterTopic = "";
   let search = new AbortController();
-  let found = null; // what `searchJobs` has returned, with the `states` of its jobs
+  let found = null; // what `searchJobs` has returned, with the `states` of its jobs and the searched `queue`
 
   /** Lists what has this key. A task that was retried has several records, and perhaps a schedule. */
   async function findKey(id, signal) {
@@ -327,13 +327,14 @@ function createFinder(group, open) {
         element("small", {}, `Searching ${name}`, total > 0 && `: ${count(done)} of ${count(total)} records`, "…"),
       );
     const queue = { group, topics: topic.value ? [topic.value] : topics, deadLetterTopic };
-    found = { ...(await searchJobs(queue, id, { signal, onProgress })), states: [], isLoading: false };
+    found = { ...(await searchJobs(queue, id, { signal, onProgress })), states: [], isLoading: false, queue };
     await showFound(found, () => true);
   }
 
   /** Shows the result, after it has asked for the present state of each job whose last state `mayHaveChanged`. */
   async function showFound(result, mayHaveChanged) {
-    const { jobs, schedules, hasMore, gaps, states } = result;
+    const { jobs, schedules, hasMore, gaps, states, queue } = result;
+    const searched = queue.topics.length === 1 ? `the topic ${queue.topics[0]}` : "this queue's topics";
     const stateOf = (job, at) =>
       mayHaveChanged(states[at]?.jobs?.[0].state)
         ? stateAt(job, search.signal).catch((error) => ({ error }))
@@ -359,7 +360,7 @@ function createFinder(group, open) {
       hasMore && notice("", "There are more matches than these newest jobs and next schedules."),
       gaps.map((text) => notice("warning", `The search is incomplete in ${text}`)),
       jobs.length + schedules.length + gaps.length === 0 &&
-        notice("", "No job has this id or key. It was not sent here, or its record has been deleted."),
+        notice("", `No job has this id or key. It was not sent to ${searched}, or its record has been deleted.`),
     );
   }
 

@@ -38,7 +38,10 @@ function parse(text) {
   return answer;
 }
 
-/** `{id, start, end, recordBytes}` of the committed records of each partition, or of one; a partition without a leader has no `end`. */
+/**
+ * `{id, start, end, isHeld, recordBytes}` of the committed records of each partition, or of one. A partition without a
+ * leader has no `end`. `isHeld`: an open transaction hides the records from `end` on.
+ */
 export async function findPartitions(topic, only, signal) {
   const { data } = await call("listKafkaPartitions", { topic }, { signal });
   return data
@@ -47,6 +50,7 @@ export async function findPartitions(topic, only, signal) {
       id: one.partition_id,
       start: one.log_start_offset,
       end: one.last_stable_offset ?? one.high_watermark,
+      isHeld: (one.last_stable_offset ?? one.high_watermark) < one.high_watermark,
       recordBytes:
         Math.max(one.size_bytes, one.remote?.size_bytes ?? 0) / Math.max(1, one.high_watermark - one.log_start_offset),
     }));

@@ -108,11 +108,14 @@ export function createReading({ topic, query, signal }, list, change) {
     const { pages, page, losses, live } = reading;
     const silent = pages?.partitions.filter((one) => one.end === null).map((one) => one.id) ?? [];
     const missing = `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.`;
+    const held = pages?.partitions.filter((one) => one.isHeld) ?? [];
+    const hidden = `An open transaction hides the newest records of ${counted(held.length, "partition")} until it ends.`;
     const others = losses.size > LOSSES_SHOWN && `${count(losses.size - LOSSES_SHOWN)} more parts are missing.`;
     update(
       lacks,
       silent.length > 0 && errorNotice({ message: missing }, start),
       [...[...losses].slice(0, LOSSES_SHOWN), others].filter(Boolean).map((loss) => notice("warning", loss)),
+      !live && held.length > 0 && element("small", {}, hidden),
       !live && page.hasMore && page.isOutOfOrder && element("small", {}, OUT_OF_ORDER),
       live && live.dropped && droppedNotice(live.dropped),
     );
