@@ -4,15 +4,16 @@ import asyncio
 import base64
 import json
 import re
-import subprocess
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
+from celery import Celery
 from playwright.async_api import expect
 
 from tests.browser import dialogs
-from tests.browser.controls import ask, button, confirm
+from tests.browser.controls import ask, button, confirm, pasted
 from tests.browser.messages_page import address, create, octets, text, write
+from tests.celery.workers import Shop
 from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
 
@@ -48,15 +49,6 @@ def box(dialog, name):
 async def submit(tab, action):
     await button(tab.get_by_role("dialog"), action).click()
     await expect(tab.get_by_role("dialog")).to_have_count(0)
-
-
-async def pasted(operation, folder, password=None):
-    """Run the command that the page shows in a shell, and return its output. curl reads a password from its input."""
-    command = await operation.locator(".command").text_content()
-    options = {"cwd": folder, "input": password, "text": True, "capture_output": True, "start_new_session": True}
-    done = await asyncio.to_thread(subprocess.run, ["bash", "-c", command], timeout=30, **options)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 async def test_another_kind_of_resource_never_widens_an_acl(tab, node):
@@ -165,7 +157,7 @@ async def test_the_curl_command_stores_what_send_stores(tab, node, tmp_path, nam
     await operation.get_by_label("Body", exact=True).fill(body)
     await button(operation, SEND).click()
     await expect(operation).to_contain_text("200 OK")
-    await pasted(operation, tmp_path)
+    await pasted(operation.locator(".command"), tmp_path)
     assert [value for _, value, _ in stored(node, topic)] == values * 2
 
 
@@ -199,7 +191,7 @@ async def test_a_secure_cluster_takes_the_curl_command_and_asks_before_a_lockout
         operation = tab.locator("#listKraftUsers")
         await operation.locator("summary").click()
         await expect(operation.locator(".command")).not_to_contain_text(password)
-        listed = await pasted(operation, next(tmp_path.rglob("ca.pem")).parent, f"{password}\n")
+        listed = await pasted(operation.locator(".command"), next(tmp_path.rglob("ca.pem")).parent, f"{password}\n")
         assert [user["user_name"] for user in json.loads(listed)["data"]] == ["admin"]
 
         await tab.get_by_role("link", name="Access", exact=True).click()
@@ -250,3 +242,35 @@ async def test_a_delayed_task_is_run_now_with_its_bytes(tab, node):
     await until(lambda: not ask(node, "GET", "/topics/later/schedules")["data"])
     ((key, value, headers),) = stored(node, "later")
     assert (key, value, headers[0]) == (b"\xff", b'{"n": 1.10}', ("h", b"\0"))
+
+
+async def test_a_task_that_is_cancelled_while_run_now_is_under_way_does_not_run(tab, node):
+    dialogs.scheduled_topic(node, "raced")
+
+    async def cancel_first(route):
+        assert ask(node, "DELETE", "/topics/raced/schedules/raced")["is_cancelled"]
+        await route.continue_()
+
+    await tab.route(re.compile(r"/topics/raced/schedules(\?if_.*)?$"), cancel_first)
+    await tab.goto(f"{address(node)}/schedules?topic=raced&id=raced")
+    await button(tab, "Run now…").click()
+    await button(tab, "Run now").click()
+    await expect(tab.get_by_role("dialog").last).to_contain_text("nothing was changed")
+    await expect(button(tab, "Run now")).to_be_disabled()
+    assert ask(node, "GET", "/topics/raced/schedules")["data"] == []
+    assert stored(node, "raced") == []
+
+
+async def test_a_delayed_task_of_celery_is_run_now_by_a_real_worker(tab, node, tmp_path):
+    with ExitStack() as stack, Celery(broker=f"kraft://{node.servers}/shop", set_as_current=False) as app:
+        shop = Shop(app, tmp_path, stack)
+        shop.start()
+        task = shop.note("early", countdown=3600, headers={"order": 1234567890123456789})
+        await tab.goto(f"{address(node)}/schedules?topic=shop.celery")
+        await tab.get_by_role("row", name=task.id).click()
+        await button(tab, "Run now…").click()
+        await submit(tab, "Run now")
+        await asyncio.to_thread(shop.wait_for, "early")
+    found = ask(node, "POST", "/topics/shop.celery/partitions/-/records:consume?format=string", {"timestamp": 0})
+    (record,) = [record for part in found["partition_data_list"] for record in part["records"]]
+    assert json.loads(record["value"]["data"])["headers"]["order"] == 1234567890123456789

@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from playwright.async_api import expect
 
 from tests.browser.conftest import CHROMIUM, QUIET
-from tests.browser.controls import ask, button
-from tests.browser.messages_page import address
+from tests.browser.controls import ask, button, pasted
+from tests.browser.messages_page import address, create, text, write
 from tests.faults.harness.cluster import Cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -92,3 +92,25 @@ async def test_a_refused_request_hides_only_its_own_part_and_a_new_permission_ne
     await expect(tab.get_by_role("grid", name="ACLs").get_by_text("bob")).to_be_visible()
     await tab.get_by_role("link", name="Overview").click()
     await expect(tab.get_by_text("The cluster is healthy")).to_be_visible()
+
+
+async def test_the_commands_of_a_user_with_a_token_take_it_from_a_variable_or_a_file(tab, node, tmp_path):
+    await tab.goto(f"{address(node)}/docs?operation=listKraftUsers")
+    await log_in(tab, "root")
+    command = tab.locator("#listKraftUsers .command")
+    await expect(command).not_to_contain_text("eyJ")  # the beginning of each token
+    listed = await pasted(command, tmp_path, token=token("root"))
+    assert [user["user_name"] for user in json.loads(listed)["data"]] == ["alice"]
+    with pytest.raises(AssertionError, match="token: set this variable to your token"):
+        await pasted(command, tmp_path, token="")
+
+    acl = {"resource_type": "TOPIC", "resource_name": "notes", "pattern_type": "LITERAL", "host": "*"}
+    ask(node, "POST", "/acls", acl | {"principal": "User:root", "operation": "ALL", "permission": "ALLOW"})
+    create(node, "notes")
+    write(node, "notes", {"value": text("remember")})
+    (tmp_path / "token.txt").write_text(token("root"))
+    for search in ("", "&contains=member"):
+        await tab.goto(address(node, "notes", search))
+        await button(tab, "Export").click()
+        await pasted(tab.get_by_role("dialog").locator("pre"), tmp_path, token=token("root"))
+        assert "remember" in (tmp_path / "notes.jsonl").read_text()

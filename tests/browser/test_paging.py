@@ -1,6 +1,5 @@
 """The list of records is complete down to its last row, or says what it lacks: in pages, ranges of time and Live."""
 
-import asyncio
 import json
 import os
 import random
@@ -8,15 +7,13 @@ import re
 import shlex
 import time
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from playwright.async_api import expect
 
-from tests.browser.controls import ask, button
+from tests.browser.controls import ask, button, pasted
 from tests.browser.messages_page import address, create, downloaded, rows, text, write
-from tests.faults.harness.cluster import KRAFT
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -77,11 +74,10 @@ async def pages(tab):
 async def exported(tab, folder):
     """Run the command of the dialog Export, and return the numbers in its file."""
     await button(tab, "Export").click()
-    command = await tab.get_by_role("dialog").locator("pre").inner_text()
+    shown = tab.get_by_role("dialog").locator("pre")
+    command = await shown.inner_text()
+    await pasted(shown, folder)
     await tab.keyboard.press("Escape")
-    path = f"{Path(KRAFT).parent}:{os.environ['PATH']}"
-    running = await asyncio.create_subprocess_shell(command, cwd=folder, env=os.environ | {"PATH": path})
-    assert await running.wait() == 0, command
     lines = map(json.loads, (folder / shlex.split(command)[-1]).read_text().splitlines())
     values = (line["value"] for line in lines if "value" in line)
     return sorted(json.loads(value if isinstance(value, str) else value["data"])["n"] for value in values)

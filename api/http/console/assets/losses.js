@@ -1,6 +1,7 @@
 // What a deletion or a shorter retention destroys, in the words of the `kraft` command's questions.
 
-import { counted } from "./format.js";
+import { Question } from "./dialog.js";
+import { count, counted } from "./format.js";
 import { notice } from "./notices.js";
 import { call } from "./request.js";
 
@@ -26,8 +27,28 @@ async function countLosses(read, find) {
 
 /** The part of a dialog's preview that shows the sentences of `find`. */
 export async function lossesOf(read, find) {
-  const text = await countLosses(read, find);
-  return text !== "" && notice("warning", text);
+  return lossNotice(await countLosses(read, find));
+}
+
+const lossNotice = (text) => text !== "" && notice("warning", text);
+
+/**
+ * The preview of a deletion that takes whatever its object holds by then. `submit` must first await the plan's
+ * `countAgain(isAccepted)`, which asks if the losses differ from those shown. It asks only once, because the counts of
+ * a busy topic never stand still.
+ */
+export async function previewDeletion(read, find, plan = {}) {
+  const shown = await countLosses(read, find);
+
+  async function countAgain(isAccepted) {
+    if (isAccepted) return;
+    const readAgain = (operation, parameters, body) => call(operation, parameters, { body, isRead: true });
+    const present = await countLosses(readAgain, find);
+    if (present !== shown && present !== "")
+      throw new Question(`This has changed meanwhile. ${present}`, { label: "Delete it, even if it changes again" });
+  }
+
+  return { content: lossNotice(shown), plan: { ...plan, countAgain } };
 }
 
 /** The node's sentences about the trim or the deletion that `planned` describes. */
@@ -39,9 +60,11 @@ export const topicLosses = (read, topic) => plannedLosses(read, { topics: [topic
 export const queueLosses = (read, group) => plannedLosses(read, { queues: [group] });
 
 export async function* groupLosses(read, group) {
-  const { data } = await read("listKafkaConsumerLags", { group });
+  const { data, unanswered } = await read("listKafkaConsumerLags", { group });
   const unread = counted(sum(data.map((row) => row.lag ?? 0)), "unread record");
-  yield `Group ${group} has offsets in ${counted(data.length, "partition")}, and ${unread}.`;
+  const bound = unanswered.length > 0 ? "at least " : "";
+  yield `Group ${group} has offsets in ${counted(data.length, "partition")}, and ${bound}${unread}.`;
+  if (unanswered.length > 0) yield `The leaders of ${count(unanswered.length)} of these partitions do not respond.`;
 }
 
 /** `starts` maps each partition to the queue's first unfinished job after the change. */

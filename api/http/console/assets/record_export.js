@@ -2,24 +2,27 @@
 
 import { HOME } from "./addresses.js";
 import { copyButton, download } from "./clipboard.js";
+import { authorityField, authorityFile, curlAccess, kraftCommand, quoted } from "./commands.js";
 import { connection } from "./connection.js";
 import { openForm } from "./dialog.js";
-import { element } from "./elements.js";
+import { element, show } from "./elements.js";
 import { count, counted } from "./format.js";
 import { announce } from "./notices.js";
 import { fromBase64, textOf } from "./octets.js";
 import { formatOf, readStored } from "./record_reader.js";
-import { addressOf, login } from "./request.js";
+import { addressOf } from "./request.js";
 
 const END_OF_TIME_MS = Date.UTC(9999, 0);
 
 const asWritten = (one, other) => one.partition_id - other.partition_id || one.offset - other.offset;
 
 /** Asks whether to save the records of the list, and says how to get all pages of its `view`, which is that of `openPages`. */
-export function openExport(view, partitions, records, signal) {
+export async function openExport(view, partitions, records, signal) {
   const { topic } = view;
   const isSearch = Object.keys(view.filter).length > 0;
-  const command = `${isSearch ? searchCommand(view, partitions) : consumeCommand(view)} > ${topic}.jsonl`;
+  const commandText = () => `${isSearch ? searchCommand(view, partitions) : consumeCommand(view)} > ${topic}.jsonl`;
+  const command = element("pre", { class: "wrapped", tabindex: "0" });
+  const closing = new AbortController();
 
   async function submit() {
     const stored = await readStored(topic, records.toSorted(asWritten), { signal, skipsDeleted: true });
@@ -38,14 +41,14 @@ export function openExport(view, partitions, records, signal) {
       `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`,
     ),
     element("p", {}, `To export all ${isSearch ? "matches" : "records"} of this view, use the command line:`),
-    element("pre", { class: "wrapped", tabindex: "0" }, command),
-    element(
-      "div",
-      {},
-      copyButton("Copy command", "Command", () => command),
-    ),
+    command,
+    authorityField(closing.signal),
+    element("div", {}, copyButton("Copy command", "Command", commandText)),
   ];
-  return openForm({ title: "Export", fields, action: "Save", submit, isWide: true });
+  const unsubscribe = authorityFile.subscribe(() => show(command, commandText()));
+  await openForm({ title: "Export", fields, action: "Save", submit, isWide: true });
+  unsubscribe();
+  closing.abort();
 }
 
 function lineOf(topic, { partition_id, offset, timestamp, key, value, headers }) {
@@ -59,20 +62,18 @@ function lineOf(topic, { partition_id, offset, timestamp, key, value, headers })
 
 function consumeCommand({ topic, partition, offset, sinceMs, untilMs }) {
   const at = (ms) => `@${new Date(Math.min(ms, END_OF_TIME_MS)).toISOString()}`;
-  const { user, authorization } = login.get();
   const words = [
-    `kraft consume ${topic}`,
+    ...kraftCommand("consume"),
     sinceMs !== null && `-o ${at(sinceMs)}:${at(untilMs ?? END_OF_TIME_MS)}`, // only a range leaves out older records
     offset !== null && `-o ${offset}:end`,
     sinceMs === null && offset === null && "--from-beginning",
     partition !== null && `-p ${partition}`,
-    user !== null && (isToken(authorization) ? "--token-file token.txt" : `--user ${quoted(user)}`),
     `-b ${connection.get().node ?? HOME} --format ndjson`,
+    topic.startsWith("-") && "--", // or the name would be an option
+    topic,
   ];
   return words.filter(Boolean).join(" ");
 }
-
-const isToken = (authorization) => authorization.startsWith("Bearer ");
 
 /** The node searches what it has decoded, as for the list, but sends the stored bytes, which `kraft produce` can load. */
 function searchCommand({ topic, partition, filter, offset, sinceMs, untilMs }, partitions) {
@@ -88,17 +89,7 @@ function searchCommand({ topic, partition, filter, offset, sinceMs, untilMs }, p
     ...filter,
   };
   const address = addressOf(partition === null ? "streamRecords" : "streamPartitionRecords", parameters);
-  const { user, authorization } = login.get();
   const node = connection.get().node ?? HOME;
-  const words = [
-    "curl -fsSN",
-    user !== null && (isToken(authorization) ? '-H "Authorization: Bearer ${token:?}"' : `-u ${quoted(user)}`),
-    node.startsWith("https:") && "--cacert ca.pem",
-    `${quoted(node + address)} -H 'Accept: application/x-ndjson'`,
-  ];
+  const words = ["curl -fsSN", ...curlAccess(), `${quoted(node + address)} -H 'Accept: application/x-ndjson'`];
   return words.filter(Boolean).join(" ");
-}
-
-function quoted(text) {
-  return `'${text.replaceAll("'", "'\\''")}'`;
 }

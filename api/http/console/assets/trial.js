@@ -2,29 +2,37 @@
 
 import { HOME } from "./addresses.js";
 import { copyButton } from "./clipboard.js";
+import { authorityField, authorityFile, curlAccess, quoted } from "./commands.js";
 import { connection } from "./connection.js";
 import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { textInput } from "./form.js";
 import { indented, isJson } from "./json_text.js";
-import { groupLosses, lossesOf, queueLosses, topicLosses } from "./losses.js";
+import { groupLosses, previewDeletion, queueLosses, topicLosses } from "./losses.js";
 import { errorNotice } from "./notices.js";
 import { prose } from "./prose.js";
-import { fetchAsUser, login } from "./request.js";
+import { fetchAsUser } from "./request.js";
 import { plainType, resolve, sampleOf } from "./schema_text.js";
 
 const SHOWN_MAX = 200_000;
 const JSON_TYPE = "application/json";
-/** The paths of the operations that can destroy something without DELETE. A setting can shorten a topic's retention. */
+/**
+ * The paths of the operations that can destroy something without DELETE. A setting can shorten a topic's retention, and
+ * a commit can skip records.
+ */
 const DESTRUCTIVE =
-  /[:/](trim|reset|delete|abort|cancel|cancel-key|recover|take-over|repair)$|configs\b|dead-letters:retry$/;
+  /[:/](trim|reset|commit|delete|abort|cancel|cancel-key|recover|take-over|repair)$|configs\b|dead-letters:retry$/;
 const LOSSES = {
   deleteKafkaTopic: topicLosses,
-  deleteKafkaConsumerGroup: groupLosses,
+  deleteKafkaConsumerGroup: anyGroupLosses,
   deleteKraftShareGroup: queueLosses,
 };
 
-let authorityFile = "ca.pem"; // as the user has last typed it
+/** This operation deletes a queue too. */
+async function* anyGroupLosses(read, group) {
+  yield* groupLosses(read, group);
+  yield* queueLosses(read, group);
+}
 
 /** `signal` aborts when the user leaves the page. */
 export function createTrial(operation, document, signal) {
@@ -54,7 +62,6 @@ export function createTrial(operation, document, signal) {
   );
   let receiving = null;
   const stop = element("button", { type: "button", hidden: true, onclick: () => receiving.abort() }, "Stop");
-  const authority = HOME.startsWith("https:") && textInput({ value: authorityFile });
 
   function request() {
     const at = (place) => parameters.filter((one) => one.in === place && one.input.value !== "");
@@ -75,8 +82,7 @@ export function createTrial(operation, document, signal) {
     const parts = [
       "curl -sS",
       operation.path.endsWith(":stream") && "-N",
-      authority?.value && `--cacert ${quoted(authority.value)}`,
-      loginOption(),
+      ...curlAccess(),
       !(options.method === "GET" || (options.method === "POST" && body)) && `-X ${options.method}`,
       quoted((connection.get().node ?? HOME) + address),
       ...Object.entries(options.headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
@@ -86,7 +92,6 @@ export function createTrial(operation, document, signal) {
   }
 
   function showCommand() {
-    if (authority) authorityFile = authority.value;
     show(command, commandText());
   }
 
@@ -127,7 +132,7 @@ export function createTrial(operation, document, signal) {
   /** The user types the name of the request's first object, such as its topic. */
   function confirmAndSend(sent) {
     const name = asked.find((one) => one.in === "path")?.input.value;
-    const losses = LOSSES[operation.operationId];
+    const losses = LOSSES[operation.operationId] ?? (() => []);
     return openForm({
       title: operation.summary,
       action: "Send",
@@ -136,14 +141,12 @@ export function createTrial(operation, document, signal) {
         element("p", {}, "This request changes the real cluster, and the console cannot undo it."),
         element("pre", { class: "wrapped" }, `${operation.method} ${sent.address}\n${sent.options.body ?? ""}`.trim()),
       ],
-      preview: async (read) => ({
-        content: losses && (await lossesOf(read, (read) => losses(read, name))),
-        plan: sent,
-      }),
-      async submit(plan) {
-        const { isOk, status, received } = await exchange(plan);
+      preview: (read) => previewDeletion(read, (read) => losses(read, name)),
+      async submit({ countAgain }, { isAccepted }) {
+        await countAgain(isAccepted);
+        const { isOk, status, received } = await exchange(sent);
         if (!isOk) throw new Error(`${status}: ${received}`);
-        return `${operation.method} ${plan.address}: ${status}`;
+        return `${operation.method} ${sent.address}: ${status}`;
       },
     });
   }
@@ -171,13 +174,12 @@ export function createTrial(operation, document, signal) {
         element("summary", {}, "All fields of the body"),
         element("pre", { tabindex: "0" }, plainType(content.schema, document)),
       ),
-    authority &&
-      field("CA file for curl", authority, "Leave it empty if your system trusts the cluster's certificates."),
+    authorityField(signal),
     command,
     element("div", { class: "toolbar" }, button, stop, copyButton("Copy command", "Command", commandText)),
     answer,
   );
-  signal.addEventListener("abort", connection.subscribe(showCommand));
+  for (const store of [connection, authorityFile]) signal.addEventListener("abort", store.subscribe(showCommand));
   return form;
 }
 
@@ -201,12 +203,3 @@ function inputOf({ name, schema = {}, required, example, in: place }, isDestruct
     title: "Any name but . and ..",
   });
 }
-
-/** The command never contains a secret: curl asks for the password, and the shell has the token. */
-function loginOption() {
-  const { user, authorization } = login.get();
-  if (!authorization) return null;
-  return authorization.startsWith("Bearer ") ? '-H "Authorization: Bearer ${token:?}"' : `-u ${quoted(user)}`;
-}
-
-const quoted = (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`);
