@@ -24,7 +24,8 @@ ELSEWHERE = {"transactions.js": 1}
 class Dialog:
     """`NAME` in any text stands for the name of the test's own topic, group, user or subject."""
 
-    source: str
+    source: str | None
+    """The file that opens the dialog, or None if another entry counts the same call."""
     prepare: Callable
     page: str
     openers: tuple
@@ -54,6 +55,10 @@ def nothing(node, name):
 
 def topic(node, name):
     create(node, name)
+    add_records(node, name)
+
+
+def add_records(node, name):
     write(node, name, *[{"value": text("x")}] * 3)
 
 
@@ -90,6 +95,10 @@ def remove_acls(node, name):
 def quota(node, name, write_rate=10_000_000):
     limits = {"producer_byte_rate": write_rate, "consumer_byte_rate": 20_000_001}
     ask(node, "POST", "/quotas:alter", {"data": [{"entity": {"user": name}, "limits": limits}]})
+
+
+def waiting_job(node, name):
+    make_queue(node, name, "a", acquired=0)
 
 
 def delayed_job(node, name):
@@ -170,7 +179,11 @@ DIALOGS = {
     ),
     "delete-group": Dialog(
         "group_page.js", group, "groups?group=NAME", ("Delete group",), "Delete group", "NAME is deleted",
-        {}, "NAME", deleting("/consumer-groups/NAME"), "NAME",
+        {}, "NAME", lambda node, name: commit(node, name, 0), "3 unread records",
+    ),
+    "delete-queue": Dialog(
+        None, waiting_job, "queues?queue=NAME&show=settings", ("Delete queue",), "Delete queue", "NAME is deleted",
+        {}, "NAME", add_records, "4 unfinished jobs",
     ),
     "pause": Dialog("queue_page.js", delayed_job, "queues?queue=NAME", ("Pause",), "Pause", "NAME is paused"),
     "run-job": Dialog(
@@ -257,7 +270,7 @@ DIALOGS = {
     "access-control": Dialog("access_changes.js", acl, "access", ("Report",), "Change", "is set to “report”"),
     "api-deletion": Dialog(
         "trial.js", topic, "docs?operation=deleteKafkaTopic", ("Send: this changes the cluster",), "Send", ": 204",
-        {}, "NAME", deleting("/topics/NAME"), "404",
+        {}, "NAME", add_records, "up to 6 records",
     ),
 }
 # fmt: on

@@ -78,6 +78,21 @@ async def test_a_reset_applies_its_preview_and_nothing_while_that_is_out_of_date
     assert committed(cluster, "moved") == [3]
 
 
+async def test_a_busy_topic_is_deleted_after_one_question_about_its_new_records(tab, cluster):
+    dialogs.topic(cluster, "busy")
+    await tab.goto(address(cluster, "busy", "&show=settings"))
+    await button(tab, "Delete topic").click()
+    dialog = tab.get_by_role("dialog")
+    await expect(dialog).to_contain_text("up to 3 records")
+    dialogs.add_records(cluster, "busy")
+    await confirm(dialog, "Delete topic", "busy")
+    await expect(dialog.get_by_role("alert").first).to_contain_text("Topic busy has up to 6 records")
+    dialogs.add_records(cluster, "busy")
+    await dialog.get_by_label("even if it changes again").check()
+    await button(dialog, "Delete topic").click()
+    await expect(tab.get_by_text("busy is deleted")).to_be_visible()
+
+
 async def test_a_change_that_is_under_way_reports_its_outcome_on_the_next_page(tab, cluster):
     dialogs.topic(cluster, "left")
     changes = await Changes().watch(tab)

@@ -57,7 +57,8 @@ def with_name(typed, name):
 async def test_the_list_has_every_dialog():
     found = Counter({path.name: path.read_text().count("openForm(") for path in ASSETS.glob("*.js")})
     del found["dialog.js"]
-    assert +found == Counter(case.source for case in DIALOGS.values()) + Counter(WITHOUT_CHANGE) + Counter(ELSEWHERE)
+    listed = Counter(case.source for case in DIALOGS.values() if case.source)
+    assert +found == listed + Counter(WITHOUT_CHANGE) + Counter(ELSEWHERE)
     assert [path.name for path in ASSETS.glob("*.js") if "showModal" in path.read_text()] == ["dialog.js"]
 
 

@@ -98,7 +98,12 @@ export function open(root) {
   const loading = { now: () => parts.forEach((part) => part.now()) };
   function loaded(operation, onLoad, ...content) {
     const problem = element("div");
-    parts.push(keepLoaded(problem, async (signal) => onLoad(await call(operation, {}, { signal })), LOAD_MS));
+    async function load(signal) {
+      const answer = await call(operation, {}, { signal });
+      onLoad(answer);
+      return answer.unanswered;
+    }
+    parts.push(keepLoaded(problem, load, LOAD_MS));
     return element("div", { class: "pane" }, problem, content);
   }
 

@@ -1,11 +1,24 @@
 // Figures of a resource at a glance, and lists that keep themselves up to date.
 
 import { badge, element, show, visible } from "./elements.js";
-import { bytes } from "./format.js";
+import { bytes, count } from "./format.js";
 import { errorNotice, notice } from "./notices.js";
 import { repeat } from "./store.js";
 
 const SLOW_MS = 5000;
+const NAMED_MAX = 3;
+
+/** In the field `unanswered` of a response, this says that the states of nodes and partitions may be long out of date. */
+export const CONTROLLER = "the controller";
+
+/** Says what the names in the field `unanswered` mean for the figures; nothing if there are none. */
+function unansweredNotice(unanswered) {
+  const names = [...new Set(unanswered)];
+  const more = names.length > NAMED_MAX ? ` and ${count(names.length - NAMED_MAX)} more` : "";
+  const text = `There is no response from ${names.slice(0, NAMED_MAX).join(", ")}${more}`;
+  const effect = names.includes(CONTROLLER) ? "these figures may be old" : "some figures are missing";
+  return names.length > 0 && notice("warning", `${text}, so ${effect}.`);
+}
 
 /** `entries`: `[label, value, hint?]`; a value is a text or a node. */
 export function tiles(entries) {
@@ -50,14 +63,15 @@ export function meter(share, text) {
 /**
  * Calls `load(signal)` again and again, as `repeat` does; `place` shows why it fails, until it works again. What follows
  * it is hidden while the user may not see it, or it does not exist. It is pale while a refresh fails or takes long.
+ * If the responses have the field `unanswered`, `load` returns its names, and `place` shows them.
  */
 export function keepLoaded(place, load, everyMs) {
   let hasLoaded = false;
 
-  function showProblem(error) {
-    show(place, error && errorNotice(error));
+  function showProblem(error, unanswered = []) {
+    show(place, error ? errorNotice(error) : unansweredNotice(unanswered));
     place.classList.toggle("stands-alone", [403, 404].includes(error?.status));
-    place.classList.toggle("has-failed", error !== null);
+    place.classList.toggle("has-failed", error !== null || unanswered.includes(CONTROLLER));
   }
 
   function showDelay() {
@@ -69,9 +83,9 @@ export function keepLoaded(place, load, everyMs) {
   return repeat(async (signal) => {
     const timer = setTimeout(showDelay, SLOW_MS);
     try {
-      await load(signal);
+      const unanswered = await load(signal);
       hasLoaded = true;
-      if (!signal.aborted) showProblem(null);
+      if (!signal.aborted) showProblem(null, unanswered);
     } catch (error) {
       if (!signal.aborted) showProblem(error);
     } finally {

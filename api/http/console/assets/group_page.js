@@ -7,7 +7,7 @@ import { badge, element, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
-import { groupLosses, lossesOf } from "./losses.js";
+import { groupLosses, previewDeletion } from "./losses.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
 import { createTable, plainTable } from "./table.js";
@@ -41,8 +41,9 @@ export function groupActions(group, { topics, noun, text, losses = groupLosses, 
     action: `Delete ${noun}`,
     nameToType: group,
     fields: element("p", {}, text),
-    preview: async (read) => ({ content: await lossesOf(read, (read) => losses(read, group)), plan: {} }),
-    async submit() {
+    preview: (read) => previewDeletion(read, (read) => losses(read, group)),
+    async submit({ countAgain }, { isAccepted }) {
+      await countAgain(isAccepted);
       await call("deleteKafkaConsumerGroup", { group });
       return `${group} is deleted.`;
     },
@@ -138,6 +139,7 @@ export function openGroup(root, route, group) {
     showFigures(facts, total);
     table.setRows(lags);
     show(members, readers.length > 0 && memberList(readers, lags));
+    return unanswered;
   }
 
   async function loadHistory(signal) {

@@ -3,7 +3,7 @@
 import { nodeAddress, pageAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
 import { badge, element, pageHead, pane, show, trail } from "./elements.js";
-import { keepLoaded, keepLoadedIfAllowed, meter, tiles } from "./figures.js";
+import { CONTROLLER, keepLoaded, keepLoadedIfAllowed, meter, tiles } from "./figures.js";
 import { bytes, count, rate } from "./format.js";
 import { createTroubles, createVerdict, health } from "./health.js";
 import { notice } from "./notices.js";
@@ -30,10 +30,13 @@ export function open(root, route) {
   return node === null ? openList(root, route) : openNode(root, route, node);
 }
 
-/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories`, `busy` and `memory`. `quorum` is null if the user may not see it. */
+/**
+ * Returns `{quorum, nodes, unanswered}`. The nodes are the brokers, each with `role`, `version`, `directories`, `busy`,
+ * `memory` and `isStateKnown`. `quorum` is null if the user may not see it.
+ */
 async function readNodes(signal) {
   const ask = (operation, values = {}) => call(operation, values, { signal });
-  const list = (operation, values) => ask(operation, values).catch(ifDenied({ data: [] }));
+  const list = (operation, values) => ask(operation, values).catch(ifDenied({ data: [], unanswered: [] }));
   const [brokers, quorum, disks, versions, rates] = await Promise.all([
     ask("listKafkaBrokers"),
     ask("getKraftQuorum").catch(ifDenied(null)),
@@ -41,6 +44,8 @@ async function readNodes(signal) {
     list("listKraftBrokerVersions"),
     list("listKraftBrokerRates", { seconds: 1 }),
   ]);
+  const isStateKnown = !brokers.unanswered.includes(CONTROLLER);
+  const unknown = { leaders_count: null, out_of_sync_replicas_count: null };
   const nodes = brokers.data.map((broker) => {
     const isIt = (one) => one.broker_id === broker.broker_id;
     const role = quorum ? roleOf(broker.broker_id, quorum) : "–";
@@ -48,6 +53,8 @@ async function readNodes(signal) {
     const memory = { used: rates.data.find(isIt)?.memory_used_bytes, limit: rates.data.find(isIt)?.memory_limit_bytes };
     return {
       ...broker,
+      ...(isStateKnown ? {} : unknown),
+      isStateKnown,
       role,
       directories,
       memory,
@@ -55,7 +62,7 @@ async function readNodes(signal) {
       version: versions.data.find(isIt)?.version ?? "–",
     };
   });
-  return { quorum, nodes };
+  return { quorum, nodes, unanswered: [brokers, disks, versions, rates].flatMap((answer) => answer.unanswered) };
 }
 
 function roleOf(id, { leader_id, voters }) {
@@ -165,9 +172,10 @@ function openList(root, route) {
   });
 
   async function load(signal) {
-    const { quorum, nodes } = await readNodes(signal);
+    const { quorum, nodes, unanswered } = await readNodes(signal);
     show(figures, quorum ? quorumTiles(quorum) : notice("", DENIED));
     table.setRows(nodes);
+    return unanswered;
   }
 
   const charts = createCharts(() => true);
@@ -209,7 +217,7 @@ function openNode(root, route, id) {
   });
 
   async function load(signal) {
-    const { quorum, nodes } = await readNodes(signal);
+    const { quorum, nodes, unanswered } = await readNodes(signal);
     const node = nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [
@@ -239,6 +247,7 @@ function openNode(root, route, id) {
       ]),
     );
     disks.setRows(quorum && (node.directories ?? []));
+    return unanswered.filter((name) => name === CONTROLLER || name === `broker ${id}`);
   }
 
   const charts = createCharts((series) => String(series.id) === id);
@@ -280,11 +289,9 @@ function createCharts(isShown) {
 }
 
 function stateBadge(node) {
-  return node.is_fenced
-    ? badge("offline", "bad")
-    : node.is_draining
-      ? badge("stopping", "warning")
-      : badge("online", "good");
+  if (!node.isStateKnown) return badge("unknown", "warning");
+  if (node.is_fenced) return badge("offline", "bad");
+  return node.is_draining ? badge("stopping", "warning") : badge("online", "good");
 }
 
 function behindCell({ out_of_sync_replicas_count: behind }) {

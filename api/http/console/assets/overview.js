@@ -33,10 +33,15 @@ export function open(root) {
   function showFigures() {
     const state = health.get();
     if (!state || state.error) return show(figures);
-    const alarm = (number, kind) => element("span", { class: number > 0 && `${kind}-text` }, count(number));
+    // Only the controller notices that a node has stopped.
+    const isKnown = !state.conditions.some(({ name }) => name === "no_controller");
+    const alarm = (number, kind) =>
+      isKnown ? element("span", { class: number > 0 && `${kind}-text` }, count(number)) : "unknown";
     const internalCount = state.internal_partitions_count ?? 0;
     const store = state.remote_storage;
-    const nodes = `${state.brokers_count - state.fenced_brokers.length} of ${state.brokers_count}`;
+    const nodes = isKnown
+      ? `${state.brokers_count - state.fenced_brokers.length} of ${state.brokers_count}`
+      : "unknown";
     show(
       figures,
       tiles([
@@ -198,8 +203,9 @@ function createBusiestTopics() {
   });
 
   async function load(signal) {
-    const { data } = await call("listKraftTopicRates", { limit: 2 * ROWS }, { signal });
+    const { data, unanswered } = await call("listKraftTopicRates", { limit: 2 * ROWS }, { signal });
     table.setRows(data.filter((one) => !one.topic_name.startsWith("__")).slice(0, ROWS));
+    return unanswered;
   }
 
   const root = pane(
@@ -231,6 +237,7 @@ function createLaggingGroups() {
     const behind = lagging.filter((one) => !listedBelow.has(one.consumer_group_id));
     show(missing, missingGroups(answer));
     table.setRows(behind.sort((one, other) => isFallingBehind(other) - isFallingBehind(one)).slice(0, ROWS));
+    return answer.unanswered;
   }
 
   /** The largest lag of each listed group. The response begins with the largest, and in a Map the last entry wins. */

@@ -47,6 +47,7 @@ export function openQueue(root, route, group) {
       [...failures].map((text) => notice("warning", `Dead letters can't be written: ${text}`)),
     );
     await part.update?.(queue, signal);
+    return queue.unanswered;
   }
 
   async function togglePause() {

@@ -4,7 +4,7 @@ import { openForm, Outdated } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { columns, textInput } from "./form.js";
 import { count, counted } from "./format.js";
-import { lossesOf, plannedLosses, topicLosses } from "./losses.js";
+import { lossesOf, plannedLosses, previewDeletion, topicLosses } from "./losses.js";
 import { notice } from "./notices.js";
 import { call } from "./request.js";
 
@@ -219,7 +219,7 @@ export function deleteTopic(topic) {
     const [{ topic_id }, settings] = await Promise.all([read("getKafkaTopic", { topic }), readSettings(read, topic)]);
     if (settings.get("deletion.protection") === "true")
       return refusal(`${topic} is protected from deletion. First change its setting deletion.protection to false.`);
-    return { content: await lossesOf(read, (read) => topicLosses(read, topic)), plan: { topic_id } };
+    return previewDeletion(read, (read) => topicLosses(read, topic), { topic_id });
   }
 
   return openForm({
@@ -228,8 +228,9 @@ export function deleteTopic(topic) {
     nameToType: topic,
     fields: element("p", {}, "The topic and all its records are deleted on every node. They cannot be restored."),
     preview,
-    async submit({ topic_id }) {
+    async submit({ topic_id, countAgain }, { isAccepted }) {
       await checkSameTopic(topic, topic_id);
+      await countAgain(isAccepted);
       await call("deleteKafkaTopic", { topic, topic_id });
       return `${topic} is deleted.`;
     },

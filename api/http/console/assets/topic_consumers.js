@@ -57,7 +57,7 @@ export function createConsumersTab({ topic, route }) {
 
   async function load(signal) {
     const answer = await call("listKraftConsumerLags", { topic, seconds: 3600 }, { signal });
-    const { data, total_count } = answer;
+    const { data, total_count, unanswered } = answer;
     const series = data.slice(0, COLOURS).map((one) => ({ name: one.consumer_group_id, points: pointsOf(one) }));
     chart.root.hidden = data.length === 0;
     chart.setSeries(
@@ -71,11 +71,12 @@ export function createConsumersTab({ topic, route }) {
       total_count > data.length &&
         element("small", {}, `These are the ${data.length} largest lags of ${count(total_count)}.`),
     );
-    if (data.length === 0) return;
+    if (data.length === 0) return unanswered;
     // This list fails while any coordinator is away, so the lags do not wait for it.
     const listed = await call("listKraftShareGroups", {}, { signal, isRead: false }).catch(() => ({ data: [] }));
     queues = new Map(listed.data.map((one) => [one.share_group_id, one]));
     table.setRows(withQueues(data));
+    return unanswered;
   }
 
   chart.root.hidden = true;

@@ -40,7 +40,7 @@ export function openTopic(root, route, topic) {
   let shownSource; // the notice stays while it holds, so that its command can be copied
 
   async function load(signal) {
-    const [{ data }, about] = await Promise.all(
+    const [{ data, unanswered }, about] = await Promise.all(
       ["listKafkaPartitions", "getKafkaTopic"].map((name) => call(name, { topic }, { signal })),
     );
     const isKnown = data.every((one) => one.high_watermark !== null);
@@ -59,6 +59,7 @@ export function openTopic(root, route, topic) {
       perSecond,
     );
     partitions.set(data);
+    return unanswered;
   }
 
   /** This is loaded by itself, because the page must also work while a coordinator of schedules is missing. */

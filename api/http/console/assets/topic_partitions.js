@@ -75,11 +75,12 @@ export function createPartitionsTab({ topic, partitions }) {
 
   async function loadRates(signal) {
     if (topic === "-") return charts.remove(); // its address is that of all topics
-    const { samples } = await call("getKraftTopicRates", { topic }, { signal });
+    const { samples, unanswered } = await call("getKraftTopicRates", { topic }, { signal });
     const line = (name, field) => ({ name, points: samples.map((one) => [one.timestamp, one[field]]) });
     const written = [line("", "records_in_per_s")];
-    messages.setSeries(written, lastHour(written));
-    volume.setSeries([line("written", "bytes_in_per_s"), line("read", "bytes_out_per_s")], lastHour(written));
+    const remark = unanswered.length > 0 && `without ${unanswered.join(", ")}`;
+    messages.setSeries(written, lastHour(written), remark);
+    volume.setSeries([line("written", "bytes_in_per_s"), line("read", "bytes_out_per_s")], lastHour(written), remark);
   }
 
   const grow = async () => (await growTopic(topic)) && partitions.reload();

@@ -27,6 +27,7 @@ function openList(root, route) {
   let rates = null;
   const rateOf = (topic) => (rates && topic.size_bytes !== null ? (rates.get(topic.topic_name) ?? 0) : null); // no size: a leader is silent
   const problem = element("div");
+  const ratesProblem = element("div");
   const total = element("small", { role: "status" });
   const search = searchBox(
     "Search topics",
@@ -95,7 +96,7 @@ function openList(root, route) {
   }
 
   async function loadSummaries(signal) {
-    const { data } = await call("listKraftTopicSummaries", {}, { signal });
+    const { data, unanswered } = await call("listKraftTopicSummaries", {}, { signal });
     topics = new Map(
       data.map((topic) => [
         topic.topic_name,
@@ -103,6 +104,7 @@ function openList(root, route) {
       ]),
     );
     showRows();
+    return unanswered;
   }
 
   async function loadRates(signal) {
@@ -110,6 +112,7 @@ function openList(root, route) {
     const before = [...topics.values()].map(rateOf);
     rates = answer && new Map(answer.data.map((one) => [one.topic_name, one.records_in_per_s]));
     if ([...topics.values()].some((topic, index) => rateOf(topic) !== before[index])) showRows();
+    return answer?.unanswered;
   }
 
   const create = async () => {
@@ -126,10 +129,11 @@ function openList(root, route) {
       element("button", { type: "button", class: "primary", onclick: create }, "Create topic"),
     ),
     problem,
+    ratesProblem,
     table.root,
   );
   if (matchMedia("(hover)").matches) search.focus(); // not where it would bring up a keyboard
-  const loading = [keepLoaded(problem, loadSummaries, SUMMARIES_MS), keepLoaded(element("div"), loadRates, RATES_MS)];
+  const loading = [keepLoaded(problem, loadSummaries, SUMMARIES_MS), keepLoaded(ratesProblem, loadRates, RATES_MS)];
   return () => loading.forEach((one) => one.end());
 }
 
