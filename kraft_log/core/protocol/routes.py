@@ -401,7 +401,9 @@ class Routes:
         return build("POST /v3/clusters/-/producers", body=body, shapes=("kind cluster_id producer_id",))
 
     @route
-    def create_schedule(self, topic: str, body: api_types.NewSchedule) -> Call[api_types.ScheduleReceipt]:
+    def create_schedule(
+        self, topic: str, body: api_types.NewSchedule, *, if_revision: str | None = None
+    ) -> Call[api_types.ScheduleReceipt]:
         """Schedule a delayed or recurring record, or replace a schedule.
 
         The response comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule
@@ -409,6 +411,7 @@ class Routes:
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/schedules",
+            {"if_revision": if_revision},
             body=body,
             is_repeatable=False,
             shapes=("id due is_replacement",),
