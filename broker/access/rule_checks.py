@@ -11,7 +11,7 @@ from broker.access.authorizer import Authorizer
 from metadata.access.acls import Acl, Permission
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.credentials import Users
-from metadata.access.rule_flaws import SHOWN_MAX, USER_TYPE, Flaw, acl_flaw, quota_flaw, worst
+from metadata.access.rule_flaws import SHOWN_MAX, USER_TYPE, Flaw, acl_flaw, case_flaw, quota_flaw, worst
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -59,7 +59,7 @@ class RuleChecks:
         """Return a flaw if only another spelling of the name is a user's. Other names may be those of tokens."""
         if self._is_literal or name in self._users or (meant := self._by_lower_case.get(name.lower())) is None:
             return None
-        return Flaw(f"no user is called {name!r}, and capitals matter: write {meant!r}", is_legal=True)
+        return case_flaw(name, meant)
 
     @cached_property
     def _by_lower_case(self) -> Mapping[str, str]:

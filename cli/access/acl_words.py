@@ -186,7 +186,7 @@ def right_text(binding: NewAcl) -> str:
 def wanted_text(operation: str, resource: Resource) -> str:
     """Return an operation, named as in the HTTP API, and its resource in words, such as `write topic orders`."""
     operation = operation.lower().replace("_", "-")
-    return f"{'do everything with' if operation == ALL else operation} {_resource_text(resource)}"
+    return f"{'do everything with' if operation == ALL else operation} {resource_text(resource)}"
 
 
 def name_text(name: str, pattern_type: str) -> str:
@@ -196,7 +196,7 @@ def name_text(name: str, pattern_type: str) -> str:
     return f"{name} (literal)" if name.endswith("*") and name != "*" else name
 
 
-def _resource_text(resource: Resource) -> str:
+def resource_text(resource: Resource) -> str:
     noun = NOUNS[resource.type]
     if resource.type == "CLUSTER":
         return noun
@@ -207,4 +207,4 @@ def _resource_text(resource: Resource) -> str:
 
 def _no_such_right(operation: str, resource: Resource) -> click.UsageError:
     known = ", ".join((*OPERATIONS[resource.type], ALL))
-    return click.UsageError(f"There is no {operation} for {_resource_text(resource)}, only {known}.")
+    return click.UsageError(f"There is no {operation} for {resource_text(resource)}, only {known}.")

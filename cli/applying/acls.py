@@ -12,7 +12,16 @@ from itertools import groupby
 from typing import NamedTuple
 
 from broker.access.acl_changes import commands_of
-from cli.access.acl_words import Resource, sentence, stored_acl, user_text, wanted_text, who, why_unmatched
+from cli.access.acl_words import (
+    Resource,
+    resource_text,
+    sentence,
+    stored_acl,
+    user_text,
+    wanted_text,
+    who,
+    why_unmatched,
+)
 from cli.access.copied_rules import acl_document
 from cli.applying.places import Place
 from cli.applying.plan import Drift, Planning, Right, Step
@@ -23,7 +32,7 @@ from cli.client.smaller_requests import ask_in_parts
 from cli.terminal.rendering import count
 from kraft_log.api_types import AclData
 from kraft_log.core.requests.session import CALLS
-from metadata.access.acl_rules import AclRules
+from metadata.access.acl_rules import ALLOWED_BY, ANY_PRINCIPAL, AclRules, canonical_host
 from metadata.access.acl_set import NO_ACLS
 from metadata.access.acls import (
     ANY_NAME,
@@ -36,7 +45,7 @@ from metadata.access.acls import (
     ResourceType,
 )
 from metadata.access.file_access import acl_settings
-from metadata.access.rule_flaws import Flaw, acl_flaw
+from metadata.access.rule_flaws import Flaw, acl_flaw, case_flaw, worst
 
 
 class AclSteps(NamedTuple):
@@ -96,7 +105,15 @@ class AclPlanner:
 
     def _addition(self, new: Sequence[WantedAcl]) -> Step:
         problems = self._planning.problems
-        refusals = {(place, flaw_text("ACL", acl_flaw(acl), is_literal=is_literal)) for acl, place, is_literal in new}
+        users = {row["user_name"] for row in self._client.api.list_users()["data"]}
+        by_lower_case = {name.lower(): name for name in users}
+
+        def flaw_of(acl: Acl) -> Flaw | None:
+            name = user_text(acl.entry.principal)
+            meant = None if name in users else by_lower_case.get(name.lower())
+            return worst(acl_flaw(acl), None if meant is None else case_flaw(name, meant))
+
+        refusals = {(place, flaw_text("ACL", flaw_of(acl), is_literal=is_literal)) for acl, place, is_literal in new}
         for place, text in refusals:
             if text:
                 problems.add(place, text)
@@ -108,14 +125,34 @@ class AclPlanner:
         if state["control"] == "off" and not state["is_stored"]:
             text = "the cluster has no access control, so ACLs would do nothing: run kraft acl enforce report first"
             problems.add(self._place, text)
+        losses = list(dict.fromkeys(self._lost_permissions())) if state["control"] == "on" else []
         return Step(
             action="add_acls",
             name="",
             title=f"Add {count(len(self._added), 'ACL')}",
             lines=[sentence(acl_document(acl)) for acl in self._added],
             facts={"acls": list(map(acl_document, self._added))},
+            is_destructive=bool(losses),
+            warnings=losses,
             run=partial(_add, self._client, self._added, is_literal=any(entry.is_literal for entry in new)),
         )
+
+    def _lost_permissions(self) -> Iterator[str]:
+        """Yield a sentence for each resource that the new ACLs close, and each present allow that they restrict."""
+        patterns = {acl.pattern for acl in self._present}
+        allows: dict[str, list[Acl]] = {}
+        for acl in sorted(self._present):
+            if acl.entry.permission is Permission.ALLOW:
+                allows.setdefault(acl.entry.principal, []).append(acl)
+        for acl in self._added:
+            if self._allows_everyone and patterns.isdisjoint(_covering(acl.pattern)):
+                resource = Resource(acl.pattern.resource_type.name, acl.pattern.name, acl.pattern.pattern_type.name)
+                yield f"So far, {resource_text(resource)} is open to everyone. Its first ACL shuts the others out."
+            if acl.entry.permission is Permission.DENY:
+                principals = allows if acl.entry.principal == ANY_PRINCIPAL else (acl.entry.principal, ANY_PRINCIPAL)
+                present = (allow for principal in principals for allow in allows.get(principal, ()))
+                for allow in filter(partial(_restricts, acl), present):
+                    yield f"A new deny restricts `{sentence(acl_document(allow))}`."
 
     def _is_super_user(self, principal: str) -> bool:
         decision = self._client.api.check_acls(principal=principal, operation="ALTER", resource_type="CLUSTER")
@@ -200,6 +237,16 @@ def _covering(pattern: ResourcePattern) -> Iterator[ResourcePattern]:
     if (pattern.pattern_type, pattern.name) != (PatternType.LITERAL, ANY_NAME):
         for length in range(1, len(pattern.name) + 1):
             yield ResourcePattern(pattern.resource_type, PatternType.PREFIXED, pattern.name[:length])
+
+
+def _restricts(deny: Acl, allow: Acl) -> bool:
+    """Whether a deny and an allow of the same user have an operation, a host and a resource in common."""
+    hosts = {canonical_host(deny.entry.host), canonical_host(allow.entry.host)}
+    return (
+        (deny.entry.operation is Operation.ALL or allow.entry.operation in ALLOWED_BY[deny.entry.operation])
+        and len(hosts - {ANY_NAME}) <= 1
+        and (deny.pattern in _covering(allow.pattern) or allow.pattern in _covering(deny.pattern))
+    )
 
 
 def _add(client: HttpClient, acls: Sequence[Acl], *, is_literal: bool) -> None:

@@ -45,7 +45,7 @@ def apply(*, files: tuple[Path, ...], dry_run: bool, remove_denies: bool, export
       kraft apply kraft.toml --dry-run         exit code 7 if the cluster differs
 
     It changes only what the files name, and never deletes a topic, a subject or a user. Without a terminal, a step that
-    deletes data or permissions needs --yes. The plan marks such a step with "!".
+    deletes data or takes permissions away needs --yes. The plan marks such a step with "!".
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if exports == bool(files):
@@ -91,14 +91,13 @@ def make_plan(planning: Planning, wanted: Wanted, *, removes_denies: bool) -> Pl
     acls = acl_planner.plan()
     quotas = plan_quotas(planning, wanted)
     topics = TopicPlanner(planning, wanted.topics).plan()
+    groups = plan_groups(planning, wanted.groups)
     steps = [
+        *quotas.changes,  # so that no user is let in before it has its limits
         *acls.additions,  # so that no new topic or subject is open before its denies exist
-        *quotas.changes,
         *SubjectPlanner(planning, wanted).plan(),  # before a topic demands that its records have a schema
         *topics.creations,
-        *plan_groups(
-            planning, wanted.groups
-        ),  # after a dead-letter queue exists, and before `retention.queue` needs it
+        *groups,  # after a dead-letter queue exists, and before `retention.queue` relies on it
         *topics.changes,
         *acls.removals,
         *quotas.removals,
@@ -153,7 +152,7 @@ def _export() -> None:
 
     invocation = current()
     client = HttpClient.of_one_cluster(invocation)
-    export = Export(client, _current_cluster_id(client))
+    export = Export(client, _current_cluster_id(client), sees_all=Planning(client, is_dry_run=True).is_unlimited)
     print_document(invocation, export.document, export.lines())
     for remark in export.remarks:
         invocation.notice(f"Warning: {remark}")

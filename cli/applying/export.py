@@ -37,12 +37,12 @@ T = TypeVar("T")
 
 
 class Export:
-    def __init__(self, client: HttpClient, cluster_id: str) -> None:
+    def __init__(self, client: HttpClient, cluster_id: str, *, sees_all: bool) -> None:
         self._client = client
         self.remarks: list[str] = []
         """What the file lacks."""
         state = _unless_denied(lambda: read_cluster_state(client, is_whole=True))
-        if state is None or client.limited_user:
+        if not sees_all:
             self.remarks.append(f"The file has only what {client.limited_user or 'this user'} may see.")
         quotas = _unless_denied(self._quotas)
         users = None if quotas is None else _unless_denied(self._users)

@@ -10,7 +10,7 @@ from cli.client.concurrent_requests import ask_each
 from cli.client.configs import alter_configs
 from kraft_log.api_types import GroupConfigData
 from metadata.access.acls import Operation, ResourceType
-from metadata.group_configs import DEAD_LETTER_COPY, DEAD_LETTER_TOPIC
+from metadata.group_configs import DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, SHARE_DELIVERY_LIMIT, SHARE_START, is_ordered
 
 
 def plan_groups(planning: Planning, groups: Mapping[str, WantedGroup]) -> list[Step]:
@@ -50,15 +50,21 @@ def _step(planning: Planning, name: str, wanted: WantedGroup) -> Step | None:
 
 
 def _losses(changes: Sequence[Change], rows: Mapping[str, GroupConfigData]) -> Iterator[str]:
-    """Yield what the changes take from the queue's failed jobs. A future queue counts with its presets."""
-    for change in changes:
-        if change.name not in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY):
-            continue
-        row = rows[change.name]
-        old = row["future_preset"] or row["value"]
-        inherited = next(synonym for synonym in row["synonyms"] if synonym["source"] != "DYNAMIC_GROUP_CONFIG")
-        new = inherited["value"] if change.new is None else change.new
-        if change.name == DEAD_LETTER_TOPIC and old and not new:
-            yield "Without a dead-letter queue, failed jobs are dropped."
-        elif change.name == DEAD_LETTER_COPY and (old, new) == ("true", "false"):
-            yield "Dead letters will lack the key and the value of their jobs."
+    """Yield what the changes take from the queue's jobs. A future queue counts with its presets."""
+    old = {name: row["future_preset"] or row["value"] or "" for name, row in rows.items()}
+    new = old | {name: _inherited(rows[name]) if value is None else value for name, _, value in changes}
+    if old[DEAD_LETTER_TOPIC] and not new[DEAD_LETTER_TOPIC]:
+        yield "Without a dead-letter queue, failed jobs are dropped."
+    if (old[DEAD_LETTER_COPY], new[DEAD_LETTER_COPY]) == ("true", "false"):
+        yield "Dead letters will lack the key and the value of their jobs."
+    if int(new[SHARE_DELIVERY_LIMIT]) < int(old[SHARE_DELIVERY_LIMIT]) and not new[DEAD_LETTER_TOPIC]:
+        yield "The queue has no dead letters, so it drops a job after fewer attempts."
+    if new[SHARE_START] not in (old[SHARE_START], "earliest"):
+        yield "In a topic that is new to the queue, the jobs from before its start are skipped."
+    if is_ordered(old) and not is_ordered(new):
+        yield "The jobs of a key lose their order."
+
+
+def _inherited(row: GroupConfigData) -> str:
+    """Return the value that applies if the group has none of its own."""
+    return next((synonym["value"] for synonym in row["synonyms"] if synonym["source"] != "DYNAMIC_GROUP_CONFIG"), "")

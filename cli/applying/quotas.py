@@ -24,7 +24,7 @@ Limits = Mapping[str, float]
 class QuotaSteps(NamedTuple):
     changes: list[Step]
     removals: list[Step]
-    """The steps that only remove limits. They come after the others, so that no client is unlimited in between."""
+    """The steps that only remove limits. They come last, so that no client is unlimited in between."""
 
 
 def read_quotas(client: HttpClient) -> dict[QuotaEntity, Limits]:

@@ -71,6 +71,11 @@ def principal_flaw(principal: str) -> Flaw | None:
     return None if name == ANY_NAME else _user_flaw(name)
 
 
+def case_flaw(name: str, meant: str) -> Flaw:
+    """Return the flaw of a name that is no user's, while `meant`, which differs only in capitals, is one."""
+    return Flaw(f"no user is called {name!r}, and capitals matter: write {meant!r}", is_legal=True)
+
+
 def never_applies(flaw: Flaw | None) -> str | None:
     """Return the text of a flaw by which a rule can never apply, and None for any other rule."""
     return None if flaw is None or flaw.is_legal else flaw.text

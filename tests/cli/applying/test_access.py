@@ -61,7 +61,35 @@ async def test_the_first_acls_of_an_open_cluster_do_not_lock_out_their_author(st
         denied = user("a", deny=[f"read t{number}" for number in range(1001)])
         others = f"{denied}[users.b]\ndeny = [{{ operations = 'alter', cluster = true }}]\n"
         assert "ci would be locked out" in (await real.apply(others, user="ci")).err
-        assert (await real.apply(f"{others}[users.ci]\nallow = [{{ operations = 'admin' }}]", user="ci")).code == 0
+        text = f"{others}[users.ci]\nallow = [{{ operations = 'admin' }}]"
+        refused = await real.apply(text, user="ci")
+        assert (refused.code, "topic t7 is open to everyone" in refused.out) == (1, True)
+        assert (await real.apply(text, "--yes", user="ci")).code == 0
+
+
+async def test_a_new_deny_needs_yes_only_if_it_takes_a_permission_away(start):
+    async with start(users=["a"]) as real:
+        await real.do("acl grant a read 'pay-*'", "acl grant '*' write logs")
+        for name, deny, takes_away in [
+            ("a", "describe pay-1", True),
+            ("a", "all *", True),
+            ("b", "write lo*", True),
+            ("*", "read pay-1", True),
+            ("a", "write pay-1", False),
+            ("a", "read other", False),
+            ("b", "read pay-1", False),
+        ]:
+            addition = (await real.plan(user(name, deny=[deny])))["steps"][0]
+            assert addition["is_destructive"] == takes_away, (name, deny)
+
+
+async def test_a_new_user_has_its_quota_before_it_is_let_in_and_a_misspelled_one_gets_neither(start):
+    async with start(users=["ann"]) as real:
+        quota = "[quotas.clients.c]\nread = 1"
+        steps = (await real.plan(user("ann", allow=["read t"]) + quota))["steps"]
+        assert [step["action"] for step in steps] == ["set_quota", "add_acls"]
+        refused = await real.apply(user("Ann", allow=["read t"]) + quota)
+        assert (refused.code, "capitals matter" in refused.err, real.node.image.access.quotas) == (4, True, {})
 
 
 @pytest.mark.ci

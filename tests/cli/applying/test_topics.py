@@ -111,6 +111,19 @@ async def test_a_queue_keeps_its_pause_its_declared_settings_and_its_dead_letter
     assert (refused.code, "failed jobs are dropped" in refused.out) == (1, True)
 
 
+async def test_a_group_setting_that_costs_jobs_or_their_order_needs_yes(real):
+    await real.do("group config ordered -c share.order=key", "group config bare -c errors.deadletterqueue.topic.name=")
+    for text, code in {
+        "[groups.ordered]": 1,
+        "[groups.bare]\nshare.delivery.count.limit = 1": 1,
+        "[groups.q]\nshare.auto.offset.reset = 'latest'": 1,
+        "[groups.q]\nerrors.deadletterqueue.copy.record.enable = false": 1,
+        "[groups.q]\nshare.delivery.count.limit = 1\nstreams.num.standby.replicas = 1": 0,
+        "[groups.q]": 0,
+    }.items():
+        assert (await real.apply(text)).code == code, text
+
+
 async def test_settings_that_the_cluster_gives_to_a_new_topic_are_no_drift(start, away):
     settings = ["default.replication.factor=-1", f"remote.storage.url={away}/store"]
     (away / "store").mkdir()
