@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime as dt  # noqa: TC003 - msgspec and tools read the types of fields at run time
+import json
+import re
 from collections.abc import Mapping  # noqa: TC003 - inspect.signature(Message) evaluates the annotations
 from typing import Any, Final, NamedTuple, TypeVar, overload
 
@@ -182,18 +184,47 @@ def _as_builtins(value: object) -> object:
     raise TypeError(f"a {type(value).__name__} can't be written as JSON: convert it, or send bytes")
 
 
+def _floats_of(value: object) -> object:
+    """Return the fields of a Pydantic model before they become JSON. Other unknown types have no floats."""
+    return value.model_dump() if hasattr(value, "model_dump") else None
+
+
 _encode_json: Final = msgspec.json.Encoder(enc_hook=_as_builtins).encode
+_pack: Final = msgspec.msgpack.Encoder(enc_hook=_floats_of).encode
+_PACKED_NOT_FINITE: Final = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+"""Matches the start of a float in MessagePack whose exponent has all bits set, and seldom other bytes."""
+
+
+def _has_non_finite_float(value: object) -> bool:
+    """Return whether a value that msgspec can encode is NaN or infinite, or has such a part."""
+    try:
+        if not _PACKED_NOT_FINITE.search(_pack(value)):  # many times faster than the exact test
+            return False
+    except OverflowError:  # an integer that only JSON can hold
+        pass
+    builtins = msgspec.to_builtins(value, enc_hook=_floats_of)
+    try:
+        json.dumps(builtins, allow_nan=False, skipkeys=True)
+    except ValueError:
+        return True
+    return False
 
 
 def to_bytes(value: object) -> bytes | None:
-    """Return bytes as they are, text as UTF-8, None as None, and anything else as JSON."""
+    """Return bytes as they are, text as UTF-8, None as None, and anything else as JSON.
+
+    Raise ValueError for NaN and infinity, which the encoder would write as null.
+    """
     if value is None or type(value) is bytes:
         return value
     if isinstance(value, str):
         return value.encode()
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)  # a copy, since the caller may reuse its buffer
-    return _encode_json(value)
+    document = _encode_json(value)
+    if b"null" in document and _has_non_finite_float(value):
+        raise ValueError('JSON can\'t store NaN or infinity: pass None instead, or a text such as "NaN" or "Infinity"')
+    return document
 
 
 def to_document(value: object) -> bytes | None:
