@@ -9,7 +9,7 @@ from typing import Final
 from cli.terminal.command_line import input_file, shell_line, typed_arguments
 from cli.terminal.failure import Failure
 from kraft_log.core.access.saved_text import MARKED_ENCODINGS
-from wire.file_magics import COMPRESSIONS, ZIP_MAGIC, compression_of, may_become_magic
+from wire.file_magics import AVRO, MAGICS, OFFICE, PARQUET, ZIP, binary_file_of, may_become_magic
 
 PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
 _PARQUET: Final = (
@@ -17,15 +17,13 @@ _PARQUET: Final = (
     "kraft produce TOPIC --input json"
 )
 _WORKBOOK: Final = "save the sheet as CSV, and use kraft produce TOPIC --input csv < FILE"
-_BINARY_KINDS: Final = {
-    b"PAR1\x15": ("a Parquet file", _PARQUET),
-    ZIP_MAGIC: ("a workbook or another ZIP file", f"pipe unzip -p FILE into the command, or {_WORKBOOK}"),
-    b"\xd0\xcf\x11\xe0": ("a workbook or another Office file", _WORKBOOK),
-    b"Obj\x01": ("an Avro file", "for its records, use fastavro FILE | kraft produce TOPIC --input json"),
+_WAYS: Final = {
+    PARQUET: _PARQUET,
+    ZIP: f"pipe unzip -p FILE into the command, or {_WORKBOOK}",
+    OFFICE: _WORKBOOK,
+    AVRO: "for its records, use fastavro FILE | kraft produce TOPIC --input json",
 }
-"""Maps the first bytes of a binary file to a description of the file, and to advice on how to produce its records."""
-MAGICS: Final = (*_BINARY_KINDS, *COMPRESSIONS)
-_TAR: Final = re.compile(rb"(?s).{256}\0ustar[\0 ]")
+"""How to produce the records of each kind of binary file that has no unpacker."""
 _INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 
 
@@ -40,21 +38,14 @@ def read_head(descriptor: int, size_bytes: int) -> bytes:
         if not (more := os.read(descriptor, size_bytes)):
             break
         head += more
-    whole = "kraft produce TOPIC -f FILE writes it as one record"
-    for magic, (kind, way) in _BINARY_KINDS.items():
-        if head.startswith(magic):
-            raise Failure(f"the input is {kind}, not text: {way}; {whole}")
-    if program := compression_of(head):
-        kind = f"compressed with {program}"
-        unpacking = f"{program} -dc"
-    elif _TAR.match(head):
-        kind = "a tar archive"
-        unpacking = "tar -xOf -"
-    else:
+    if (kind := binary_file_of(head)) is None:
         return head
-    pipe = f"{unpacking} < {file}" if (file := input_file(descriptor)) else f"... | {unpacking}"
+    whole = "kraft produce TOPIC -f FILE writes it as one record"
+    if kind.unpacker is None:
+        raise Failure(f"the input is {kind.description}, not text: {_WAYS[kind]}; {whole}")
+    pipe = f"{kind.unpacker} < {file}" if (file := input_file(descriptor)) else f"... | {kind.unpacker}"
     command = f"{pipe} | {shell_line(typed_arguments())}"
-    raise Failure(f"the input is {kind}, not text. {whole}, and this writes its records: {command}")
+    raise Failure(f"the input is {kind.description}, not text. {whole}, and this writes its records: {command}")
 
 
 def file_name_advice(topic: str, value: str) -> str | None:
@@ -73,7 +64,7 @@ def file_name_advice(topic: str, value: str) -> str | None:
     kind = "ndjson" if PRINTED_RECORD.match(head) else kind
     if kind is not None:
         way = f"{command} --input {kind} < {name} writes its records"
-    elif b"\0" in head or head.startswith(MAGICS):
+    elif b"\0" in head or binary_file_of(head):
         way = f"{command} -f {name} writes it as one record"
     else:
         way = f"{command} < {name} writes its lines, and -f {name} the whole file as one record"

@@ -13,11 +13,12 @@ from itertools import repeat
 from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
-from cli.records.inputs.file_kinds import MAGICS, PRINTED_RECORD, read_head
+from cli.records.inputs.file_kinds import PRINTED_RECORD, read_head
 from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, Line, RunScale, RunSplitter
 from cli.records.inputs.text_encoding import advice, not_text
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.access.saved_text import Converter, encoding_of
+from wire.file_magics import binary_file_of
 
 READ_BYTES: Final = 1 << 20
 LINE_BYTES_MAX: Final = 64 << 20  # above every topic's max.message.bytes
@@ -94,7 +95,7 @@ class LineFormat(NamedTuple):
             return "the lines are records of kraft consume, kcat or a stream: --input ndjson converts them back"
         if first.strip() == b"[":
             return "the lines are pieces of a JSON array: --input json writes a record for each element"
-        if first.startswith(MAGICS):
+        if binary_file_of(first):
             return "the first record is a compressed or binary file: if that is the whole input, unpack it first"
         return advice(first, delimiter, encoding)
 

@@ -8,6 +8,7 @@ import io
 import itertools
 import json
 import lzma
+import tarfile
 import zipfile
 import zlib
 
@@ -124,11 +125,24 @@ def zipped(text):
     return archive.getvalue()
 
 
+def tarred(text):
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w", format=tarfile.GNU_FORMAT) as files:
+        member = tarfile.TarInfo("access.log")
+        member.size = len(text)
+        files.addfile(member, io.BytesIO(text))
+    return archive.getvalue()
+
+
 FILES = [
     ("bzip2", bz2.compress(TEXT)),
     ("xz", lzma.compress(TEXT)),
     ("lz4", bytes(cramjam.lz4.compress(TEXT))),
     ("ZIP", zipped(TEXT)),
+    ("tar -xOf", tarred(TEXT)),
+    ("Parquet", b"PAR1\x15\x04" + TEXT),
+    ("Avro", b"Obj\x01\x04" + TEXT),
+    ("Office", b"\xd0\xcf\x11\xe0" + TEXT),
     ("UTF-16", codecs.BOM_UTF16_LE + TEXT.decode().encode("utf-16-le")),
     ("UTF-16", codecs.BOM_UTF16_BE + TEXT.decode().encode("utf-16-be")),
 ]
@@ -142,7 +156,7 @@ async def test_a_packed_file_or_utf_16_gets_415_with_the_cause(api, cluster, cau
         assert (response.status, cause in response.body["message"]) == (415, True)
     async with RawConnection(cluster.listeners[0].port) as connection:
         await connection.send_head("POST", LINES, CHUNKED)
-        for piece in (file[:1], file[1:]):
+        for piece in (file[:1], file[1:200], file[200:]) if "tar" in cause else (file[:1], file[1:]):
             await connection.send_chunk(piece)
             await api("GET", LINES)  # the node reads the piece meanwhile
         assert (await response_of(connection))[0] == 415
