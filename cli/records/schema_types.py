@@ -3,9 +3,10 @@
 import msgspec
 
 from cli.client.http_client import HttpClient
+from schemas.framing import SchemaKey
 from schemas.value_types import SchemaTypes
 
 
-def fetch_types(client: HttpClient, topic: str, schema_id: int) -> SchemaTypes:
+def fetch_types(client: HttpClient, topic: str, schema: SchemaKey) -> SchemaTypes:
     """Return the types of a schema that records of `topic` use. Raise RequestFailure, with 404 for an unknown id."""
-    return msgspec.convert(client.api.get_record_schema_types(topic, schema_id), SchemaTypes)
+    return msgspec.convert(client.api.get_record_schema_types(topic, str(schema)), SchemaTypes)

@@ -25,7 +25,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /topics/{topic}/records:bundle /topics/{topic}
     /topics/{topic}/partitions/{partition}/records /topics/{topic}/partitions/{partition}/records:consume
     /topics/{topic}/partitions/{partition}/records:stream /topics/{topic}/schemas/{schema_id} /topics/-/rates
-    /topics/{topic}/schemas/{schema_id}/types
+    /topics/{topic}/schemas/{schema_key}/types
     /topics/-/partitions/-/reassignment /topics/{topic}/partitions/-/reassignment /partitions:elect-leaders
     /topics/{topic}/partitions/{partition}/replicas:compare /topics/{topic}/partitions/{partition}/replicas:repair
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions

@@ -107,3 +107,15 @@ async def test_a_change_is_logged_with_its_client_and_a_repetition_is_not(api, m
     assert [(one["principal"], one["subject"], one["outcome"]) for one in logged] == [
         ("User:alice", "own-Other", outcome) for outcome in ("done", "INCOMPATIBLE")
     ]
+
+
+async def test_the_types_of_an_external_registry_are_only_for_readers_and_writers(api, monkeypatch):
+    node = api.cluster.running_nodes[0]
+    await api.ok("GET", f"{C}/topics/own/schemas/{OWN}/types", headers=ALICE)  # the node now keeps the schema
+    monkeypatch.setattr(node.schemas, "is_foreign", True)
+    for operation, status in ((Operation.DESCRIBE, 403), (Operation.READ, 200), (Operation.WRITE, 200)):
+        topic = operation.name.lower()
+        await api.cluster.create(topic)
+        await set_acls(node, allow("alice", operation, ResourceType.TOPIC, topic))
+        assert (await api("GET", f"{C}/topics/{topic}/schemas/{OWN}/types", headers=ALICE)).status == status
+    await set_acls(node, *(allow("alice", one, ResourceType.TOPIC, "own") for one in (Operation.READ, Operation.WRITE)))

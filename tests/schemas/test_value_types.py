@@ -157,4 +157,6 @@ async def test_a_node_serves_the_types_of_each_format(api, name):
             "id": "integer",
             "item": "string",
         }
+    guid = (await api.ok("GET", f"/subjects/{name}-{kind}/versions/1"))["guid"]
+    assert await api.ok("GET", f"{C}/topics/{name}/schemas/{guid}/types") == body
     assert (await api("GET", f"{C}/topics/{name}/schemas/999/types")).status == 404

@@ -30,6 +30,7 @@ PATH_PARTS: Final = {
     "partition": PathPart("The partition's number, from 0.", 0, is_text=False),
     "broker_id": PathPart("The broker's `node.id`.", 1, is_text=False),
     "schema_id": PathPart("The id in bytes 2 to 5 of a key or value that begins with 0.", 42, is_text=False),
+    "schema_key": PathPart("The id or the GUID by which a record names its schema.", "42"),
     "subject": PathPart("The subject's name, such as `TOPIC-value`; write a slash as `%2F`.", "orders-value"),
     "version": PathPart("The version's number, from 1, or `latest`.", "1"),
     "guid": PathPart("The schema's GUID, as a record's header may have it.", "0c6f8c1e-5b0a-4a55-9d5c-7f3a1b2c4d6e"),

@@ -1,5 +1,6 @@
 """`/schemas` and `T/schemas/{schema_id}`: the routes that get a schema by its id or GUID, and that list all schemas."""
 
+import re
 from typing import Final
 from uuid import UUID
 
@@ -36,7 +37,7 @@ from broker.steps import runs
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from schemas.errors import RegistryError, shorten
-from schemas.framing import SchemaKey
+from schemas.framing import SchemaKey, name_of
 from schemas.model import NUMBER_MAX, SCHEMA_TYPES, StoredSchema, StoredVersion
 from schemas.registry import schema_not_found, size_of
 from schemas.subjects import subject_of
@@ -46,6 +47,7 @@ LISTED_MAX: Final = 1_000
 SUBJECTS_AT_ONCE: Final = 200
 SCHEMAS_AT_ONCE: Final = 20
 SCHEMA: Final = "/schemas/ids/{schema_id}"
+_GUID: Final = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 
 class RecordSchema(Answer):
@@ -207,7 +209,7 @@ async def list_types() -> list[str]:
 )
 async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
     """Get the schema that a record names, and all schemas that it refers to."""
-    known = await _find_for_topic(request, topic)
+    known = await _find_for_topic(request, topic, _schema_id_in(request.match_info["schema_id"]))
     source = known.schema.source
     references = [file.text for file in known.definition.files[:-1]]
     return RecordSchema(
@@ -217,7 +219,7 @@ async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
 
 @route(
     "GET",
-    TOPIC + "/schemas/{schema_id}/types",
+    TOPIC + "/schemas/{schema_key}/types",
     "getKraftRecordSchemaTypes",
     needs=DESCRIBE_TOPIC,
     errors={
@@ -233,29 +235,33 @@ async def get_record_schema_types(request: web.Request, topic: Topic) -> SchemaT
     # The subjects of an external registry are not checked, so its schemas are only for a topic's readers and writers.
     if client.is_foreign and not rights.may(Operation.WRITE, ResourceType.TOPIC, topic.name):
         rights.require(READ_TOPIC[0], topic.name)
-    known = await _find_for_topic(request, topic)
+    text = request.match_info["schema_key"]
+    known = await _find_for_topic(request, topic, UUID(text) if _GUID.fullmatch(text) else _schema_id_in(text))
     try:
         return await client.converter.run(DeriveTypes(known.definition))
     except RegistryError as error:
         raise ApiError(422, SERIALIZATION, f"schema {known.schema.schema_id}: {error.message}") from None
 
 
-async def _find_for_topic(request: web.Request, topic: Topic) -> KnownSchema:
-    """Return the schema whose id is in the path, after checking that the client may read it.
+def _schema_id_in(text: str) -> int:
+    schema_id = parse_integer(text)
+    if schema_id is None or not 0 <= schema_id <= NUMBER_MAX:
+        raise bad_request(f"schema_id must be a whole number from 0 to {NUMBER_MAX}, not {text[:SHOWN_MAX]!r}")
+    return schema_id
+
+
+async def _find_for_topic(request: web.Request, topic: Topic, key: SchemaKey) -> KnownSchema:
+    """Return the schema with this id or GUID, after checking that the client may read it.
 
     Unlike `_find`, this uses the node's error codes, and asks an external registry too.
     """
     client = registry_of(request)
-    text = request.match_info["schema_id"]
-    schema_id = parse_integer(text)
-    if schema_id is None or not 0 <= schema_id <= NUMBER_MAX:
-        raise bad_request(f"schema_id must be a whole number from 0 to {NUMBER_MAX}, not {text[:SHOWN_MAX]!r}")
     try:
-        known = await client.find(schema_id)
+        known = await client.find(key)
     except ForeignRegistryError as error:
         raise ApiError(502, BAD_GATEWAY, error.message) from None
     if known is None:
-        raise ApiError(404, NOT_FOUND, f"the schema registry lacks schema {schema_id} or one that it refers to")
+        raise ApiError(404, NOT_FOUND, f"the schema registry lacks {name_of(key)} or one that it refers to")
     if not client.is_foreign:
         await check_schema(client, known, likely=subject_of(topic.name, is_key=False))
     return known

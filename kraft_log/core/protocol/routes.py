@@ -992,10 +992,10 @@ class Routes:
         )
 
     @route
-    def get_record_schema_types(self, topic: str, schema_id: int) -> Call[api_types.SchemaTypes]:
+    def get_record_schema_types(self, topic: str, schema_key: str) -> Call[api_types.SchemaTypes]:
         """Get the types of a schema's values, in one form for Avro, JSON Schema and Protobuf."""
         return build(
-            f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}/types",
+            f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_key)}/types",
             shapes=("root messages types",),
         )
 
