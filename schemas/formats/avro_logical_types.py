@@ -5,11 +5,12 @@ Values of other logical types are not converted, and appear as the type in which
 
 import datetime as dt
 import re
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Any, Final
 
 from schemas.errors import MismatchError
 from schemas.formats.avro_types import AvroType
+from schemas.formats.json_numbers import NUMBER_TEXT
 from schemas.formats.parsed import WrittenNumber, quote
 
 DIGITS_MAX: Final = 1000
@@ -32,7 +33,9 @@ _EXAMPLES: Final = {
     "timestamp": "2026-01-31T12:30:00Z",
     "local-timestamp": "2026-01-31T12:30:00",
 }
-_FRACTION: Final = re.compile(r"(?<=:\d\d:\d\d)[.,](\d+)")
+_FRACTION: Final = re.compile(r"(?<=:\d\d:\d\d)[.,](\d+)", re.ASCII)
+_OTHER_FRACTION: Final = re.compile(r"[.,]\d*[1-9]")
+"""Matches a fraction in another place, which `datetime` would truncate."""
 
 
 def to_logical(kind: AvroType, value: Any) -> str | None:
@@ -75,7 +78,7 @@ def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
     found = _FRACTION.search(value)
     fraction = found[1].rstrip("0") if found else ""
     try:
-        seconds = _seconds(form, _FRACTION.sub("", value))
+        seconds = _seconds(form, _FRACTION.sub("", value, count=1))
     except (ValueError, OverflowError):
         raise MismatchError(f"must be a number or like {_EXAMPLES[form]}, not {quote(value)}") from None
     if len(fraction) > digits:
@@ -95,7 +98,7 @@ def _seconds(form: str, text: str) -> int:
     else:
         moment = dt.datetime.fromisoformat(text)
     offset = moment.utcoffset()
-    if (offset is not None) != (form == "timestamp") or moment.microsecond:
+    if (offset is not None) != (form == "timestamp") or _OTHER_FRACTION.search(text):
         raise ValueError(text)
     return (moment.replace(tzinfo=None) - _EPOCH - (offset or dt.timedelta())) // dt.timedelta(seconds=1)
 
@@ -103,10 +106,7 @@ def _seconds(form: str, text: str) -> int:
 def _unscaled(kind: AvroType, text: str, scale: int) -> bytes:
     """Return the bytes that Avro stores for a decimal: the number times 10^scale, in two's complement."""
     precision = kind.attributes["precision"]
-    try:
-        number = Decimal(text)
-    except InvalidOperation:
-        number = Decimal("NaN")
+    number = Decimal(text if NUMBER_TEXT.fullmatch(text) else "NaN")
     unscaled = 0
     rest = 1
     if number.is_finite() and abs(number.adjusted()) <= 2 * DIGITS_MAX:

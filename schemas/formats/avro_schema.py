@@ -13,7 +13,6 @@ from schemas.formats.avro_value_types import avro_value_types
 from schemas.formats.avro_values import JsonConverter, to_json
 from schemas.formats.parsed import (
     ParsedSchema,
-    WrittenNumber,
     canonical_json,
     compact_json,
     parse_json,
@@ -71,7 +70,7 @@ class AvroSchema(ParsedSchema):
         return avro_value_types(self._type, self._converters[False])
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
-        value = self._converters[is_v2].convert(self._type, parse_value(document, WrittenNumber))
+        value = self._converters[is_v2].convert(self._type, parse_value(document, is_exact=True))
         return bytes(value) if self._type.kind == "bytes" else self._payloads.write(value)
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:

@@ -14,8 +14,6 @@ from __future__ import annotations
 import base64
 import binascii
 import math
-import struct
-import sys
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
@@ -24,9 +22,10 @@ from schemas.errors import MismatchError
 from schemas.formats.avro_logical_types import from_logical, to_logical
 from schemas.formats.avro_types import AvroField, AvroType
 from schemas.formats.avro_unions import UnionRules, best_twins, rank_for_number
-from schemas.formats.parsed import WrittenNumber, compact_json, parse_value, quote
+from schemas.formats.json_numbers import nearest_float, to_float
+from schemas.formats.parsed import compact_json, parse_value, quote
 
-_BITS: Final = {"int": 32, "long": 64}
+_BITS: Final = {"int": 32, "long": 64, "float": 32, "double": 64}
 _NOT_FINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _WANTED: Final = {
     "null": "null",
@@ -91,17 +90,9 @@ def _shortest(value: float) -> float:
     """Return the number with the fewest digits that is the same 32-bit float: 0.1, not 0.10000000149011612."""
     for digits in (6, 7, 8):
         shorter = float(f"{value:.{digits}g}")
-        if _fits_float(shorter) and struct.pack("<f", shorter) == struct.pack("<f", value):
+        if nearest_float(shorter, 32) == value:
             return shorter
     return float(f"{value:.9g}")
-
-
-def _fits_float(value: float) -> bool:
-    try:
-        struct.pack("<f", value)
-    except OverflowError:
-        return False
-    return True
 
 
 class _RulesByUnion(dict[AvroType, UnionRules]):
@@ -110,7 +101,10 @@ class _RulesByUnion(dict[AvroType, UnionRules]):
 
 
 class JsonConverter:
-    """Converts JSON values to the values that `AvroPayloads` writes. Raises MismatchError if a value does not fit."""
+    """Converts JSON values to the values that `AvroPayloads` writes.
+
+    Raises MismatchError if a value does not fit, or would be stored changed (C4).
+    """
 
     def __init__(self, names: dict[AvroType, str], *, is_v2: bool) -> None:
         self._names = names
@@ -132,11 +126,8 @@ class JsonConverter:
                     return value
             case "float" | "double", str() if value in _NOT_FINITE:
                 return _NOT_FINITE[value]
-            case "float" | "double", int() | float() if (
-                not isinstance(value, bool) and abs(value) <= sys.float_info.max
-            ):
-                if kind.kind == "double" or _fits_float(value):
-                    return float(value)
+            case "float" | "double", int() | float() if not isinstance(value, bool):
+                return self._float(value, _BITS[kind.kind])
             case "bytes" | "fixed", str() | bytes():
                 return self._octets(kind, value)
             case "enum", str() if value in kind.attributes["symbols"]:
@@ -152,6 +143,9 @@ class JsonConverter:
                 # A pair of a record's name and a value is fastavro's notation for choosing the branch of a union.
                 return f"{self._names[kind]}_{at}", {str(at): converted}
         raise MismatchError(f"must be {_wanted(kind)}, not {quote(value)}")
+
+    def _float(self, number: float, bits: int) -> float:
+        return to_float(number, bits)
 
     def _inner(self, kind: AvroType, value: Any, step: str | int) -> Any:
         """Convert an item or a field. If it does not fit, add `step`, its index or name, to the path in the error."""
@@ -193,7 +187,7 @@ class JsonConverter:
 
     def means(self, union: AvroType, at: int, value: Any) -> bool:
         """Return whether `value` would select the union's branch `at` if a client read it as JSON and wrote it back."""
-        return self._takes(union, at, parse_value(compact_json(value), WrittenNumber))
+        return self._takes(union, at, parse_value(compact_json(value), is_exact=True))
 
     def _takes(self, union: AvroType, at: int, value: Any) -> bool:
         """Return whether writing the JSON value `value` selects the union's branch `at`, and keeps the value whole."""
@@ -280,6 +274,10 @@ class JsonConverter:
 
 class _DefaultConverter(JsonConverter):
     """Converts the defaults of fields. In a union, Avro gives a default the first branch that the default fits."""
+
+    def _float(self, number: float, bits: int) -> float:
+        """Round a default that is an integer too, as every reader of Avro does."""
+        return to_float(nearest_float(number, bits) or number, bits)
 
     def _branch(self, union: AvroType, value: Any) -> tuple[int, Any]:
         for at, branch in enumerate(union.parts):

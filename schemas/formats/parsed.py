@@ -2,9 +2,8 @@
 
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from decimal import Decimal
-from typing import Any, NoReturn, Self
+from collections import Counter
+from typing import Any, Final, NoReturn, Self
 
 from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.model import DEPTH_MAX
@@ -101,18 +100,34 @@ class WrittenNumber(float):
     def __str__(self) -> str:
         return self._text
 
-    def is_integer(self) -> bool:
-        """Return whether the number is whole, and the float holds it exactly.
 
-        The Protobuf library calls this before it uses a float as an integer, and must not get a rounded value.
-        """
-        return super().is_integer() and Decimal(self._text) == Decimal(self)
+def _unique_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    members = dict(pairs)
+    if len(members) < len(pairs):
+        [(name, _)] = Counter(name for name, _ in pairs).most_common(1)
+        raise MismatchError(f"an object has the name {quote(name)} twice")
+    return members
 
 
-def parse_value(document: bytes, parse_float: Callable[[str], float] = float) -> Any:
-    """Parse the JSON of a record's key or value. Raise MismatchError if it is not JSON."""
+def _refuse_constant(name: str) -> NoReturn:
+    raise ValueError(f"{name} is not a number of JSON")
+
+
+_COMPACT: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), check_circular=False)
+_PLAIN: Final = json.JSONDecoder(parse_constant=_refuse_constant)
+_EXACT: Final = json.JSONDecoder(
+    parse_constant=_refuse_constant, parse_float=WrittenNumber, object_pairs_hook=_unique_members
+)
+
+
+def parse_value(document: bytes, *, is_exact: bool = False) -> Any:
+    """Parse the JSON of a record's key or value. Raise MismatchError if it is not JSON.
+
+    `is_exact` is for JSON that is converted, and so must lose nothing here. Each fraction is then a `WrittenNumber`,
+    and an object that has a name twice is refused.
+    """
     try:
-        return json.loads(document.decode(), parse_float=parse_float, parse_constant=_refuse_constant)
+        return (_EXACT if is_exact else _PLAIN).decode(document.decode())
     except ValueError as error:
         raise MismatchError(f"it is not JSON: {shorten(str(error))}") from None
 
@@ -131,13 +146,9 @@ def with_whole_numbers(document: Any) -> Any:
 
 
 def compact_json(value: Any) -> bytes:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    return _COMPACT.encode(value).encode()
 
 
 def quote(value: Any) -> str:
     """Return a value as shortened JSON text, for use in an error message."""
     return shorten(str(value) if isinstance(value, WrittenNumber) else json.dumps(value, ensure_ascii=False), 60)
-
-
-def _refuse_constant(name: str) -> NoReturn:
-    raise ValueError(f"{name} is not a number of JSON")

@@ -16,7 +16,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, EncodeError
 
 from schemas.errors import MismatchError, RegistryError, invalid_schema, shorten
-from schemas.formats.parsed import ParsedSchema, WrittenNumber, compact_json, parse_value
+from schemas.formats.parsed import ParsedSchema, compact_json, parse_value
 from schemas.formats.protobuf_compatibility import Types, problems_between
 from schemas.formats.protobuf_files import (
     META,
@@ -30,6 +30,7 @@ from schemas.formats.protobuf_files import (
 from schemas.formats.protobuf_normal_form import normal_form
 from schemas.formats.protobuf_printer import print_file
 from schemas.formats.protobuf_value_types import ProtobufTypes
+from schemas.formats.protobuf_values import ProtobufValues
 from schemas.model import BUILT_IN_FILES, DEPTH_MAX, Definition, SchemaFile
 from schemas.value_types import SchemaTypes
 
@@ -130,8 +131,8 @@ class ProtobufSchema(ParsedSchema):
         return _pool_with({**self._imports, OWN_NAME: self._file})
 
     @cached_property
-    def _types(self) -> ProtobufTypes:
-        return ProtobufTypes(self._pool)
+    def _values(self) -> ProtobufValues:
+        return ProtobufValues(ProtobufTypes(self._pool))
 
     @cached_property
     def _message_names(self) -> dict[tuple[int, ...], str]:
@@ -153,9 +154,7 @@ class ProtobufSchema(ParsedSchema):
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
         message = self._new_message([0])
-        value = parse_value(document, WrittenNumber)
-        if not isinstance(value, dict) and not message.DESCRIPTOR.full_name.startswith("google.protobuf."):
-            raise MismatchError(f"must be an object with the fields of {message.DESCRIPTOR.full_name}")
+        value = self._values.exact(message.DESCRIPTOR.full_name, parse_value(document, is_exact=True))
         try:
             json_format.ParseDict(value, message, descriptor_pool=self._pool)
             return FIRST_MESSAGE + bytes(message.SerializeToString())

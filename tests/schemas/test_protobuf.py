@@ -171,7 +171,9 @@ def test_json_has_the_names_of_the_file_and_all_fields():
 def test_a_whole_number_is_not_rounded_through_a_float():
     schema = protobuf(proto("message A { int64 n = 1; double d = 2; }"))
     assert schema.decode(schema.encode(b'{"n":1e3,"d":0.1}', is_v2=False), is_v2=False) == b'{"n":"1000","d":0.1}'
-    for number in (b"9007199254740993.0", b"1.00000000000000000001"):
+    payload = schema.encode(b'{"n":9007199254740993.0}', is_v2=False)
+    assert schema.decode(payload, is_v2=False) == b'{"n":"9007199254740993","d":0.0}'
+    for number in (b"9007199254740993.5", b"1.00000000000000000001"):
         with pytest.raises(MismatchError):
             schema.encode(b'{"n":%s}' % number, is_v2=False)
 
