@@ -47,5 +47,20 @@ def frame_of(content: bytes, headers: Sequence[tuple[str, bytes | None]], *, is_
     return Frame(int.from_bytes(content[1:PREFIX_BYTES]), content[PREFIX_BYTES:])
 
 
+def with_schema_id(
+    content: bytes, headers: Sequence[tuple[str, bytes | None]], schema_id: int, *, is_key: bool
+) -> tuple[bytes, tuple[tuple[str, bytes | None], ...]]:
+    """Return a key or value and its record's headers, with another id in the place where `frame_of` has found one."""
+    wanted = KEY_HEADER if is_key else VALUE_HEADER
+    for index, (name, value) in reversed(list(enumerate(headers))):
+        if name == wanted and value:
+            return content, (
+                *headers[:index],
+                (name, prefix_of(schema_id) + value[PREFIX_BYTES:]),
+                *headers[index + 1 :],
+            )
+    return prefix_of(schema_id) + content[PREFIX_BYTES:], tuple(headers)
+
+
 def name_of(schema: SchemaKey) -> str:
     return f"schema {schema}" if isinstance(schema, int) else f"the schema with the GUID {schema}"

@@ -1,8 +1,8 @@
 """`kraft produce --input csv`: converts each row to a JSON object with the field names of the header or `--columns`.
 
-Only a piece of the file is in memory at a time. Invariant: a cell keeps its exact text unless a schema gives its column
-a type. A row whose number of cells does not match the header is refused, because its cells may have moved into the
-wrong columns.
+Only a piece of the file is in memory at a time. This module finds the rows, and `csv_records.py` converts their
+cells. Invariant: a row whose number of cells does not match the header is refused, because its cells may have moved
+into the wrong columns.
 
 Rows that need no attention are converted in blocks. A block with any other row is read again row by row, which gives
 the same records, and alone reports errors.
@@ -15,11 +15,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from cli.records.inputs.cell_types import CellTypes, typed_cell
+from cli.records.csv_cells import EXACT_HEADER_START
 from cli.records.inputs.csv_layout import (
     BLANKS,
     Row,
@@ -27,8 +27,10 @@ from cli.records.inputs.csv_layout import (
     choose_separator,
     column_names,
     extent,
+    quoted_empty_cells,
     sample_rows,
 )
+from cli.records.inputs.csv_records import CellOptions, CsvRecords, Origin
 from cli.records.inputs.later_headers import HeaderWatch, Likeness
 from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
@@ -57,17 +59,12 @@ class CsvOptions:
     """The names of the columns if the input has no header, and otherwise empty."""
     separator: str | None
     skip_lines: int
-    decimal: str | None
-    time_numbers: str | None
     quotes: bool | None
     """Whether quotes enclose cells. With None they do, but quotes that may be ordinary characters are reported."""
     header_lines: frozenset[int]
     has_one_header: bool
     """Whether a row that looks like a header is read as a row all the same, unless it is in `header_lines`."""
-    null_marker: str | None
-    key_field: str | None
-    value_types: CellTypes | None
-    key_types: CellTypes | None
+    cells: CellOptions
 
 
 class _Lines:
@@ -138,6 +135,7 @@ class CsvReader:
         self._options = options
         self._notice = notice
         self._lines = _Lines(source)
+        self._records = CsvRecords(options.cells, notice)
         self._separator = ","
         self._names: list[str] = []
         self._has_quotes = options.quotes is not False
@@ -152,6 +150,7 @@ class CsvReader:
     def records(self) -> Records:
         csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
         sample = self._read_sample()
+        self._records.doubts_points = self._separator != ","
         rows = sample_rows(sample, self._lines.taken + 1, self._separator, has_quotes=self._has_quotes)
         if self._options.columns:
             self._take_names(list(self._options.columns), len(self._options.columns), "--columns")
@@ -169,7 +168,7 @@ class CsvReader:
                 yield None
             elif not self._is_header(row):
                 self._check_width(row)
-                yield self._record(row)
+                yield self._record(row, skips_blanks=has_blanks)
                 last = row
                 while block := self._usual_rows(skips_blanks=has_blanks):
                     yield self._run_of(block)
@@ -240,8 +239,7 @@ class CsvReader:
         """Take the next waiting lines if each is a row that needs no check or conversion. Otherwise take none."""
         options = self._options
         lines = self._lines
-        converts_cells = options.null_marker is not None or options.value_types or options.key_types
-        if lines.taken < self._unusual_end or converts_cells or "" in self._names or not lines.waiting:
+        if lines.taken < self._unusual_end or not self._records.keeps_cells or "" in self._names or not lines.waiting:
             return []
         texts = list(islice(lines.waiting, _BLOCK_LINES))
         self._unusual_end = lines.taken + len(texts)
@@ -267,7 +265,7 @@ class CsvReader:
         numbers = range(self._lines.taken - len(rows) + 1, self._lines.taken + 1)
         objects = [dict(zip(self._names, cells, strict=True)) for cells in rows]
         values = list(map(msgspec.json.encode, objects))
-        if (key_field := self._options.key_field) is None:
+        if (key_field := self._options.cells.key_field) is None:
             return InputRun(numbers, None, values)
         keys = [fields[key_field].encode() for fields in objects]
         if all(keys):
@@ -339,18 +337,25 @@ class CsvReader:
         self._watch = HeaderWatch(names)
         self._header_width = width
         self._width_max = 0
-        key_field = self._options.key_field
-        if key_field is not None and key_field not in (names[0] or INDEX_NAME, *filter(None, names)):
-            raise Failure(f"--key-field {key_field}: {origin} has only {_listed(names)}")
+        options = self._options.cells
+        time_field = None if options.time_field is None else options.time_field.name
+        for option, name in (("--key-field", options.key_field), ("--time-field", time_field)):
+            if name is not None and name not in (names[0] or INDEX_NAME, *filter(None, names)):
+                raise Failure(f"{option} {name}: {origin} has only {_listed(names)}")
 
     def _take_header(self, header: Row) -> None:
-        self._take_names(column_names(header), len(header.cells), f"the header in line {header.number}")
+        names = column_names(header)
+        self._records.origin = Origin.OTHER
+        if set(names) >= _EXPORT_SIGNS:
+            is_exact = self._lines.row_lines[0].startswith(EXACT_HEADER_START + ",partition_id")
+            self._records.origin = Origin.EXACT_EXPORT if is_exact else Origin.EXPORT
+        self._take_names(names, len(header.cells), f"the header in line {header.number}")
         self._header_has_quotes = '"' in self._lines.row_lines[0]
-        key_field = self._options.key_field
+        key_field = self._options.cells.key_field
         if any(map(_NUMBER.fullmatch, self._names)):
             taken = f"line {header.number} is taken for the header, although it has numbers: {_listed(self._names)!r}"
             self._notice_once("numbers", f"{taken}. If the file has no header, name its columns with --columns")
-        if set(self._names) >= _EXPORT_SIGNS:
+        if self._records.origin is not Origin.OTHER:
             export = (
                 f"line {header.number} is the header of kraft consume --format csv, and each row would become a new "
                 "value, in JSON. For an exact copy, use --format ndjson and --input ndjson"
@@ -377,29 +382,18 @@ class CsvReader:
         wanted = f"a cell for each of the {columns} names in --columns" if is_named else f"the header's {columns} cells"
         raise Failure(f"line {row.number} does not have {wanted}, but {cells}: {cause}")
 
-    def _record(self, row: Row) -> Line:
-        options = self._options
-        cells: dict[str, str | None] = dict(zip(self._names, row.cells, strict=False))
+    def _record(self, row: Row, *, skips_blanks: bool) -> Line:
+        cells = dict(zip(self._names, row.cells, strict=False))
         if "" in cells:
             cells = self._without_unnamed(row, cells)
-        if options.null_marker is not None:
-            cells = {name: None if cell == options.null_marker else cell for name, cell in cells.items()}
-        key = None
-        if options.key_field is not None and (key_cell := cells.get(options.key_field)):
-            key = key_cell.encode()
-            if options.key_types is not None:
-                typed = self._typed(row, options.key_field, key_cell, options.key_types.whole)
-                key = None if typed is None or typed is msgspec.UNSET else msgspec.json.encode(typed)
-        fields: dict[str, Any] = cells
-        if (types := options.value_types) is not None:
-            pairs = (
-                (name, self._typed(row, name, cell, types.fields.get(name, types.others)))
-                for name, cell in cells.items()
-            )
-            fields = {name: content for name, content in pairs if content is not msgspec.UNSET}
-        return Line(row.number, key, msgspec.json.encode(fields))
+        quoted_empty = set()
+        if self._has_quotes and self._records.tells_empty_from_null and "" in row.cells:
+            text = "".join(self._lines.row_lines)
+            indexes = quoted_empty_cells(text, row.cells, skips_blanks=skips_blanks)
+            quoted_empty = {self._names[index] for index in indexes if index < len(self._names)}
+        return self._records.record(row.number, cells, quoted_empty)
 
-    def _without_unnamed(self, row: Row, cells: dict[str, str | None]) -> dict[str, str | None]:
+    def _without_unnamed(self, row: Row, cells: dict[str, str]) -> dict[str, str]:
         """Return the cells without the columns that the header leaves unnamed.
 
         A value in an unnamed first column is kept as INDEX_NAME. A value in any other unnamed column raises Failure.
@@ -413,21 +407,6 @@ class CsvReader:
             self._notice_once("index", f"the first column has no name, so its field is {INDEX_NAME}")
             cells = {INDEX_NAME: row.cells[0], **cells}
         return cells
-
-    def _typed(self, row: Row, name: str, cell: str | None, kinds: frozenset[str]) -> Any:
-        if cell is None or not kinds:
-            return cell
-        options = self._options
-        try:
-            return typed_cell(
-                cell,
-                kinds,
-                decimal=options.decimal,
-                doubts_points=self._separator != ",",
-                time_numbers=options.time_numbers,
-            )
-        except ValueError as error:
-            raise Failure(f"line {row.number}, column {name}: {error}") from None
 
 
 def _listed(names: list[str]) -> str:

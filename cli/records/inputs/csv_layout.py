@@ -37,6 +37,23 @@ def extent(cells: Sequence[str]) -> int:
     return count
 
 
+def quoted_empty_cells(text: str, cells: Sequence[str], *, skips_blanks: bool) -> list[int]:
+    """Return the indexes of the cells that a row's text spells as `""`, which Python's reader does not tell."""
+    indexes: list[int] = []
+    if '""' not in text:
+        return indexes
+    position = 0
+    for index, cell in enumerate(cells):
+        while skips_blanks and text.startswith(" ", position):
+            position += 1
+        if text.startswith('"', position):
+            position += cell.count('"') + len('""')
+            if not cell:
+                indexes.append(index)
+        position += len(cell) + 1
+    return indexes
+
+
 def sample_rows(lines: Sequence[str], first_number: int, separator: str, *, has_quotes: bool) -> list[Row]:
     """Parse the lines with this separator, and return the rows that are not empty.
 

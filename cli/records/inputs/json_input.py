@@ -11,6 +11,7 @@ import json
 import re
 from collections.abc import Callable, Generator
 from contextlib import suppress
+from itertools import repeat
 from operator import attrgetter
 from typing import Final, NoReturn, cast
 
@@ -18,6 +19,7 @@ import msgspec
 
 from cli.records.inputs.file_kinds import PRINTED_RECORD
 from cli.records.inputs.line_runs import InputRun, Line
+from cli.records.inputs.record_times import TimeField
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
@@ -34,6 +36,7 @@ _PARTIAL_TOKEN: Final = re.compile(r"[^\r\n]{0,12}\Z")
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _decode_text: Final = msgspec.json.Decoder(str).decode
 _decode_texts: Final = msgspec.json.Decoder(list[str]).decode
+_FOUND: Final = attrgetter("found")
 _BLOCK_CHARACTERS: Final = 1 << 17
 """About how much text is parsed at once. An unusual line makes only its own block slow."""
 
@@ -53,11 +56,18 @@ class JsonReader:
     """
 
     def __init__(
-        self, source: TextInput, *, key_field: str | None, key_is_json: bool, notice: Callable[[str], None]
+        self,
+        source: TextInput,
+        *,
+        key_field: str | None,
+        key_is_json: bool,
+        notice: Callable[[str], None],
+        time_field: TimeField | None = None,
     ) -> None:
         self._source = source
         self._key_field = key_field
         self._key_is_json = key_is_json
+        self._time_field = time_field
         self._notice = notice
         self._text = ""
         self._position = 0
@@ -65,7 +75,8 @@ class JsonReader:
         self._count = 0
         self._unusual_end = 0
         """Where the last block ends that must be parsed element by element."""
-        self._decode_keyed = _keyed_decoder(key_field)
+        self._decode_keyed = _field_decoder(key_field)
+        self._decode_timed = _field_decoder(None if time_field is None else time_field.name)
 
     def records(self) -> Records:
         """Yield the records, numbered from 1."""
@@ -92,7 +103,7 @@ class JsonReader:
     def _block(self) -> InputRun | None:
         """Take the next complete lines if each is one valid element. Otherwise take nothing, and return None."""
         start = self._position
-        if start < self._unusual_end or self._decode_keyed is None:
+        if start < self._unusual_end or self._decode_keyed is None or self._decode_timed is None:
             return None
         end = self._text.rfind("\n", start, start + _BLOCK_CHARACTERS)
         self._unusual_end = start + _BLOCK_CHARACTERS if end < 0 else end
@@ -103,12 +114,17 @@ class JsonReader:
             values = [format_json(text, indent=-1) for text in self._text[start:end].encode().split(b"\n") if text]
             keys = None
             if self._key_field is not None:
-                keys = self._keys_from(list(map(attrgetter("key"), map(self._decode_keyed, values))))
+                keys = self._keys_from(list(map(_FOUND, map(self._decode_keyed, values))))
+            times_ms = None
+            if self._time_field is not None:
+                times_ms = [_timestamp_from(self._time_field, _FOUND(self._decode_timed(value))) for value in values]
         except (ValueError, RecursionError, msgspec.DecodeError):
             return None
         numbers = range(self._count + 1, self._count + 1 + len(values))
         self._position = end
         self._count += len(values)
+        if times_ms is not None:
+            return InputRun.of(list(map(Line, numbers, keys or repeat(None), values, repeat(()), times_ms)))
         if keys is not None and None in keys:
             return InputRun.of(list(map(Line, numbers, keys, values)))
         return InputRun(numbers, cast("list[bytes] | None", keys), values)
@@ -164,14 +180,18 @@ class JsonReader:
             yield from self._read_more()
         try:
             value = msgspec.json.format(self._text[self._position : end].encode(), indent=-1)
-            key = None if self._key_field is None else self._key_of(value, self._key_field)
-        except (msgspec.DecodeError, RecursionError) as error:
+            key = timestamp_ms = None
+            if self._key_field is not None:
+                key = self._key_from(self._field_of(value, self._key_field, "--key-field"))
+            if (time_field := self._time_field) is not None:
+                timestamp_ms = _timestamp_from(time_field, self._field_of(value, time_field.name, "--time-field"))
+        except (ValueError, msgspec.DecodeError, RecursionError) as error:
             raise self._fault(str(error)) from None
         if self._count == 0 and PRINTED_RECORD.match(value):
             self._notice("the input has records of kraft consume, kcat or a stream: --input ndjson converts such lines")
         self._position = end
         self._count += 1
-        return Line(self._count, key, value)
+        return Line(self._count, key, value, timestamp_ms=timestamp_ms)
 
     def _find_end(self) -> int | None:
         """Return where the next element ends; None if more input is needed to know that."""
@@ -200,13 +220,13 @@ class JsonReader:
             raise self._not_json(self._position, "Expecting value")
         return end
 
-    def _key_of(self, value: bytes, name: str) -> bytes | None:
+    def _field_of(self, value: bytes, name: str, option: str) -> bytes:
         if not value.startswith(b"{"):
-            raise self._fault(f"the element is not an object, so it has no field {name!r} for --key-field")
+            raise self._fault(f"the element is not an object, so it has no field {name!r} for {option}")
         fields = _decode_fields(value)
         if name not in fields:
-            raise self._fault(f"the element has no field {name!r} for --key-field: it has {', '.join(fields)[:200]}")
-        return self._key_from(bytes(fields[name]))
+            raise self._fault(f"the element has no field {name!r} for {option}: it has {', '.join(fields)[:200]}")
+        return bytes(fields[name])
 
     def _key_from(self, field: bytes) -> bytes | None:
         if field == b"null":
@@ -230,13 +250,21 @@ class JsonReader:
         return Failure(f"element {self._count + 1}, line {line}: {cause}")
 
 
-def _keyed_decoder(key_field: str | None) -> Callable[[bytes], object] | None:
-    """Return a decoder that finds only this field of an object, as `key`. It is None if msgspec refuses the name."""
+def _timestamp_from(time_field: TimeField, field: bytes | msgspec.Raw) -> int:
+    """Return the timestamp for the JSON of a field. Raise ValueError if that is no time."""
+    document = bytes(field)
+    if document == b"null":
+        return time_field.timestamp_ms(None)
+    return time_field.timestamp_ms(_decode_text(document) if document.startswith(b'"') else document.decode())
+
+
+def _field_decoder(name: str | None) -> Callable[[bytes], object] | None:
+    """Return a decoder that finds only this field of an object, as `found`, or None if msgspec refuses the name."""
     try:
-        keyed = msgspec.defstruct("Keyed", [("key", msgspec.Raw)], rename={"key": key_field or ""}, gc=False)
+        struct = msgspec.defstruct("OneField", [("found", msgspec.Raw)], rename={"found": name or ""}, gc=False)
     except ValueError:  # it has a quote, a backslash or a control character
         return None
-    return msgspec.json.Decoder(keyed).decode
+    return msgspec.json.Decoder(struct).decode
 
 
 def _end_of(pattern: re.Pattern[str], text: str, position: int) -> int:

@@ -15,10 +15,12 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cli.records.inputs.line_runs import Line
+from cli.records.inputs.record_times import parse_moment, timestamp_of
 from cli.records.inputs.text_encoding import not_text
 from cli.terminal.failure import Failure
 
 _OWN_FIELDS: Final = frozenset({"topic_name", "partition_id", "offset", "timestamp", "key", "value", "headers"})
+_LABEL_FIELDS: Final = frozenset({"key_schema", "value_schema"})
 _STREAM_FIELDS: Final = _OWN_FIELDS | {"timestamp_type"}
 _KCAT_FIELDS: Final = frozenset({"topic", "partition", "offset", "tstype", "ts", "broker", "headers", "key", "payload"})
 _KCAT_LINE: Final = re.compile(rb'\{"topic":"[\w.-]+","partition":\d')
@@ -29,6 +31,8 @@ _MEMBER: Final = re.compile(r'\s*[{,]\s*(?P<name>"(?:[^"\\]|\\.)*")\s*:\s*')
 _LEAVE_OUT: Final = "to write each line as a value, leave out --input ndjson"
 _TIMESTAMP_MS_MAX: Final = 1 << 61
 """How far a timestamp may lie before or after 1970, so that the difference of any two fits into a record batch."""
+_SECONDS: Final = range(10**8, 10**10)
+"""The years 1973 to 2286 in seconds. As milliseconds, all of these are in the first four months of 1970."""
 _PARTITION_MAX: Final = 2**31 - 1
 
 
@@ -56,10 +60,16 @@ class DocumentFormat:
     """The `Parser` of `--input ndjson`, which converts a JSON document to a record. Only the value is required.
 
     If the input comes from a stream that reports missing records, `notice` is called with that report.
+    `apply_labels` checks the schemas that a document names, and returns its record. Without it they are ignored.
     """
 
-    def __init__(self, notice: Callable[[str], None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        notice: Callable[[str], None] = lambda _: None,
+        apply_labels: Callable[[Line, dict[str, Any]], Line] | None = None,
+    ) -> None:
         self._notice = notice
+        self._apply_labels = apply_labels
         self._event: str | None = None
         """The name of the Server-Sent Event that the next `data:` line belongs to. None if that line is a record."""
 
@@ -107,12 +117,13 @@ class DocumentFormat:
             return _kcat_line(number, document, text, errors)
         if "timestamp_type" in document or any(_is_typed(document.get(name)) for name in ("key", "value")):
             return _stream_line(number, document, text)
-        _check_fields(document, _OWN_FIELDS)
+        _check_fields(document, _OWN_FIELDS | _LABEL_FIELDS)
         key, value = (_own_content(name, document.get(name), text) for name in ("key", "value"))
         headers = tuple(
             (name, _own_content("the value of a header", content, None)) for name, content in _headers(document)
         )
-        return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
+        line = Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
+        return line if self._apply_labels is None else self._apply_labels(line, document)
 
 
 def _text_line(number: int, text: bytes) -> Line | None:
@@ -124,6 +135,8 @@ def _text_line(number: int, text: bytes) -> Line | None:
     # The decoder overlooks a name that is given twice. Such a text is longer than the document, apart from its blanks.
     size_bytes = len(msgspec.json.encode(document))
     if size_bytes != len(text) and size_bytes != len(msgspec.json.format(text, indent=-1)):
+        return None
+    if document.offset is UNSET and document.timestamp is not UNSET and document.timestamp in _SECONDS:
         return None
     key = document.key
     value = document.value
@@ -262,8 +275,17 @@ def _from_base64(name: str, text: Any) -> bytes | None:
 
 def _metadata(document: dict[str, Any], timestamp: str, partition: str) -> tuple[int | None, int | None]:
     """Return the record's timestamp and partition, read from the document's fields with these names, and check them."""
-    limits = {timestamp: (-_TIMESTAMP_MS_MAX, _TIMESTAMP_MS_MAX), partition: (0, _PARTITION_MAX)}
-    for name, (minimum, maximum) in limits.items():
-        if (value := document.get(name)) is not None and not (type(value) is int and minimum <= value <= maximum):
-            raise ValueError(f"{name} must be a whole number{' of milliseconds' if name == timestamp else ''}")
-    return document.get(timestamp), document.get(partition)
+    if (number := document.get(partition)) is not None and not (type(number) is int and 0 <= number <= _PARTITION_MAX):
+        raise ValueError(f"{partition} must be a whole number")
+    given = document.get(timestamp)
+    if isinstance(given, str) and not given.isdecimal():
+        return timestamp_of(parse_moment(given)), number
+    if given is not None and not (type(given) is int and abs(given) <= _TIMESTAMP_MS_MAX):
+        raise ValueError(f"{timestamp} must be a whole number of milliseconds, or a time such as 2025-01-31T08:00:00Z")
+    # A document with an offset is the export of a record that has this timestamp, and its copy must be exact.
+    if given is not None and given in _SECONDS and "offset" not in document:
+        raise ValueError(
+            f"{timestamp} {given} looks like seconds, but counts milliseconds, and would be a time in early 1970: "
+            f"write {given}000, or a time in ISO 8601"
+        )
+    return given, number

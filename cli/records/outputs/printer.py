@@ -1,7 +1,7 @@
 """Writes the records of `kraft consume` in the format that the command line has chosen."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
@@ -111,8 +111,16 @@ class Printer:
 
 
 def _array_items(records: ConsumedRecords) -> bytes:
-    return json_documents(records, ",\n")
+    return json_documents(records, ",\n", _schema_labels(records))
 
 
 def _document_lines(records: ConsumedRecords) -> bytes:
-    return json_documents(records, "\n") + b"\n"
+    return json_documents(records, "\n", _schema_labels(records)) + b"\n"
+
+
+def _schema_labels(records: ConsumedRecords) -> Sequence[str]:
+    if not records.may_name_schemas():
+        return ()
+    from cli.records.outputs.export_labels import ExportLabels  # noqa: PLC0415 - other records are printed sooner without it
+
+    return ExportLabels.of_command().texts(records)

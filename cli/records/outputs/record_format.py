@@ -12,19 +12,21 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import compress, repeat
+from itertools import chain, compress, repeat
 from json.encoder import encode_basestring
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from cli.terminal.plain_text import printable_lines
 from cli.terminal.rendering import escape_late_controls, json_text
+from schemas.framing import KEY_HEADER, VALUE_HEADER
 
 if TYPE_CHECKING:
     from kraft_log.api_types import FetchedData, FetchedRecord
 
 Contents = Sequence[bytes | None]
 Headers = Sequence[tuple[str, bytes | None]]
+_SCHEMA_HEADERS: Final = (KEY_HEADER, VALUE_HEADER)
 
 
 class JsonBytes(bytes):
@@ -67,6 +69,11 @@ class ConsumedRecords:
             return self
         columns = self.offsets[part], self.timestamps_ms[part], self.keys[part], self.values[part], self.headers[part]
         return ConsumedRecords(self.topic, self.partition, *columns)
+
+    def may_name_schemas(self) -> bool:
+        """Return False if no key or value has a schema id, which is either behind a first byte 0 or in a header."""
+        lowest = min(filter(None, chain(self.keys, self.values)), default=b"")
+        return lowest.startswith(b"\0") or any(name in _SCHEMA_HEADERS for name, _ in chain.from_iterable(self.headers))
 
     def within(self, times: range) -> ConsumedRecords:
         """Return the records whose timestamps are in `times`."""
@@ -183,14 +190,18 @@ def json_document(record: ConsumedRecord) -> bytes:
     return json_text(document).encode()
 
 
-def json_documents(records: ConsumedRecords, separator: str) -> bytes:
-    """Return what `json_document` gives for each record, joined by the separator. This is faster for many records."""
+def json_documents(records: ConsumedRecords, separator: str, more: Sequence[str] = ()) -> bytes:
+    """Return what `json_document` gives for each record, joined by the separator. This is faster for many records.
+
+    `more` has further fields for each record, as JSON with a comma before each field.
+    """
     location = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
-    form = location.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
+    form = location.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s%s}'
     headers = map(json_text, map(json_headers, records.headers)) if any(records.headers) else repeat("[]")
     keys = _json_texts(records.keys)
     values = _json_texts(records.values)
-    documents = map(form.__mod__, zip(records.offsets, records.timestamps_ms, keys, values, headers, strict=False))
+    columns = records.offsets, records.timestamps_ms, keys, values, headers, more or repeat("")
+    documents = map(form.__mod__, zip(*columns, strict=False))
     return escape_late_controls(separator.join(documents)).encode()
 
 

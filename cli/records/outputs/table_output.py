@@ -4,15 +4,15 @@ Invariants: numbers keep their digits. No cell begins like a spreadsheet formula
 field of a JSON value has no column of its own, it stays in the column `value`, so nothing is left out.
 """
 
-import base64
 import re
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
 import msgspec
 
+from cli.records.csv_cells import EXACT_HEADER_START, spelled
 from cli.records.outputs.record_format import ConsumedRecords, JsonBytes, json_headers
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable_lines
@@ -23,9 +23,6 @@ RECORD_COLUMNS: Final = ("topic_name", "partition_id", "offset", "timestamp", "k
 FIELD_COLUMNS_MAX: Final = 1_000
 _IN_MEMORY_BYTES_MAX: Final = 1 << 20
 _LENGTH_BYTES: Final = 8
-_FORMULA: Final = re.compile(r"[\t\r]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20].", re.DOTALL)
-"""Matches a cell that a spreadsheet would run as a formula. In East Asia, the full-width signs begin formulas too."""
-_NUMBER: Final = re.compile(r" *[+-][\d.,]*\d\.?([eE][+-]?\d+)?%? *", re.ASCII)
 _NEEDS_QUOTES: Final = re.compile(r'[",;\t\r\n]|\A\Z')
 """Matches a cell that needs quotes. That includes the empty text, so that a reader can distinguish it from null."""
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -100,14 +97,19 @@ class CsvTable:
         rows = []
         for index, fields in enumerate(objects):
             record = records.record(index)
-            cells = [_text_of_json(bytes((fields or {}).pop(name, b"null"))) for name in self._fields]
+            cells = [_content_of_json(bytes((fields or {}).pop(name, b"null"))) for name in self._fields]
             value = record.value
             if fields is not None:
                 value = msgspec.json.encode(fields) if fields else None
                 self._wider_records += bool(fields)
-            headers = json_text(json_headers(record.headers)) if record.headers else None
-            origin = (record.topic, str(record.partition), str(record.offset), str(record.timestamp_ms))
-            rows.append(self._row([*origin, _text_of(record.key), _text_of(value), headers, *cells]))
+            headers = json_text(json_headers(record.headers)).encode() if record.headers else None
+            origin = (
+                record.topic.encode(),
+                b"%d" % record.partition,
+                b"%d" % record.offset,
+                b"%d" % record.timestamp_ms,
+            )
+            rows.append(self._row([*origin, _content_of(record.key), _content_of(value), headers, *cells]))
         if self._kept_rows is None:
             return self._header() + self._lines(rows)
         self._kept_rows.add(len(self._fields), rows)
@@ -122,7 +124,7 @@ class CsvTable:
         if self._changed_cells:
             notice(
                 f"Put a ' before {count(self._changed_cells, 'cell')} that a spreadsheet would run as a formula. "
-                "--exact-cells writes every cell as it is."
+                "kraft produce removes it again, and --exact-cells writes every cell as it is."
             )
         if self._wider_records:
             is_full = len(self._fields) == FIELD_COLUMNS_MAX
@@ -137,7 +139,7 @@ class CsvTable:
         if self._has_header:
             return b""
         self._has_header = True
-        columns: list[str | None] = list(RECORD_COLUMNS)
+        columns = list(RECORD_COLUMNS)
         taken = set(RECORD_COLUMNS)
         for field in self._fields:
             column = field
@@ -145,19 +147,21 @@ class CsvTable:
                 column = f"value.{column}"
             taken.add(column.lower())
             columns.append(column)
-        return self._start.encode() + self._lines([self._row(columns)])
+        header = self._row(map(str.encode, columns))
+        if self._exact_cells:
+            header = EXACT_HEADER_START + header.removeprefix(RECORD_COLUMNS[0])
+        return self._start.encode() + self._lines([header])
 
     def _lines(self, rows: list[str], padding: str = "") -> bytes:
         text = f"{padding}\n".join([*rows, ""]).encode()
         return printable_lines(text) if self._is_for_terminal else text
 
-    def _row(self, cells: list[str | None]) -> str:
+    def _row(self, cells: Iterable[bytes | None]) -> str:
         return ",".join(["" if cell is None else self._cell(cell) for cell in cells])
 
-    def _cell(self, text: str) -> str:
-        if not self._exact_cells and _FORMULA.match(text) and not _NUMBER.fullmatch(text):
-            self._changed_cells += 1
-            text = f"'{text}"
+    def _cell(self, content: bytes) -> str:
+        text, is_escaped = spelled(content, is_exact=self._exact_cells)
+        self._changed_cells += is_escaped
         return '"' + text.replace('"', '""') + '"' if _NEEDS_QUOTES.search(text) else text
 
 
@@ -165,25 +169,12 @@ def _fields_of(value: bytes | None) -> dict[str, msgspec.Raw] | None:
     return _decode_fields(value) if isinstance(value, JsonBytes) and value.startswith(b"{") else None
 
 
-def _text_of_json(content: bytes) -> str | None:
-    """Return the cell text of a JSON value: a string without its quotes, None for null, and other JSON unchanged."""
-    if content.startswith(b'"'):
-        return _text_of(msgspec.json.decode(content, type=str).encode())
-    return None if content == b"null" else content.decode()
+def _content_of_json(document: bytes) -> bytes | None:
+    """Return what a cell shows of a JSON value: a string without quotes, None for null, and other JSON unchanged."""
+    if document.startswith(b'"'):
+        return msgspec.json.decode(document, type=str).encode()
+    return None if document == b"null" else document
 
 
-def _text_of(content: bytes | None) -> str | None:
-    """Return the cell text of a key or value, or `{"base64": ...}` if its bytes are not UTF-8 or contain a NUL.
-
-    A NUL is treated as binary because pandas would truncate the cell there.
-    """
-    if content is None:
-        return None
-    if isinstance(content, JsonBytes):
-        return _text_of_json(content)
-    try:
-        if b"\0" not in content:
-            return content.decode()
-    except UnicodeDecodeError:
-        pass
-    return json_text({"base64": base64.b64encode(content).decode()})
+def _content_of(content: bytes | None) -> bytes | None:
+    return _content_of_json(content) if isinstance(content, JsonBytes) else content

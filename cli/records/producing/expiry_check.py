@@ -28,6 +28,8 @@ def refusing_expired(
             notice(f"can't check whether the retention.ms of {topic} keeps records of this age: {failure.message}")
             return None
         values = {row["name"]: row["value"] or "" for row in rows}
+        if values["message.timestamp.type"] != "CreateTime":
+            notice(f"{topic} has message.timestamp.type=LogAppendTime, so it replaces the records' own timestamps")
         is_own = any(row["name"] == "retention.ms" and row["source"] == "DYNAMIC_TOPIC_CONFIG" for row in rows)
         is_hard_limit = is_own and values["retention.ms"] != "-1" and values.get("retention.waits") != "true"
         goes_by_timestamps = "delete" in values["cleanup.policy"] and values["message.timestamp.type"] == "CreateTime"

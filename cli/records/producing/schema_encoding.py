@@ -12,6 +12,7 @@ from cli.records.inputs.line_runs import InputRun, RunSplitter
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
+from schemas.framing import KEY_HEADER, VALUE_HEADER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -56,6 +57,9 @@ class SchemaEncoder:
                     failure = Failure(printable(f"{self._noun} {line.number}: {reason}"))
                     break
                 encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
+                if line.headers:  # a decoded record still names its former schema there, which readers would prefer
+                    former = KEY_HEADER if self._part == "key" else VALUE_HEADER
+                    encoded["headers"] = tuple(header for header in line.headers if header[0] != former)
                 lines[index] = line._replace(**encoded)
             splitter = RunSplitter()
             yield from splitter.add(InputRun.of(lines))

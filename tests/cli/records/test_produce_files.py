@@ -15,6 +15,7 @@ import pytest
 
 from cli.records.inputs import line_source, text_input
 from cli.records.inputs.csv_input import CsvOptions, CsvReader
+from cli.records.inputs.csv_records import CellOptions
 from cli.records.inputs.json_input import JsonReader
 from cli.records.inputs.text_input import TextInput, runs_of
 from cli.terminal.failure import Failure
@@ -28,10 +29,9 @@ ELEMENTS = ['{"n":1.50,"big":12345678901234567890123,"s":"a \\u00e9 ]é"}', "-12
 def reader_of(kind, source, notices, **options):
     if kind == "json":
         return JsonReader(source, key_field=options.get("key_field"), key_is_json=False, notice=notices.append)
-    unset = dict.fromkeys(("separator", "decimal", "null_marker", "key_field", "value_types", "key_types"))
-    unset |= {"columns": ()}
-    unset |= {"time_numbers": None, "quotes": None, "skip_lines": 0, "header_lines": (), "has_one_header": False}
-    return CsvReader(source, CsvOptions(**unset | options), notices.append)
+    cells = CellOptions(**{name: options.pop(name) for name in CellOptions.__slots__ if name in options})
+    unset = {"separator": None, "columns": (), "quotes": None, "skip_lines": 0, "header_lines": ()}
+    return CsvReader(source, CsvOptions(**unset | {"has_one_header": False} | options, cells=cells), notices.append)
 
 
 @pytest.fixture(params=[1, 1 << 20], ids=["byte by byte", "at once"])

@@ -84,7 +84,7 @@ def test_partitions_missing_in_the_topic_are_replaced_by_key_on_request(kraft, c
         (b'{"value":"\\ud800"}', "half of a surrogate pair"),
         (b'{"value":"x","headers":{"a":"b"}}', "headers must be a list"),
         (b'{"value":"x","headers":[{"name":1,"value":"b"}]}', "a header must be"),
-        (b'{"value":"x","timestamp":"today"}', "timestamp must be a whole number of milliseconds"),
+        (b'{"value":"x","timestamp":"today"}', "today is not a time"),
         (b'{"value":"x","partition_id":-1}', "partition_id must be a whole number"),
         (b'{"value":"x","partition_id":true}', "partition_id must be a whole number"),
         (b'{"value":"\xff"}', "is not text in utf-8"),

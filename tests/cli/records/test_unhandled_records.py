@@ -85,3 +85,23 @@ def test_produce_refuses_a_record_that_the_topics_own_retention_would_delete(nod
     ended = shell(nodes, f"kraft produce {name} --input ndjson {option}", input="\n".join(lines))
     assert (bool(ended.returncode), "line 2 is dated" in ended.stderr) == (is_refused, is_refused)
     assert client.api.list_partition_offsets(name, 0)["latest_offset"] == (1 if is_refused else 3)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        ("csv", "id,at\n1,2015-05-17T10:05:03Z\n2,1431857104000\n3,\n"),
+        ("json", '{"id":1,"at":"2015-05-17T10:05:03Z"}\n{"id":2,"at":1431857104000}\n'),
+    ],
+)
+def test_the_time_field_dates_records_unless_the_topics_own_retention_would_delete_them(nodes, kind, text):
+    _, client = nodes
+    client.create_topic(kind, partitions=1, configs={"retention.ms": 7 * DAY_MS})
+    command = f"kraft produce {kind} --input {kind} --key-field id --time-field at"
+    assert "is dated 2015-05-17T10:05:03Z" in shell(nodes, command, input=text).stderr
+    ended = shell(nodes, f"{command} --allow-expiry", input=text)
+    assert ("line 4, column at: --time-field needs a time" in ended.stderr) == (kind == "csv")
+    assert [(record.key, record.timestamp) for record in client.read(kind)] == [
+        (b"1", 1431857103000),
+        (b"2", 1431857104000),
+    ]

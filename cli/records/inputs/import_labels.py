@@ -1,0 +1,108 @@
+"""Checks the schemas that the records of `kraft produce --input ndjson` name, and translates their ids (C5)."""
+
+from collections.abc import Callable
+from functools import cached_property
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.inputs.line_runs import Line
+from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
+from cli.records.schema_types import fetch_types
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.plain_text import printable
+from schemas.framing import with_schema_id
+
+_KEEP: Final = "--schema-ids keep writes the id all the same"
+
+
+class ImportLabels:
+    """Checks the labels of imported records against this cluster's registry. With `translates` it changes ids."""
+
+    def __init__(self, connect: Callable[[], HttpClient], topic: str, *, translates: bool) -> None:
+        self._connect = connect
+        self._topic = topic
+        self._translates = translates
+        self._ids: dict[tuple[str, int, str | None], int] = {}
+
+    @cached_property
+    def _client(self) -> HttpClient:
+        return self._connect()
+
+    def apply(self, line: Line, document: dict[str, Any]) -> Line:
+        """Return the record with ids that mean here what its document says. Raise Failure or ValueError otherwise."""
+        for part in PARTS:
+            content = getattr(line, part)
+            if (given := document.get(f"{part}_schema")) is None:
+                continue
+            try:
+                label = msgspec.convert(given, SchemaLabel)
+            except msgspec.ValidationError as error:
+                raise ValueError(f"{part}_schema is not as kraft consume prints it: {error}") from None
+            if (schema_id := schema_id_of(content, line.headers, part)) is None:
+                continue
+            if (key := (part, schema_id, label.fingerprint)) not in self._ids:
+                self._ids[key] = self._id_here(line.number, part, schema_id, label)
+            if self._ids[key] != schema_id:
+                content, headers = with_schema_id(content, line.headers, self._ids[key], is_key=part == "key")
+                changed: dict[str, Any] = {part: content, "headers": headers}
+                if part == "key":  # producers choose a partition by the key's bytes, which have changed
+                    changed["partition"] = None
+                line = line._replace(**changed)
+        return line
+
+    def _id_here(self, number: int, part: str, schema_id: int, label: SchemaLabel) -> int:
+        written = f"line {number}: the {part} was written with schema {schema_id}{_named(label)}"
+        if label.fingerprint is None:
+            raise Failure(f"{written}, which the export could not look up: export it again, or {_KEEP}")
+        subject = f"{self._topic}-{part}"
+        try:
+            here = self._label_here(schema_id)
+            if here is not None and here.fingerprint == label.fingerprint:
+                return schema_id
+            other_id = self._find_in(subject, label.fingerprint)
+        except Failure as failure:
+            problem = f"{written}, which can't be checked here: {failure.message}. {_KEEP}"
+            raise Failure(printable(problem), failure.exit_code) from None
+        if other_id is not None and self._translates:
+            return other_id
+        if here is None:
+            problem = "this cluster lacks that id"
+        elif here.fingerprint is None:
+            problem = "you may not read the schema that has that id here"
+        else:
+            problem = f"that id is another schema here{_named(here)}"
+        if other_id is None:
+            fix = f"Register the source's schema for {subject}, and add --schema-ids translate"
+        else:
+            fix = f"{subject} has the same schema with the id {other_id}: add --schema-ids translate"
+        raise Failure(printable(f"{written}, but {problem}. {fix}. {_KEEP}"), ExitCode.CONFLICT)
+
+    def _label_here(self, schema_id: int) -> SchemaLabel | None:
+        """Return the label of this cluster's schema, or None. It has no fingerprint if the user may not read it."""
+        try:
+            return label_of(schema_id, fetch_types(self._client, self._topic, schema_id))
+        except RequestFailure as failure:
+            if failure.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+                raise
+            return None if failure.status == HTTPStatus.NOT_FOUND else SchemaLabel(schema_id)
+
+    def _find_in(self, subject: str, fingerprint: str) -> int | None:
+        """Return the id of the subject's newest version with this fingerprint, or None."""
+        try:
+            versions = self._client.api.list_subject_versions(subject)
+        except RequestFailure as failure:
+            if failure.status != HTTPStatus.NOT_FOUND:
+                raise
+            return None
+        for version in reversed(versions):
+            here = self._label_here(self._client.api.get_subject_version(subject, str(version))["id"])
+            if here is not None and here.fingerprint == fingerprint:
+                return here.id
+        return None
+
+
+def _named(label: SchemaLabel) -> str:
+    return f" ({label.name[:100]})" if label.name else ""
