@@ -68,9 +68,10 @@ class Machine:
     threads: Callable[[int, str], Executor] = ThreadPool
     job_threads: Callable[[int, str], JobRunner] = _job_threads
     has_kernel_syncs: bool = False
-    """Whether the kernel runs small syncs (`KernelSyncs`), and large files are freed in steps (`Removals`).
+    """Whether the kernel runs small syncs (`KernelSyncs`), large files are freed in steps (`Removals`), and space is
+    allocated for a quota (`QuotaReserve`).
 
-    Both bypass `storage`. So only a node's real process, whose storage is the real disk, switches this on.
+    The first two bypass `storage`. So only a node's real process, whose storage is the real disk, switches this on.
     """
     work_queue: Callable[[], WorkQueue] = queue_of_loop
     new_id: Callable[[], UUID] = uuid.uuid4

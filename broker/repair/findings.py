@@ -123,6 +123,11 @@ def uploaded_advice(subject: str) -> str:
 
 
 def unreadable_text(log: PartitionLog, node_id: int) -> str:
+    if log.sync_failure is not None:
+        return (
+            f"the disk of broker {node_id} had no space to fsync {log.name} ({log.sync_failure}), so that replica "
+            "refuses writes: free space or raise the quota, then restart the node"
+        )
     return (
         f"the disk of broker {node_id} has failed a read of {log.name} from offset "
         f"{log.stopped_from} on, so that replica refuses writes: repair the disk, then restart the node. If the "

@@ -120,6 +120,8 @@ class WholeCopies:
         state = node.image.partition(*replica.key)
         if state is None or log.is_closed or log.damaged_from is None:
             return None
+        if log.sync_failure is not None:
+            return None  # each new copy would end at the same lack of space
         minimum = min_in_sync_replicas(node.image.topics[log.topic_id].configs, node.topic_defaults)
         is_counted = log.stopped_from is not None and replica.is_electable  # its report is still on the way
         if is_counted or not can_spare(state, node.broker_id, minimum):

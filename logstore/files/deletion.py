@@ -17,7 +17,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from logstore.storage import Storage
+from logstore.storage import OUT_OF_SPACE, Storage
 
 DELETED_SUFFIX: Final = ".deleted"
 STEP_FILES: Final = 64
@@ -25,14 +25,23 @@ STEP_FILES: Final = 64
 
 
 def hide_files(storage: Storage, paths: Iterable[str]) -> list[str]:
-    """Rename the files to `.deleted` in the given order, and return their new paths. Raises OSError."""
+    """Rename the files to `.deleted` in the given order, and return their new paths. Raises OSError.
+
+    A file is deleted at once if the rename lacks space, as it can on Btrfs (S19).
+    """
     hidden = []
     for path in paths:
         try:
             storage.rename(path, path + DELETED_SUFFIX)
         except FileNotFoundError:
             continue  # an index that was never written, or a deleted topic
-        hidden.append(path + DELETED_SUFFIX)
+        except OSError as error:
+            if error.errno not in OUT_OF_SPACE:
+                raise
+            with contextlib.suppress(FileNotFoundError):
+                storage.unlink(path)
+        else:
+            hidden.append(path + DELETED_SUFFIX)
     return hidden
 
 

@@ -1,8 +1,9 @@
 """Deletes the folders of closed logs: first by a rename, which is atomic, and then file by file in a thread.
 
 A Windows drive refuses to rename a folder while any program has one of its files open, as a running sync does. That
-refusal has changed nothing and says nothing about the disk, so this rename is retried. Any other error takes the log
-directory offline (S19), and the next start deletes the folder.
+refusal has changed nothing and says nothing about the disk, so this rename is retried. If the rename lacks space, the
+folder's segments are deleted until it has enough. Any other error takes the log directory offline (S19), and the next
+start deletes the folder.
 """
 
 import contextlib
@@ -14,6 +15,7 @@ from typing import Final
 from logstore.files.checkpoints import PartitionKey
 from logstore.files.deletion import DELETED_SUFFIX
 from logstore.files.disk import Disk
+from logstore.storage import OUT_OF_SPACE
 from wire.identifiers import uuid_to_text
 
 RETRIES_AT_ONCE: Final = 100
@@ -47,9 +49,26 @@ class FolderRemoval:
             hidden = f"{self._disk.path}/{uuid_to_text(topic_id)}-{partition}.{self._count}{DELETED_SUFFIX}"
             if storage.status(hidden) is None:
                 break
-        try:
-            storage.rename(folder, hidden)
-        except PermissionError:
-            self.refused[key] = folder
-        else:
+        if self._rename(folder, hidden):
             self._on_hidden(hidden)
+        else:
+            self.refused[key] = folder
+
+    def _rename(self, folder: str, hidden: str) -> bool:
+        """Rename the folder, and return False if that must be retried later. Raises OSError."""
+        storage = self._disk.storage
+        while True:
+            try:
+                storage.rename(folder, hidden)
+            except PermissionError:
+                return False
+            except OSError as error:
+                if error.errno not in OUT_OF_SPACE:
+                    raise
+            else:
+                return True
+            # The newest goes first. After a crash the log then lacks its end, and does not seem to start later (S18).
+            newest = max((name for name in storage.list_directory(folder) if name.endswith(".log")), default=None)
+            if newest is None:
+                return False
+            storage.unlink(f"{folder}/{newest}")

@@ -25,6 +25,7 @@ class LogSync:
         "directories",
         "error",
         "generation",
+        "has_synced_segments",
         "is_done",
         "log",
         "paths",
@@ -56,6 +57,8 @@ class LogSync:
         self.directories = directories
         self.proof_sequence = 0
         """The sequence number of the write of the directory's proof that this sync covers, or 0 if it covers none."""
+        self.has_synced_segments = False
+        """Whether an `error` concerns a small file or a folder, which other logs may share."""
         self.is_done = False
         self.error: OSError | None = None
 
@@ -69,6 +72,7 @@ class LogSync:
         try:
             for handle in self._handles:
                 self.storage.fdatasync(handle)
+            self.has_synced_segments = True
             for path in self.paths:
                 self._sync_path(path)
             for directory in self.directories:

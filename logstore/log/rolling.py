@@ -88,7 +88,7 @@ def _seal(log: LogState, old: Segment, next_base_offset: int) -> None:
         old.flush_indexes()
         if log.recovery_point[1:] != (old.base_offset, old.size_bytes):
             handle = disk.open_files.handle(old.file)
-            disk.attempt(partial(disk.storage.fdatasync, handle))
+            _sync_file(log, handle)
             if log.has_unsynced_names or log.compaction.has_unsynced_names:
                 disk.storage.fsync_directory(log.folder)
     except OSError as error:
@@ -98,6 +98,17 @@ def _seal(log: LogState, old: Segment, next_base_offset: int) -> None:
         raise
     log.sync_later(paths=[old.offset_index.path, old.time_index.path], directories=[])
     log.forget_unsynced([old])
+
+
+def _sync_file(log: LogState, handle: int) -> None:
+    """Sync a segment's file. If that stops the log, refuse the append, which has written nothing yet."""
+    try:
+        log.disk.storage.fdatasync(handle)
+    except OSError as error:
+        log.on_sync_failed(error)
+        if log.disk.failure is None:
+            log.check_writable()
+        raise
 
 
 def _seal_aborts(log: LogState, old: Segment) -> None:

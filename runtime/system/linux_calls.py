@@ -59,6 +59,11 @@ def c_fallocate() -> Callable[..., int] | None:
     return c_function("fallocate64", 32, 32, 64, 64) or c_function("fallocate", 32, 32, 64, 64)
 
 
+def allocate(handle: int, size_bytes: int, /) -> None:
+    """Reserve blocks for a file's first bytes. Unlike `os.posix_fallocate`, raise OSError instead of writing zeros."""
+    _call(c_fallocate(), handle, 0, 0, size_bytes)
+
+
 def _c_preadv2() -> Callable[..., int] | None:
     return c_function("preadv64v2") or c_function("preadv2")  # two names, as for `fallocate`
 

@@ -248,14 +248,15 @@ def test_a_failed_sync_is_never_retried_and_nothing_becomes_durable(error_number
     storage.fail("fdatasync", error_number, path=".log")
     owner.settle()
     assert log.durable_end_offset == 10
-    assert owner.directory.is_offline
-    assert len(owner.failures) == 1
-    syncs = len([call for call in storage.calls if call[0] == "fdatasync"])
+    is_broken = error_number == errno.EIO  # a lack of space stops only the log
+    assert (owner.directory.is_offline, len(owner.failures), log.is_usable) == (is_broken, is_broken, False)
+    storage.calls.clear()
     owner.flusher.request(log)
     owner.directory.checkpoint()
     owner.settle()
     owner.close()
-    assert len([call for call in storage.calls if call[0] == "fdatasync"]) == syncs
+    synced = [path for call, path in storage.calls if call == "fdatasync"]
+    assert [path for path in synced if is_broken or path.endswith(".log")] == []
     assert "data/.kraft_cleanshutdown" not in storage.paths()
 
 

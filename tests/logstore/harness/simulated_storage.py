@@ -35,6 +35,7 @@ class SimulatedFile:
         """All that there ever were; the last of them are pending."""
         self.modified_ms = 0
         self.hole_bytes = 0
+        self.preallocated_bytes = 0
         self.unreadable_position = -1
         """A byte of a block that the disk can't read, and so can't change in part either, as under Btrfs."""
         self.covered_bytes = 0
@@ -172,7 +173,9 @@ Node = SimulatedFile | SimulatedDirectory
 def _used_bytes(directory: SimulatedDirectory) -> int:
     nodes = directory.live.values()
     return sum(
-        _used_bytes(node) if isinstance(node, SimulatedDirectory) else len(node.live) - node.hole_bytes
+        _used_bytes(node)
+        if isinstance(node, SimulatedDirectory)
+        else len(node.live) - node.hole_bytes + node.preallocated_bytes
         for node in nodes
     )
 
@@ -372,6 +375,14 @@ class SimulatedStorage:
         self._enter("truncate", path)
         file.change((position, bytes(size_bytes)))
         file.hole_bytes = min(file.hole_bytes + size_bytes, len(file.live))
+
+    def allocate(self, handle: int, size_bytes: int, /) -> None:
+        del handle, size_bytes
+        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+
+    def free_preallocated(self, path: str) -> None:
+        if isinstance(file := self._find(path), SimulatedFile):
+            file.preallocated_bytes = 0
 
     def fdatasync(self, handle: int, /) -> None:
         file, path = self._open_file(handle)

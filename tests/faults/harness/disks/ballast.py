@@ -20,16 +20,25 @@ def occupy(ballast: Path) -> None:
 
 
 @contextlib.contextmanager
-def mounted_disk(mount_point: Path, size_bytes: int) -> Iterator[Path]:
-    """A tmpfs; skips the test without the right to mount."""
+def mounted_disk(mount_point: Path, size_bytes: int, kind: str = "tmpfs") -> Iterator[Path]:
+    """A tmpfs, or another file system in an image beside it; skips the test without the right to mount."""
     skip_without("mount")
     mount_point.mkdir()
     command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", str(mount_point)]
+    image = mount_point.with_suffix(".img")
+    if kind != "tmpfs":
+        skip_without(f"mkfs.{kind}")
+        with image.open("wb") as file:
+            file.truncate(size_bytes)
+        subprocess.run([f"mkfs.{kind}", "-q", str(image)], capture_output=True, check=True)
+        command = ["mount", "-o", "loop", str(image), str(mount_point)]
     mounted = subprocess.run(command, capture_output=True, text=True, check=False)
     if mounted.returncode != 0:
-        pytest.skip(f"needs the right to mount a tmpfs: {mounted.stderr.strip()}")
+        reason = "needs the right to mount" if kind == "tmpfs" else "not applicable: this machine can't mount"
+        pytest.skip(f"{reason} {kind}: {mounted.stderr.strip()}")
     try:
         yield mount_point
     finally:
         if subprocess.run(["umount", str(mount_point)], check=False).returncode != 0:
             subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
+        image.unlink(missing_ok=True)

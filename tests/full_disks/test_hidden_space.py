@@ -1,0 +1,172 @@
+"""The reported free space may hide a quota, or count preallocated space as used. Neither stops a directory (S19)."""
+
+import errno
+from random import Random
+
+import pytest
+
+from broker.disks.quota_reserve import QuotaReserve
+from logstore.log_config import LogConfig
+from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from wire.errors import RefusedError
+
+RESERVED_BYTES = 40_000
+SMALL_SEGMENTS = LogConfig(segment_bytes=3000)
+
+
+class QuotaStorage(SimulatedStorage):
+    """A large disk with a quota that it does not report. Without space it changes no metadata, as Btrfs does."""
+
+    def __init__(self, quota_bytes):
+        super().__init__(capacity_bytes=quota_bytes)
+        self._allocated = {}
+
+    def free_bytes(self, path):
+        return 1 << 40 if path else super().free_bytes(path) - sum(self._allocated.values())
+
+    def _need(self, size_bytes):
+        if self.free_bytes("") < size_bytes:
+            raise OSError(errno.EDQUOT, "Disk quota exceeded")
+
+    def allocate(self, handle, size_bytes):
+        self._need(size_bytes)
+        self._allocated[handle] = size_bytes
+
+    def close(self, handle):
+        super().close(handle)
+        self._allocated.pop(handle, None)
+
+    def pwrite(self, handle, data, position):
+        self._need(len(data))
+        return super().pwrite(handle, data, position)
+
+    def truncate(self, handle, size_bytes):
+        self._need(1000)
+        super().truncate(handle, size_bytes)
+
+    def rename(self, source, target):
+        self._need(1000)
+        super().rename(source, target)
+
+
+def fill(owner, log):
+    """Append until the disk refuses, and return the refusal."""
+    for _ in range(1000):
+        try:
+            append(log, [bytes(500)])
+        except RefusedError as refused:
+            return refused
+        owner.settle()
+    raise AssertionError("never refused")
+
+
+def with_reserve(quota_bytes):
+    disk = QuotaStorage(quota_bytes)
+    reserve = QuotaReserve(disk, "data", reserved_bytes=RESERVED_BYTES)
+    owner = Owner(reserve, reserved_bytes=RESERVED_BYTES).open()
+    reserve.on_given_up = owner.directory.doubt_free_space
+    reserve.refill()
+    return disk, reserve, owner
+
+
+def test_s19_a_quota_refuses_records_while_the_metadata_has_space_and_a_deletion_ends_that():
+    disk, reserve, owner = with_reserve(80_000)
+    log = owner.directory.create_log(TOPIC_ID, "logs", 0)
+    other = owner.directory.create_log(TOPIC_ID, "logs", 1)
+    assert "log.dir.reserved.bytes" in fill(owner, log).message
+    reserve.refill()
+    assert (owner.directory.shortage() is not None, reserve.is_quota_reached) == (True, True)
+    assert disk.free_bytes("") > 8000
+    owner.directory.delete_log(TOPIC_ID, 0)
+    owner.settle()
+    reserve.refill()
+    append(other, [bytes(500)])
+    assert (owner.directory.shortage(), reserve.is_quota_reached) == (None, False)
+
+
+def test_s19_the_reserve_for_a_quota_is_given_up_on_a_disk_that_really_fills(monkeypatch):
+    disk, reserve, _ = with_reserve(80_000)
+    assert disk.free_bytes("") <= 40_000
+    monkeypatch.setattr(disk, "free_bytes", lambda _, real=disk.free_bytes: real(""))
+    assert reserve.free_bytes("data") > 79_000
+    assert not reserve.is_refill_due()
+
+
+@pytest.mark.parametrize("step", ["deletion", "retention"])
+def test_s19_a_step_that_frees_space_needs_none(step):
+    disk = QuotaStorage(20_000)
+    owner = Owner(disk, reserved_bytes=0).open(SMALL_SEGMENTS)
+    log = owner.log(config=SMALL_SEGMENTS)
+    fill(owner, log)
+    disk.capacity_bytes -= disk.free_bytes("")
+    if step == "deletion":
+        owner.directory.delete_log(*log.key)
+    else:
+        log.advance_high_watermark(log.log_end_offset)
+        log.config = LogConfig(segment_bytes=3000, retention_bytes=1)
+        owner.directory.run_retention(0)
+    owner.settle()
+    assert (owner.directory.failure, disk.free_bytes("") > 10_000) == (None, True)
+
+
+def test_s19_a_swap_without_space_leaves_the_log_as_it_was():
+    disk = SimulatedStorage()
+    owner = Owner(disk).open(COMPACT)
+    log = owner.log(config=COMPACT)
+    for _ in range(2):
+        append_keyed(log, [(b"key", b"value")])
+    log.roll()
+    commit(owner, log)
+    disk.fail("rename", errno.EDQUOT, path=".cleaned")
+    with pytest.raises(RefusedError, match="no space"):
+        clean(log)
+    assert (owner.directory.failure, len(read_keyed(log))) == (None, 2)
+
+
+@pytest.mark.parametrize("is_roll", [False, True])
+def test_s19_an_fsync_without_space_stops_only_its_log_and_is_not_retried(is_roll):
+    disk = SimulatedStorage()
+    owner = Owner(disk).open()
+    log, other = (owner.directory.create_log(TOPIC_ID, "logs", partition) for partition in (0, 1))
+    append(log, [b"synced"])
+    owner.settle()
+    disk.fail("fdatasync", errno.EDQUOT, path=log.folder)
+    append(log, [b"lost"])
+    if is_roll:
+        with pytest.raises(RefusedError, match="no space to fsync"):
+            log.roll()
+    owner.settle()
+    disk.calls.clear()
+    log.sync_again()
+    append(other, [b"other"])
+    owner.settle()
+    with pytest.raises(RefusedError, match="free space, then restart"):
+        append(log, [b"later"])
+    assert (log.durable_end_offset, other.durable_end_offset, owner.directory.failure) == (1, 1, None)
+    owner.directory.close()
+    assert ("fdatasync", log.segments.active.file.path) not in disk.calls
+
+    owner = Owner(disk).open()  # the page cache still has the record, but the disk does not
+    owner.settle()
+    log = owner.directory.logs[log.key]
+    end_offset = log.durable_end_offset
+    disk.crash(Random(0))
+    log = Owner(disk).open().directory.logs[log.key]
+    assert (log.log_end_offset, end_offset, log.damaged_from) == (1, 1, None)
+
+
+def test_s19_preallocated_space_is_given_back_before_a_write_is_refused():
+    disk = SimulatedStorage(capacity_bytes=30_000)
+    owner = Owner(disk, reserved_bytes=10_000).open(SMALL_SEGMENTS)
+    log = owner.log(config=SMALL_SEGMENTS)
+    for _ in range(8):
+        append(log, [bytes(500)])
+    for segment in log.segments:
+        disk.file(segment.file.path).preallocated_bytes = 7000
+    assert owner.directory.shortage() is None
+    append(log, [bytes(500)])
+    disk.file(log.segments.active.file.path).preallocated_bytes = 14_000
+    log.admit_append(10_000, now_ms=60_000)
+    assert disk.free_bytes("") > 24_000
