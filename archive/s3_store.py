@@ -165,7 +165,11 @@ class S3Store:
         return is_created or await self.read(key) == data
 
     async def move(self, key: str, new_key: str) -> None:
-        await self._request("copy", key, lambda: self._reader.copy_async(key, new_key, overwrite=True))
+        try:
+            await self._request("copy", key, lambda: self._reader.copy_async(key, new_key, overwrite=True))
+        except StoreError:
+            await self.read(key, 0, 1)  # servers differ in their error for a missing file, but not in that of a read
+            raise
         try:
             await self.read(new_key, 0, 1)  # S3 may report a failed copy with the status 200
         except MissingFileError:
@@ -342,7 +346,7 @@ class S3Store:
             raise S3RequestError(error, self._settings.secrets) from None
 
     def _error(self, verb: str, key: str, failure: S3RequestError, end: int | None) -> StoreError:
-        if failure.is_missing and verb in {"read", "copy", "delete"}:
+        if failure.is_missing and verb in {"read", "delete"}:
             return missing_file(self, key)
         if failure.code == "InvalidRange" and end is not None:
             return truncated_file(self, key, end)

@@ -226,7 +226,7 @@ class TopicConsumer:
             self._find_spans(self._positions.spans, notice, only)
         offsets = self._positions.offsets
         has_moved = set[int]()
-        behind = _chosen(self._with_backlog(max_records), only)
+        behind = self._with_backlog(max_records, only)
         for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
             position = offsets[partition]
             yield from filter(None, self._take_batches(partition, answer))
@@ -272,16 +272,18 @@ class TopicConsumer:
             pass
         self._count_due_s = time.monotonic() + COUNT_AGE_S
 
-    def _with_backlog(self, max_records: int | None) -> list[int]:
+    def _with_backlog(self, max_records: int | None, only: int | None) -> list[int]:
         """Return the partitions that have so many unread records that fetching batches is cheaper than polling JSON."""
         backlogs: dict[int, int] = {}
-        for partition, position in self._positions.offsets.items():
+        for partition in _chosen(self._positions.offsets, only):
+            position = self._positions.offsets[partition]
             readable_count = self._readable_ends.get(partition, position) - position
             unread = min(readable_count, self._positions.left_count(partition), max_records or readable_count)
             if unread >= BACKLOG_RECORDS_MIN and partition not in self._positions.outages:
                 backlogs[partition] = unread
         total = sum(backlogs.values())
-        self._fetches_batches |= min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
+        # One partition does not show how much all of them have, and to ask them all each time would be quadratic.
+        self._fetches_batches |= only is not None or min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
         return list(backlogs) if self._fetches_batches and self._decoded is None else []
 
     def _fetch_batches(self, partition: int) -> Answer | None:

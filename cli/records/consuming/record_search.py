@@ -21,6 +21,8 @@ from schemas.framing import frame_of
 from wire.records import Record
 
 PAGE_RECORDS: Final = 10_000
+SCANNED_RECORDS: Final = 100
+"""How many records one scan of their bytes can rule out, before they are tested one by one."""
 _OPTIONS: Final = {"contains": "--contains", "json": "--field", "header": "--header"}
 
 
@@ -45,7 +47,13 @@ class RecordSearch:
         searched = _rows(records)
         if not are_decoded:
             searched = [self._as_json(records, record) if self._has_schema(record) else record for record in searched]
-        return records.select(list(map(self._filter.matches, searched)))
+        are_wanted: list[bool] = []
+        for start in range(0, len(searched), SCANNED_RECORDS):
+            some = searched[start : start + SCANNED_RECORDS]
+            are_wanted += (
+                map(self._filter.matches, some) if self._filter.may_match(_joined(some)) else [False] * len(some)
+            )
+        return records.select(are_wanted)
 
     def _has_schema(self, record: Record) -> bool:
         _, _, key, value, headers = record
@@ -81,6 +89,14 @@ class RecordSearch:
             ) from None
         page = self._decoded.parse(topic, partition, self._decoded.document(answer.body)["records"])
         self._page = {(topic, partition, record.offset, record.timestamp_ms): record for record in _rows(page)}
+
+
+def _joined(records: list[Record]) -> bytes:
+    parts = [record.key for record in records] + [record.value for record in records]
+    for record in records:
+        for name, value in record.headers:
+            parts += name.encode(errors="replace"), value
+    return b"\0".join(filter(None, parts))
 
 
 def _rows(records: ConsumedRecords) -> list[Record]:

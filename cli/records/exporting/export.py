@@ -29,6 +29,9 @@ FILE_BYTES: Final = 32 << 20
 """A file ends when its records have this size. The command holds one file in memory."""
 STEP_S: Final = 10.0
 """Small files share one step of the folder, until they have taken this long."""
+REUSED_OFFSETS: Final = (
+    "new records get the offsets of lost ones, so continue in another folder, with a group that is not beyond the loss"
+)
 
 
 class Destination(NamedTuple):
@@ -79,7 +82,7 @@ class _TopicExport:
         # Some file systems have one folder for names that differ only in their case.
         settings = {"the topic": name, **destination.settings}
         self._state = ExportState(topic["cluster_id"], str(topic_id), settings, positions={})
-        advice = "the partition has lost records, and reuses their offsets, so continue in another folder"
+        advice = REUSED_OFFSETS
         if self._folder.state is None:
             advice = "move the group with kraft group seek"
         elif self._folder.state.topic_id != topic_id:

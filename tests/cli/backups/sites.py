@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import time
 
 from api.http.settings import HttpSettings
@@ -48,6 +49,16 @@ async def open_transaction(site, transactional_id, name="t"):
 def records(*values, key=None, age_ms=0):
     now_ms = time.time_ns() // 1_000_000 - age_ms
     return [(key, value, [("h", b"%d" % index)], now_ms - index) for index, value in enumerate(values)]
+
+
+async def truncate(source, kept):
+    """Keep so many of the five batches of t-0, which have one size."""
+    await source.cluster.members[1].stop()
+    (segment,) = source.cluster.directories[1].glob("**/t-0*/*.log")
+    os.truncate(segment, segment.stat().st_size // 5 * kept)
+    for file in [*source.cluster.directories[1].glob("**/*checkpoint*"), *segment.parent.glob("*index")]:
+        file.unlink()
+    await source.start_again()
 
 
 class Site:

@@ -55,6 +55,10 @@ def rows(*ranges):
     return [(partition, offset) for partition, some in enumerate(ranges) for offset in some]
 
 
+def interrupt(*_):
+    raise KeyboardInterrupt
+
+
 async def write(site, *counts):
     """One batch for each partition."""
     for partition, count in enumerate(counts):

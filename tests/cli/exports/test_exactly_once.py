@@ -16,7 +16,7 @@ from cli.records.consuming import drained_group
 from cli.records.consuming.drained_group import DrainedGroup
 from cli.records.exporting import export, export_folder
 from cli.records.exporting.export_folder import ExportFolder
-from tests.cli.exports.lakes import committed, rows, trim, write
+from tests.cli.exports.lakes import committed, interrupt, rows, trim, write
 from tests.real_syncs import RealSyncs
 
 PROJECT = Path(__file__).parents[3]
@@ -118,10 +118,6 @@ async def test_x1_records_that_a_dead_run_has_saved_survive_their_deletion(site,
     await trim(site, 3)
     await kraft(site, *lake.export())
     assert (lake.rows(), await committed(site)) == (rows(5, 2), {0: 5, 1: 2})
-
-
-def interrupt(*_):
-    raise KeyboardInterrupt
 
 
 async def test_x1_files_are_durable_before_their_state_and_their_commit(site, kraft, folder, monkeypatch):

@@ -6,12 +6,11 @@ import json
 import shutil
 
 import pytest
-from msgspec.structs import replace
 
 from cli.records.exporting.export import _TopicExport
 from cli.records.exporting.export_folder import ExportFolder
-from tests.cli.backups.sites import records, running_site
-from tests.cli.exports.lakes import FolderLake, committed, rows, trim, write
+from tests.cli.backups.sites import records, running_site, truncate
+from tests.cli.exports.lakes import FolderLake, committed, interrupt, rows, trim, write
 from tests.waiting import until
 
 
@@ -49,7 +48,6 @@ async def test_each_file_is_complete_in_its_format(site, kraft, tmp_path):
 @pytest.mark.ci
 async def test_a_backlog_is_cut_into_files_without_a_gap(site, kraft, folder, monkeypatch):
     monkeypatch.setattr("cli.records.exporting.export.FILE_BYTES", 50_000)
-    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 1)
     monkeypatch.setattr("cli.records.consuming.consumer.TopicConsumer._poll", None)  # only batches are fetched
     for _ in range(3):
         await write(site, 300, 400)
@@ -186,27 +184,40 @@ async def test_a_range_of_time_and_chosen_partitions_are_exported_without_a_grou
     assert folder.rows() == rows([1, 3], [1, 3])
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize(("new_count", "problem"), [(1, "ends at offset 1"), (5, "offset 2 was lost and replaced")])
-async def test_x1_a_partition_that_reuses_offsets_is_not_continued(
-    site, kraft, folder, monkeypatch, new_count, problem
+@pytest.mark.long
+@pytest.mark.parametrize(("new_count", "problem"), [(1, "ends at offset 3"), (5, "offset 4 was lost and replaced")])
+async def test_x1_a_partition_that_reuses_offsets_continues_only_in_a_new_folder(
+    site, kraft, folder, tmp_path, new_count, problem
 ):
-    """A recreated topic that passes for the old one stands for a log that has lost its records."""
-    await site.write(records(b"a", b"b", b"c", age_ms=60_000))
-    await kraft(site, *folder.export(None))
-    await kraft(site, "topic", "delete", "t", "-y")
-    await site.create("t", 2)
+    for _ in range(5):
+        await site.write(records(b"lost or not", age_ms=60_000))
+    await kraft(site, *folder.export())
+    await truncate(site, 2)
+    await site.commit("g", 2)  # as the cluster does after a loss that it knows of (G4)
     await write(site, new_count, 1)
-    topic_id = (await site.http("GET", "/topics/t"))["topic_id"]
-    load = ExportFolder.load
+    assert problem in (await kraft(site, *folder.export(), code=1)).err
+    assert folder.rows() == rows(5, 1)
+    other = FolderLake(tmp_path / "other")
+    await kraft(site, *other.export())
+    assert other.rows() == rows(range(2, 2 + new_count))
 
-    def load_with_new_id(self):
-        load(self)
-        self.state = replace(self.state, topic_id=topic_id)
 
-    monkeypatch.setattr(ExportFolder, "load", load_with_new_id)
-    assert problem in (await kraft(site, *folder.export(None), code=1)).err
-    assert folder.rows() == rows(3, 1)
+@pytest.mark.ci
+async def test_x1_compaction_behind_a_dead_run_repeats_and_hides_nothing(source, kraft, folder, monkeypatch):
+    await source.create("t", cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
+    for key in (b"a", b"b"):
+        await source.write(records(b"first", key=key))
+    with monkeypatch.context() as patch:
+        patch.setattr(ExportFolder, "_publish", interrupt)
+        await kraft(source, *folder.export(), code=130)
+    await source.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "15"})
+    for key in (b"a", b"b", b"a"):
+        await source.write(records(b"later", key=key))
+    source.replica().log.roll()
+    await source.write(records(b"last", key=b"c"))
+    await until(lambda: source.replica().log.compaction.clean_end_offset >= 5)
+    await kraft(source, *folder.export())
+    assert folder.rows() == rows([0, 1, 3, 4, 5])
 
 
 @pytest.mark.long

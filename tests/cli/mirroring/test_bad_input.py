@@ -24,7 +24,7 @@ from metadata.requests import AlterUserRequest
 from runtime.tls.contexts import server_context
 from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
 from tests.cli.backups.raw_batches import write_malformed_between
-from tests.cli.backups.sites import records, running_site
+from tests.cli.backups.sites import records, running_site, truncate
 from tests.waiting import until
 from wire.connection import ReceiveBuffers
 from wire.messages import ApiKey
@@ -67,16 +67,6 @@ async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it
     await target.http("DELETE", "/topics/again")
     await mirror()
     assert await target.read("again") == await source.read("again")
-
-
-async def truncate(source, kept):
-    """Keep so many of the five batches of t-0, which have one size."""
-    await source.cluster.members[1].stop()
-    (segment,) = source.cluster.directories[1].glob("**/t-0*/*.log")
-    os.truncate(segment, segment.stat().st_size // 5 * kept)
-    for file in [*source.cluster.directories[1].glob("**/*checkpoint*"), *segment.parent.glob("*index")]:
-        file.unlink()
-    await source.start_again()
 
 
 @pytest.mark.sampled(1)
